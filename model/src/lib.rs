@@ -11,6 +11,7 @@
 pub mod access;
 pub mod acme;
 pub mod app;
+pub mod assignment;
 pub mod backup;
 pub mod balance;
 pub mod build;

@@ -60,6 +60,12 @@ impl Millis {
     }
 }
 
+impl From<Millis> for std::time::Duration {
+    fn from(millis: Millis) -> Self {
+        Self::from_millis(millis.0)
+    }
+}
+
 /// Formats as `850 ms`, `12 s` or `3 min 20 s`.
 impl fmt::Display for Millis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

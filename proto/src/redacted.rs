@@ -2,9 +2,7 @@
 
 use std::fmt;
 
-use crate::internal::{
-    ImageOrder, LogForwarder, RegistryAccess, ServedCertificate, TicketKey, WebhookRequest,
-};
+use crate::internal::{LogForwarder, ServedCertificate, TicketKey, WebhookRequest};
 use crate::v1::{AddCertificateRequest, AddRegistryRequest, GetGitResponse, LogCollector};
 
 /// Implements `Debug` with one field that is not secret.
@@ -23,10 +21,8 @@ macro_rules! debug_only {
 debug_only!(AddCertificateRequest.name);
 debug_only!(AddRegistryRequest.server);
 debug_only!(GetGitResponse.remote);
-debug_only!(ImageOrder.services);
 debug_only!(LogCollector.ca_pem);
 debug_only!(LogForwarder.protocol);
-debug_only!(RegistryAccess.server);
 debug_only!(ServedCertificate.name);
 debug_only!(TicketKey.id);
 debug_only!(WebhookRequest.app);

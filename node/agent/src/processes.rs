@@ -1,5 +1,5 @@
-//! The node's own two tenants of the holder, `control` and `ingress`: that they run, as the
-//! settings say, with the agent's build.
+//! Keeps the managed processes, control and the ingress, running with the current settings and
+//! binary.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,65 +18,64 @@ use fleet_supervisor::{
     EventKind, Limits, ProcessEvent, ProcessId, ProcessInfo, ProcessSpec, Refusal, Restart,
 };
 
-/// For control to hand leadership over and close its log.
+/// The time for control to transfer leadership and close its log.
 const CONTROL_GRACE: Duration = Duration::from_secs(10);
 
-/// For an ingress to end its requests when the node ends or leaves: the drain time of 30 s and some.
+/// The time for an ingress to finish its requests when the node stops or leaves: its 30 s drain
+/// time plus a margin.
 const INGRESS_GRACE: Duration = Duration::from_secs(35);
 
-/// The same when another one has taken its place: the hour that it takes itself at most, and some.
-const INGRESS_RETIRES: Duration = Duration::from_secs(62 * 60);
+/// The time for a replaced ingress to finish its requests: its own limit of one hour plus a margin.
+const INGRESS_RETIRE_GRACE: Duration = Duration::from_secs(62 * 60);
 
-/// For a new ingress to have a route table and serve.
+/// The time for a new ingress to receive a route table and start serving.
 const INGRESS_READY: Duration = Duration::from_secs(30);
 
-/// Ten times that of a frontend: requests of all go through the ingress, and a leader that is not
-/// heard in time is replaced.
+/// Ten times the weight of a frontend, because all requests pass through the ingress and a slow
+/// leader is replaced.
 const CPU_WEIGHT: u32 = 10 * Limits::CPU_WEIGHT;
 
-/// The names of the public sockets, as the ingress asks for them.
+/// The names under which the ingress receives the public sockets.
 const HTTP: &str = "http";
 const HTTPS: &str = "https";
 
 const CONTROL: &str = "control";
 const INGRESS: &str = "ingress-";
 
-/// Pause after the holder failed, before it is asked again.
+/// The delay after a failed request to the supervisor.
 const RETRY: Duration = Duration::from_secs(1);
 
-pub(super) struct Tenants {
-    holder: fleet_supervisor::Client,
+pub(super) struct ManagedProcesses {
+    supervisor: fleet_supervisor::Client,
     exe: PathBuf,
-    /// One change of the ingress at a time.
+    /// Serializes changes to the processes.
     changing: Mutex<()>,
 }
 
-impl Tenants {
-    pub(super) fn new(holder: fleet_supervisor::Client, exe: PathBuf) -> Self {
+impl ManagedProcesses {
+    pub(super) fn new(supervisor: fleet_supervisor::Client, exe: PathBuf) -> Self {
         Self {
-            holder,
+            supervisor,
             exe,
             changing: Mutex::default(),
         }
     }
 
-    /// Keeps the tenants of `node` running until dropped; dropped, they go on.
-    pub(super) async fn keep(&self, node: &Node, alarms: &Alarms) -> anyhow::Result<()> {
+    /// Keeps the processes of `node` running. They continue to run when this future is dropped.
+    pub(super) async fn keep_running(&self, node: &Node, alarms: &Alarms) -> anyhow::Result<()> {
         loop {
-            // Events first, then the look: nothing that happens in between is missed. The stream
-            // ends with the holder, and asking again starts a new one.
-            match self.holder.events().await {
+            // Subscribe before checking the processes, so that no event is missed. The stream ends
+            // when the supervisor exits, and the next request starts a new supervisor.
+            match self.supervisor.events().await {
                 Ok(mut events) => {
                     let follow = async {
                         while let Some(event) = events.recv().await {
-                            tell(&event);
+                            log_event(&event);
                             super::status::record(alarms, &event);
                         }
                     };
                     if let Err(error) = self.ensure(node).await {
-                        tracing::error!(
-                            "the processes of this node could not be started: {error:#}"
-                        );
+                        tracing::error!("cannot start the managed processes: {error:#}");
                         alarms.raise(ProblemKind::StartFailed, format!("{error:#}"));
                         // The other processes can fail meanwhile.
                         let _ = tokio::join!(
@@ -87,11 +86,14 @@ impl Tenants {
                     }
                     alarms.clear(ProblemKind::StartFailed);
                     follow.await;
-                    tracing::warn!("lost the holder; looking for it");
+                    tracing::warn!("lost the connection to the supervisor; reconnecting");
                 }
                 Err(error) => {
-                    tracing::error!(%error, "no holder");
-                    alarms.raise(ProblemKind::StartFailed, format!("no holder: {error}"));
+                    tracing::error!(%error, "cannot reach the supervisor");
+                    alarms.raise(
+                        ProblemKind::StartFailed,
+                        format!("cannot reach the supervisor:  {error}"),
+                    );
                     tokio::time::sleep(RETRY).await;
                 }
             }
@@ -107,7 +109,7 @@ impl Tenants {
             settings.as_bytes(),
             0o600,
         )
-        .context("failed writing the settings for the tenants")?;
+        .context("failed writing the settings for the managed processes")?;
         if node.settings.roles.has(Role::Control) {
             self.ensure_control(node)
                 .await
@@ -123,95 +125,98 @@ impl Tenants {
         Ok(())
     }
 
-    /// Starts a new ingress on the same sockets and lets the old one end its requests. Returns the
-    /// new one once it is ready.
+    /// Starts a new ingress on the same sockets and lets the old one finish its requests. Returns
+    /// the new one once it is ready.
     pub(super) async fn replace_ingress(&self, node: &Node) -> anyhow::Result<ProcessInfo> {
         let _changing = self.changing.lock().await;
         self.listen(node).await?;
-        let held = self.holder.list().await?;
-        let next = self.ingress_spec(node, next_number(&held))?;
-        let started = match serving(&held) {
-            Some(old) => self.holder.replace(&old.id, next).await,
-            None => self.holder.start(next).await,
+        let processes = self.supervisor.list().await?;
+        let next = self.ingress_spec(node, next_number(&processes))?;
+        let started = match serving(&processes) {
+            Some(old) => self.supervisor.replace(&old.id, next).await,
+            None => self.supervisor.start(next).await,
         };
         let started =
-            started.context("the new ingress did not become ready; the old one serves on")?;
-        self.forget_ended().await;
+            started.context("the new ingress did not become ready; the old one keeps serving")?;
+        self.forget_exited().await;
         self.close_unused(node).await;
         Ok(started)
     }
 
-    /// Ends both tenants, for a node that leaves its cluster.
-    pub(super) async fn end(&self) -> Result<(), fleet_supervisor::Error> {
+    /// Stops control and the ingress, when the node leaves its cluster.
+    pub(super) async fn stop_all(&self) -> Result<(), fleet_supervisor::Error> {
         let _changing = self.changing.lock().await;
-        let held = self.holder.list().await?;
-        let ends = held.iter().filter_map(|process| {
+        let processes = self.supervisor.list().await?;
+        let stops = processes.iter().filter_map(|process| {
             let grace = match process.id.as_str() {
                 CONTROL => CONTROL_GRACE,
                 id if id.starts_with(INGRESS) => INGRESS_GRACE,
                 _ => return None,
             };
             Some(async move {
-                self.holder.stop(&process.id, grace).await?;
-                self.holder.forget(&process.id).await
+                self.supervisor.stop(&process.id, grace).await?;
+                self.supervisor.forget(&process.id).await
             })
         });
-        // At once: ingresses that were replaced may still have requests.
-        futures::future::try_join_all(ends).await.map(drop)
+        // Stop them concurrently, because replaced ingresses may still have requests.
+        futures::future::try_join_all(stops).await.map(drop)
     }
 
-    /// Ends control and leaves it ended: it lets go of its log.
-    pub(super) async fn end_control(&self) -> Result<(), fleet_supervisor::Error> {
+    /// Stops control without restarting it, which releases its log.
+    pub(super) async fn stop_control(&self) -> Result<(), fleet_supervisor::Error> {
         let _changing = self.changing.lock().await;
-        let held = self.holder.list().await?;
-        for process in held.iter().filter(|process| process.id.as_str() == CONTROL) {
-            self.holder.stop(&process.id, CONTROL_GRACE).await?;
-            self.holder.forget(&process.id).await?;
+        let processes = self.supervisor.list().await?;
+        for process in processes
+            .iter()
+            .filter(|process| process.id.as_str() == CONTROL)
+        {
+            self.supervisor.stop(&process.id, CONTROL_GRACE).await?;
+            self.supervisor.forget(&process.id).await?;
         }
         Ok(())
     }
 
-    /// The tenants as the holder sees them.
+    /// Returns control and the live ingresses.
     pub(super) async fn list(&self) -> Result<Vec<ProcessInfo>, fleet_supervisor::Error> {
-        let held = self.holder.list().await?;
+        let processes = self.supervisor.list().await?;
         let ours = |process: &ProcessInfo| {
             process.id.as_str() == CONTROL || (is_ingress(process) && process.is_alive())
         };
-        Ok(held.into_iter().filter(ours).collect())
+        Ok(processes.into_iter().filter(ours).collect())
     }
 
     async fn ensure_control(&self, node: &Node) -> anyhow::Result<()> {
         let spec = self.spec(node, CONTROL, "control", CONTROL_GRACE)?;
         if !self.start_or_check(spec.clone()).await? {
-            tracing::info!("control runs another build or has other settings: restarting it");
-            self.holder.stop(&spec.id, CONTROL_GRACE).await?;
-            self.holder.forget(&spec.id).await?;
-            self.holder.start(spec).await?;
+            tracing::info!("restarting control because its binary or settings changed");
+            self.supervisor.stop(&spec.id, CONTROL_GRACE).await?;
+            self.supervisor.forget(&spec.id).await?;
+            self.supervisor.start(spec).await?;
         }
         Ok(())
     }
 
     async fn ensure_ingress(&self, node: &Node) -> anyhow::Result<()> {
-        let held = self.holder.list().await?;
-        let Some(old) = serving(&held) else {
-            self.holder
-                .start(self.ingress_spec(node, next_number(&held))?)
+        let processes = self.supervisor.list().await?;
+        let Some(old) = serving(&processes) else {
+            self.supervisor
+                .start(self.ingress_spec(node, next_number(&processes))?)
                 .await?;
-            self.forget_ended().await;
+            self.forget_exited().await;
             return Ok(());
         };
         let same = self.ingress_spec(node, number(old).unwrap_or_default())?;
         if !self.start_or_check(same).await? {
-            tracing::info!("the ingress runs another build or has other settings: replacing it");
-            let next = self.ingress_spec(node, next_number(&held))?;
-            self.holder.replace(&old.id, next).await?;
+            tracing::info!("replacing the ingress because its binary or settings changed");
+            let next = self.ingress_spec(node, next_number(&processes))?;
+            self.supervisor.replace(&old.id, next).await?;
         }
         Ok(())
     }
 
     /// Starts a process unless it is running. Returns whether it has this spec and the agent's build.
     async fn start_or_check(&self, spec: ProcessSpec) -> Result<bool, fleet_supervisor::Error> {
-        match self.holder.start(spec).await {
+        match self.supervisor.start(spec).await {
             Ok(process) => Ok(!runs_other_build(process.pid).await),
             Err(error) if error.refusal() == Some(Refusal::Conflict) => Ok(false),
             Err(error) => Err(error),
@@ -220,35 +225,34 @@ impl Tenants {
 
     async fn listen(&self, node: &Node) -> anyhow::Result<()> {
         let address = node.settings.http_listen;
-        let bound = self.holder.listen(HTTP, address).await;
+        let bound = self.supervisor.listen(HTTP, address).await;
         bound.with_context(|| format!("failed listening on {address}"))?;
         if let Some(address) = node.settings.https_listen {
-            let bound = self.holder.listen(HTTPS, address).await;
+            let bound = self.supervisor.listen(HTTPS, address).await;
             bound.with_context(|| {
-                format!("failed listening on {address} (https_listen = \"off\" does without)")
+                format!("failed listening on {address} (https_listen = \"off\" disables HTTPS)")
             })?;
         }
         Ok(())
     }
 
-    /// Clients of a port that nobody serves any more are refused, and do not wait.
+    /// Closes a port that is no longer served, so that its clients are refused instead of waiting.
     async fn close_unused(&self, node: &Node) {
         if node.settings.https_listen.is_none()
-            && let Err(error) = self.holder.let_go(HTTPS).await
+            && let Err(error) = self.supervisor.close_listener(HTTPS).await
         {
-            tracing::warn!(%error, "the port of HTTPS stays open for now");
+            tracing::warn!(%error, "cannot close the HTTPS port");
         }
     }
 
-    /// Records of ingresses that have ended are of no use; one that cannot be dropped now is
-    /// dropped the next time.
-    async fn forget_ended(&self) {
-        let held = self.holder.list().await.unwrap_or_default();
-        for ended in held
+    /// Deletes the records of exited ingresses. A failure is retried on the next call.
+    async fn forget_exited(&self) {
+        let processes = self.supervisor.list().await.unwrap_or_default();
+        for exited in processes
             .iter()
             .filter(|process| is_ingress(process) && !process.is_alive())
         {
-            let _ = self.holder.forget(&ended.id).await;
+            let _ = self.supervisor.forget(&exited.id).await;
         }
     }
 
@@ -264,7 +268,7 @@ impl Tenants {
         spec.listeners.extend(https);
         spec.notify = true;
         spec.ready_within = INGRESS_READY;
-        spec.retire_grace = Some(INGRESS_RETIRES);
+        spec.retire_grace = Some(INGRESS_RETIRE_GRACE);
         Ok(spec)
     }
 
@@ -294,8 +298,7 @@ impl Tenants {
     }
 }
 
-/// Version and settings are told only so that specs differ when these do: the holder starts an
-/// equal spec once.
+/// The version and settings are included only to make the spec change when they do.
 fn environment(settings: &str) -> BTreeMap<String, String> {
     let digest = Sha256::digest(settings.as_bytes());
     let digest: String = digest
@@ -327,26 +330,32 @@ fn number(process: &ProcessInfo) -> Option<u64> {
     process.id.as_str().strip_prefix(INGRESS)?.parse().ok()
 }
 
-/// The ingress to keep: the newest that lives and was not told to end.
-fn serving(held: &[ProcessInfo]) -> Option<&ProcessInfo> {
-    let lives = |process: &&ProcessInfo| {
+/// Returns the newest ingress that is alive and not stopping.
+fn serving(processes: &[ProcessInfo]) -> Option<&ProcessInfo> {
+    let active = |process: &&ProcessInfo| {
         process.is_alive()
             && !matches!(
                 process.phase,
                 fleet_supervisor::Phase::Stopping | fleet_supervisor::Phase::Clearing
             )
     };
-    held.iter()
+    processes
+        .iter()
         .filter(|process| is_ingress(process))
-        .filter(lives)
+        .filter(active)
         .max_by_key(|process| number(process))
 }
 
-fn next_number(held: &[ProcessInfo]) -> u64 {
-    held.iter().filter_map(number).max().unwrap_or_default() + 1
+fn next_number(processes: &[ProcessInfo]) -> u64 {
+    processes
+        .iter()
+        .filter_map(number)
+        .max()
+        .unwrap_or_default()
+        + 1
 }
 
-fn tell(event: &ProcessEvent) {
+fn log_event(event: &ProcessEvent) {
     let id = event.process.id.as_str();
     if id != CONTROL && !id.starts_with(INGRESS) {
         return;
@@ -355,18 +364,14 @@ fn tell(event: &ProcessEvent) {
     match event.kind {
         EventKind::Started => tracing::info!(process, pid, "started"),
         EventKind::Ready => tracing::debug!(process, pid, "ready"),
-        EventKind::Exited => tracing::info!(process, "ended"),
-        EventKind::Restarting { pause } => {
-            let exit = event
-                .process
-                .exit
-                .as_ref()
-                .map(|exit| exit.status.to_string());
+        EventKind::Exited => tracing::info!(process, "exited"),
+        EventKind::Restarting => {
+            let exit = event.process.exit.as_ref().map(ToString::to_string);
             tracing::warn!(
                 process,
                 exit,
-                ?pause,
-                "ended by itself and is started again"
+                pause = ?event.restart_in,
+                "exited unexpectedly; restarting"
             );
         }
     }

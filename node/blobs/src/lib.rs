@@ -16,7 +16,6 @@
 pub mod archive;
 pub mod client;
 pub mod digest;
-pub mod image;
 mod locks;
 pub mod receive;
 pub mod send;

@@ -1,19 +1,19 @@
 //! The keeper creates one container, is the parent of its PID 1, and ends with its status.
 //!
 //! It has no cleanup to miss when it is killed. Its mounts and the OCI runtime's state exist only in its
-//! mount namespace, and the container stays in its cgroup, which the holder kills and removes.
+//! mount namespace, and the container stays in its cgroup, which the supervisor kills and removes.
 
 mod cgroups;
 mod config;
 mod console;
 mod enter;
+mod event_loop;
 pub(crate) mod init;
 mod mounts;
 pub(crate) mod oci_runtime;
 mod program;
 mod rootfs;
 mod security;
-mod supervise;
 mod user;
 
 use std::{
@@ -52,7 +52,7 @@ struct Container<'a> {
 pub(crate) fn run(spec: &Spec) -> Result<ExitStatus, Error> {
     let container = Container::create(spec)?;
     let proxy = container.connect()?;
-    let status = event_loop()?.block_on(supervise::run(&container))?;
+    let status = event_loop()?.block_on(event_loop::run(&container))?;
     record_status(&spec.directory, status);
     if let Some(proxy) = proxy {
         proxy.finish();
@@ -75,7 +75,7 @@ pub fn record_status(directory: &Path, status: ExitStatus) {
     let _ = fs::write(directory.join(STATUS_FILE), status.into_raw().to_string());
 }
 
-/// How the container with this [directory](Spec::directory) ended, for when no holder saw it.
+/// How the container with this [directory](Spec::directory) ended, for when no supervisor saw it.
 #[must_use]
 pub fn recorded_status(directory: &Path) -> Option<ExitStatus> {
     let text = fs::read_to_string(directory.join(STATUS_FILE)).ok()?;
@@ -159,7 +159,7 @@ fn configure_process() -> io::Result<()> {
     allow_reopening(io::stderr().as_fd())
 }
 
-/// Lets every user of the container open `/dev/stdout` and `/dev/stderr`. The holder's FIFOs are in a
+/// Lets every user of the container open `/dev/stdout` and `/dev/stderr`. The supervisor's FIFOs are in a
 /// directory that only root can enter.
 fn allow_reopening(output: BorrowedFd<'_>) -> io::Result<()> {
     if FileType::from_raw_mode(rustix::fs::fstat(output)?.st_mode) == FileType::Fifo {

@@ -1,6 +1,6 @@
 //! Runs one container: root file system, OCI runtime and network.
 //!
-//! The worker describes a container in a [`Spec`], and the holder starts `fleetd keep` with it. That
+//! The worker describes a container in a [`Spec`], and the supervisor starts `fleetd keep` with it. That
 //! process, the keeper, lives as long as the container. See `docs/containers.md`.
 
 mod error;
@@ -11,7 +11,6 @@ mod probe;
 pub mod proxy;
 mod signal;
 mod spec;
-mod sys;
 
 use std::{
     env,
@@ -19,6 +18,8 @@ use std::{
     os::unix::process::ExitStatusExt as _,
     process::{ExitCode, ExitStatus},
 };
+
+use fleet_supervisor::container as sys;
 
 pub use self::{
     error::Error,
@@ -51,7 +52,7 @@ pub fn dispatch() -> Option<ExitCode> {
     ))
 }
 
-/// Ends this process as another one ended, so that the holder reports the same status.
+/// Ends this process as another one ended, so that the supervisor reports the same status.
 #[must_use]
 pub fn exit_like(status: ExitStatus) -> ExitCode {
     if let Some(signal) = status.signal() {

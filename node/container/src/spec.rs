@@ -1,4 +1,4 @@
-//! The keeper's input. It is passed in the environment, which only root can read and which the holder
+//! The keeper's input. It is passed in the environment, which only root can read and which the supervisor
 //! does not write to disk.
 
 use std::{
@@ -25,7 +25,7 @@ const APP_PREFIX: &str = "FLEET_KEEPER_ENV_";
 /// One container.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Spec {
-    /// The holder's name for the keeper and its cgroups.
+    /// The supervisor's name for the keeper and its cgroups.
     pub name: String,
     /// Holds the writable layer, the exec socket and the exit status. The keeper creates it; the caller
     /// removes it.

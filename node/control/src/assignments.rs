@@ -1,33 +1,34 @@
-//! What a worker shall run, derived from the state.
+//! Derives the assignments of a worker from the state.
 
 mod job;
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use fleet_images::ImageConfig;
 use fleet_model::{
     State,
+    assignment::{
+        Artefact, AssignedImage, Assignment, CheckKind, Desired, HealthCheck, RepeatedCheck,
+    },
     build::Build,
-    frontend::{Desired, Frontend},
+    frontend::{self, Frontend},
     ids::{Digest, FrontendId, LoadedKey, NodeId, ServiceName},
     image::Image,
-    manifest::{Health, Liveness, Manifest, Resources, Run, Service, Startup, Timings},
+    job::Job,
+    manifest::{Manifest, Service, Timings},
     node::{Node, Role},
     release::Variables,
     route,
 };
-use fleet_proto::internal::{
-    self, Artefact, AssignedImage, Assignment, AssignmentDelta, CommandWords, FullAssignments,
-    HealthCheck, Limits, RepeatedCheck, assignment, health_check, worker_order::Order,
-};
+use fleet_proto::internal::{AssignmentDelta, FullAssignments, worker_order::Order};
+use fleet_wire::Wire as _;
 use imbl::OrdSet;
 
-use fleet_wire::Wire as _;
-
-/// What was last said to a worker of each of its frontends and jobs. Everything else of an
-/// assignment is fixed when it is placed.
+/// The last instruction sent to a worker for each of its frontends and jobs. The rest of an
+/// assignment does not change after placement.
 #[derive(Debug, Default)]
-pub(super) struct Said(BTreeMap<FrontendId, Instruction>);
+pub(super) struct SentAssignments(BTreeMap<FrontendId, Instruction>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Instruction {
@@ -37,42 +38,64 @@ enum Instruction {
     Stop,
 }
 
-impl Said {
-    /// Everything, for the beginning of a session.
-    pub(super) fn full(state: &State, node: NodeId) -> (Self, Order) {
-        let said = Self::of(state, node);
-        let assignments = said.0.keys().filter_map(|id| assignment(state, *id));
-        let assignments = assignments.collect();
-        (said, Order::Full(FullAssignments { assignments }))
+impl Instruction {
+    fn for_frontend(frontend: &Frontend) -> Self {
+        match frontend.desired {
+            frontend::Desired::Stop => Self::Stop,
+            // A withdrawn frontend keeps running. It is only removed from the route table.
+            frontend::Desired::Run | frontend::Desired::Withdrawn { .. } => Self::Run,
+        }
     }
 
-    /// What changed since; `None` when nothing did.
+    fn for_job(job: &Job) -> Self {
+        match (&job.stopping, job.started) {
+            (Some(_), _) => Self::Stop,
+            (None, Some(_)) => Self::Run,
+            (None, None) => Self::Prepare,
+        }
+    }
+
+    fn desired(self) -> Desired {
+        match self {
+            Self::Prepare | Self::Run => Desired::Run,
+            Self::Stop => Desired::Stop,
+        }
+    }
+}
+
+impl SentAssignments {
+    /// Returns all assignments of `node`, for the start of a session.
+    pub(super) fn full(state: &State, node: NodeId) -> (Self, Order) {
+        let sent = Self::current(state, node);
+        let assignments = encode(state, sent.0.keys());
+        (sent, Order::Full(FullAssignments { assignments }))
+    }
+
+    /// Returns the changes since the last order, if there are any.
     pub(super) fn delta(&mut self, state: &State, node: NodeId) -> Option<Order> {
-        let now = Self::of(state, node);
-        let upserts: Vec<Assignment> = now
-            .0
-            .iter()
-            .filter(|(id, desired)| self.0.get(*id) != Some(*desired))
-            .filter_map(|(id, _)| assignment(state, *id))
-            .collect();
+        let now = Self::current(state, node);
+        let changed = now.0.keys().filter(|id| self.0.get(id) != now.0.get(id));
+        let upserts = encode(state, changed);
         let gone = self.0.keys().filter(|id| !now.0.contains_key(*id));
         let removals: Vec<u64> = gone.map(|id| id.0).collect();
         *self = now;
-        let news = !upserts.is_empty() || !removals.is_empty();
-        news.then_some(Order::Delta(AssignmentDelta { upserts, removals }))
+        let has_changes = !upserts.is_empty() || !removals.is_empty();
+        has_changes.then_some(Order::Delta(AssignmentDelta { upserts, removals }))
     }
 
-    fn of(state: &State, node: NodeId) -> Self {
-        let order = |frontend: &Frontend| match frontend.desired {
-            Desired::Stop => Instruction::Stop,
-            // A withdrawn frontend runs on: leaving the route table is the ingress's business.
-            Desired::Run | Desired::Withdrawn { .. } => Instruction::Run,
-        };
-        let frontends = state.frontends_on(node).map(|f| (f.id, order(f)));
+    fn current(state: &State, node: NodeId) -> Self {
+        let frontends = state.frontends_on(node);
+        let frontends = frontends.map(|f| (f.id, Instruction::for_frontend(f)));
         let jobs = state.jobs.active_on(node);
-        let jobs = jobs.map(|job| (job.id, job::instruction(job)));
+        let jobs = jobs.map(|job| (job.id, Instruction::for_job(job)));
         Self(frontends.chain(jobs).collect())
     }
+}
+
+fn encode<'a>(state: &State, ids: impl Iterator<Item = &'a FrontendId>) -> Vec<Bytes> {
+    ids.filter_map(|id| assignment(state, *id))
+        .map(|assignment| assignment.encode().into())
+        .collect()
 }
 
 fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {
@@ -82,7 +105,7 @@ fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {
     let (key, service) = (&frontend.loaded, &frontend.service);
     let loaded = state.loaded.get(key)?;
     let build = state.builds.get(&loaded.build)?;
-    let mut base = of_service(
+    let mut base = service_assignment(
         state,
         key,
         build,
@@ -91,24 +114,20 @@ fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {
         service,
     )?;
     if let Some(environment) = state.environments.get(&key.environment) {
-        base.limits = Some(limits(loaded.limits(service, &environment.settings)));
+        base.limits = loaded.limits(service, &environment.settings).into();
     }
-    let desired = match frontend.desired {
-        Desired::Run | Desired::Withdrawn { .. } => assignment::Desired::Run,
-        Desired::Stop => assignment::Desired::Stop,
-    };
     Some(Assignment {
-        frontend_id: id.0,
+        id,
         release_name: loaded.name.clone(),
         slot: frontend.slot,
         incarnation: u32::try_from(frontend.incarnation).unwrap_or(u32::MAX),
-        desired: desired.into(),
+        desired: Instruction::for_frontend(frontend).desired(),
         ..base
     })
 }
 
-/// The part of an assignment that is the same for all frontends of a service.
-fn of_service(
+/// Returns the part of an assignment that all frontends of a service share. The caller sets the id.
+fn service_assignment(
     state: &State,
     key: &LoadedKey,
     build: &Build,
@@ -118,6 +137,7 @@ fn of_service(
 ) -> Option<Assignment> {
     let service = manifest.services.get(name)?;
     let image = build.image_of(name);
+    let artefact = artefact(state, &build.digest, build.size, &build.replicas);
     let assigned = |image| assigned_image(state, build, image);
     let environment = state.environments.get(&key.environment);
     Some(Assignment {
@@ -126,29 +146,32 @@ fn of_service(
         environment_created_unix_ms: environment.map_or(0, |environment| environment.created.0),
         release_id: key.release.to_string(),
         service: name.to_string(),
-        artefact: Some(artefact(state, &build.digest, build.size, &build.replicas)),
-        command: service.command.as_ref().map(command),
+        command: service.command.clone(),
         variables: manifest.variables_of(name, variables),
         wants_port: service.port.is_some(),
-        health: Some(
-            image
-                .and_then(|image| healthcheck(service, image))
-                .unwrap_or_else(|| health(service)),
-        ),
-        termination_grace_ms: service.termination_grace.0,
-        limits: Some(limits(service.limits)),
+        health: image
+            .and_then(|image| image_health_check(service, image))
+            .unwrap_or_else(|| health_check(service)),
+        termination_grace: service.termination_grace.into(),
+        limits: service.limits.into(),
         build_id: build.id.to_string(),
         build_description: build.message.clone(),
-        init_step: service.init_step.as_ref().map(command),
-        post_start: service.lifecycle.post_start.as_ref().map(command),
-        pre_stop: service.lifecycle.pre_stop.as_ref().map(command),
-        liveness: service.liveness.as_ref().map(liveness),
-        startup: service.startup.as_ref().map(startup),
+        init_step: service.init_step.clone(),
+        post_start: service.lifecycle.post_start.clone(),
+        pre_stop: service.lifecycle.pre_stop.clone(),
+        liveness: service
+            .liveness
+            .as_ref()
+            .map(|check| repeated_check(Some(&check.path), check.timings)),
+        startup: service
+            .startup
+            .as_ref()
+            .map(|check| repeated_check(check.path.as_ref(), check.timings)),
         agent: service.agent,
         singleton: service.singleton,
         image: image.map(assigned),
         init_image: build.init_image_of(name).map(assigned),
-        manifest_port: service.port.as_ref().map_or(0, |port| port.number.into()),
+        manifest_port: service.port.as_ref().map(|port| port.number),
         directory: service
             .runtime
             .directory
@@ -160,141 +183,89 @@ fn of_service(
             .filter(|_| service.public())
             .map(|environment| route::public_host(state, environment, name, service))
             .unwrap_or_default(),
-        security: Some(service.runtime.security.encode().into()),
-        ..Assignment::default()
+        security: service.runtime.security.clone(),
+        ..Assignment::new(FrontendId(0), artefact)
     })
 }
 
-/// An object with all control nodes, its holders first: the others may have copied it by the time
-/// they are asked.
+/// Lists all control nodes as replicas, starting with those known to have the blob. The others may
+/// have copied it by the time the worker asks.
 pub(super) fn artefact(
     state: &State,
     digest: &Digest,
     size: u64,
-    holders: &OrdSet<NodeId>,
+    replicas: &OrdSet<NodeId>,
 ) -> Artefact {
     let mut nodes: Vec<&Node> = state.nodes_with(Role::Control).collect();
-    nodes.sort_by_key(|node| !holders.contains(&node.id));
+    nodes.sort_by_key(|node| !replicas.contains(&node.id));
     Artefact {
-        sha256: digest.to_string(),
+        digest: digest.clone(),
         size_bytes: size,
-        holders: nodes.iter().map(|node| node.address.clone()).collect(),
+        replicas: nodes.iter().map(|node| node.address.clone()).collect(),
     }
 }
 
 fn assigned_image(state: &State, build: &Build, image: &Image) -> AssignedImage {
     let layers = image.layers.iter().filter_map(|layer| build.layer(layer));
     AssignedImage {
-        config: image.config.to_string(),
+        config: image.config.clone(),
         layers: layers
             .map(|layer| artefact(state, &layer.digest, layer.size, &layer.replicas))
             .collect(),
     }
 }
 
-/// HEALTHCHECK of the image, unless the manifest has its own check.
-fn healthcheck(service: &Service, image: &Image) -> Option<HealthCheck> {
+/// Returns the HEALTHCHECK of the image, unless the manifest has its own check.
+fn image_health_check(service: &Service, image: &Image) -> Option<HealthCheck> {
     if service.runtime.overrides_healthcheck {
         return None;
     }
     let check = ImageConfig::parse(image.config.as_bytes())
         .ok()?
         .healthcheck?;
-    let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     // Docker calls a container unhealthy when this time has passed without a success.
     let allowed = check
         .interval
         .saturating_mul(check.retries)
         .saturating_add(check.start_period);
     Some(HealthCheck {
-        kind: health_check::Kind::Command.into(),
+        kind: CheckKind::Command,
         path: String::new(),
-        interval_ms: millis(check.interval),
-        timeout_ms: millis(check.timeout),
-        start_deadline_ms: millis(allowed).max(service.health.start_deadline.0),
+        interval: check.interval,
+        timeout: check.timeout,
+        start_deadline: allowed.max(service.health.start_deadline.into()),
         argv: check.argv,
         retries: check.retries,
     })
 }
 
-fn limits(resources: Resources) -> Limits {
-    let Resources {
-        cpu_millicores,
-        memory_bytes,
-    } = resources;
-    Limits {
-        memory_bytes: memory_bytes.unwrap_or_default(),
-        cpu_millicores: cpu_millicores.unwrap_or_default(),
-        pids: 0,
-    }
-}
-
-pub(super) fn command(run: &Run) -> internal::Command {
-    let command = match run {
-        Run::Shell(line) => internal::command::Command::Line(line.clone()),
-        Run::Argv(words) => internal::command::Command::Words(CommandWords {
-            words: words.clone(),
-        }),
-    };
-    internal::Command {
-        command: Some(command),
-    }
-}
-
-fn health(service: &Service) -> HealthCheck {
-    let Health {
-        path,
-        grpc,
-        interval,
-        timeout,
-        start_deadline,
-    } = &service.health;
-    let (kind, path) = match (&service.port, path) {
-        (None, _) => (health_check::Kind::Unspecified, None),
-        (Some(_), _) if *grpc => (health_check::Kind::Grpc, None),
-        (Some(_), Some(path)) => (health_check::Kind::Http, Some(path)),
-        (Some(_), None) => (health_check::Kind::Tcp, None),
+fn health_check(service: &Service) -> HealthCheck {
+    let health = &service.health;
+    let (kind, path) = match (&service.port, &health.path) {
+        (None, _) => (CheckKind::Settle, None),
+        (Some(_), _) if health.grpc => (CheckKind::Grpc, None),
+        (Some(_), Some(path)) => (CheckKind::Http, Some(path)),
+        (Some(_), None) => (CheckKind::Tcp, None),
     };
     HealthCheck {
-        kind: kind.into(),
+        kind,
         path: path.cloned().unwrap_or_default(),
-        interval_ms: interval.0,
-        timeout_ms: timeout.0,
-        start_deadline_ms: start_deadline.0,
+        interval: health.interval.into(),
+        timeout: health.timeout.into(),
+        start_deadline: health.start_deadline.into(),
         ..HealthCheck::default()
     }
 }
 
-fn liveness(check: &Liveness) -> RepeatedCheck {
-    let Liveness { path, timings } = check;
-    repeated(Some(path), *timings)
-}
-
-fn startup(check: &Startup) -> RepeatedCheck {
-    let Startup { path, timings } = check;
-    repeated(path.as_ref(), *timings)
-}
-
-fn repeated(path: Option<&String>, timings: Timings) -> RepeatedCheck {
-    let Timings {
-        grace,
-        interval,
-        timeout,
-        success,
-        failure,
-    } = timings;
-    let kind = match path {
-        Some(_) => health_check::Kind::Http,
-        None => health_check::Kind::Tcp,
-    };
+fn repeated_check(path: Option<&String>, timings: Timings) -> RepeatedCheck {
     RepeatedCheck {
-        kind: kind.into(),
+        kind: path.map_or(CheckKind::Tcp, |_| CheckKind::Http),
         path: path.cloned().unwrap_or_default(),
-        grace_ms: grace.0,
-        interval_ms: interval.0,
-        timeout_ms: timeout.0,
-        success,
-        failure,
+        grace: timings.grace.into(),
+        interval: timings.interval.into(),
+        timeout: timings.timeout.into(),
+        success: timings.success,
+        failure: timings.failure,
     }
 }
 

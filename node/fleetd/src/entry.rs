@@ -28,7 +28,7 @@ pub(crate) fn with_runtime(
         .build();
     let runtime = runtime.context("failed starting the runtime")?;
     let outcome = runtime.block_on(process);
-    // What is still running was told to end and is not waited for.
+    // Do not wait for blocking tasks that are still running.
     runtime.shutdown_background();
     outcome
 }

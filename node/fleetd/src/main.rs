@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _};
 use fleet_local::config::{Node, Process, Run, Settings};
 use fleet_local::{telemetry, version};
-use fleet_worker::runtime::workshop::BUILD_IMAGE;
+use fleet_worker::BUILD_IMAGE;
 
 /// `./dev` sets the variable to the version and the commit.
 const VERSION: &str = match option_env!("FLEET_BUILD_VERSION") {
@@ -57,12 +57,10 @@ fn build_image() -> Option<ExitCode> {
 }
 
 fn dispatch(run: Run) -> anyhow::Result<()> {
-    let settings = Settings::load(&run.flags).context("the settings are not usable")?;
+    let settings = Settings::load(&run.flags).context("invalid settings")?;
     match run.process {
-        // Without a runtime: nothing may run between its clone and its exec but its own thread.
-        Some(Process::Hold) => Ok(fleet_supervisor::run(fleet_supervisor::HoldArgs {
-            data_dir: settings.data_dir,
-        })?),
+        // No tokio runtime: the supervisor must stay single-threaded to clone safely.
+        Some(Process::Hold) => Ok(fleet_supervisor::run(&settings.data_dir)?),
         Some(Process::Control) => entry::control(settings),
         Some(Process::Ingress) => entry::with_runtime(fleet_ingress::run(&Node::load(settings)?)),
         Some(Process::Stop) => entry::stop(&settings),

@@ -1,4 +1,4 @@
-//! The process runtime: frontends as the worker runs them, under a real holder.
+//! Tests the worker's runtime with a real supervisor.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
@@ -14,28 +14,32 @@ mod sessions;
 use std::{
     fs,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
-    path::{Path, PathBuf},
+    path::Path,
     time::Duration,
 };
 
-use fleet_supervisor::Client;
-use fleet_worker::runtime::{
-    Command, Error, ExitStatus, FrontendKey, FrontendSpec, Limits, Program, Runtime as _, Step,
-    process::{ProcessRuntime, UIDS},
+use fleet_model::{
+    assignment::{Artefact, Limits},
+    ids::FrontendId,
+    manifest::Run,
 };
+use fleet_supervisor::{Client, ExitStatus};
+use fleet_worker::{Found, Launch, Runtime, RuntimeError, Step, UIDS};
 use tempfile::TempDir;
+
+use self::harness::as_step;
 
 struct Node {
     dir: TempDir,
-    holder: Client,
-    runtime: ProcessRuntime,
-    holder_pid: u32,
+    supervisor: Client,
+    runtime: Runtime,
+    supervisor_pid: u32,
 }
 
-/// A test that failed must not leave its processes behind: SIGTERM to the holder ends all.
+/// SIGTERM makes the supervisor stop all processes, in case the test failed.
 impl Drop for Node {
     fn drop(&mut self) {
-        let kill = format!("kill -TERM {} 2>/dev/null", self.holder_pid);
+        let kill = format!("kill -TERM {} 2>/dev/null", self.supervisor_pid);
         drop(
             std::process::Command::new("/bin/sh")
                 .args(["-c", &kill])
@@ -49,87 +53,84 @@ impl Node {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let data_dir = dir.path().join("node");
-        let holder = Client::ensure(&data_dir, Path::new(env!("CARGO_BIN_EXE_fleetd")))
+        let supervisor = Client::ensure(&data_dir, Path::new(env!("CARGO_BIN_EXE_fleetd")))
             .await
             .unwrap();
-        let holder_pid = holder.ping().await.unwrap().pid;
-        let runtime = ProcessRuntime::new(holder.clone(), data_dir, UIDS, harness::settings())
+        let supervisor_pid = supervisor.ping().await.unwrap().pid;
+        let runtime = Runtime::new(supervisor.clone(), data_dir, UIDS, harness::settings())
             .await
             .unwrap();
         Self {
             dir,
-            holder,
+            supervisor,
             runtime,
-            holder_pid,
+            supervisor_pid,
         }
     }
 
-    /// Code of a release with these files, root's and read-only.
-    fn code(&self, files: &[(&str, &str)]) -> PathBuf {
-        let code = self.dir.path().join("node/worker/code");
+    /// Writes an unpacked artefact with these files.
+    fn code(&self, files: &[(&str, &str)]) -> Artefact {
+        let artefact = harness::artefact();
+        let artefacts = self.dir.path().join("node/worker/artefacts");
+        let code = artefacts.join(artefact.digest.as_str());
         fs::create_dir_all(&code).unwrap();
         for (name, text) in files {
             fs::write(code.join(name), text).unwrap();
             fs::set_permissions(code.join(name), fs::Permissions::from_mode(0o755)).unwrap();
         }
-        code
+        artefact
     }
 
-    async fn run(&self, id: u64, command: Command, code: PathBuf) -> Result<Vec<String>, Error> {
+    async fn run(
+        &self,
+        id: u64,
+        command: Run,
+        code: Artefact,
+    ) -> Result<Vec<String>, RuntimeError> {
         let mut exits = self.runtime.exits().await?;
-        let prepared = self.runtime.prepare(spec(id, command, code)).await?;
+        let prepared = self.runtime.prepare(&spec(id, command, code))?;
         let started = self.runtime.start(prepared).await?;
         if started.exit.is_none() {
-            let exited = tokio::time::timeout(Duration::from_secs(30), exits.recv())
+            let (exited, exit) = tokio::time::timeout(Duration::from_secs(30), exits.recv())
                 .await
                 .unwrap()
                 .unwrap();
             assert_eq!(
-                (exited.id, exited.exit.status),
-                (FrontendKey(id), ExitStatus::Code(0)),
-                "{exited:?}"
+                (exited, exit.status()),
+                (FrontendId(id), ExitStatus::Code(0)),
+                "{exit:?}"
             );
-            return Ok(exited.exit.last_lines);
+            return Ok(exit.output);
         }
-        Ok(started.exit.unwrap().last_lines)
+        Ok(started.exit.unwrap().output)
     }
 
     async fn finish(self) {
-        self.holder.shutdown_all(Duration::ZERO).await.unwrap();
+        self.supervisor.shutdown_all(Duration::ZERO).await.unwrap();
     }
 }
 
-fn spec(id: u64, command: Command, code: PathBuf) -> FrontendSpec {
+fn spec(id: u64, command: Run, code: Artefact) -> Launch {
     let port = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
         .unwrap()
         .port();
-    let env = [("PORT".to_owned(), port.to_string())].into();
-    let limits = Limits {
+    let mut launch = harness::new_launch(FrontendId(id), code);
+    launch.port = Some(port);
+    launch.assignment.command = Some(command);
+    launch.assignment.termination_grace = Duration::from_secs(30);
+    launch.assignment.limits = Limits {
         memory_bytes: Some(64 << 20),
         cpu_millicores: Some(1000),
         pids: Some(20),
+        ..Limits::default()
     };
-    FrontendSpec {
-        id: FrontendKey(id),
-        program: Program::Process {
-            directory: code.clone(),
-            code,
-            command,
-        },
-        env,
-        port: Some(port),
-        manifest_port: None,
-        limits,
-        termination_grace: Duration::from_secs(30),
-        singleton: false,
-        job: None,
-    }
+    launch
 }
 
-fn line(line: &str) -> Command {
-    Command::Line(line.into())
+fn line(line: &str) -> Run {
+    Run::Shell(line.into())
 }
 
 #[tokio::test]
@@ -155,10 +156,10 @@ async fn a_frontend_runs_its_code_with_its_variables_and_its_own_directories() {
     if capabilities.own_uids {
         assert_eq!(found.uid(), UIDS.start + 7);
     }
-    node.runtime.remove(FrontendKey(7)).await.unwrap();
-    node.runtime.remove(FrontendKey(7)).await.unwrap();
+    node.runtime.remove(FrontendId(7)).await.unwrap();
+    node.runtime.remove(FrontendId(7)).await.unwrap();
     assert!(!home.exists());
-    assert!(node.runtime.adopt().await.unwrap().is_empty());
+    assert!(node.runtime.inventory().await.unwrap().is_empty());
     node.finish().await;
 }
 
@@ -192,64 +193,66 @@ async fn interpreters_work_inside_the_sandbox() {
 }
 
 #[tokio::test]
-async fn an_order_repeated_by_a_new_agent_starts_nothing() {
+async fn a_start_repeated_by_a_new_agent_has_no_effect() {
     let node = Node::start().await;
     let code = node.code(&[]);
-    let order = spec(3, line("sleep 1000"), code.clone());
-    let order = || order.clone();
-    let prepared = node.runtime.prepare(order()).await.unwrap();
+    let launch = spec(3, line("sleep 1000"), code.clone());
+    let prepared = node.runtime.prepare(&launch).unwrap();
     let first = node.runtime.start(prepared).await.unwrap();
 
-    let after = ProcessRuntime::new(
-        node.holder.clone(),
+    let after = Runtime::new(
+        node.supervisor.clone(),
         node.dir.path().join("node"),
         UIDS,
         harness::settings(),
     )
     .await
     .unwrap();
-    assert_eq!(after.adopt().await.unwrap(), std::slice::from_ref(&first));
-    let prepared = after.prepare(order()).await.unwrap();
+    let running = Found::Running {
+        pid: first.pid.unwrap(),
+        started_unix_ms: first.started_at.unwrap().0,
+    };
+    assert_eq!(
+        after.inventory().await.unwrap(),
+        [(FrontendId(3), running)].into()
+    );
+    let prepared = after.prepare(&launch).unwrap();
     assert_eq!(after.start(prepared).await.unwrap(), first);
-    // Even an order that says something else: the id has been used.
+    // A different command starts nothing either, because the id has been used.
     let prepared = after
-        .prepare(spec(3, line("sleep 1001"), code.clone()))
-        .await
+        .prepare(&spec(3, line("sleep 1001"), code.clone()))
         .unwrap();
     assert_eq!(after.start(prepared).await.unwrap(), first);
 
-    let usage = after
-        .usage(&[FrontendKey(3), FrontendKey(4)])
-        .await
-        .unwrap();
+    let usage = after.usage(&[FrontendId(3), FrontendId(4)]).await.unwrap();
     assert_eq!(usage.len(), 1);
     assert_eq!(usage[0].processes, 1, "{usage:?}");
     let exit = after
-        .stop(FrontendKey(3), Duration::from_secs(10))
+        .stop(FrontendId(3), Duration::from_secs(10))
         .await
         .unwrap();
     assert_eq!(
-        exit.status,
+        exit.status(),
         ExitStatus::Signal(15),
         "SIGTERM reached the program itself"
     );
     assert!(matches!(
-        after.stop(FrontendKey(4), Duration::ZERO).await,
-        Err(Error::Unknown(FrontendKey(4)))
+        after.stop(FrontendId(4), Duration::ZERO).await,
+        Err(RuntimeError::Unknown(FrontendId(4)))
     ));
     node.finish().await;
 }
 
 #[tokio::test]
-async fn a_command_that_cannot_run_says_why() {
+async fn a_command_that_cannot_run_fails_with_the_reason() {
     let node = Node::start().await;
     let code = node.code(&[]);
-    let words = |word: &str| Command::Words(vec![word.to_owned()]);
+    let words = |word: &str| Run::Argv(vec![word.to_owned()]);
     let error = node
         .run(1, words("no-such-app"), code.clone())
         .await
         .unwrap_err();
-    assert!(matches!(error, Error::NotExecutable { .. }));
+    assert!(matches!(error, RuntimeError::NotExecutable(_)));
     assert_eq!(
         error.to_string(),
         "command \"no-such-app\" not found in PATH"
@@ -258,10 +261,9 @@ async fn a_command_that_cannot_run_says_why() {
 
     let missing = node
         .runtime
-        .prepare(spec(2, line(""), code.clone()))
-        .await
+        .prepare(&spec(2, line(""), code.clone()))
         .unwrap_err();
-    assert!(matches!(missing, Error::Impossible(_)), "{missing}");
+    assert!(matches!(missing, RuntimeError::Impossible(_)), "{missing}");
 
     if node.runtime.capabilities().own_uids {
         // An interpreter under a home directory that is closed to others.
@@ -316,80 +318,80 @@ async fn frontends_do_not_see_one_another() {
 }
 
 #[tokio::test]
-async fn a_step_runs_once_in_the_place_of_its_frontend_with_a_log_of_its_own() {
+async fn a_step_runs_once_with_the_directories_of_its_frontend_and_its_own_log() {
     let node = Node::start().await;
     let code = node.code(&[]);
-    let run = "echo step >> $HOME/steps; echo told $1; exit 3";
+    let run = "echo step >> $HOME/steps; echo port $1; exit 3";
     let words = ["/bin/sh", "-c", run, "sh", "${PORT}"].map(String::from);
-    let step = spec(7, Command::Words(words.to_vec()), code.clone());
+    let step = as_step(Step::Init, spec(7, Run::Argv(words.to_vec()), code.clone()));
     let port = step.port.unwrap();
-    let exit = node
-        .runtime
-        .run_step(Step::Init, step.clone())
-        .await
-        .unwrap();
-    assert_eq!(exit.status, ExitStatus::Code(3));
-    assert_eq!(exit.last_lines, [format!("told {port}")]);
-    let again = node.runtime.run_step(Step::Init, step).await.unwrap();
-    assert_eq!(again.status, ExitStatus::Code(3));
+    let exit = node.runtime.run_step(&step).await.unwrap();
+    assert_eq!(exit.status(), ExitStatus::Code(3));
+    assert_eq!(exit.output, [format!("port {port}")]);
+    let again = node.runtime.run_step(&step).await.unwrap();
+    assert_eq!(again.status(), ExitStatus::Code(3));
 
-    // The frontend has the same directories, and a log without the step's words.
+    // The frontend has the same directories, and its log lacks the output of the step.
     let lines = node.run(7, line("cat $HOME/steps"), code).await.unwrap();
     assert_eq!(lines, ["step"], "it ran once");
-    node.runtime.remove(FrontendKey(7)).await.unwrap();
-    assert_eq!(node.holder.list().await.unwrap(), []);
+    node.runtime.remove(FrontendId(7)).await.unwrap();
+    assert_eq!(node.supervisor.list().await.unwrap(), []);
     node.finish().await;
 }
 
 #[tokio::test]
-async fn a_step_under_way_is_found_and_ends_with_its_frontend() {
+async fn a_running_step_is_found_and_stops_with_its_frontend() {
     let node = Node::start().await;
     let code = node.code(&[]);
-    let step = spec(8, line("echo begun; sleep 600"), code);
-    let mut running = Box::pin(node.runtime.run_step(Step::Init, step));
+    let step = as_step(Step::Init, spec(8, line("echo begun; sleep 600"), code));
+    let mut running = Box::pin(node.runtime.run_step(&step));
     let found = tokio::time::timeout(Duration::from_secs(30), async {
-        let mut looks = tokio::time::interval(Duration::from_millis(10));
+        let mut polls = tokio::time::interval(Duration::from_millis(10));
         loop {
-            let found = node.runtime.adopt().await.unwrap();
-            if let Some(found) = found.into_iter().find(|found| found.pid.is_some()) {
+            let found = node.runtime.inventory().await.unwrap();
+            if let Some(found) = found.into_iter().next() {
                 return found;
             }
-            looks.tick().await;
+            polls.tick().await;
         }
     });
     let found = tokio::select! {
         found = found => found.unwrap(),
         exit = &mut running => panic!("{exit:?}"),
     };
-    assert_eq!(found.id, FrontendKey(8));
-    // There is no main process, only the step; both are what it is asked to end.
-    let stopped = node.runtime.stop(FrontendKey(8), Duration::ZERO).await;
+    assert_eq!(
+        found,
+        (FrontendId(8), Found::OnlyStep { unobserved: false })
+    );
+    // There is no main process, but the step is killed.
+    let stopped = node.runtime.stop(FrontendId(8), Duration::ZERO).await;
     assert!(
-        matches!(stopped, Err(Error::Unknown(FrontendKey(8)))),
+        matches!(stopped, Err(RuntimeError::Unknown(FrontendId(8)))),
         "{stopped:?}"
     );
     let exit = (&mut running).await.unwrap();
     drop(running);
-    assert_eq!(exit.status, ExitStatus::Signal(9));
+    assert_eq!(exit.status(), ExitStatus::Signal(9));
     node.finish().await;
 }
 
 #[tokio::test]
-async fn more_steps_run_at_once_than_the_holder_accepts_connections() {
+async fn more_steps_run_at_once_than_the_supervisor_accepts_connections() {
     const STEPS: u64 = 80;
     let node = Node::start().await;
     let code = node.code(&[]);
     let steps = futures::future::try_join_all((0..STEPS).map(|number| {
         let step = spec(1000 + number, line("sleep 600"), code.clone());
-        node.runtime.run_step(Step::Init, step)
+        let runtime = &node.runtime;
+        async move { runtime.run_step(&as_step(Step::Init, step)).await }
     }));
     let kill_all = async {
         let all = harness::eventually("all steps run", async || {
-            let all = node.holder.list().await.unwrap();
+            let all = node.supervisor.list().await.unwrap();
             (all.len() as u64 == STEPS).then_some(all)
         });
         for step in all.await {
-            node.holder.kill(&step.id).await.unwrap();
+            node.supervisor.kill(&step.id).await.unwrap();
         }
         Ok(())
     };
@@ -397,7 +399,7 @@ async fn more_steps_run_at_once_than_the_holder_accepts_connections() {
     assert!(
         exits
             .iter()
-            .all(|exit| exit.status == ExitStatus::Signal(9))
+            .all(|exit| exit.status() == ExitStatus::Signal(9))
     );
     node.finish().await;
 }

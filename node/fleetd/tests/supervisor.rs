@@ -1,6 +1,5 @@
-//! The holder as it runs: the real binary, real processes, real signals.
-//!
-//! What a machine does not let a test do is said on stderr ("skipped: …"), never passed over.
+//! Tests the supervisor with the real binary, real processes and real signals. A test that the
+//! machine cannot run prints "skipped: …" to stderr.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
@@ -10,6 +9,8 @@ mod adopt;
 mod ends;
 #[path = "supervisor/harness.rs"]
 mod harness;
+#[path = "supervisor/lease.rs"]
+mod lease;
 #[path = "supervisor/limits.rs"]
 mod limits;
 #[path = "supervisor/listeners.rs"]
@@ -24,5 +25,3 @@ mod port_redirect;
 mod sandbox;
 #[path = "supervisor/start.rs"]
 mod start;
-#[path = "supervisor/tenure.rs"]
-mod tenure;

@@ -1,6 +1,5 @@
-//! A worker on a real holder: real processes, a real artefact, and agents that die.
-//!
-//! Control is played by the test, over real gRPC; everything below it is what runs in production.
+//! Tests a worker with a real supervisor, real processes and agents that are killed. The test acts
+//! as the control node, over gRPC.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
@@ -11,21 +10,26 @@ mod node;
 
 use std::time::Duration;
 
-use fleet_proto::internal::{self as wire, frontend_observed::Phase};
+use fleet_model::{
+    assignment::{Assignment, CheckKind, Desired, RepeatedCheck},
+    frontend::Phase,
+    manifest::Run,
+};
+use fleet_proto::internal::Fence;
 
 use control::Control;
 use node::Node;
 
-/// Nothing here takes this long on a machine that works.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The limit for anything that a test waits for.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, what)
+async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TIMEOUT, what)
         .await
-        .expect("it never happened")
+        .expect("timed out")
 }
 
-/// Answers every request with its environment; Perl because Debian cannot be without it.
+/// Responds to every request with its environment. Every Debian system has Perl.
 const APP: &str = r#"
 use IO::Socket::INET;
 $| = 1;
@@ -40,13 +44,13 @@ while (my $client = $server->accept) {
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frontend_outlives_the_agent_and_is_taken_over() {
+async fn a_frontend_outlives_the_agent_and_is_adopted() {
     let mut control = Control::start(APP).await;
     let node = Node::start(&control).await;
     let agent = node.agent();
     let (mut session, hello) = control.accept().await;
-    assert_eq!(hello.known, []);
-    assert!(!hello.capabilities.is_empty(), "the ladder is told");
+    assert!(hello.known.is_empty());
+    assert!(!hello.capabilities.is_empty(), "the hello has capabilities");
     session.order(10, vec![control.assignment(1)]).await;
     let healthy = session.until(1, Phase::Healthy).await;
     let answer = get(&healthy.address).await;
@@ -60,7 +64,7 @@ async fn a_frontend_outlives_the_agent_and_is_taken_over() {
         assert!(answer.contains(&format!("{line}\n")), "{line} in {answer}");
     }
 
-    // The agent dies without a word; then another begins.
+    // Kill the agent and start another one.
     agent.kill();
     drop(session);
     assert!(
@@ -69,21 +73,19 @@ async fn a_frontend_outlives_the_agent_and_is_taken_over() {
     );
     let agent = node.agent();
     let (mut session, hello) = control.accept().await;
-    let known = &hello.known[0];
-    assert_eq!((known.phase(), known.pid), (Phase::Healthy, healthy.pid));
+    let known = &session.statuses[&1];
+    assert_eq!((known.phase, known.pid), (Phase::Healthy, healthy.pid));
     assert_eq!(known.address, healthy.address);
-    assert_eq!(hello.obeyed, Some(wire::Fence { term: 1, index: 10 }));
+    assert_eq!(hello.applied, Some(Fence { term: 1, index: 10 }));
 
-    // It is ours again: its end is seen, with its last words, and nothing is started in its place.
+    // The new agent reports the exit with its output and does not restart the frontend.
     session.order(11, vec![control.assignment(1)]).await;
-    node::kill(healthy.pid);
+    node::kill(healthy.pid.unwrap());
     let failed = session.until(1, Phase::Failed).await;
     let exit = failed.exit.unwrap();
     assert_eq!((exit.signal, exit.code), (Some(9), None));
     assert!(
-        exit.last_lines
-            .iter()
-            .any(|line| line.contains("listening on")),
+        exit.output.iter().any(|line| line.contains("listening on")),
         "{exit:?}"
     );
     assert_eq!(failed.reason, "was killed by SIGKILL");
@@ -95,12 +97,12 @@ async fn a_frontend_outlives_the_agent_and_is_taken_over() {
 async fn an_agent_killed_at_any_moment_starts_nothing_twice() {
     let mut control = Control::start(APP).await;
     let node = Node::start(&control).await;
-    let with_step = wire::Assignment {
+    let with_step = Assignment {
         init_step: line("sleep 0.1"),
         ..control.assignment(2)
     };
     let wanted = vec![control.assignment(1), with_step];
-    // Later and later in the life of the frontends, from before the first fetch to after the start.
+    // The delays range from before the download to after the start.
     for kill_after in [0, 1, 5, 20, 50, 100, 200] {
         let agent = node.agent();
         let (session, _) = control.accept().await;
@@ -114,15 +116,12 @@ async fn an_agent_killed_at_any_moment_starts_nothing_twice() {
         drop(session);
     }
     let agent = node.agent();
-    let (mut session, hello) = control.accept().await;
+    let (mut session, _) = control.accept().await;
     session.order(11, wanted).await;
     for id in [1, 2] {
-        let known = hello.known.iter().find(|known| known.frontend_id == id);
-        if known.is_none_or(|known| known.phase() != Phase::Healthy) {
-            session.until(id, Phase::Healthy).await;
-        }
+        session.until(id, Phase::Healthy).await;
     }
-    for process in node.holder.list().await.unwrap() {
+    for process in node.supervisor.list().await.unwrap() {
         assert_eq!(process.starts, 1, "{}", process.id);
     }
     session.order(12, Vec::new()).await;
@@ -132,7 +131,7 @@ async fn an_agent_killed_at_any_moment_starts_nothing_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_app_that_exits_at_once_is_failed_with_its_words() {
+async fn an_app_that_exits_immediately_fails_with_its_output() {
     let mut control = Control::start("print STDERR qq(no database\\n); exit 3;").await;
     let node = Node::start(&control).await;
     let agent = node.agent();
@@ -143,17 +142,15 @@ async fn an_app_that_exits_at_once_is_failed_with_its_words() {
     let exit = failed.exit.unwrap();
     assert_eq!(exit.code, Some(3));
     assert!(
-        exit.last_lines
-            .iter()
-            .any(|line| line.contains("no database")),
+        exit.output.iter().any(|line| line.contains("no database")),
         "{exit:?}"
     );
     agent.kill();
     node.finish().await;
 }
 
-/// Answers with status 500 where it is asked whether it is alive, and says what it finds at its end.
-const MORTAL: &str = r#"
+/// Fails the liveness check with status 500. On SIGTERM, prints which steps have run.
+const FAILS_LIVENESS: &str = r#"
 use IO::Socket::INET;
 $| = 1;
 $SIG{TERM} = sub {
@@ -171,20 +168,17 @@ while (1) {
 }
 "#;
 
-fn line(line: &str) -> Option<wire::Command> {
-    let command = wire::command::Command::Line(line.to_owned());
-    Some(wire::Command {
-        command: Some(command),
-    })
+fn line(line: &str) -> Option<Run> {
+    Some(Run::Shell(line.to_owned()))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn steps_run_before_beside_and_after_the_command() {
-    let mut control = Control::start(MORTAL).await;
+async fn the_init_step_and_the_hooks_run_in_order() {
+    let mut control = Control::start(FAILS_LIVENESS).await;
     let node = Node::start(&control).await;
     let agent = node.agent();
     let (mut session, _) = control.accept().await;
-    let mut wanted = wire::Assignment {
+    let mut wanted = Assignment {
         init_step: line("test $INIT_CONTAINER = true && test -n \"$PORT\" && touch $HOME/migrated"),
         // The frontend would fail if its init step had not run before.
         post_start: line(
@@ -197,11 +191,11 @@ async fn steps_run_before_beside_and_after_the_command() {
     session.until(1, Phase::Healthy).await;
     let post_start = node.until_exited("f-1.post-start").await;
     assert_eq!(post_start, Some(0));
-    wanted.set_desired(wire::assignment::Desired::Stop);
+    wanted.desired = Desired::Stop;
     session.order(11, vec![wanted]).await;
     let stopped = session.until(1, Phase::Stopped).await;
-    let said = stopped.exit.unwrap().last_lines;
-    assert_eq!(said, ["migrated", "announced", "bye"]);
+    let output = stopped.exit.unwrap().output;
+    assert_eq!(output, ["migrated", "announced", "bye"]);
     session.order(12, Vec::new()).await;
     node.until_empty().await;
     agent.kill();
@@ -209,12 +203,12 @@ async fn steps_run_before_beside_and_after_the_command() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_init_step_that_fails_is_told_with_its_words() {
+async fn a_failed_init_step_is_reported_with_its_output() {
     let mut control = Control::start(APP).await;
     let node = Node::start(&control).await;
     let agent = node.agent();
     let (mut session, _) = control.accept().await;
-    let wanted = wire::Assignment {
+    let wanted = Assignment {
         init_step: line("echo no such table; exit 3"),
         ..control.assignment(1)
     };
@@ -223,7 +217,7 @@ async fn an_init_step_that_fails_is_told_with_its_words() {
     assert_eq!(failed.reason, "init step exited with status 3");
     let exit = failed.exit.unwrap();
     assert_eq!(
-        (exit.code, exit.last_lines),
+        (exit.code, exit.output),
         (Some(3), vec!["no such table".to_owned()])
     );
     agent.kill();
@@ -231,28 +225,28 @@ async fn an_init_step_that_fails_is_told_with_its_words() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frontend_that_is_not_alive_is_ended() {
-    let mut control = Control::start(MORTAL).await;
+async fn a_frontend_that_fails_its_liveness_check_is_stopped() {
+    let mut control = Control::start(FAILS_LIVENESS).await;
     let node = Node::start(&control).await;
     let agent = node.agent();
     let (mut session, _) = control.accept().await;
-    let wanted = wire::Assignment {
-        startup: Some(wire::RepeatedCheck {
-            kind: wire::health_check::Kind::Tcp.into(),
-            interval_ms: 20,
-            timeout_ms: 1_000,
-            // As many as it takes a slow machine to start Perl.
+    let wanted = Assignment {
+        startup: Some(RepeatedCheck {
+            kind: CheckKind::Tcp,
+            interval: Duration::from_millis(20),
+            timeout: Duration::from_millis(1_000),
+            // Enough for a slow machine to start Perl.
             failure: 1_000,
-            ..wire::RepeatedCheck::default()
+            ..RepeatedCheck::default()
         }),
-        liveness: Some(wire::RepeatedCheck {
-            kind: wire::health_check::Kind::Http.into(),
+        liveness: Some(RepeatedCheck {
+            kind: CheckKind::Http,
             path: "/alive".to_owned(),
-            grace_ms: 500,
-            interval_ms: 50,
-            timeout_ms: 5_000,
+            grace: Duration::from_millis(500),
+            interval: Duration::from_millis(50),
+            timeout: Duration::from_millis(5_000),
             failure: 2,
-            ..wire::RepeatedCheck::default()
+            ..RepeatedCheck::default()
         }),
         ..control.assignment(1)
     };
@@ -268,9 +262,13 @@ async fn a_frontend_that_is_not_alive_is_ended() {
 
 async fn get(address: &str) -> String {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    let mut stream = soon(tokio::net::TcpStream::connect(address)).await.unwrap();
+    let mut stream = with_timeout(tokio::net::TcpStream::connect(address))
+        .await
+        .unwrap();
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
     let mut answer = String::new();
-    soon(stream.read_to_string(&mut answer)).await.unwrap();
+    with_timeout(stream.read_to_string(&mut answer))
+        .await
+        .unwrap();
     answer
 }

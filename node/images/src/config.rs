@@ -5,9 +5,12 @@ use std::{
     time::Duration,
 };
 
-use fleet_model::ids::Digest;
+use fleet_model::{ids::Digest, image::Image};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use crate::stream;
 
 /// The limit for every JSON document of an image.
 pub(crate) const MAX_JSON: usize = 8 << 20;
@@ -134,6 +137,18 @@ impl ImageConfig {
         })
         .to_string()
     }
+}
+
+/// Describes the image whose original configuration file is `json`.
+pub fn image_from_config(json: &[u8], pinned: Option<String>) -> Result<Image, ConfigError> {
+    let config = ImageConfig::parse(json)?;
+    Ok(Image {
+        id: stream::digest(Sha256::new_with_prefix(json)),
+        pinned,
+        config: config.to_json().into(),
+        architecture: config.architecture,
+        layers: config.layers,
+    })
 }
 
 /// The OCI name of this machine's architecture.

@@ -12,7 +12,7 @@ mod stream;
 mod tar_entry;
 
 pub use self::{
-    config::{ConfigError, Healthcheck, ImageConfig, host_architecture},
+    config::{ConfigError, Healthcheck, ImageConfig, host_architecture, image_from_config},
     error::Error,
     reference::{ReferenceError, check_reference},
 };

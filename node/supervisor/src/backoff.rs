@@ -2,26 +2,26 @@
 
 use std::time::Duration;
 
-/// The first pause: long enough that a process failing at once uses little CPU.
+/// Long enough that a process that fails immediately uses little CPU.
 const FIRST: Duration = Duration::from_millis(100);
 
-/// The longest pause: a control process whose disk came back should not be waited for longer.
+/// Bounds the time that a control process stays down after its disk has recovered.
 const LONGEST: Duration = Duration::from_secs(10);
 
-/// A process that lived this long had started well; its next failure is a new one.
-const FORGIVEN_AFTER: Duration = Duration::from_secs(10);
+/// The pause is reset after a process has run for this long.
+const RESET_AFTER: Duration = Duration::from_secs(10);
 
-/// Doubles from failure to failure.
+/// A pause that doubles with each failure.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     last: Option<Duration>,
 }
 
 impl Backoff {
-    /// The pause after a process that lived for `lived`.
+    /// Returns the pause after a process that ran for `lived`.
     pub(super) fn pause(&mut self, lived: Duration) -> Duration {
         let pause = match self.last {
-            Some(last) if lived < FORGIVEN_AFTER => (last * 2).min(LONGEST),
+            Some(last) if lived < RESET_AFTER => (last * 2).min(LONGEST),
             _ => FIRST,
         };
         self.last = Some(pause);
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_ten_seconds_and_begin_anew_after_a_long_life() {
+    fn pauses_double_up_to_ten_seconds_and_reset_after_a_long_run() {
         let mut backoff = Backoff::default();
         let pauses: Vec<u64> = (0..9)
             .map(|_| {
@@ -45,7 +45,7 @@ mod tests {
             pauses,
             [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000]
         );
-        assert_eq!(backoff.pause(FORGIVEN_AFTER), FIRST);
+        assert_eq!(backoff.pause(RESET_AFTER), FIRST);
         assert_eq!(backoff.pause(Duration::ZERO), FIRST * 2);
     }
 }

@@ -1,67 +1,85 @@
-//! The capability ladder: what this machine lets the holder enforce, and what it can only try.
+//! The limits and isolation features that the supervisor can enforce on this machine.
 //!
-//! Probed by the holder when it starts, because what counts is what *it* may do. Nothing is
-//! assumed from a kernel version where the kernel can be asked.
+//! The supervisor probes them at startup, because they depend on its own privileges. It queries the
+//! kernel instead of relying on the kernel version.
 
 mod probe;
+
+use fleet_wire::Wire;
 
 pub(super) use probe::probe;
 
 /// Which cgroup hierarchies are used.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub enum Cgroups {
     #[default]
+    #[wire(0)]
     None,
     /// Limits in v1 controllers, tracking and killing in a v2 hierarchy beside them.
+    #[wire(1)]
     Hybrid,
     /// Everything in v2.
+    #[wire(2)]
     Unified,
 }
 
-/// What the holder found.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The result of the probe.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Capabilities {
+    #[wire(1)]
     pub root: bool,
+    #[wire(2)]
     pub cgroups: Cgroups,
+    #[wire(3)]
     pub memory_limit: bool,
+    #[wire(4)]
     pub cpu_limit: bool,
+    #[wire(5)]
     pub pids_limit: bool,
     /// The whole tree of a process can be killed at once, whatever it forked.
+    #[wire(6)]
     pub tree_kill: bool,
     /// ABI version of Landlock; 0 when the kernel has none.
+    #[wire(7)]
     pub landlock_abi: u32,
+    #[wire(8)]
     pub seccomp: bool,
-    /// Every frontend can have a uid of its own.
+    /// Each frontend can have its own uid.
+    #[wire(9)]
     pub own_uids: bool,
+    #[wire(10)]
     pub user_namespaces: bool,
-    /// The exit status of processes of an earlier holder can be learned (kernel 6.15).
+    /// The kernel keeps the exit status of adopted processes (Linux 6.15).
+    #[wire(11)]
     pub exit_status_after_adoption: bool,
     /// A [`PortRedirect`](super::PortRedirect) takes effect.
+    #[wire(13)]
     pub port_redirect: bool,
-    /// Why cgroups are not used, one clause; empty when they are.
+    /// Why cgroups are not used. Empty if they are used.
+    #[wire(12)]
     pub cgroup_problem: String,
 }
 
-/// Whether a promise is kept by the kernel.
+/// Whether the kernel enforces a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Enforced,
-    /// Something weaker stands in for it.
+    /// A weaker fallback is used.
     Advisory,
     Absent,
 }
 
-/// One line of the ladder, ready to print.
+/// One feature, as `fleet node describe` shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rung {
+pub struct Feature {
     /// Short and stable.
     pub name: &'static str,
     pub verdict: Verdict,
-    pub sentence: String,
+    pub detail: String,
 }
 
 impl Capabilities {
-    /// Whether the limits on memory, CPU and processes that a manifest names are kept.
+    /// Returns whether the limits on memory, CPU and processes are enforced.
     #[must_use]
     pub fn limits(&self) -> Verdict {
         if self.memory_limit && self.cpu_limit && self.pids_limit {
@@ -71,9 +89,9 @@ impl Capabilities {
         }
     }
 
-    /// The ladder from top to bottom, in a fixed order.
+    /// Returns all features in a fixed order.
     #[must_use]
-    pub fn rungs(&self) -> Vec<Rung> {
+    pub fn features(&self) -> Vec<Feature> {
         let controller = match self.cgroups {
             Cgroups::Unified => "cgroup v2 controller",
             _ => "cgroup v1 controller of a hybrid hierarchy",
@@ -83,7 +101,7 @@ impl Capabilities {
                 "" => format!("{instead}; the cgroup controller is missing"),
                 problem => format!("{instead}; {problem}"),
             };
-            rung(name, has, Verdict::Advisory, controller, &missing)
+            feature(name, has, Verdict::Advisory, controller, &missing)
         };
         vec![
             limit(
@@ -102,36 +120,36 @@ impl Capabilities {
                 self.tree_kill,
                 "descendants are searched in /proc",
             ),
-            rung(
+            feature(
                 "own uid",
                 self.own_uids,
                 Verdict::Absent,
-                "every frontend has a uid of its own",
-                "every frontend has the uid of fleetd; only root can give others",
+                "each frontend has its own uid",
+                "every frontend has the uid of fleetd; separate uids need root",
             ),
             self.landlock(),
-            rung(
+            feature(
                 "seccomp",
                 self.seccomp,
                 Verdict::Absent,
                 "dangerous system calls are refused",
                 "the kernel has no seccomp filters",
             ),
-            rung(
+            feature(
                 "user namespaces",
                 self.user_namespaces,
                 Verdict::Absent,
                 "available",
                 "the kernel refuses to create them",
             ),
-            rung(
+            feature(
                 "exit status after adoption",
                 self.exit_status_after_adoption,
                 Verdict::Advisory,
                 "the kernel keeps it",
-                "lost if the holder was dead at that time; needs kernel 6.15",
+                "lost if the process exits while the supervisor is down; needs kernel 6.15",
             ),
-            rung(
+            feature(
                 "fixed ports",
                 self.port_redirect,
                 Verdict::Absent,
@@ -141,37 +159,43 @@ impl Capabilities {
         ]
     }
 
-    fn landlock(&self) -> Rung {
+    fn landlock(&self) -> Feature {
         let gaps = match self.landlock_abi {
             0 => {
-                return Rung {
+                return Feature {
                     name: "landlock",
                     verdict: Verdict::Absent,
-                    sentence: "the kernel has no Landlock; files are protected by uid alone".into(),
+                    detail: "the kernel has no Landlock; files are protected by uid alone".into(),
                 };
             }
             1..=3 => ", without restricting ports, signals and abstract sockets",
             4..=5 => ", without restricting signals and abstract sockets",
             _ => "",
         };
-        Rung {
+        Feature {
             name: "landlock",
             verdict: Verdict::Enforced,
-            sentence: format!("ABI {}{gaps}", self.landlock_abi),
+            detail: format!("ABI {}{gaps}", self.landlock_abi),
         }
     }
 }
 
-fn rung(name: &'static str, has: bool, otherwise: Verdict, with: &str, without: &str) -> Rung {
-    let (verdict, sentence) = if has {
+fn feature(
+    name: &'static str,
+    has: bool,
+    otherwise: Verdict,
+    with: &str,
+    without: &str,
+) -> Feature {
+    let (verdict, detail) = if has {
         (Verdict::Enforced, with)
     } else {
         (otherwise, without)
     };
-    Rung {
+    Feature {
         name,
         verdict,
-        sentence: sentence.to_owned(),
+        detail: detail.to_owned(),
     }
 }
 
@@ -180,18 +204,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_that_offers_nothing_promises_nothing() {
+    fn nothing_is_enforced_without_kernel_support() {
         let none = Capabilities {
             cgroup_problem: "not root".into(),
             ..Capabilities::default()
         };
         assert_eq!(none.limits(), Verdict::Advisory);
         assert!(
-            none.rungs()
+            none.features()
                 .iter()
-                .all(|rung| rung.verdict != Verdict::Enforced)
+                .all(|feature| feature.verdict != Verdict::Enforced)
         );
-        assert!(none.rungs()[0].sentence.ends_with("not root"));
+        assert!(none.features()[0].detail.ends_with("not root"));
     }
 
     #[test]
@@ -208,17 +232,17 @@ mod tests {
     }
 
     #[test]
-    fn gaps_of_old_landlock_are_named() {
-        let sentence = |abi| {
+    fn limitations_of_old_landlock_versions_are_listed() {
+        let detail = |abi| {
             Capabilities {
                 landlock_abi: abi,
                 ..Capabilities::default()
             }
             .landlock()
-            .sentence
+            .detail
         };
-        assert!(sentence(2).contains("ports"));
-        assert!(!sentence(4).contains("ports") && sentence(4).contains("signals"));
-        assert_eq!(sentence(6), "ABI 6");
+        assert!(detail(2).contains("ports"));
+        assert!(!detail(4).contains("ports") && detail(4).contains("signals"));
+        assert_eq!(detail(6), "ABI 6");
     }
 }

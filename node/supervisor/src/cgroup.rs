@@ -1,13 +1,13 @@
-//! Cgroups: limits, readings, and the only sure way to kill a tree.
+//! Cgroups limit a process tree, measure its usage and kill it reliably.
 //!
-//! Two shapes are supported. *Unified*: one v2 cgroup per process does everything. *Hybrid*: v1
-//! controllers limit and account, and a v2 cgroup without controllers beside them tracks and kills
+//! Two layouts are supported. *Unified*: one v2 cgroup per process does everything. *Hybrid*: v1
+//! controllers limit and account, and a v2 cgroup without controllers tracks and kills
 //! (`cgroup.kill` works there too). Without a writable v2 hierarchy, cgroups are not used.
 //!
-//! Everything lies under `fleet-<hash of the data directory>`, so that several nodes share a
-//! machine, and what an earlier holder left is recognised as ours.
+//! All cgroups are below `fleet-<hash of the data directory>`, so that several nodes can share a
+//! machine and a new supervisor finds the cgroups of its predecessor.
 
-mod place;
+mod hierarchy;
 mod usage;
 
 use std::{
@@ -18,7 +18,7 @@ use std::{
 };
 
 pub(super) use self::{
-    place::{Place, Unusable},
+    hierarchy::{CgroupError, Hierarchy},
     usage::Reading,
 };
 use super::spec::Limits;
@@ -26,10 +26,10 @@ use super::spec::Limits;
 /// Period of the CPU quota in microseconds; the default of the kernel.
 const PERIOD_USEC: u64 = 100_000;
 
-/// What v1 calls a weight of [`Limits::CPU_WEIGHT`].
+/// The v1 equivalent of [`Limits::CPU_WEIGHT`].
 const CPU_SHARES: u32 = 1024;
 
-/// What a directory of a cgroup is for.
+/// The hierarchy that a cgroup directory belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Unified,
@@ -58,10 +58,10 @@ pub(super) struct Cgroup {
 }
 
 impl Cgroup {
-    /// Makes the directories, empty, and sets the limits. What an earlier holder left under the
-    /// same name is killed; while it dies, this fails with `ResourceBusy`.
-    pub(super) fn create(place: &Place, name: &str, limits: &Limits) -> io::Result<Self> {
-        let dirs = place
+    /// Creates the directories and sets the limits. Kills a leftover cgroup with the same name, and
+    /// fails with `ResourceBusy` until that cgroup is empty.
+    pub(super) fn create(hierarchy: &Hierarchy, name: &str, limits: &Limits) -> io::Result<Self> {
+        let dirs = hierarchy
             .roots()
             .map(|(kind, root)| (kind, root.join(name)))
             .collect();
@@ -74,16 +74,16 @@ impl Cgroup {
             .dirs
             .iter()
             .try_for_each(|(_, dir)| fs::create_dir(dir));
-        let made = made.and_then(|()| cgroup.limit(place, limits));
+        let made = made.and_then(|()| cgroup.limit(hierarchy, limits));
         if let Err(error) = made {
-            // The error that counts is the first.
+            // Report the first error, not that of the cleanup.
             let _ = cgroup.remove();
             return Err(error);
         }
         Ok(cgroup)
     }
 
-    /// Takes over cgroups named by a record.
+    /// Returns the cgroups that a process record lists.
     pub(super) fn from_record(names: &[String]) -> Option<Self> {
         let dirs: Vec<_> = names
             .iter()
@@ -104,31 +104,31 @@ impl Cgroup {
             .collect()
     }
 
-    /// The v2 cgroup, to be born in.
+    /// Opens the v2 cgroup for `CLONE_INTO_CGROUP`.
     pub(super) fn open_unified(&self) -> io::Result<OwnedFd> {
         let dir = self.dir(Kind::Unified).ok_or(io::ErrorKind::NotFound)?;
         Ok(File::open(dir)?.into())
     }
 
-    /// The v1 membership files; writing "0" joins.
+    /// Opens the v1 `cgroup.procs` files. A process joins by writing "0".
     pub(super) fn open_members(&self) -> io::Result<Vec<OwnedFd>> {
         let v1 = self.dirs.iter().filter(|(kind, _)| *kind != Kind::Unified);
         v1.map(|(_, dir)| open_procs(dir)).collect()
     }
 
-    /// The v2 membership file, for a process that cannot start in its cgroup.
+    /// Opens the v2 `cgroup.procs` file, for a process that cannot start in its cgroup.
     pub(super) fn open_unified_members(&self) -> io::Result<OwnedFd> {
         open_procs(self.dir(Kind::Unified).ok_or(io::ErrorKind::NotFound)?)
     }
 
-    /// Sends SIGKILL to everything inside, at once.
+    /// Sends SIGKILL to all members.
     pub(super) fn kill(&self) -> io::Result<()> {
         let Some(dir) = self.dir(Kind::Unified) else {
             return Ok(());
         };
         match write(&dir.join("cgroup.kill"), "1") {
-            // Kernels before 5.14 have no such file. A tree that forks faster than this loop is
-            // killed by the next round: the caller repeats until nothing is left.
+            // Kernels before 5.14 have no such file. A tree can fork faster than this loop runs, so
+            // the caller repeats the call until the cgroup is empty.
             Err(error) if error.kind() == io::ErrorKind::NotFound && dir.exists() => {
                 for pid in members(dir)? {
                     if let Some(pid) = i32::try_from(pid)
@@ -145,7 +145,6 @@ impl Cgroup {
         }
     }
 
-    /// Whether anything inside still runs.
     pub(super) fn is_populated(&self) -> bool {
         let Some(dir) = self.dir(Kind::Unified) else {
             return false;
@@ -154,7 +153,6 @@ impl Cgroup {
             .is_ok_and(|events| events.contains("populated 1"))
     }
 
-    /// The processes inside.
     pub(super) fn pids(&self) -> Vec<u32> {
         self.dir(Kind::Unified)
             .and_then(|dir| members(dir).ok())
@@ -165,7 +163,7 @@ impl Cgroup {
         usage::read(self)
     }
 
-    /// Removes the directories; `ResourceBusy` while something inside has not been reaped.
+    /// Removes the directories. Fails with `ResourceBusy` until all members have been reaped.
     pub(super) fn remove(&self) -> io::Result<()> {
         for (_, dir) in &self.dirs {
             match fs::remove_dir(dir) {
@@ -176,16 +174,16 @@ impl Cgroup {
         Ok(())
     }
 
-    fn limit(&self, place: &Place, limits: &Limits) -> io::Result<()> {
-        if let (Some(bytes), Some(dir)) = (limits.memory_bytes, place.memory_dir(self)) {
+    fn limit(&self, hierarchy: &Hierarchy, limits: &Limits) -> io::Result<()> {
+        if let (Some(bytes), Some(dir)) = (limits.memory_bytes, hierarchy.memory_dir(self)) {
             self.limit_memory(dir, bytes)?;
         }
         let quota = limits
             .cpu_millicores
             .map(|millicores| u64::from(millicores) * PERIOD_USEC / 1000);
-        // The kernel takes no quota under one millisecond.
+        // The kernel rejects a quota below one millisecond.
         let quota = quota.map(|quota| quota.max(1000));
-        match (limits.cpu_weight, place.cpu_dir(self)) {
+        match (limits.cpu_weight, hierarchy.cpu_dir(self)) {
             (Some(weight), Some((Kind::Unified, dir))) => {
                 write(&dir.join("cpu.weight"), &weight.to_string())?;
             }
@@ -195,7 +193,7 @@ impl Cgroup {
             }
             _ => {}
         }
-        match (quota, place.cpu_dir(self)) {
+        match (quota, hierarchy.cpu_dir(self)) {
             (Some(quota), Some((Kind::Unified, dir))) => {
                 write(&dir.join("cpu.max"), &format!("{quota} {PERIOD_USEC}"))?;
             }
@@ -205,7 +203,7 @@ impl Cgroup {
             }
             _ => {}
         }
-        if let (Some(pids), Some(dir)) = (limits.pids, place.pids_dir(self)) {
+        if let (Some(pids), Some(dir)) = (limits.pids, hierarchy.pids_dir(self)) {
             write(&dir.join("pids.max"), &pids.to_string())?;
         }
         Ok(())
@@ -218,7 +216,8 @@ impl Cgroup {
             let _ = write(&dir.join("memory.memsw.limit_in_bytes"), &bytes.to_string());
         } else {
             write(&dir.join("memory.max"), &bytes.to_string())?;
-            // A tree that lost one process is rarely of use; and absent in old kernels.
+            // Kill the whole tree, which is rarely useful after losing a process. Old kernels lack
+            // this file.
             let _ = write(&dir.join("memory.oom.group"), "1");
             let _ = write(&dir.join("memory.swap.max"), "0");
         }
@@ -236,8 +235,8 @@ impl Cgroup {
             .map(|(_, dir)| dir.as_path())
     }
 
-    /// The directory whose files speak about `kind`: its v1 one, or the unified one.
-    fn dir_about(&self, kind: Kind) -> Option<(Kind, &Path)> {
+    /// Returns the directory with the files of a controller: its v1 directory, or the unified one.
+    fn controller_dir(&self, kind: Kind) -> Option<(Kind, &Path)> {
         match self.dir(kind) {
             Some(dir) => Some((kind, dir)),
             None => self.dir(Kind::Unified).map(|dir| (Kind::Unified, dir)),
@@ -258,7 +257,7 @@ fn members(dir: &Path) -> io::Result<Vec<u32>> {
 }
 
 fn write(path: &Path, value: &str) -> io::Result<()> {
-    // Not created: a missing file means a missing controller.
+    // Do not create the file: if it is missing, so is the controller.
     File::options()
         .write(true)
         .open(path)?

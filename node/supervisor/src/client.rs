@@ -1,9 +1,8 @@
-//! The agent's side of the holder's socket.
+//! The client of the supervisor's socket.
 //!
-//! A client survives its holder: a call that finds the connection gone opens a new one, and a
-//! client made by [`Client::ensure`] starts a new holder if none answers. A call whose answer is
-//! lost is repeated once, which does no harm: starting, stopping, listening and forgetting are
-//! idempotent.
+//! A client survives a restart of the supervisor: it reconnects when a call finds the connection
+//! closed, and a client from [`Client::ensure`] also starts a new supervisor. A call whose reply is
+//! lost is repeated once, which is safe because requests are idempotent.
 
 mod connection;
 mod launch;
@@ -15,102 +14,59 @@ use std::{
     time::Duration,
 };
 
-use fleet_proto::internal::{self as pb, holder_call as ask, holder_reply as answer};
+use fleet_local::clock::BootTime;
 use tokio::sync::{Mutex, mpsc};
 
 use self::{connection::Connection, launch::Launch};
 use super::{
-    capabilities::Capabilities,
-    convert::{self, Malformed},
-    spec::{ProcessEvent, ProcessId, ProcessInfo, ProcessSpec, Usage},
+    protocol::{Refusal, Refused, Request, Response, Version},
+    spec::{ProcessId, ProcessSpec},
+    status::{ProcessEvent, ProcessInfo, Usage},
 };
-use fleet_local::clock::BootTime;
 
-/// For calls that the holder answers at once.
-const PROMPT: Duration = Duration::from_secs(10);
+/// The timeout of calls that the supervisor answers immediately.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Beyond the time a call is known to take: reading an executable from a slow disk, killing and
-/// reaping a large tree on a loaded machine.
+/// Added to the known duration of a call, for reading an executable from a slow disk or for killing
+/// a large tree on a loaded machine.
 const MARGIN: Duration = Duration::from_secs(30);
 
-/// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("no holder answers in {}", run_dir.display())]
+    #[error("no supervisor is listening in {}", run_dir.display())]
     Unreachable {
         run_dir: PathBuf,
         source: std::io::Error,
     },
-    #[error("holder could not be started from {}", exe.display())]
+    #[error("the supervisor could not be started from {}", exe.display())]
     Launch {
         exe: PathBuf,
         source: std::io::Error,
     },
-    #[error(
-        "holder did not answer within {0:?} of its start; see logs/holder.log in the data directory"
-    )]
+    #[error("the supervisor did not start within {0:?}; see logs/holder.log in the data directory")]
     LaunchTimedOut(Duration),
-    #[error("connection to the holder was lost before it answered")]
+    #[error("the connection to the supervisor was lost before it replied")]
     Disconnected,
-    #[error("holder did not answer within {0:?}")]
+    #[error("the supervisor did not reply within {0:?}")]
     TimedOut(Duration),
-    #[error("holder answered out of turn: {0}")]
+    #[error("invalid reply from the supervisor: {0}")]
     Protocol(String),
-    /// The holder said no.
-    #[error("{message}")]
-    Refused { refusal: Refusal, message: String },
-}
-
-/// Why the holder said no.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
-    /// The request itself is wrong.
-    Invalid,
-    /// No process or listener of that name.
-    Unknown,
-    /// The name is taken by something different, or the process still runs.
-    Conflict,
-    /// The process could not be started, with the errno where there is one.
-    Spawn {
-        errno: Option<i32>,
-    },
-    /// A replacement ended, or its time ended, before it was ready.
-    NotReady,
-    /// The address could not be bound.
-    Address,
-    /// The holder itself failed: disk, cgroups, descriptors.
-    Internal,
-    ShuttingDown,
-    /// It may run only while its tenure is renewed, and that is over.
-    TenureOver,
+    #[error(transparent)]
+    Refused(#[from] Refused),
 }
 
 impl Error {
-    /// The holder's reason, when it was the holder who said no.
+    /// Returns the reason if the supervisor refused the request.
     #[must_use]
     pub fn refusal(&self) -> Option<Refusal> {
         match self {
-            Self::Refused { refusal, .. } => Some(*refusal),
+            Self::Refused(refused) => Some(refused.kind),
             _ => None,
         }
     }
 }
 
-impl From<Malformed> for Error {
-    fn from(error: Malformed) -> Self {
-        Self::Protocol(error.0)
-    }
-}
-
-/// What answered a ping.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Version {
-    pub version: String,
-    pub pid: u32,
-    pub capabilities: Capabilities,
-}
-
-/// A handle to the holder of one data directory; cheap to clone.
+/// A handle to the supervisor of one data directory. Cheap to clone.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -123,226 +79,167 @@ struct Shared {
 }
 
 impl Client {
-    /// Connects to a running holder; `run_dir` is `run` in the data directory.
+    /// Connects to a running supervisor. `run_dir` is `run` in the data directory.
     pub async fn connect(run_dir: &Path) -> Result<Self, Error> {
-        let client = Self::new(run_dir.to_owned(), None);
-        client.connection().await?;
-        Ok(client)
+        Self::new(run_dir.to_owned(), None).await
     }
 
-    /// Connects to the holder of `data_dir`, starting `exe hold --data-dir <data_dir>` detached
-    /// from this process when none answers.
+    /// Connects to the supervisor of `data_dir`. If none is running, starts
+    /// `exe hold --data-dir <data_dir>` as a detached process.
     pub async fn ensure(data_dir: &Path, exe: &Path) -> Result<Self, Error> {
-        let client = Self::new(data_dir.join("run"), Some(Launch::new(data_dir, exe)));
-        client.connection().await?;
-        Ok(client)
+        Self::new(data_dir.join("run"), Some(Launch::new(data_dir, exe))).await
     }
 
-    fn new(run_dir: PathBuf, launch: Option<Launch>) -> Self {
-        Self {
-            shared: Arc::new(Shared {
-                run_dir,
-                launch,
-                current: Mutex::new(None),
-            }),
-        }
+    async fn new(run_dir: PathBuf, launch: Option<Launch>) -> Result<Self, Error> {
+        let shared = Arc::new(Shared {
+            run_dir,
+            launch,
+            current: Mutex::new(None),
+        });
+        let client = Self { shared };
+        client.connection().await?;
+        Ok(client)
     }
 
     pub async fn ping(&self) -> Result<Version, Error> {
-        match self.call(ask::Request::Ping(ask::Ping {}), PROMPT).await? {
-            answer::Result::Pong(pong) => Ok(Version {
-                version: pong.version,
-                pid: pong.pid,
-                capabilities: convert::capabilities_from_wire(
-                    pong.capabilities.unwrap_or_default(),
-                ),
-            }),
-            other => Err(unexpected(&other)),
+        match self.call(Request::Ping, TIMEOUT).await? {
+            Response::Pong(version) => Ok(version),
+            _ => Err(unexpected()),
         }
     }
 
-    /// Lets processes with [`tenured`](ProcessSpec::tenured) run until then. It never moves back.
+    /// Extends the lease of [singletons](ProcessSpec::singleton). An earlier time has no effect.
     pub async fn renew(&self, until: BootTime) -> Result<(), Error> {
-        let request = ask::Renew {
-            until_boot_ms: until.0,
-        };
-        self.done(ask::Request::Renew(request), PROMPT).await
+        let until_boot_ms = until.0;
+        done(self.call(Request::Renew { until_boot_ms }, TIMEOUT).await?)
     }
 
-    /// Binds `addr` under a name, once; the same name and address again returns what is bound, another
-    /// address lets go of that once it is served.
-    pub async fn listen(&self, name: &str, addr: SocketAddr) -> Result<SocketAddr, Error> {
-        let request = ask::Listen {
-            name: name.to_owned(),
-            address: addr.to_string(),
-        };
-        match self.call(ask::Request::Listen(request), PROMPT).await? {
-            answer::Result::Listening(listening) => listening
-                .address
+    /// Binds `address` under `name` and returns the bound address. Repeating the call returns the
+    /// same socket. With a new address, the old socket is closed as soon as the new one is served.
+    pub async fn listen(&self, name: &str, address: SocketAddr) -> Result<SocketAddr, Error> {
+        let (name, address) = (name.to_owned(), address.to_string());
+        match self
+            .call(Request::Listen { name, address }, TIMEOUT)
+            .await?
+        {
+            Response::Listening { address } => address
                 .parse()
-                .map_err(|_| Error::Protocol(format!("{:?} is no address", listening.address))),
-            other => Err(unexpected(&other)),
+                .map_err(|_| Error::Protocol(format!("{address:?} is not an address"))),
+            _ => Err(unexpected()),
         }
     }
 
-    /// Keeps a listening socket no longer. Nobody listens there from then on, also not who was given it.
-    pub async fn let_go(&self, name: &str) -> Result<(), Error> {
+    /// Closes a listening socket, also for the processes that inherited it.
+    pub async fn close_listener(&self, name: &str) -> Result<(), Error> {
         let name = name.to_owned();
-        let request = ask::Request::LetGo(ask::LetGo { name });
-        self.done(request, PROMPT).await
+        done(self.call(Request::CloseListener { name }, TIMEOUT).await?)
     }
 
-    /// Starts a process and returns once it is executed. An id that runs with an equal spec is
-    /// returned as it is; one that has exited is returned as it ended, except that a process with
-    /// [`Restart::Always`](super::Restart::Always) is started anew.
+    /// Starts a process and returns after its exec. If the id exists with an equal spec, returns that
+    /// process, even if it has exited. An exited process with
+    /// [`Restart::Always`](super::Restart::Always) is started again.
     pub async fn start(&self, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
-        let request = ask::Start {
-            spec: Some(convert::spec_to_wire(&spec)),
-        };
-        self.process(ask::Request::Start(request), MARGIN).await
+        process(self.call(Request::Start { spec }, MARGIN).await?)
     }
 
-    /// Starts `spec` beside `old`, waits until it is ready, and then ends `old` with its own
-    /// grace. Returns when the new one is ready; `old` stays if it does not become so.
+    /// Starts `spec` while `old` keeps running, and returns when the new process is ready. `old` is
+    /// then stopped with its own grace period. If the new process fails, `old` is not affected.
     pub async fn replace(&self, old: &ProcessId, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
-        let deadline = spec.ready_within + MARGIN;
-        let request = ask::Replace {
-            old_id: old.as_str().to_owned(),
-            spec: Some(convert::spec_to_wire(&spec)),
-        };
-        self.process(ask::Request::Replace(request), deadline).await
+        let (old, timeout) = (old.clone(), spec.ready_within + MARGIN);
+        process(self.call(Request::Replace { old, spec }, timeout).await?)
     }
 
-    /// Everything the holder knows, also what has exited and was not forgotten.
+    /// Returns all processes, including exited ones that were not forgotten.
     pub async fn list(&self) -> Result<Vec<ProcessInfo>, Error> {
-        match self.call(ask::Request::List(ask::List {}), PROMPT).await? {
-            answer::Result::Processes(list) => Ok(list
-                .processes
-                .into_iter()
-                .map(convert::process_from_wire)
-                .collect::<Result<_, _>>()?),
-            other => Err(unexpected(&other)),
+        match self.call(Request::List, TIMEOUT).await? {
+            Response::Processes { processes } => Ok(processes),
+            _ => Err(unexpected()),
         }
     }
 
-    /// SIGTERM to the main process, SIGKILL to the whole tree after `grace`; returns once nothing
-    /// of it runs. A second call with a shorter grace shortens it.
+    /// Sends SIGTERM to the main process and, after `grace`, SIGKILL to the whole tree. Returns when
+    /// the tree is gone. A second call can shorten the grace period.
     pub async fn stop(&self, id: &ProcessId, grace: Duration) -> Result<ProcessInfo, Error> {
-        let request = ask::Stop {
-            id: id.as_str().to_owned(),
-            grace_ms: convert::millis(grace),
+        let request = Request::Stop {
+            id: id.clone(),
+            grace,
         };
-        self.process(ask::Request::Stop(request), grace + MARGIN)
-            .await
+        process(self.call(request, grace + MARGIN).await?)
     }
 
-    /// SIGKILL to the whole tree at once.
+    /// Sends SIGKILL to the whole tree.
     pub async fn kill(&self, id: &ProcessId) -> Result<ProcessInfo, Error> {
         self.stop(id, Duration::ZERO).await
     }
 
-    /// Drops the record, the exit report and the logs of a process that has exited. One that is
-    /// not known is forgotten already.
+    /// Removes the record and the logs of an exited process. Succeeds for an unknown id.
     pub async fn forget(&self, id: &ProcessId) -> Result<(), Error> {
-        self.forget_but(id, false).await
+        let (id, keep_logs) = (id.clone(), false);
+        done(
+            self.call(Request::Forget { id, keep_logs }, TIMEOUT)
+                .await?,
+        )
     }
 
-    /// The same, but its log stays for a process that will be started under the same name.
+    /// Like [`forget`](Self::forget), but keeps the logs for the next process with this id.
     pub async fn forget_exit(&self, id: &ProcessId) -> Result<(), Error> {
-        self.forget_but(id, true).await
+        let (id, keep_logs) = (id.clone(), true);
+        done(
+            self.call(Request::Forget { id, keep_logs }, TIMEOUT)
+                .await?,
+        )
     }
 
-    async fn forget_but(&self, id: &ProcessId, keep_logs: bool) -> Result<(), Error> {
-        let request = ask::Forget {
-            id: id.as_str().to_owned(),
-            keep_logs,
-        };
-        self.done(ask::Request::Forget(request), PROMPT).await
-    }
-
-    /// Events from now on. To miss nothing, call this first and [`list`](Self::list) after it. The
-    /// stream ends when the holder does, and when the receiver falls far behind; begin anew then.
+    /// Subscribes to events. To miss none, call this before [`list`](Self::list). The stream ends if
+    /// the supervisor exits or the receiver falls far behind; subscribe again in that case.
     pub async fn events(&self) -> Result<mpsc::Receiver<ProcessEvent>, Error> {
         let mut connection = self.open().await?;
         let events = connection.take_events();
-        match connection
-            .call(ask::Request::Watch(ask::Watch {}), PROMPT)
-            .await?
-        {
-            answer::Result::Done(_) => Ok(events),
-            other => Err(unexpected(&other)),
-        }
+        done(connection.call(Request::Watch, TIMEOUT).await?)?;
+        Ok(events)
     }
 
-    /// The last `lines` lines of the log of a process, oldest first, as written to the log file:
-    /// time, `out` or `err`, text.
+    /// Returns the last lines of a process's text log, oldest first. Each has the time, `out` or
+    /// `err`, and the text.
     pub async fn tail(&self, id: &ProcessId, lines: u32) -> Result<Vec<String>, Error> {
-        let request = ask::Tail {
-            id: id.as_str().to_owned(),
-            lines,
-        };
-        match self.call(ask::Request::Tail(request), PROMPT).await? {
-            answer::Result::Lines(lines) => {
-                Ok(lines.lines.iter().map(|line| convert::text(line)).collect())
-            }
-            other => Err(unexpected(&other)),
+        let id = id.clone();
+        let text = |line: Vec<u8>| String::from_utf8_lossy(&line).into_owned();
+        match self.call(Request::Tail { id, lines }, TIMEOUT).await? {
+            Response::Lines { lines } => Ok(lines.into_iter().map(text).collect()),
+            _ => Err(unexpected()),
         }
     }
 
-    /// What the trees of these processes use; those that do not run are left out.
+    /// Returns the usage of those of the processes that are running.
     pub async fn usage(&self, ids: &[ProcessId]) -> Result<Vec<Usage>, Error> {
-        let ids = ids.iter().map(|id| id.as_str().to_owned()).collect();
-        match self
-            .call(ask::Request::Usage(ask::Usage { ids }), PROMPT)
-            .await?
-        {
-            answer::Result::Usages(usages) => Ok(usages
-                .usages
-                .into_iter()
-                .map(convert::usage_from_wire)
-                .collect::<Result<_, _>>()?),
-            other => Err(unexpected(&other)),
+        let ids = ids.to_vec();
+        match self.call(Request::Usage { ids }, TIMEOUT).await? {
+            Response::Usages { usages } => Ok(usages),
+            _ => Err(unexpected()),
         }
     }
 
-    /// Stops every process with `grace`, then ends the holder. Returns when nothing is left.
+    /// Stops every process with `grace`, and then the supervisor. Returns when all processes are gone.
     pub async fn shutdown_all(&self, grace: Duration) -> Result<(), Error> {
-        let request = ask::ShutDown {
-            grace_ms: convert::millis(grace),
-        };
-        // Not repeated, lest a new holder be started to be shut down.
+        // No retry, because it would start a new supervisor only to shut it down.
         let connection = self.connection().await?;
-        match connection
-            .call(ask::Request::ShutDown(request), grace + MARGIN)
+        let request = Request::ShutDown { grace };
+        done(connection.call(request, grace + MARGIN).await?)
+    }
+
+    async fn call(&self, request: Request, timeout: Duration) -> Result<Response, Error> {
+        match self
+            .connection()
             .await?
+            .call(request.clone(), timeout)
+            .await
         {
-            answer::Result::Done(_) => Ok(()),
-            other => Err(unexpected(&other)),
+            Err(Error::Disconnected) => self.connection().await?.call(request, timeout).await,
+            result => result,
         }
     }
 
-    async fn process(&self, request: ask::Request, within: Duration) -> Result<ProcessInfo, Error> {
-        match self.call(request, within).await? {
-            answer::Result::Process(process) => Ok(convert::process_from_wire(process)?),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    async fn done(&self, request: ask::Request, within: Duration) -> Result<(), Error> {
-        match self.call(request, within).await? {
-            answer::Result::Done(_) => Ok(()),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    async fn call(&self, request: ask::Request, within: Duration) -> Result<answer::Result, Error> {
-        match self.connection().await?.call(request.clone(), within).await {
-            Err(Error::Disconnected) => self.connection().await?.call(request, within).await,
-            answered => answered,
-        }
-    }
-
-    /// The connection shared by all calls, opened again if it was lost.
+    /// Returns the connection that all calls share. Reconnects if it was lost.
     async fn connection(&self) -> Result<Connection, Error> {
         let mut current = self.shared.current.lock().await;
         if let Some(connection) = current
@@ -359,7 +256,7 @@ impl Client {
     async fn open(&self) -> Result<Connection, Error> {
         match (Connection::open(&self.shared.run_dir), &self.shared.launch) {
             (Ok(connection), _) => Ok(connection),
-            (Err(_), Some(launch)) => launch.holder(&self.shared.run_dir).await,
+            (Err(_), Some(launch)) => launch.start(&self.shared.run_dir).await,
             (Err(source), None) => Err(Error::Unreachable {
                 run_dir: self.shared.run_dir.clone(),
                 source,
@@ -368,45 +265,20 @@ impl Client {
     }
 }
 
-fn unexpected(result: &answer::Result) -> Error {
-    let kind = match result {
-        answer::Result::Refused(refused) => return refused_error(refused),
-        answer::Result::Pong(_) => "pong",
-        answer::Result::Listening(_) => "listening",
-        answer::Result::Process(_) => "process",
-        answer::Result::Processes(_) => "processes",
-        answer::Result::Done(_) => "done",
-        answer::Result::Lines(_) => "lines",
-        answer::Result::Usages(_) => "usages",
-    };
-    Error::Protocol(format!("{kind} does not answer this request"))
-}
-
-fn refused_error(refused: &answer::Refused) -> Error {
-    use answer::refused::Kind;
-    let refusal = match refused.kind() {
-        Kind::Invalid => Refusal::Invalid,
-        Kind::Unknown => Refusal::Unknown,
-        Kind::Conflict => Refusal::Conflict,
-        Kind::Spawn => Refusal::Spawn {
-            errno: (refused.errno != 0).then_some(refused.errno),
-        },
-        Kind::NotReady => Refusal::NotReady,
-        Kind::Address => Refusal::Address,
-        Kind::Internal | Kind::Unspecified => Refusal::Internal,
-        Kind::ShuttingDown => Refusal::ShuttingDown,
-        Kind::TenureOver => Refusal::TenureOver,
-    };
-    Error::Refused {
-        refusal,
-        message: refused.message.clone(),
+fn process(response: Response) -> Result<ProcessInfo, Error> {
+    match response {
+        Response::Process(process) => Ok(process),
+        _ => Err(unexpected()),
     }
 }
 
-/// The wire form of a request, shared with the connection.
-fn envelope(call: u64, request: ask::Request) -> pb::HolderCall {
-    pb::HolderCall {
-        call,
-        request: Some(request),
+fn done(response: Response) -> Result<(), Error> {
+    match response {
+        Response::Done => Ok(()),
+        _ => Err(unexpected()),
     }
+}
+
+fn unexpected() -> Error {
+    Error::Protocol("its type does not match the request".into())
 }

@@ -1,11 +1,12 @@
-//! The clocks of the holder, read here alone, and times as people read them.
+//! Reads the clocks and formats times.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use fleet_local::clock::BootTime;
+use fleet_model::Time;
 
-/// A moment on all clocks: the monotonic one for deadlines, the wall clock for reports, and the one
-/// that counts sleep for what other machines rely on.
+/// The current time on three clocks: monotonic for deadlines, wall clock for reports, and boot
+/// time, which includes suspend, for the singleton lease.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Now {
     pub(super) mono: Instant,
@@ -20,6 +21,12 @@ impl Now {
             wall: SystemTime::now(),
             boot: BootTime::now(),
         }
+    }
+
+    /// Returns the wall clock in milliseconds.
+    pub(super) fn time(self) -> Time {
+        let since = self.wall.duration_since(UNIX_EPOCH).unwrap_or_default();
+        Time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
@@ -37,8 +44,8 @@ pub(super) fn rfc3339(time: SystemTime) -> String {
     )
 }
 
-/// Year, month and day of a day counted from 1970-01-01. Years are counted from March, so that the
-/// leap day is the last day of a year, and in eras of 400 years, which all have the same length.
+/// Converts days since 1970-01-01 to year, month and day. The calculation starts years in March, so
+/// that the leap day comes last, and uses eras of 400 years, which all have the same length.
 fn civil(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468; // from 0000-03-01
     let (era, day_of_era) = (days / 146_097, days % 146_097);
@@ -62,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_moments() {
+    fn times_are_formatted_as_rfc_3339() {
         for (ms, text) in [
             (0, "1970-01-01T00:00:00.000Z"),
             (951_782_400_000, "2000-02-29T00:00:00.000Z"),

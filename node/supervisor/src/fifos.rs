@@ -1,9 +1,9 @@
 //! The three FIFOs of a process: stdout, stderr and readiness.
 //!
-//! They have names, and the process's end is opened for reading *and* writing, so that a FIFO
-//! always has a reader: a process whose holder was killed does not get SIGPIPE, it fills the FIFO
-//! (1 MiB) until the next holder opens it by name and reads on. The holder's own end is a separate
-//! opening, because O_NONBLOCK belongs to an opening and no program expects it on its stdout.
+//! The process opens its end for reading *and* writing, so a FIFO always has a reader. If the
+//! supervisor is killed, the process gets no SIGPIPE and fills the FIFO (1 MiB) until the next
+//! supervisor opens it by name. The supervisor opens its end separately, because O_NONBLOCK applies
+//! to the open file description and programs do not expect it on stdout.
 
 use std::{
     io,
@@ -18,7 +18,7 @@ use super::{
     spec::{ProcessId, User},
 };
 
-/// What an unread FIFO may hold; the most Linux gives without privileges.
+/// The largest pipe size that Linux allows without privileges.
 pub(super) const CAPACITY: usize = 1 << 20;
 
 pub(super) struct Fifos {
@@ -37,8 +37,8 @@ impl Fifos {
         }
     }
 
-    /// Makes those that are missing, owned by the user of the process: programs open
-    /// `/dev/stderr`, which is the FIFO once more.
+    /// Creates the missing FIFOs. The user of the process owns them, because programs reopen them
+    /// through `/dev/stderr`.
     pub(super) fn make(&self, user: Option<User>, notify: bool) -> io::Result<()> {
         let wanted = [
             Some(&self.out),
@@ -80,22 +80,22 @@ impl Fifos {
 
     pub(super) fn remove(&self) {
         for path in [&self.out, &self.err, &self.notify] {
-            // What stays is made new by the next process of this name.
+            // The next process with this id reuses a leftover FIFO.
             let _ = std::fs::remove_file(path);
         }
     }
 }
 
-/// The end the holder reads.
+/// Opens the supervisor's end.
 pub(super) fn reading_end(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let fd = rustix::fs::open(path, flags, Mode::empty())?;
-    // Refused to those who already have much in pipes; the default is 64 KiB.
+    // Fails if the user has reached its limit on pipe memory. The size then stays at 64 KiB.
     let _ = rustix::pipe::fcntl_setpipe_size(&fd, CAPACITY);
     Ok(fd)
 }
 
-/// The end a process gets.
+/// Opens the process's end.
 pub(super) fn process_end(path: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(
         path,

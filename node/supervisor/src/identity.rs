@@ -1,11 +1,10 @@
-//! Who a process is beyond its pid. Pids are reused; a pid together with its start time and the
-//! boot is not.
+//! Identifies a process. Pids are reused, but the combination of pid, start time and boot id is
+//! unique.
 
 use std::{fs, io, os::fd::OwnedFd};
 
 use rustix::process::{Pid, PidfdFlags};
 
-/// Identifies a process for as long as the machine is up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) pid: u32,
@@ -24,8 +23,8 @@ impl Identity {
         })
     }
 
-    /// A pidfd of exactly this process, or `None` if it is gone. The pidfd is opened *first*: what
-    /// is compared afterwards is then the process the pidfd names, or nothing.
+    /// Returns a pidfd for this process, or `None` if it has exited. The pidfd is opened before the
+    /// comparison, so that a reused pid cannot match.
     pub(super) fn open(&self, boot_id: &str) -> Option<OwnedFd> {
         if self.boot_id != boot_id {
             return None;
@@ -36,21 +35,20 @@ impl Identity {
     }
 }
 
-/// A descriptor of the process that has this pid now.
+/// Opens the process that currently has this pid.
 pub(super) fn pidfd_open(pid: u32) -> io::Result<OwnedFd> {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| io::Error::from(rustix::io::Errno::INVAL))?;
     Ok(rustix::process::pidfd_open(pid, PidfdFlags::empty())?)
 }
 
-/// The boot this machine is in.
 pub(super) fn boot_id() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?
         .trim()
         .to_owned())
 }
 
-/// What `/proc/<pid>/stat` says, as far as it is needed.
+/// Selected fields of `/proc/<pid>/stat`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Stat {
     pub(super) state: u8,
@@ -62,7 +60,7 @@ pub(super) struct Stat {
 }
 
 impl Stat {
-    /// It has ended, and only waits for its parent to look.
+    /// Returns whether the process is a zombie.
     pub(super) fn is_dead(&self) -> bool {
         matches!(self.state, b'Z' | b'X')
     }
@@ -73,7 +71,8 @@ pub(super) fn stat(pid: u32) -> io::Result<Stat> {
     parse_stat(&text).ok_or_else(|| io::Error::other(format!("/proc/{pid}/stat is malformed")))
 }
 
-/// The name, in parentheses, may hold spaces and parentheses; the last `)` ends it.
+/// The process name is in parentheses and may contain spaces and parentheses, so the last `)` ends
+/// it.
 fn parse_stat(text: &str) -> Option<Stat> {
     let mut fields = text.get(text.rfind(')')? + 1..)?.split_ascii_whitespace();
     let mut skip = |n: usize| fields.nth(n);
@@ -114,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_process_in_the_same_boot_is_found_again() {
+    fn an_identity_matches_only_the_same_process_and_boot() {
         let boot = boot_id().unwrap();
         let me = Identity::of(std::process::id(), &boot).unwrap();
         assert!(me.open(&boot).is_some());

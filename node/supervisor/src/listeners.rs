@@ -1,5 +1,5 @@
-//! The public listening sockets: bound once, held for as long as the holder lives, handed to the
-//! processes that serve them. While no process accepts, connections wait in the backlog.
+//! The public listening sockets. The supervisor binds each once, keeps it open and passes it to the
+//! processes that serve it. While no process accepts, connections wait in the backlog.
 
 use std::{
     collections::BTreeMap,
@@ -10,51 +10,51 @@ use std::{
     time::Instant,
 };
 
-use fleet_proto::internal::{HeldListener, HeldListeners};
-use prost::Message as _;
+use fleet_wire::Wire as _;
 use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, sockopt};
 
-use super::record;
+use super::record::{self, ListenerList, ListenerRecord};
 
-/// Connections that may wait to be accepted; the kernel caps it at net.core.somaxconn (4096).
+/// The kernel caps it at net.core.somaxconn (4096).
 const BACKLOG: i32 = 4096;
 
 pub(super) struct Listeners {
     path: PathBuf,
     sockets: BTreeMap<String, Socket>,
-    /// What was bound under a name before, and until when, for as long as nobody who was started later serves.
-    /// Somebody may ask for it again, and it could not be bound a second time while it is served.
+    /// Sockets that were replaced, with their names and the time of replacement. They stay open
+    /// until a process that started later is ready. A client may request such an address again, and
+    /// it cannot be bound twice.
     former: Vec<(String, Socket, Instant)>,
-    /// Known from the record of an earlier holder, not yet in our hands.
-    lost: Vec<HeldListener>,
+    /// Sockets of the previous supervisor that have not been recovered yet.
+    lost: Vec<ListenerRecord>,
 }
 
 struct Socket {
-    asked: SocketAddr,
+    requested: SocketAddr,
     bound: SocketAddr,
     fd: OwnedFd,
 }
 
 impl Socket {
-    /// Nobody listens here any more, also not those to whom it was handed: a process that was replaced may live
-    /// for long, and clients would wait in a backlog that nobody looks at.
-    fn end(self) {
+    /// Stops listening, also in processes that inherited the socket. A replaced process can run for
+    /// a long time, and clients would wait in a backlog that it no longer accepts from.
+    fn close(self) {
         if let Err(error) = rustix::net::shutdown(&self.fd, Shutdown::Both) {
             tracing::warn!(address = %self.bound, %error, "a port may stay open for a while");
         }
     }
 }
 
-/// Why there is no such listener.
+/// Why a listener could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error(
-        "{asked} cannot be bound while {bound} is served, which it overlaps; stop the node before its start: \
+        "{requested} overlaps {bound}, which is in use; stop the node before starting it again: \
          fleetd stop"
     )]
     Overlaps {
         bound: SocketAddr,
-        asked: SocketAddr,
+        requested: SocketAddr,
     },
     #[error("{address} cannot be bound: {source}")]
     Bind {
@@ -66,11 +66,11 @@ pub(super) enum Error {
 }
 
 impl Listeners {
-    /// Reads what an earlier holder had bound.
+    /// Loads the list of sockets that the previous supervisor had bound.
     pub(super) fn open(path: PathBuf) -> Self {
         let lost = fs::read(&path)
             .ok()
-            .and_then(|bytes| HeldListeners::decode(&bytes[..]).ok());
+            .and_then(|bytes| ListenerList::decode(&bytes[..]).ok());
         let lost = lost
             .filter(|list| list.version <= record::VERSION)
             .unwrap_or_default()
@@ -83,59 +83,69 @@ impl Listeners {
         }
     }
 
-    /// Binds `asked` under `name`, or returns what is bound. What was bound elsewhere under that name is served
-    /// until this is.
-    pub(super) fn listen(&mut self, name: &str, asked: SocketAddr) -> Result<SocketAddr, Error> {
-        let is_asked = |socket: &&Socket| socket.asked == asked || socket.bound == asked;
-        if let Some(socket) = self.sockets.get(name).filter(is_asked) {
+    /// Binds `requested` under `name`, or returns the existing socket's address. A previous socket
+    /// with that name stays open until the new one is served.
+    pub(super) fn listen(
+        &mut self,
+        name: &str,
+        requested: SocketAddr,
+    ) -> Result<SocketAddr, Error> {
+        let is_requested =
+            |socket: &&Socket| socket.requested == requested || socket.bound == requested;
+        if let Some(socket) = self.sockets.get(name).filter(is_requested) {
             return Ok(socket.bound);
         }
         let mut former = self.former.iter();
-        if let Some(at) = former.position(|(of, socket, _)| of == name && is_asked(&socket)) {
+        if let Some(at) = former.position(|(of, socket, _)| of == name && is_requested(&socket)) {
             let (_, back, _) = self.former.swap_remove(at);
             let bound = back.bound;
             self.keep(name, back).map_err(Error::Record)?;
             return Ok(bound);
         }
-        // A port the kernel chose for an earlier holder stays the same.
+        // Keep the port that the kernel chose for the previous supervisor.
         let before = self
             .lost
             .iter()
-            .find(|lost| lost.name == name && lost.asked == asked.to_string());
+            .find(|lost| lost.name == name && lost.requested == requested.to_string());
         let address = before
             .and_then(|lost| lost.bound.parse().ok())
-            .unwrap_or(asked);
+            .unwrap_or(requested);
         let held = self.sockets.values();
         let held = held.chain(self.former.iter().map(|(_, socket, _)| socket));
         let mut held = held.map(|socket| socket.bound);
-        let in_the_way = held.find(|bound| overlap(*bound, address));
-        let failed = |source: io::Error| match in_the_way {
-            Some(bound) if is_taken(&source) => Error::Overlaps { bound, asked },
+        let conflict = held.find(|bound| overlap(*bound, address));
+        let failed = |source: io::Error| match conflict {
+            Some(bound) if is_taken(&source) => Error::Overlaps { bound, requested },
             _ => Error::Bind { address, source },
         };
         let fd = bind(address).map_err(failed)?;
         let bound = local_address(&fd).map_err(failed)?;
-        let socket = Socket { asked, bound, fd };
+        let socket = Socket {
+            requested,
+            bound,
+            fd,
+        };
         self.keep(name, socket).map_err(Error::Record)?;
         Ok(bound)
     }
 
-    /// Somebody serves who was started then, with what was bound.
+    /// Closes the sockets that were replaced before `started`, the start time of a process that is
+    /// now ready.
     pub(super) fn served(&mut self, started: Instant) {
         let over = self
             .former
             .extract_if(.., |(_, _, until)| *until <= started);
-        over.for_each(|(_, socket, _)| socket.end());
+        over.for_each(|(_, socket, _)| socket.close());
     }
 
-    /// Keeps what is bound under `name` no longer.
-    pub(super) fn let_go(&mut self, name: &str) -> io::Result<()> {
+    /// Closes all sockets with this name.
+    pub(super) fn close(&mut self, name: &str) -> io::Result<()> {
         let known = self.lost.len();
         self.lost.retain(|lost| lost.name != name);
         let former = self.former.extract_if(.., |(of, _, _)| of == name);
-        former.for_each(|(_, socket, _)| socket.end());
+        former.for_each(|(_, socket, _)| socket.close());
         let socket = self.sockets.remove(name);
-        let held = socket.map(Socket::end).is_some();
+        let held = socket.map(Socket::close).is_some();
         match held || self.lost.len() < known {
             true => self.save(),
             false => Ok(()),
@@ -146,7 +156,7 @@ impl Listeners {
         self.sockets.get(name).map(|socket| &socket.fd)
     }
 
-    /// Takes sockets back from a process of an earlier holder, which still has them.
+    /// Recovers sockets from an adopted process that still has them open.
     pub(super) fn recover(&mut self, pid: u32, pidfd: &OwnedFd) {
         let mut missing: Vec<_> = self
             .lost
@@ -168,25 +178,32 @@ impl Listeners {
                 continue;
             };
             let lost = missing.swap_remove(found);
-            let asked = lost.asked.parse().unwrap_or(address);
+            let requested = lost.requested.parse().unwrap_or(address);
             let bound = address;
-            if let Err(error) = self.keep(&lost.name, Socket { asked, bound, fd }) {
+            if let Err(error) = self.keep(
+                &lost.name,
+                Socket {
+                    requested,
+                    bound,
+                    fd,
+                },
+            ) {
                 tracing::warn!(%error, "list of listeners cannot be written");
             }
         }
     }
 
-    /// Binds again what no process had any more.
+    /// Binds the sockets that could not be recovered.
     pub(super) fn rebind_lost(&mut self) {
         for lost in self.lost.clone() {
-            let Ok(asked) = lost.asked.parse() else {
+            let Ok(requested) = lost.requested.parse() else {
                 continue;
             };
             if !self.sockets.contains_key(&lost.name)
-                && let Err(error) = self.listen(&lost.name, asked)
+                && let Err(error) = self.listen(&lost.name, requested)
             {
-                // Tried again when the agent asks for it.
-                tracing::warn!(name = lost.name, %error, "listener of an earlier holder is lost");
+                // The agent's next `Listen` request retries.
+                tracing::warn!(name = lost.name, %error, "listener of an earlier supervisor is lost");
             }
         }
     }
@@ -199,9 +216,9 @@ impl Listeners {
     }
 
     fn save(&self) -> io::Result<()> {
-        let listeners = self.sockets.iter().map(|(name, socket)| HeldListener {
+        let listeners = self.sockets.iter().map(|(name, socket)| ListenerRecord {
             name: name.clone(),
-            asked: socket.asked.to_string(),
+            requested: socket.requested.to_string(),
             bound: socket.bound.to_string(),
         });
         let mut listeners: Vec<_> = listeners.collect();
@@ -213,16 +230,16 @@ impl Listeners {
         );
         record::replace(
             &self.path,
-            &HeldListeners {
+            &ListenerList {
                 version: record::VERSION,
                 listeners,
             }
-            .encode_to_vec(),
+            .encode(),
         )
     }
 }
 
-/// A listening TCP socket that does not block, as every server of ours expects it.
+/// Returns a non-blocking listening TCP socket.
 fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
     let family = if address.is_ipv4() {
         AddressFamily::INET
@@ -231,7 +248,7 @@ fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
     };
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let fd = rustix::net::socket_with(family, SocketType::STREAM, flags, None)?;
-    // Connections of an earlier life in TIME_WAIT do not keep the port.
+    // Connections in TIME_WAIT must not block the port.
     sockopt::set_socket_reuseaddr(&fd, true)?;
     rustix::net::bind(&fd, &address)?;
     rustix::net::listen(&fd, BACKLOG)?;
@@ -242,7 +259,7 @@ fn is_taken(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrInUse
 }
 
-/// Whether one of them keeps the other from being bound.
+/// Returns whether the two addresses cannot be bound at the same time.
 fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     let all = one.ip().is_unspecified() || other.ip().is_unspecified();
     one.port() == other.port() && (all || one.ip() == other.ip())
@@ -252,7 +269,7 @@ fn local_address(fd: &impl AsFd) -> io::Result<SocketAddr> {
     Ok(rustix::net::getsockname(fd)?.try_into()?)
 }
 
-/// The descriptors a process has, lowest first: listeners were given to it as 3 and up.
+/// Returns the descriptors of a process in ascending order, because listeners start at 3.
 fn descriptors(pid: u32) -> Vec<i32> {
     let entries = fs::read_dir(format!("/proc/{pid}/fd"))
         .into_iter()
@@ -265,7 +282,7 @@ fn descriptors(pid: u32) -> Vec<i32> {
     numbers
 }
 
-/// A copy of a descriptor of another process, if it is a listening internet socket.
+/// Duplicates a descriptor of another process, if it is a listening IP socket.
 fn listening_copy(pidfd: &OwnedFd, number: i32) -> Option<(OwnedFd, SocketAddr)> {
     let fd = rustix::process::pidfd_getfd(pidfd, number, rustix::process::PidfdGetfdFlags::empty())
         .ok()?;
@@ -281,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_one_socket_at_a_time() {
+    fn a_name_maps_to_one_socket_at_a_time() {
         let dir = tempfile::tempdir().unwrap();
         let mut listeners = Listeners::open(dir.path().join("listeners"));
         let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
@@ -305,30 +322,30 @@ mod tests {
             .listen("http", "127.0.0.2:0".parse().unwrap())
             .unwrap();
         std::net::TcpStream::connect(next).unwrap();
-        // Back, and there again.
+        // Switch to the first address and back.
         assert_eq!(listeners.listen("http", bound).unwrap(), bound);
         assert_eq!(listeners.listen("http", next).unwrap(), next);
         std::net::TcpStream::connect(bound).unwrap();
-        // Whoever was started before may serve that.
+        // A process that started earlier may still serve the old socket.
         listeners.served(before);
         std::net::TcpStream::connect(bound).unwrap();
         listeners.served(Instant::now());
         std::net::TcpStream::connect(bound).unwrap_err();
-        // Who serves it has it for longer than that, and keeps nobody from binding it anew.
+        // A copy in another process does not prevent binding the address again.
         let _served = listeners.get("http").unwrap().try_clone().unwrap();
-        listeners.let_go("http").unwrap();
+        listeners.close("http").unwrap();
         std::net::TcpStream::connect(next).unwrap_err();
         assert_eq!(listeners.listen("http", next).unwrap(), next);
         std::net::TcpStream::connect(next).unwrap();
-        listeners.let_go("http").unwrap();
-        // The next holder does not bind it again.
+        listeners.close("http").unwrap();
+        // The next supervisor does not bind it again.
         let mut later = Listeners::open(dir.path().join("listeners"));
         later.rebind_lost();
         assert!(later.get("http").is_none());
     }
 
     #[test]
-    fn a_port_the_kernel_chose_stays_the_same_for_the_next_holder() {
+    fn a_port_the_kernel_chose_stays_the_same_for_the_next_supervisor() {
         let dir = tempfile::tempdir().unwrap();
         let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
         let path = dir.path().join("listeners");

@@ -1,7 +1,7 @@
-//! The output of a process, cut into lines.
+//! Splits the output of a process into lines.
 //!
 //! Lines of frontends and jobs have [`labels`] and go to the log store through the [`writer`]
-//! process. Those of control, ingress and build steps go to text [`files`]. Both keep the bytes
+//! process. Lines of control, ingress and build steps go to text [`files`]. Both keep the bytes
 //! unchanged, so they must be escaped for display.
 
 mod files;
@@ -25,10 +25,10 @@ use super::clock::Now;
 /// Size at which a log file is rotated.
 pub(super) const FILE_LIMIT: u64 = 4 << 20;
 
-/// Lines kept for the report of an exit.
+/// The number of lines in an exit report.
 pub(super) const LAST_LINES: usize = 20;
 
-/// Bytes of one line in the report of an exit; the whole report stays under 8 KiB.
+/// The maximum length of a line in an exit report, which keeps the report below 8 KiB.
 const LAST_LINE_LIMIT: usize = 400;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ enum Target {
 }
 
 impl Log {
-    /// Continues the log in `dir`. The last lines are those in its text files.
+    /// Opens the log in `dir` for appending, and loads the last lines from its text files.
     pub(super) fn open(dir: &Path, limit: u64) -> io::Result<Self> {
         let target = match read_labels(dir) {
             Some(source) => Target::Store { source },
@@ -68,7 +68,7 @@ impl Log {
         matches!(self.target, Target::Store { .. })
     }
 
-    /// Takes what a process printed.
+    /// Appends output of the process.
     pub(super) fn take(&mut self, stream: Stream, bytes: &[u8], now: Now, queue: &mut Queue) {
         if let Target::Files(files) = &self.target
             && let Some(source) = read_labels(&files.dir)
@@ -97,7 +97,7 @@ impl Log {
         });
     }
 
-    /// Ends lines that were begun: their process is gone.
+    /// Completes partial lines after the process has exited.
     pub(super) fn end(&mut self, now: Now, queue: &mut Queue) {
         for stream in [Stream::Out, Stream::Err] {
             if self.splitters[stream as usize].has_partial_line() {
@@ -110,7 +110,7 @@ impl Log {
     pub(super) fn last_lines(&self) -> Vec<String> {
         self.last
             .iter()
-            .map(|line| super::convert::text(line))
+            .map(|line| String::from_utf8_lossy(line).into_owned())
             .collect()
     }
 }
@@ -130,7 +130,7 @@ fn shortened(text: &[u8]) -> Vec<u8> {
     text[..text.len().min(LAST_LINE_LIMIT)].to_vec()
 }
 
-/// A stored line without its time and stream.
+/// Strips the time and the stream from a stored line.
 fn text_of(line: &[u8]) -> &[u8] {
     line.splitn(3, |byte| *byte == b' ').nth(2).unwrap_or(line)
 }
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_end_is_cut() {
+    fn long_lines_are_split() {
         let dir = tempfile::tempdir().unwrap();
         let mut log = Log::open(dir.path(), FILE_LIMIT).unwrap();
         for _ in 0..5 {
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_holder_continues_with_the_lines_of_the_old_one() {
+    fn a_new_supervisor_continues_with_the_lines_of_the_old_one() {
         let dir = tempfile::tempdir().unwrap();
         Log::open(dir.path(), FILE_LIMIT).unwrap().take(
             Stream::Out,
@@ -242,10 +242,10 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_could_not_be_written_are_counted_and_said() {
+    fn lost_lines_are_counted_and_reported() {
         let dir = tempfile::tempdir().unwrap();
         let mut log = Log::open(dir.path(), FILE_LIMIT).unwrap();
-        // A directory in the place of the file: opening fails as on a broken disk.
+        // A directory at the file's path makes opening fail, as a broken disk would.
         fs::remove_file(dir.path().join("current")).unwrap();
         fs::create_dir(dir.path().join("current")).unwrap();
         if let Target::Files(files) = &mut log.target {

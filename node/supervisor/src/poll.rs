@@ -1,4 +1,4 @@
-//! What the loop waits for: descriptors by token, each with what it means.
+//! A wrapper around epoll that maps each descriptor to its event source.
 
 use std::{
     collections::HashMap,
@@ -11,27 +11,26 @@ use rustix::event::{Timespec, epoll};
 
 use super::{logs::Stream, spec::ProcessId};
 
-/// What it means that a descriptor is ready.
+/// The meaning of a ready descriptor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Signals,
     Accept,
     Connection(u64),
     Output(ProcessId, Stream),
-    /// Readiness as a process reports it.
+    /// The readiness notification of a process.
     Notify(ProcessId),
     /// The outcome of an exec.
     Exec(ProcessId),
-    /// The end of an adopted main process.
+    /// The exit of an adopted main process.
     Exit(ProcessId),
-    /// The tenure may be over.
-    Tenure,
+    /// The timer of the singleton lease.
+    Lease,
     /// The socket to the log writer has space again.
     LogWriter,
 }
 
-/// Names a watched descriptor; never used twice, so that an event fetched before its descriptor
-/// was dropped finds nothing.
+/// Identifies a watched descriptor. Tokens are not reused, so a stale event matches no source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Token(u64);
 
@@ -65,7 +64,7 @@ impl Poll {
         Ok(Token(token))
     }
 
-    /// Also waits until it can be written to, or no longer.
+    /// Enables or disables events for writability.
     pub(super) fn want_write(
         &mut self,
         fd: &impl AsFd,
@@ -94,17 +93,17 @@ impl Poll {
         let _ = epoll::modify(&self.epoll, fd, epoll::EventData::new_u64(token.0), flags);
     }
 
-    /// Must be called before the descriptor is closed: a child between clone and exec still holds
-    /// a copy, and epoll watches for as long as any copy lives.
+    /// Must be called before the descriptor is closed. A child between clone and exec still has a
+    /// copy, and epoll keeps watching while any copy is open.
     pub(super) fn forget(&mut self, fd: &impl AsFd, token: Token) {
         self.sources.remove(&token.0);
         // Fails only for a descriptor that is not watched.
         let _ = epoll::delete(&self.epoll, fd);
     }
 
-    /// What is ready, waiting until `deadline` at most.
+    /// Returns the ready descriptors. Waits until `deadline` at most.
     pub(super) fn wait(&mut self, deadline: Option<Instant>) -> io::Result<Vec<(Token, Source)>> {
-        // Rounded up, so that a deadline has passed when it is looked at.
+        // Round up, so that the deadline has passed on wake-up.
         let timeout = deadline.map(|at| {
             let left = at.saturating_duration_since(Instant::now()) + Duration::from_micros(999);
             Timespec {
@@ -128,7 +127,7 @@ impl Poll {
         Ok(ready.collect())
     }
 
-    /// Whether an event fetched earlier still means something.
+    /// Returns whether the descriptor of an earlier event is still watched.
     pub(super) fn is_current(&self, token: Token) -> bool {
         self.sources.contains_key(&token.0)
     }

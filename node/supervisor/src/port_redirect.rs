@@ -1,11 +1,11 @@
-//! Moves a process's listener from a fixed TCP port to its assigned port; see docs/adr/0014.
+//! Moves a process's listener from a fixed TCP port to its assigned port.
 
 mod program;
 
 use std::{io, os::fd::AsRawFd as _};
 
 use super::{
-    cgroup::{Cgroup, Place},
+    cgroup::{Cgroup, Hierarchy},
     spec::{Limits, PortRedirect},
     sys::bpf::{self, Hook},
 };
@@ -23,9 +23,9 @@ pub(super) fn attach(cgroup: &Cgroup, ports: PortRedirect, confined: bool) -> io
 }
 
 /// Tries a redirect on an empty cgroup.
-pub(super) fn probe(place: &Place, landlock_abi: u32) -> io::Result<()> {
+pub(super) fn probe(hierarchy: &Hierarchy, landlock_abi: u32) -> io::Result<()> {
     // A process id cannot contain an underscore.
-    let cgroup = Cgroup::create(place, "_probe", &Limits::default())?;
+    let cgroup = Cgroup::create(hierarchy, "_probe", &Limits::default())?;
     let ports = PortRedirect { from: 1, to: 2 };
     let attached = attach(&cgroup, ports, landlock_abi >= LANDLOCK_PORTS_ABI);
     attached.and(cgroup.remove())

@@ -1,4 +1,4 @@
-//! One held process: what is known of it and what belongs to it.
+//! The state and the resources of one managed process.
 
 use std::{
     os::fd::OwnedFd,
@@ -6,31 +6,30 @@ use std::{
 };
 
 use fleet_logs::TokenBucket;
-use fleet_proto::internal::{HeldRecord, HeldSpec};
-use prost::Message as _;
+use fleet_wire::Wire as _;
 use sha2::{Digest as _, Sha256};
 
 use super::{
     backoff::Backoff,
     cgroup::Cgroup,
     clock::Now,
-    convert,
     fifos::Fifos,
     identity::Identity,
     logs::Log,
     poll::Token,
-    record,
-    spec::{Exit, ExitStatus, Phase, ProcessId, ProcessInfo, ProcessSpec, Restart},
+    record::{self, Record},
+    spec::{ProcessId, ProcessSpec, Restart},
+    status::{ExitStatus, Phase, ProcessExit, ProcessInfo},
 };
 
-/// Pause before looking again whether a killed tree is gone; doubled up to [`LONGEST_LOOK`]. Most
-/// looks are prompted by SIGCHLD; this is for what is not our child, and for cgroups that stay
-/// busy for a moment after their last process was reaped.
-const FIRST_LOOK: Duration = Duration::from_millis(2);
-const LONGEST_LOOK: Duration = Duration::from_millis(200);
+/// The first delay before checking again whether a killed tree is gone. It doubles up to
+/// [`MAX_RECHECK`]. SIGCHLD triggers most checks. The timer covers processes that are not children,
+/// and cgroups that stay busy briefly after their last process is reaped.
+const FIRST_RECHECK: Duration = Duration::from_millis(2);
+const MAX_RECHECK: Duration = Duration::from_millis(200);
 
 /// Reads of output beyond this rate are followed by a pause. A busy process is then read in large
-/// pieces, and cannot occupy the holder.
+/// pieces, and cannot occupy the supervisor.
 pub(super) const READS_PER_SECOND: u32 = 50;
 const READ_BURST: u32 = 32;
 
@@ -41,39 +40,39 @@ pub(super) struct Process {
     pub(super) ready: bool,
     pub(super) starts: u32,
     pub(super) started: Option<Now>,
-    pub(super) exit: Option<Exit>,
+    pub(super) exit: Option<ProcessExit>,
     pub(super) adopted: bool,
-    /// It was told to end and must not be started again.
-    pub(super) told_to_stop: bool,
-    /// And that is because another one had taken its place.
+    /// A stop was requested, so the process must not be restarted.
+    pub(super) stop_requested: bool,
+    /// It is stopping because it was replaced.
     pub(super) retired: bool,
-    /// And that is because its tenure was over.
-    pub(super) tenure_over: bool,
+    /// It is stopping because the singleton lease expired.
+    pub(super) lease_expired: bool,
     pub(super) main: Option<Main>,
     pub(super) cgroup: Option<Cgroup>,
     pub(super) fifos: Fifos,
     pub(super) log: Log,
     pub(super) outputs: [Option<(OwnedFd, Token)>; 2],
     pub(super) reads: TokenBucket,
-    /// Output is not read until then.
+    /// Reading output is paused until this time.
     pub(super) read_at: Option<Instant>,
     pub(super) notify: Option<(OwnedFd, Token)>,
-    /// What it said of its readiness so far; a line may come in pieces.
-    pub(super) said: Vec<u8>,
-    /// How the main process ended, while the rest of the tree is cleared.
+    /// The bytes read from the notify FIFO. A line may arrive in pieces.
+    pub(super) notify_input: Vec<u8>,
+    /// The status of the main process, while the rest of the tree is being killed.
     pub(super) ended: Option<ExitStatus>,
-    /// A main process that was not our child, whose status can be read once its parent has reaped
-    /// it, and how long that is waited for.
+    /// The pidfd of an adopted main process, whose status becomes readable when its parent reaps
+    /// it, and the deadline for that.
     pub(super) unread_status: Option<(OwnedFd, Instant)>,
-    /// Kills for lack of memory in the tree being cleared.
+    /// The number of OOM kills in the tree.
     pub(super) oom_kills: u64,
     /// Why the latest exec failed.
     pub(super) exec_failure: Option<ExecFailure>,
     pub(super) kill_at: Option<Instant>,
-    pub(super) look_again: Option<(Instant, Duration)>,
+    pub(super) recheck: Option<(Instant, Duration)>,
     pub(super) restart_at: Option<Instant>,
     pub(super) backoff: Backoff,
-    /// It shall take the place of another once it is ready, by this time.
+    /// The process that this one replaces when it is ready, and the deadline for becoming ready.
     pub(super) replaces: Option<(ProcessId, Instant)>,
     pub(super) waiters: Vec<Waiter>,
 }
@@ -82,25 +81,25 @@ pub(super) struct Process {
 pub(super) struct Main {
     pub(super) identity: Identity,
     pub(super) pidfd: OwnedFd,
-    /// The pipe of an exec whose outcome is open.
+    /// The pipe that reports the result of a pending exec.
     pub(super) outcome: Option<(OwnedFd, Token)>,
-    /// Watches the end of a process that is not our child.
+    /// Watches for the exit of an adopted process.
     pub(super) end: Option<Token>,
 }
 
 pub(super) struct ExecFailure {
-    pub(super) sentence: String,
+    pub(super) message: String,
     pub(super) errno: i32,
 }
 
-/// A call that is answered later.
+/// A call whose reply is pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Waiter {
     pub(super) caller: Caller,
     pub(super) until: Until,
 }
 
-/// Which call on which connection.
+/// Identifies a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Caller {
     pub(super) connection: u64,
@@ -117,7 +116,7 @@ pub(super) enum Until {
 impl Process {
     pub(super) fn new(spec: ProcessSpec, fifos: Fifos, log: Log) -> Self {
         Self {
-            hash: hash(&convert::spec_to_wire(&spec)),
+            hash: Sha256::digest(spec.encode()).to_vec(),
             spec,
             phase: Phase::Starting,
             ready: false,
@@ -125,9 +124,9 @@ impl Process {
             started: None,
             exit: None,
             adopted: false,
-            told_to_stop: false,
+            stop_requested: false,
             retired: false,
-            tenure_over: false,
+            lease_expired: false,
             main: None,
             cgroup: None,
             fifos,
@@ -136,13 +135,13 @@ impl Process {
             reads: TokenBucket::new(READS_PER_SECOND, READ_BURST),
             read_at: None,
             notify: None,
-            said: Vec::new(),
+            notify_input: Vec::new(),
             ended: None,
             unread_status: None,
             oom_kills: 0,
             exec_failure: None,
             kill_at: None,
-            look_again: None,
+            recheck: None,
             restart_at: None,
             backoff: Backoff::default(),
             replaces: None,
@@ -154,23 +153,23 @@ impl Process {
         self.main.as_ref().map(|main| main.identity.pid)
     }
 
-    /// Whether it will be started again when it ends now.
+    /// Returns whether the process would be restarted if it exited now.
     pub(super) fn restarts(&self) -> bool {
-        self.spec.restart == Restart::Always && !self.told_to_stop && self.replaces.is_none()
+        self.spec.restart == Restart::Always && !self.stop_requested && self.replaces.is_none()
     }
 
-    /// Another one has taken its place, and it has longer for its end than who is stopped.
+    /// Returns whether the process was replaced and has a separate grace period for that case.
     pub(super) fn retires(&self) -> bool {
         self.retired && self.spec.retire_grace.is_some()
     }
 
-    /// When something has to be done for it although nothing happens.
+    /// Returns the earliest deadline of the process.
     pub(super) fn due(&self) -> Option<Instant> {
         let replacement = self.replaces.as_ref().map(|(_, deadline)| *deadline);
-        let look = self.look_again.map(|(at, _)| at);
+        let recheck = self.recheck.map(|(at, _)| at);
         [
             self.kill_at,
-            look,
+            recheck,
             self.restart_at,
             self.read_at,
             replacement,
@@ -180,12 +179,12 @@ impl Process {
         .min()
     }
 
-    /// Looks at the rest of the tree again, a little later each time.
-    pub(super) fn look_later(&mut self, now: Now) {
+    /// Schedules the next check of the tree, with exponential backoff.
+    pub(super) fn schedule_recheck(&mut self, now: Now) {
         let pause = self
-            .look_again
-            .map_or(FIRST_LOOK, |(_, pause)| (pause * 2).min(LONGEST_LOOK));
-        self.look_again = Some((now.mono + pause, pause));
+            .recheck
+            .map_or(FIRST_RECHECK, |(_, pause)| (pause * 2).min(MAX_RECHECK));
+        self.recheck = Some((now.mono + pause, pause));
     }
 
     pub(super) fn info(&self) -> ProcessInfo {
@@ -195,7 +194,7 @@ impl Process {
             ready: self.ready,
             pid: self.pid(),
             starts: self.starts,
-            started_at: self.started.map(|started| started.wall),
+            started_at: self.started.map(Now::time),
             exit: self.exit.clone(),
             spec_hash: self.hash.clone(),
             user: self.spec.user,
@@ -203,18 +202,18 @@ impl Process {
         }
     }
 
-    /// What the next holder needs. Variables hold secrets, so they are written only where the next
-    /// holder would need them to start the process again.
-    pub(super) fn record(&self, boot_id: &str) -> HeldRecord {
-        let mut spec = convert::spec_to_wire(&self.spec);
+    /// Returns the record for the next supervisor. Variables contain secrets, so they are included
+    /// only if the next supervisor needs them for a restart.
+    pub(super) fn record(&self, boot_id: &str) -> Record {
+        let mut spec = self.spec.clone();
         if self.spec.restart == Restart::Never {
             spec.env.clear();
         }
         let identity = self.main.as_ref().map(|main| &main.identity);
-        HeldRecord {
+        Record {
             version: record::VERSION,
-            spec: Some(spec),
-            spec_hash: self.hash.clone().into(),
+            spec,
+            spec_hash: self.hash.clone(),
             boot_id: boot_id.to_owned(),
             pid: identity.map_or(0, |identity| identity.pid),
             start_ticks: identity.map_or(0, |identity| identity.start_ticks),
@@ -222,30 +221,20 @@ impl Process {
                 .cgroup
                 .as_ref()
                 .map_or_else(Vec::new, Cgroup::to_record),
-            phase: convert::phase_to_wire(self.phase) as i32,
+            phase: self.phase,
             ready: self.ready,
             starts: self.starts,
-            started_unix_ms: self
-                .started
-                .map_or(0, |started| convert::unix_ms(started.wall)),
-            exit: self.exit.as_ref().map(convert::exit_to_wire),
-            replaces: self
-                .replaces
-                .as_ref()
-                .map_or_else(String::new, |(old, _)| old.as_str().to_owned()),
-            stopping: self.told_to_stop,
+            started_at: self.started.map(Now::time),
+            exit: self.exit.clone(),
+            replaces: self.replaces.as_ref().map(|(old, _)| old.clone()),
+            stopping: self.stop_requested,
             retired: self.retired,
         }
     }
 
-    /// The callers who waited for this, taken out.
+    /// Removes and returns the callers that wait for `until`.
     pub(super) fn take_waiters(&mut self, until: Until) -> Vec<Caller> {
         let done = self.waiters.extract_if(.., |waiter| waiter.until == until);
         done.map(|waiter| waiter.caller).collect()
     }
-}
-
-/// Equal for equal specs: the encoding writes maps in order.
-fn hash(spec: &HeldSpec) -> Vec<u8> {
-    Sha256::digest(spec.encode_to_vec()).to_vec()
 }

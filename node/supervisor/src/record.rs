@@ -1,7 +1,7 @@
-//! What the next holder needs to know, one file per process in `run/processes`.
+//! The state that the next supervisor needs, in `run/`.
 //!
-//! Files are replaced by rename but not synced: a power cut ends every process a record could
-//! speak of, and a torn record is then worth as much as none.
+//! Files are replaced by rename but not synced. A power failure ends all processes, so a torn
+//! record loses nothing.
 
 use std::{
     fs::{self, File},
@@ -10,13 +10,85 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fleet_proto::internal::HeldRecord;
-use prost::Message as _;
+use fleet_model::Time;
+use fleet_wire::{Wire, with};
 
-use super::spec::ProcessId;
+use super::{
+    spec::{ProcessId, ProcessSpec},
+    status::{Phase, ProcessExit},
+};
 
-/// Version of the record; a holder that finds a newer one leaves its process alone.
+/// The format version. A supervisor ignores the process of a newer record.
 pub(super) const VERSION: u32 = 1;
+
+/// The file `run/processes/<id>`.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Record {
+    #[wire(1)]
+    pub version: u32,
+    /// It has variables only if the process is restarted automatically.
+    #[wire(2)]
+    pub spec: ProcessSpec,
+    #[wire(3)]
+    pub spec_hash: Vec<u8>,
+    #[wire(4)]
+    pub boot_id: String,
+    /// 0 if there is no process.
+    #[wire(5)]
+    pub pid: u32,
+    /// Field 22 of `/proc/<pid>/stat`.
+    #[wire(6)]
+    pub start_ticks: u64,
+    #[wire(7)]
+    pub cgroups: Vec<String>,
+    #[wire(8)]
+    pub phase: Phase,
+    #[wire(9)]
+    pub ready: bool,
+    #[wire(10)]
+    pub starts: u32,
+    #[wire(11, with = with::zero_is_none)]
+    pub started_at: Option<Time>,
+    #[wire(12)]
+    pub exit: Option<ProcessExit>,
+    /// The process to stop when this one is ready.
+    #[wire(13)]
+    pub replaces: Option<ProcessId>,
+    /// A stop was requested, so the process must not be restarted.
+    #[wire(14)]
+    pub stopping: bool,
+    /// It is stopping because it was replaced.
+    #[wire(15)]
+    pub retired: bool,
+}
+
+/// The file `run/listeners`.
+#[derive(Debug, Default, PartialEq, Wire)]
+pub(crate) struct ListenerList {
+    #[wire(1)]
+    pub(crate) version: u32,
+    #[wire(2)]
+    pub(crate) listeners: Vec<ListenerRecord>,
+}
+
+#[derive(Clone, Debug, PartialEq, Wire)]
+pub(crate) struct ListenerRecord {
+    #[wire(1)]
+    pub(crate) name: String,
+    #[wire(2)]
+    pub(crate) requested: String,
+    #[wire(3)]
+    pub(crate) bound: String,
+}
+
+/// The file `run/tenure`. It is invalid after a reboot.
+#[derive(Debug, PartialEq, Wire)]
+pub(crate) struct LeaseRecord {
+    #[wire(1)]
+    pub(crate) boot_id: String,
+    #[wire(2)]
+    pub(crate) until_boot_ms: u64,
+}
 
 pub(super) struct Records {
     dir: PathBuf,
@@ -31,8 +103,8 @@ impl Records {
         Ok(Self { dir })
     }
 
-    pub(super) fn write(&self, id: &ProcessId, record: &HeldRecord) -> io::Result<()> {
-        replace(&self.dir.join(id.as_str()), &record.encode_to_vec())
+    pub(super) fn write(&self, id: &ProcessId, record: &Record) -> io::Result<()> {
+        replace(&self.dir.join(id.as_str()), &record.encode())
     }
 
     pub(super) fn remove(&self, id: &ProcessId) -> io::Result<()> {
@@ -42,18 +114,18 @@ impl Records {
         }
     }
 
-    /// Every record that can be read; the others are named in `unreadable`.
+    /// Reads all records, and lists the files that cannot be decoded.
     pub(super) fn read_all(&self) -> io::Result<Found> {
         let mut found = Found::default();
         for entry in fs::read_dir(&self.dir)? {
             let name = entry?.file_name();
             let path = self.dir.join(&name);
             let Some(id) = name.to_str().and_then(|name| ProcessId::parse(name).ok()) else {
-                // A file of `replace` that was never renamed.
+                // A temporary file of `replace` that was never renamed.
                 fs::remove_file(&path)?;
                 continue;
             };
-            match HeldRecord::decode(&fs::read(&path)?[..]) {
+            match Record::decode(&fs::read(&path)?) {
                 Ok(record) if record.version <= VERSION => found.records.push((id, record)),
                 _ => found.unreadable.push(path),
             }
@@ -65,11 +137,11 @@ impl Records {
 
 #[derive(Default)]
 pub(super) struct Found {
-    pub(super) records: Vec<(ProcessId, HeldRecord)>,
+    pub(super) records: Vec<(ProcessId, Record)>,
     pub(super) unreadable: Vec<PathBuf>,
 }
 
-/// Puts a file in place as a whole.
+/// Replaces a file atomically.
 pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // A process id never ends in '~'.
     let mut scratch = path.as_os_str().to_owned();
@@ -91,20 +163,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_found_again_and_rubbish_is_named() {
+    fn records_are_read_back_and_invalid_files_are_listed() {
         let dir = tempfile::tempdir().unwrap();
         let records = Records::open(dir.path().join("processes")).unwrap();
         let id = ProcessId::parse("f-1").unwrap();
-        let record = HeldRecord {
+        let spec = ProcessSpec::new(id.clone(), vec!["true".into()]);
+        let record = Record {
             version: VERSION,
+            spec,
+            spec_hash: Vec::new(),
+            boot_id: String::new(),
             pid: 7,
-            ..HeldRecord::default()
+            start_ticks: 0,
+            cgroups: Vec::new(),
+            phase: Phase::Running,
+            ready: true,
+            starts: 1,
+            started_at: None,
+            exit: None,
+            replaces: None,
+            stopping: false,
+            retired: false,
         };
         records.write(&id, &record).unwrap();
         fs::write(dir.path().join("processes/f-2"), b"\xff\xff").unwrap();
-        let newer = HeldRecord {
+        let newer = Record {
             version: VERSION + 1,
-            ..HeldRecord::default()
+            ..record.clone()
         };
         records
             .write(&ProcessId::parse("f-3").unwrap(), &newer)

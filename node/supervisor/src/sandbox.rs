@@ -1,4 +1,4 @@
-//! What is built before the clone so that the child only has to switch it on.
+//! Builds the sandbox before the clone, so that the child only has to activate it.
 
 mod landlock;
 mod seccomp;
@@ -10,7 +10,7 @@ use seccompiler::BpfProgram;
 pub use self::seccomp::forbid_new_code;
 use super::spec::Sandbox;
 
-/// A sandbox as descriptors and programs.
+/// A Landlock ruleset and seccomp filters, ready to apply.
 #[derive(Default)]
 pub(super) struct Built {
     pub(super) no_new_privs: bool,
@@ -18,7 +18,7 @@ pub(super) struct Built {
     pub(super) filters: Vec<BpfProgram>,
 }
 
-/// A sandbox that could not be built; the process is not started without it.
+/// The process is not started if its sandbox cannot be built.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error("landlock rules could not be built: {0}")]
@@ -27,9 +27,9 @@ pub(super) enum Error {
     Seccomp(#[from] seccompiler::BackendError),
 }
 
-/// Builds what the kernel offers of `sandbox`; what it does not offer is left out, as the
-/// capability ladder reports. `fifos` are the process's own outputs, which programs like to open
-/// once more as `/dev/stderr`. With `scope_signals`, it can signal only its own tree.
+/// Builds the parts of `sandbox` that the kernel supports. `fifos` are the outputs of the process,
+/// which programs often reopen as `/dev/stderr`. With `scope_signals`, the process can signal only
+/// its own tree.
 pub(super) fn build(
     sandbox: &Sandbox,
     fifos: &[&std::path::Path],

@@ -1,5 +1,4 @@
-//! The loop: one thread that waits for signals, calls, output and deadlines, and never for anything
-//! else.
+//! The event loop. Its single thread blocks only on signals, calls, output and deadlines.
 
 mod connections;
 mod dispatch;
@@ -24,19 +23,18 @@ use sha2::{Digest as _, Sha256};
 use self::connections::Connections;
 use super::{
     capabilities,
-    cgroup::Place,
+    cgroup::Hierarchy,
     clock::Now,
-    identity,
+    framing, identity,
     poll::{Poll, Source},
     sys,
     table::{Paths, Table},
-    wire,
 };
 
-/// Why the holder ended, or never began.
+/// Why the supervisor failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    #[error("{} cannot be made", path.display())]
+    #[error("{} cannot be created", path.display())]
     Directory { path: PathBuf, source: io::Error },
     #[error("{} cannot be locked", path.display())]
     Lock { path: PathBuf, source: io::Error },
@@ -46,22 +44,23 @@ pub enum RunError {
         "fleetd needs pidfd_open: use Linux 5.3 or later, and a seccomp profile that allows it"
     )]
     NoPidfd(#[source] io::Error),
-    #[error("holder cannot be set up")]
+    #[error("supervisor cannot be set up")]
     SetUp(#[source] io::Error),
     #[error("waiting for events failed")]
     Wait(#[source] io::Error),
 }
 
-/// How unlikely the out-of-memory killer is to choose the holder (-1000 is never). Processes it
-/// starts do not inherit it.
+/// Makes the OOM killer avoid the supervisor (-1000 would exempt it). Children reset the value.
 const OOM_SCORE: &str = "-900";
 
-pub(super) fn run(data_dir: &Path) -> Result<(), RunError> {
+/// Runs the supervisor until it is shut down. Returns immediately, without an error, if another
+/// supervisor already serves `data_dir`.
+pub fn run(data_dir: &Path) -> Result<(), RunError> {
     identity::pidfd_open(std::process::id()).map_err(RunError::NoPidfd)?;
     fleet_local::descriptors::raise_limit();
     let run_dir = data_dir.join("run");
-    // Frontends pass through the data directory to their own; what they may not see is closed one
-    // level below.
+    // Frontends must traverse the data directory to reach their own directories, so only its
+    // subdirectories are private.
     make_dir(data_dir, 0o711)?;
     for dir in [
         run_dir.clone(),
@@ -71,10 +70,10 @@ pub(super) fn run(data_dir: &Path) -> Result<(), RunError> {
         make_dir(&dir, 0o700)?;
     }
     let Some(lock) = lock(&run_dir.join("holder.lock"))? else {
-        tracing::info!("another holder serves this data directory");
+        tracing::info!("another supervisor serves this data directory");
         return Ok(());
     };
-    // Not closed before the process has ended: whoever sees the lock free shall see no holder either.
+    // The lock is held until the process exits, so a free lock means that no supervisor is running.
     let _lock = ManuallyDrop::new(lock);
     let data_dir = data_dir
         .canonicalize()
@@ -82,45 +81,46 @@ pub(super) fn run(data_dir: &Path) -> Result<(), RunError> {
             path: data_dir.to_owned(),
             source,
         })?;
-    let mut holder = Holder::set_up(&data_dir).map_err(RunError::SetUp)?;
-    // Only now: whoever can connect finds everything adopted.
+    let mut event_loop = EventLoop::set_up(&data_dir).map_err(RunError::SetUp)?;
+    // Listen only after adoption, so that clients see all processes.
     let run_dir = data_dir.join("run");
     let failed = |source| RunError::Socket {
         run_dir: run_dir.clone(),
         source,
     };
-    holder
+    event_loop
         .connections
-        .listen(&run_dir, &mut holder.table.poll)
+        .listen(&run_dir, &mut event_loop.table.poll)
         .map_err(failed)?;
-    tracing::info!(pid = std::process::id(), "holder is ready");
-    holder.serve().map_err(RunError::Wait)?;
-    // A socket that nobody answers would be taken for a holder that died.
-    let _ = fs::remove_file(run_dir.join(wire::SOCKET));
+    tracing::info!(pid = std::process::id(), "supervisor is ready");
+    event_loop.serve().map_err(RunError::Wait)?;
+    // A leftover socket would look like a crashed supervisor.
+    let _ = fs::remove_file(run_dir.join(framing::SOCKET));
     Ok(())
 }
 
-struct Holder {
+struct EventLoop {
     table: Table,
     connections: Connections,
     signals: OwnedFd,
 }
 
-impl Holder {
-    /// Becomes what a holder is (own session, subreaper, hard to kill) and adopts what is there.
+impl EventLoop {
+    /// Starts a new session, becomes a subreaper, lowers the OOM score and adopts existing
+    /// processes.
     fn set_up(data_dir: &Path) -> io::Result<Self> {
-        // Fails only for one that leads a group already, which nothing of ours depends on.
+        // Fails only for a process group leader, which is harmless.
         let _ = rustix::process::setsid();
         set_child_subreaper(Some(Pid::INIT))?;
-        // Refused to all but root.
+        // Only root may lower the score.
         let _ = fs::write("/proc/self/oom_score_adj", OOM_SCORE);
         std::env::set_current_dir("/")?;
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
         let signals = sys::signal_fd(&[libc::SIGCHLD, libc::SIGTERM])?;
         let node = node_name(data_dir);
-        let place = Place::find(&node);
-        let capabilities = capabilities::probe(&place);
-        if let Err(problem) = &place {
+        let hierarchy = Hierarchy::find(&node);
+        let capabilities = capabilities::probe(&hierarchy);
+        if let Err(problem) = &hierarchy {
             tracing::warn!(%problem, "cgroups are not used");
         }
         let run_dir = data_dir.join("run");
@@ -129,11 +129,11 @@ impl Holder {
             fifos: run_dir.join("fifos"),
             processes: run_dir.join("processes"),
             listeners: run_dir.join("listeners"),
-            tenure: run_dir.join("tenure"),
+            lease: run_dir.join("tenure"),
         };
         let mut poll = Poll::new()?;
         poll.watch(&signals, Source::Signals)?;
-        let mut table = Table::new(poll, paths, place.ok(), node, capabilities)?;
+        let mut table = Table::new(poll, paths, hierarchy.ok(), node, capabilities)?;
         table.adopt(Now::read())?;
         Ok(Self {
             table,
@@ -154,10 +154,10 @@ impl Holder {
                 }
             }
             self.table.tick(now);
-            let over = self.table.is_shut_down();
+            let done = self.table.is_shut_down();
             self.connections
                 .send(std::mem::take(&mut self.table.outbox), &mut self.table.poll);
-            if over {
+            if done {
                 self.connections.flush();
                 return Ok(());
             }
@@ -170,19 +170,19 @@ impl Holder {
                 for signal in sys::pending_signals(&self.signals) {
                     match signal {
                         libc::SIGCHLD => self.table.reap(now),
-                        // The machine or its service manager wants everything to end.
+                        // SIGTERM from the service manager or a system shutdown.
                         _ => self.table.shut_down(None, None, now),
                     }
                 }
             }
             Source::Accept => self.connections.accept(&mut self.table.poll),
             Source::Connection(connection) => {
-                for call in self.connections.receive(connection, &mut self.table.poll) {
+                for message in self.connections.receive(connection, &mut self.table.poll) {
                     dispatch::dispatch(
                         &mut self.table,
                         &mut self.connections,
                         connection,
-                        call,
+                        &message,
                         now,
                     );
                 }
@@ -190,8 +190,8 @@ impl Holder {
             Source::Output(id, stream) => self.table.output(&id, stream, now),
             Source::Notify(id) => self.table.notified(&id, now),
             Source::Exec(id) => self.table.exec_outcome(&id, now),
-            Source::Exit(id) => self.table.adopted_ended(&id, now),
-            Source::Tenure => self.table.tenure_moved(now),
+            Source::Exit(id) => self.table.adopted_exited(&id, now),
+            Source::Lease => self.table.check_lease(now),
             // The tick that follows sends more.
             Source::LogWriter => {}
         }
@@ -209,8 +209,8 @@ fn make_dir(path: &Path, mode: u32) -> Result<(), RunError> {
     })
 }
 
-/// The lock that makes this holder the only one; `None` when another has it. Released by the
-/// kernel with the process, never by us.
+/// Takes the lock that allows one supervisor per data directory. Returns `None` if another process
+/// has it. The kernel releases the lock when the process exits.
 fn lock(path: &Path) -> Result<Option<File>, RunError> {
     let failed = |source| RunError::Lock {
         path: path.to_owned(),
@@ -225,7 +225,7 @@ fn lock(path: &Path) -> Result<Option<File>, RunError> {
         .map_err(failed)?;
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {
-            // For people who look for the holder, and for `fleetd stop`, which waits for its end.
+            // The pid is for operators, and for `fleetd stop`, which waits for the process to exit.
             let _ = file
                 .set_len(0)
                 .and_then(|()| writeln!(&file, "{}", std::process::id()));
@@ -236,8 +236,8 @@ fn lock(path: &Path) -> Result<Option<File>, RunError> {
     }
 }
 
-/// Names this node's cgroups. Several nodes may run on one machine; in containers that share its
-/// cgroups even under the same path, where only the directory itself tells them apart.
+/// Returns the name of this node's cgroups. Several nodes can run on one machine. In containers
+/// that share the cgroup tree they can even have the same path, so the hash includes the inode.
 fn node_name(data_dir: &Path) -> String {
     let mut hash = Sha256::new_with_prefix(data_dir.as_os_str().as_encoded_bytes());
     if let Ok(directory) = fs::metadata(data_dir) {

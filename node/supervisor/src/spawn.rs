@@ -1,4 +1,4 @@
-//! Starts a process: everything is made ready first, then the child only makes system calls.
+//! Starts a process. The parent prepares all data, so that the child only makes system calls.
 #![allow(unsafe_code)]
 
 mod child;
@@ -20,17 +20,17 @@ pub(super) use self::child::Step;
 use self::child::{Child, Failure};
 use super::{cgroup::Cgroup, sandbox::Built, spec::ProcessSpec, sys};
 
-/// Where programs without a slash are looked up when the environment has no `PATH`.
+/// The search path if the environment has no `PATH`.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Descriptors above all that a child is given, so that putting those in place overwrites none.
-const ABOVE: i32 = 64;
+/// Descriptors for the child are first duplicated to this number or higher, so that `dup3`
+/// overwrites none of them.
+const SPARE_FDS_FROM: i32 = 64;
 
-/// Most listeners of one process.
-pub(super) const MOST_LISTENERS: usize = 32;
+pub(super) const MAX_LISTENERS: usize = 32;
 
-/// What a child gets besides its spec.
-pub(super) struct Gifts<'a> {
+/// The descriptors and settings of a child that are not in its spec.
+pub(super) struct ChildSetup<'a> {
     /// Descriptor 0, by default `/dev/null`. A terminal becomes the controlling terminal.
     pub(super) input: Option<BorrowedFd<'a>>,
     /// Descriptor 1 and 2.
@@ -41,20 +41,20 @@ pub(super) struct Gifts<'a> {
     pub(super) notify: Option<BorrowedFd<'a>>,
     pub(super) sandbox: Built,
     pub(super) cgroup: Option<&'a Cgroup>,
-    /// The environment with everything added that tells the child about its gifts.
+    /// The complete environment, including `LISTEN_FDS` and `NOTIFY_FD`.
     pub(super) env: BTreeMap<String, String>,
-    /// RLIMIT_DATA and RLIMIT_NPROC where no cgroup limits these.
+    /// RLIMIT_DATA and RLIMIT_NPROC, the fallbacks for missing cgroup controllers.
     pub(super) limit_data: Option<u64>,
     pub(super) limit_processes: Option<u64>,
     /// Called in place of the program; returns the exit code.
     pub(super) function: Option<&'a dyn Fn() -> u8>,
 }
 
-/// A child that is about to be executed.
+/// A child that has not called exec yet.
 pub(super) struct Spawned {
     pub(super) pid: u32,
     pub(super) pidfd: OwnedFd,
-    /// Ends without a byte when the exec succeeded, else holds one [`Failed`].
+    /// A pipe that closes without data if the exec succeeds, and otherwise contains one [`Failed`].
     pub(super) outcome: OwnedFd,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Failed {
 }
 
 impl Failed {
-    /// The message for the author of the command.
+    /// Returns a message for the user.
     pub(super) fn describe(&self, spec: &ProcessSpec) -> String {
         let error = rustix::io::Errno::from_raw_os_error(self.errno);
         let program = &spec.argv[0];
@@ -98,8 +98,8 @@ impl Failed {
     }
 }
 
-/// Clones; returns as soon as the child exists.
-pub(super) fn spawn(spec: &ProcessSpec, gifts: &Gifts<'_>) -> io::Result<Spawned> {
+/// Clones the child and returns without waiting for its exec.
+pub(super) fn spawn(spec: &ProcessSpec, setup: &ChildSetup<'_>) -> io::Result<Spawned> {
     let (outcome, report) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
     rustix::io::ioctl_fionbio(&outcome, true)?;
     let null = rustix::fs::open(
@@ -108,27 +108,27 @@ pub(super) fn spawn(spec: &ProcessSpec, gifts: &Gifts<'_>) -> io::Result<Spawned
         rustix::fs::Mode::empty(),
     )?;
 
-    let mut places = vec![lift(&gifts.input.unwrap_or(null.as_fd()))?];
-    for fd in gifts
+    let mut descriptors = vec![duplicate(&setup.input.unwrap_or(null.as_fd()))?];
+    for fd in setup
         .output
         .iter()
-        .chain(&gifts.listeners)
-        .chain(&gifts.notify)
+        .chain(&setup.listeners)
+        .chain(&setup.notify)
     {
-        places.push(lift(fd)?);
+        descriptors.push(duplicate(fd)?);
     }
-    let report = lift(&report)?;
-    let members = match gifts.cgroup {
+    let report = duplicate(&report)?;
+    let members = match setup.cgroup {
         Some(cgroup) => cgroup
             .open_members()?
             .iter()
-            .map(lift)
+            .map(duplicate)
             .collect::<io::Result<_>>()?,
         None => Vec::new(),
     };
-    let ruleset = gifts.sandbox.ruleset.as_ref().map(lift).transpose()?;
+    let ruleset = setup.sandbox.ruleset.as_ref().map(duplicate).transpose()?;
 
-    let env: Vec<CString> = gifts
+    let env: Vec<CString> = setup
         .env
         .iter()
         .map(|(name, value)| c_string(format!("{name}={value}")))
@@ -139,22 +139,22 @@ pub(super) fn spawn(spec: &ProcessSpec, gifts: &Gifts<'_>) -> io::Result<Spawned
         .map(|arg| c_string(arg.clone()))
         .collect::<io::Result<_>>()?;
     let child = Child {
-        programs: programs(&spec.argv[0], gifts.env.get("PATH").map(String::as_str))?,
+        programs: programs(&spec.argv[0], setup.env.get("PATH").map(String::as_str))?,
         argv: child::Pointers::new(&argv),
         env: child::Pointers::new(&env),
         cwd: c_string(spec.cwd.as_os_str().as_bytes().to_vec())?,
-        places: &places,
+        descriptors: &descriptors,
         members,
         report: &report,
-        limits: limits(spec, gifts),
+        limits: limits(spec, setup),
         user: spec.user,
-        no_new_privs: gifts.sandbox.no_new_privs,
+        no_new_privs: setup.sandbox.no_new_privs,
         ruleset: ruleset.as_ref(),
-        filters: &gifts.sandbox.filters,
-        terminal: gifts.input.is_some_and(rustix::termios::isatty),
-        function: gifts.function,
+        filters: &setup.sandbox.filters,
+        terminal: setup.input.is_some_and(rustix::termios::isatty),
+        function: setup.function,
     };
-    let sys::Child { pid, pidfd } = clone(child, gifts.cgroup)?;
+    let sys::Child { pid, pidfd } = clone(child, setup.cgroup)?;
     Ok(Spawned {
         pid: pid.cast_unsigned(),
         pidfd,
@@ -162,14 +162,14 @@ pub(super) fn spawn(spec: &ProcessSpec, gifts: &Gifts<'_>) -> io::Result<Spawned
     })
 }
 
-/// The outcome of an exec: `None` while it is open, then whether it failed.
+/// Returns the result of the exec, or `None` if it is not known yet.
 pub(super) fn outcome(pipe: &OwnedFd) -> Option<Result<(), Failed>> {
     let mut bytes = [0; Failure::SIZE];
     match rustix::io::read(pipe, &mut bytes) {
         Ok(Failure::SIZE) => Some(Err(Failure::decode(bytes))),
         Ok(_) => Some(Ok(())),
         Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => None,
-        // Cannot happen on a pipe of ours; a process that runs is then watched like any other.
+        // Not expected for a pipe. Treat the process as running and watch it as usual.
         Err(_) => Some(Ok(())),
     }
 }
@@ -202,8 +202,8 @@ fn lacks_clone3(error: &io::Error) -> bool {
 }
 
 fn fork(child: &Child<'_>, cgroup: Option<&OwnedFd>) -> io::Result<sys::Child> {
-    // SAFETY: the holder has one thread and CLONE_VM is not asked for, so the child has a copy of
-    // everything `child` points to; it makes system calls on that memory and never returns.
+    // SAFETY: the supervisor has one thread and CLONE_VM is not set, so the child has a copy of
+    // everything `child` points to. It only makes system calls and never returns.
     unsafe { Ok(sys::fork(0, cgroup)?.unwrap_or_else(|| child.run())) }
 }
 
@@ -222,12 +222,12 @@ fn fork_with_libc(child: &Child<'_>) -> io::Result<sys::Child> {
     })
 }
 
-/// A copy of a descriptor that putting others in place does not overwrite.
-fn lift(fd: &impl AsFd) -> io::Result<OwnedFd> {
-    Ok(rustix::io::fcntl_dupfd_cloexec(fd, ABOVE)?)
+/// Duplicates a descriptor to [`SPARE_FDS_FROM`] or higher.
+fn duplicate(fd: &impl AsFd) -> io::Result<OwnedFd> {
+    Ok(rustix::io::fcntl_dupfd_cloexec(fd, SPARE_FDS_FROM)?)
 }
 
-/// The paths to try, in order.
+/// Returns the paths to try, in order.
 fn programs(program: &str, path: Option<&str>) -> io::Result<Vec<CString>> {
     if program.contains('/') {
         return Ok(vec![c_string(program)?]);
@@ -240,18 +240,18 @@ fn programs(program: &str, path: Option<&str>) -> io::Result<Vec<CString>> {
         .collect()
 }
 
-fn limits(spec: &ProcessSpec, gifts: &Gifts<'_>) -> Vec<(u32, u64)> {
-    // Above what the holder itself may have, even root of a container is refused.
-    let most = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
+fn limits(spec: &ProcessSpec, setup: &ChildSetup<'_>) -> Vec<(u32, u64)> {
+    // In a container, even root cannot exceed the supervisor's hard limit.
+    let hard_limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
     let files = spec
         .limits
         .open_files
-        .map(|files| u64::from(files).min(most.unwrap_or(u64::MAX)));
+        .map(|files| u64::from(files).min(hard_limit.unwrap_or(u64::MAX)));
     let limits = [
         (libc::RLIMIT_NOFILE, files),
-        (libc::RLIMIT_DATA, gifts.limit_data),
-        (libc::RLIMIT_NPROC, gifts.limit_processes),
-        // A core file of an app may be as large as its memory, and holds its secrets.
+        (libc::RLIMIT_DATA, setup.limit_data),
+        (libc::RLIMIT_NPROC, setup.limit_processes),
+        // A core file can be as large as the app's memory and contains its secrets.
         (libc::RLIMIT_CORE, Some(0)),
     ];
     limits

@@ -1,38 +1,44 @@
-//! The nouns of the holder: what to run, what runs, how it ended.
+//! The description of a process to run.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    path::PathBuf,
-    time::{Duration, SystemTime},
-};
+use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
 
-/// Name of a held process: `control`, `ingress-3`, `f-17`. It becomes a file name, a directory
-/// name and a cgroup name, so only `[a-z0-9][a-z0-9.-]*` up to 64 bytes is let in.
+pub(crate) use fleet_model::assignment::Limits;
+use fleet_wire::{Wire, text_value, with};
+
+/// The name of a managed process: `control`, `ingress-3`, `f-17`. It is used for files, directories
+/// and cgroups, so it must match `[a-z0-9][a-z0-9.-]*` and have at most 64 bytes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProcessId(String);
 
-/// An id that cannot name files and cgroups.
+text_value!(ProcessId, |id| id.0, |text| Self::parse(text).ok());
+
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error(
-    "process id {0:?} must be 1 to 64 of a-z, 0-9, '.' and '-', and begin with a letter or digit"
-)]
-pub struct InvalidProcessId(String);
+pub enum SpecError {
+    #[error(
+        "process id {0:?} must be 1 to 64 of a-z, 0-9, '.' and '-', and begin with a letter or digit"
+    )]
+    Id(String),
+    #[error("process {0} has no program to run")]
+    NoProgram(ProcessId),
+    #[error("an argument or variable of process {0} contains a NUL byte")]
+    Nul(ProcessId),
+    #[error("process {0} has a variable named {1:?}")]
+    VariableName(ProcessId, String),
+    #[error("working directory {1:?} of process {0} is not absolute")]
+    RelativeDirectory(ProcessId, PathBuf),
+}
 
 impl ProcessId {
-    /// Checks and takes a name.
-    pub fn parse(id: &str) -> Result<Self, InvalidProcessId> {
-        let first = id
-            .bytes()
-            .next()
-            .is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
-        let rest = id
-            .bytes()
-            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'-'));
-        if first && rest && id.len() <= 64 {
-            Ok(Self(id.to_owned()))
-        } else {
-            Err(InvalidProcessId(id.to_owned()))
+    pub fn parse(id: &str) -> Result<Self, SpecError> {
+        let alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+        let valid = id.bytes().next().is_some_and(alphanumeric)
+            && id
+                .bytes()
+                .all(|b| alphanumeric(b) || b == b'.' || b == b'-')
+            && id.len() <= 64;
+        match valid {
+            true => Ok(Self(id.to_owned())),
+            false => Err(SpecError::Id(id.to_owned())),
         }
     }
 
@@ -48,42 +54,58 @@ impl fmt::Display for ProcessId {
     }
 }
 
-/// Everything needed to run one process. Two equal specs have equal hashes, and starting the same
-/// id with an equal spec twice starts it once.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Everything needed to run one process.
+///
+/// The hash of its encoding identifies a repeated start, also across versions. A new field must
+/// therefore add no bytes while it has its default value.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct ProcessSpec {
+    #[wire(1)]
     pub id: ProcessId,
-    /// Program and arguments; a program without a slash is looked up in `PATH` of `env`.
+    /// The program and its arguments. A program without a slash is looked up in `PATH` of `env`.
+    #[wire(2)]
     pub argv: Vec<String>,
-    /// The whole environment: nothing is inherited.
+    /// The complete environment. Nothing is inherited.
+    #[wire(3)]
     pub env: BTreeMap<String, String>,
+    #[wire(4)]
     pub cwd: PathBuf,
-    /// `None` keeps the identity of the holder.
+    /// `None` keeps the user of the supervisor.
+    #[wire(5)]
     pub user: Option<User>,
+    #[wire(6, with = with::or_default)]
     pub limits: Limits,
+    #[wire(7)]
     pub restart: Restart,
-    /// Names given to [`listen`](super::Client::listen); passed as descriptors 3, 4, … with
-    /// `LISTEN_FDS` and `LISTEN_FDNAMES` in the environment.
+    /// The names of sockets from [`listen`](super::Client::listen). They are passed as descriptors
+    /// 3, 4, … with `LISTEN_FDS` and `LISTEN_FDNAMES` in the environment.
+    #[wire(8)]
     pub listeners: Vec<String>,
+    #[wire(9, with = with::or_default)]
     pub sandbox: Sandbox,
-    /// The process says `READY=1\n` on the descriptor that `NOTIFY_FD` names. Without it, a
-    /// process counts as ready once it is executed.
+    /// The process writes `READY=1\n` to the descriptor in `NOTIFY_FD` when it is ready. Otherwise it
+    /// is ready after its exec.
+    #[wire(10)]
     pub notify: bool,
-    /// Between SIGTERM and SIGKILL when the holder itself ends it: replaced or shut down.
+    /// The time between SIGTERM and SIGKILL when the process is replaced or the node shuts down.
+    #[wire(11)]
     pub stop_grace: Duration,
-    /// From SIGUSR1 to SIGKILL when another process has taken its place, and nobody waits for its end; `None`: as
-    /// when it is stopped.
+    /// If set, a replaced process gets SIGUSR1 instead of SIGTERM, and SIGKILL after this time.
+    #[wire(81, with = with::zero_is_none)]
     pub retire_grace: Option<Duration>,
-    /// How long a replacement may take to become ready.
+    /// How long the process may take to become ready when it replaces another one.
+    #[wire(12)]
     pub ready_within: Duration,
-    /// It may run only while [`renew`](super::Client::renew) is called again and again.
-    pub tenured: bool,
+    /// The process runs only while the lease from [`renew`](super::Client::renew) is valid.
+    #[wire(80)]
+    pub singleton: bool,
     /// Ignored unless [`Capabilities::port_redirect`](super::Capabilities::port_redirect) is set.
+    #[wire(82)]
     pub port_redirect: Option<PortRedirect>,
 }
 
 impl ProcessSpec {
-    /// A process without limits, sandbox or restart, with an empty environment, in `/`.
+    /// Returns a process without limits, sandbox or restart, with an empty environment, in `/`.
     #[must_use]
     pub fn new(id: ProcessId, argv: Vec<String>) -> Self {
         Self {
@@ -100,185 +122,88 @@ impl ProcessSpec {
             stop_grace: Duration::from_secs(30),
             retire_grace: None,
             ready_within: Duration::from_secs(60),
-            tenured: false,
+            singleton: false,
             port_redirect: None,
+        }
+    }
+
+    /// Checks everything that does not depend on the machine.
+    pub(crate) fn validate(self) -> Result<Self, SpecError> {
+        let has_nul = self.argv.iter().any(|text| text.contains('\0'))
+            || self.env.values().any(|text| text.contains('\0'))
+            || self.cwd.as_os_str().as_encoded_bytes().contains(&0);
+        let is_invalid = |name: &&String| name.is_empty() || name.contains(['=', '\0']);
+        if self.argv.first().is_none_or(String::is_empty) {
+            Err(SpecError::NoProgram(self.id))
+        } else if has_nul {
+            Err(SpecError::Nul(self.id))
+        } else if let Some(name) = self.env.keys().find(is_invalid) {
+            Err(SpecError::VariableName(self.id, name.clone()))
+        } else if !self.cwd.is_absolute() {
+            Err(SpecError::RelativeDirectory(self.id, self.cwd))
+        } else {
+            Ok(self)
         }
     }
 }
 
 /// A TCP bind of port `from` binds port `to` instead, unless the process has bound `to` itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct PortRedirect {
-    /// The holder adds it to [`Landlock::bind_tcp`] while the redirect is in effect.
+    /// The supervisor adds it to [`Landlock::bind_tcp`] while the redirect is in effect.
+    #[wire(1)]
     pub from: u16,
+    #[wire(2)]
     pub to: u16,
 }
 
-/// Whose rights a process has. Supplementary groups are always emptied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+/// The user and group of a process. Supplementary groups are always cleared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire, serde::Serialize, serde::Deserialize)]
 pub struct User {
+    #[wire(1)]
     pub uid: u32,
+    #[wire(2)]
     pub gid: u32,
 }
 
-/// Limits on the whole tree of a process; `None` is unlimited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Limits {
-    pub memory_bytes: Option<u64>,
-    /// Thousandths of a core.
-    pub cpu_millicores: Option<u32>,
-    /// Its share of processors that others want too, from 1 to 10,000; others have
-    /// [`CPU_WEIGHT`](Self::CPU_WEIGHT).
-    pub cpu_weight: Option<u32>,
-    /// Processes and threads.
-    pub pids: Option<u32>,
-    /// RLIMIT_NOFILE, of each process.
-    pub open_files: Option<u32>,
-}
-
-impl Limits {
-    /// What the kernel gives to whom nobody gave any.
-    pub const CPU_WEIGHT: u32 = 100;
-}
-
-/// What happens when a process ends without having been told to.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// What happens when a process exits without a stop request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub enum Restart {
-    /// It stays ended; whoever asked for it decides. Right for frontends.
+    /// For frontends, which control replaces.
     #[default]
+    #[wire(0)]
     Never,
-    /// It is started again after [a growing pause](super::backoff). Right for the tenants.
+    /// For control and the ingress. The process is restarted with exponential backoff.
+    #[wire(1)]
     Always,
 }
 
-/// What is taken away from a process before it is executed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+/// The restrictions that are applied before the exec.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire, serde::Serialize, serde::Deserialize)]
 pub struct Sandbox {
+    #[wire(1)]
     pub no_new_privs: bool,
-    /// The deny-list of `sandbox/seccomp.rs`; implies `no_new_privs`.
+    /// Applies the deny-list in `sandbox/seccomp.rs`. Implies `no_new_privs`.
+    #[wire(2)]
     pub seccomp: bool,
-    /// Implies `no_new_privs`. On kernels without Landlock it is left out, and
-    /// [`Capabilities`](super::Capabilities) says so.
+    /// Implies `no_new_privs`. Skipped on kernels without Landlock, which
+    /// [`Capabilities`](super::Capabilities) reports.
+    #[wire(3)]
     pub landlock: Option<Landlock>,
 }
 
-/// What a process may still reach. Paths that do not exist are skipped: nothing is there to reach.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+/// The paths and ports that a process may use. Paths that do not exist are skipped.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire, serde::Serialize, serde::Deserialize)]
 pub struct Landlock {
+    #[wire(1)]
     pub read: Vec<PathBuf>,
     /// Read and execute.
+    #[wire(2)]
     pub execute: Vec<PathBuf>,
     /// Read, write, create and delete.
+    #[wire(3)]
     pub write: Vec<PathBuf>,
-    /// The only TCP ports it may bind (kernel 6.7 and newer).
+    /// The only TCP ports that it may bind (Linux 6.7 and later).
+    #[wire(4)]
     pub bind_tcp: Vec<u16>,
-}
-
-/// Where a held process stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
-    /// Cloned; whether the exec succeeds is not known yet.
-    Starting,
-    Running,
-    /// Told to end.
-    Stopping,
-    /// Its main process has ended and the rest of its tree is being killed.
-    Clearing,
-    /// It ended and will be started again.
-    BackingOff,
-    /// Nothing of it runs, and the holder will not start it again.
-    Exited,
-}
-
-/// One process as the holder sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProcessInfo {
-    pub id: ProcessId,
-    pub phase: Phase,
-    pub ready: bool,
-    /// The main process; `None` when there is none.
-    pub pid: Option<u32>,
-    /// How often it was started under this id.
-    pub starts: u32,
-    /// The latest start; `None` before the first.
-    pub started_at: Option<SystemTime>,
-    /// The latest exit, kept while it backs off or runs again.
-    pub exit: Option<Exit>,
-    /// SHA-256 of the spec.
-    pub spec_hash: Vec<u8>,
-    pub user: Option<User>,
-    /// Started by an earlier holder, so its exit status may be unknown on old kernels.
-    pub adopted: bool,
-}
-
-impl ProcessInfo {
-    /// Whether a process of this name exists or will exist without anybody asking.
-    #[must_use]
-    pub fn is_alive(&self) -> bool {
-        self.phase != Phase::Exited
-    }
-}
-
-/// How a process ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Exit {
-    pub status: ExitStatus,
-    /// The kernel killed something in its tree for lack of memory.
-    pub oom_killed: bool,
-    /// The holder ended it because nobody renewed its tenure.
-    pub tenure_over: bool,
-    pub at: SystemTime,
-    /// Its last lines of stdout and stderr, at most 20, as written.
-    pub last_lines: Vec<String>,
-}
-
-/// The status of a main process that ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExitStatus {
-    Code(i32),
-    Signal(i32),
-    /// It ended while no holder was there to see it, on a kernel that cannot tell later.
-    Unknown,
-}
-
-impl fmt::Display for ExitStatus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Code(code) => write!(f, "exited with code {code}"),
-            Self::Signal(signal) => write!(f, "killed by signal {signal}"),
-            Self::Unknown => f.write_str("ended with unknown status"),
-        }
-    }
-}
-
-/// Something that happened to a held process, with the process as it is after it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProcessEvent {
-    pub kind: EventKind,
-    pub process: ProcessInfo,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EventKind {
-    /// The exec succeeded.
-    Started,
-    /// It said so, or needs not say so.
-    Ready,
-    /// Nothing of its tree runs any more.
-    Exited,
-    /// It ended and is started again after this pause.
-    Restarting { pause: Duration },
-}
-
-/// What the tree of one process has used since its latest start.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Usage {
-    pub id: ProcessId,
-    /// CPU time in microseconds, a counter.
-    pub cpu_usec: u64,
-    /// Bytes, without file cache that could be reclaimed.
-    pub memory_bytes: u64,
-    pub pids: u32,
-    /// How often the kernel killed one of its processes for lack of memory.
-    pub oom_kills: u64,
 }

@@ -1,7 +1,8 @@
-//! System calls that no safe wrapper offers, each made safe here.
+//! Safe wrappers for system calls that rustix does not offer.
 #![allow(unsafe_code)]
 
 pub(super) mod bpf;
+pub mod container;
 
 use std::{
     io,
@@ -12,9 +13,9 @@ use std::{
 /// Blocks `signals` and returns a descriptor that becomes readable when one is pending.
 pub(super) fn signal_fd(signals: &[i32]) -> io::Result<OwnedFd> {
     let mut set = MaybeUninit::<libc::sigset_t>::uninit();
-    // SAFETY: sigemptyset initialises the set it is given; the other calls take it initialised.
-    // The process has one thread, so that its mask is the mask of the process. The descriptor is
-    // new and owned by nobody else.
+    // SAFETY: sigemptyset initialises the set before the other calls use it. The process has one
+    // thread, so the thread's mask applies to the process. The descriptor is new and has no other
+    // owner.
     unsafe {
         libc::sigemptyset(set.as_mut_ptr());
         for signal in signals {
@@ -34,7 +35,7 @@ pub(super) fn signal_fd(signals: &[i32]) -> io::Result<OwnedFd> {
     }
 }
 
-/// The signals that were pending on a descriptor of [`signal_fd`].
+/// Returns the pending signals of a descriptor from [`signal_fd`].
 pub(super) fn pending_signals(fd: &OwnedFd) -> Vec<i32> {
     const SIZE: usize = size_of::<libc::signalfd_siginfo>();
     let mut signals = Vec::new();
@@ -47,10 +48,10 @@ pub(super) fn pending_signals(fd: &OwnedFd) -> Vec<i32> {
     signals
 }
 
-/// Waits for no one: reaps one child that has ended, if there is one.
+/// Reaps one exited child without blocking. Returns its pid and wait status.
 pub(super) fn reap() -> Option<(u32, i32)> {
     let mut status = 0;
-    // SAFETY: waitpid writes the status it is given a place for.
+    // SAFETY: waitpid writes to a valid pointer.
     let pid = unsafe { libc::waitpid(-1, &mut status, libc::WNOHANG) };
     u32::try_from(pid)
         .ok()
@@ -75,32 +76,32 @@ const PIDFD_INFO_EXIT: u64 = 1 << 3;
 const PIDFD_GET_INFO: libc::c_ulong =
     (3 << 30) | ((size_of::<PidfdInfo>() as libc::c_ulong) << 16) | (0xFF << 8) | 11;
 
-/// The wait status of a process that has ended, whoever reaped it (Linux 6.15).
+/// Returns the wait status of an exited process, even if another process reaped it (Linux 6.15).
 pub(super) fn exit_status(pidfd: &impl AsFd) -> Option<i32> {
     let mut info = PidfdInfo {
         mask: PIDFD_INFO_EXIT,
         ..PidfdInfo::default()
     };
-    // SAFETY: the request names the size of the struct, which is what the kernel writes at most.
+    // SAFETY: the request encodes the size of the struct, and the kernel writes no more than that.
     let result = unsafe { libc::ioctl(pidfd.as_fd().as_raw_fd(), PIDFD_GET_INFO, &mut info) };
     (result == 0 && info.mask & PIDFD_INFO_EXIT != 0).then_some(info.exit_code)
 }
 
-/// Whether the kernel can tell the exit status of a process that is not our child (Linux 6.15).
+/// Returns whether the kernel reports the exit status of a process that is not a child (Linux
+/// 6.15).
 ///
-/// Kernels that know the request at all answer for a living process; whether they also keep the
-/// exit status shows only on a dead one, so a child is made for it.
+/// Older kernels support the request for live processes only, so this tests it on an exited child.
 pub(super) fn keeps_exit_status() -> bool {
     let Ok(Child { pid, pidfd }) = clone_and_exit(0) else {
         return false;
     };
     let mut status = 0;
-    // SAFETY: waitpid writes the status it is given a place for; the pid is our child's.
+    // SAFETY: waitpid writes to a valid pointer, and the pid belongs to a child.
     unsafe { libc::waitpid(pid, &mut status, 0) };
     exit_status(&pidfd).is_some()
 }
 
-/// Whether a process of ours may create a user namespace.
+/// Returns whether this process may create a user namespace.
 pub(super) fn may_create_user_namespace() -> bool {
     let Ok(Child { pid, .. }) = clone_and_exit(libc::CLONE_NEWUSER as u64) else {
         return false;
@@ -110,19 +111,18 @@ pub(super) fn may_create_user_namespace() -> bool {
     unsafe { libc::waitpid(pid, &mut status, 0) == pid }
 }
 
-/// A new process, as its parent sees it.
 pub(super) struct Child {
     pub(super) pid: libc::pid_t,
     pub(super) pidfd: OwnedFd,
 }
 
-/// A child that ends at once.
+/// Creates a child that exits immediately.
 fn clone_and_exit(flags: u64) -> io::Result<Child> {
     // SAFETY: the callers do not pass CLONE_VM; the child calls nothing but _exit.
     unsafe { Ok(fork(flags, None)?.unwrap_or_else(|| libc::_exit(0))) }
 }
 
-/// The child is born in the cgroup of `CloneArgs::cgroup` (Linux 5.7).
+/// Starts the child in the cgroup `CloneArgs::cgroup` (Linux 5.7).
 const CLONE_INTO_CGROUP: u64 = 1 << 33;
 
 /// `struct clone_args` of Linux 5.7.
@@ -140,15 +140,15 @@ struct CloneArgs {
     tls: u64,
     set_tid: u64,
     set_tid_size: u64,
-    /// Descriptor of the cgroup to be born in, with `CLONE_INTO_CGROUP`.
+    /// The descriptor of the cgroup for `CLONE_INTO_CGROUP`.
     cgroup: u64,
 }
 
 /// Forks, and returns `None` in the child. Only starting in a `cgroup` needs `clone3`.
 ///
 /// # Safety
-/// The process must have one thread, `flags` must not hold `CLONE_VM`, and the child may only make
-/// system calls on memory that was ready before.
+/// The process must have one thread, `flags` must not contain `CLONE_VM`, and the child may only
+/// make system calls on prepared memory.
 pub(super) unsafe fn fork(flags: u64, cgroup: Option<&OwnedFd>) -> io::Result<Option<Child>> {
     let mut pidfd: libc::c_int = -1;
     let flags = flags | libc::CLONE_PIDFD as u64;
@@ -161,11 +161,11 @@ pub(super) unsafe fn fork(flags: u64, cgroup: Option<&OwnedFd>) -> io::Result<Op
             cgroup: cgroup.as_raw_fd() as u64,
             ..CloneArgs::default()
         };
-        // SAFETY: the caller's promise; the size names the struct.
+        // SAFETY: guaranteed by the caller; the size is that of the struct.
         unsafe { libc::syscall(libc::SYS_clone3, &args, size_of::<CloneArgs>()) }
     } else {
         let null = std::ptr::null::<u8>();
-        // SAFETY: the caller's promise. The pidfd is stored through the third argument; x86-64,
+        // SAFETY: guaranteed by the caller. The pidfd is stored through the third argument; x86-64,
         // arm64 and RISC-V differ only in the order of the last two.
         unsafe {
             libc::syscall(
@@ -180,7 +180,7 @@ pub(super) unsafe fn fork(flags: u64, cgroup: Option<&OwnedFd>) -> io::Result<Op
     };
     match check(pid as libc::pid_t)? {
         0 => Ok(None),
-        // SAFETY: the kernel has just made this descriptor; the holder does not start on kernels
+        // SAFETY: the kernel has just made this descriptor; the supervisor does not start on kernels
         // that ignore CLONE_PIDFD.
         pid => Ok(Some(Child {
             pid,
@@ -189,7 +189,7 @@ pub(super) unsafe fn fork(flags: u64, cgroup: Option<&OwnedFd>) -> io::Result<Op
     }
 }
 
-/// The Landlock ABI version of the kernel; 0 when it has none or it is switched off.
+/// Returns the kernel's Landlock ABI version, or 0 if Landlock is unavailable.
 pub(super) fn landlock_abi() -> u32 {
     const CREATE_RULESET_VERSION: u32 = 1;
     // SAFETY: with this flag the call takes no attributes and returns a number.
@@ -204,7 +204,7 @@ pub(super) fn landlock_abi() -> u32 {
     u32::try_from(abi).unwrap_or(0)
 }
 
-/// Whether the kernel takes seccomp filters that answer with an errno.
+/// Returns whether the kernel supports seccomp filters that return an errno.
 pub(super) fn has_seccomp() -> bool {
     let action = libc::SECCOMP_RET_ERRNO;
     // SAFETY: the call reads one u32.
@@ -226,7 +226,6 @@ pub(super) fn ticks_per_second() -> u64 {
         .max(1)
 }
 
-/// Bytes of a page.
 pub(super) fn page_size() -> u64 {
     // SAFETY: sysconf reads a constant.
     u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)

@@ -1,18 +1,18 @@
-//! The held processes and everything that can happen to them.
+//! The table of managed processes and their state transitions.
 //!
-//! A process goes Starting, Running, (Stopping,) Clearing, then Exited, or BackingOff and Starting
-//! again. Each of the files of this directory holds one cause of change. Nothing here waits:
-//! whoever called is answered through the outbox, now or later.
+//! The phases are Starting, Running, Stopping (optional), Clearing, and then either Exited or
+//! BackingOff followed by Starting. Each submodule handles one cause of change. No method blocks:
+//! replies go to the outbox, immediately or later.
 
 mod adopt;
 mod exit;
 mod launch;
+mod lease;
 mod output;
 mod replace;
 mod resources;
 mod start;
 mod stop;
-mod tenure;
 
 use std::{
     collections::BTreeMap,
@@ -21,51 +21,38 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_proto::internal::holder_reply as answer;
-
 use super::{
     capabilities::Capabilities,
-    cgroup::{Place, Reading},
+    cgroup::{Hierarchy, Reading},
     clock::Now,
-    convert,
     fifos::Fifos,
+    lease::Lease,
     listeners::Listeners,
     logs,
     poll::Poll,
     poll::Source,
     process::{Caller, Process, Until},
+    protocol::{Refusal, Refused, Response, refuse},
     record::Records,
-    spec::{EventKind, Phase, ProcessId, ProcessInfo, Usage},
-    tenure::Tenure,
+    spec::ProcessId,
+    status::{EventKind, Phase, ProcessEvent, ProcessInfo, Usage},
     tree,
 };
 
-/// What has to be told to the other side.
+/// An outgoing message.
 pub(super) enum Notice {
-    Reply(Caller, answer::Result),
-    Event(EventKind, Box<ProcessInfo>),
+    Reply(Caller, Response),
+    Event(ProcessEvent),
 }
 
-/// Why a call is refused.
-pub(super) type Refused = answer::Refused;
-pub(super) use answer::refused::Kind as Refusal;
-
-pub(super) fn refuse(kind: Refusal, message: impl Into<String>) -> Refused {
-    Refused {
-        kind: kind as i32,
-        message: message.into(),
-        errno: 0,
-    }
-}
-
-/// Where things of the holder lie.
+/// The files and directories of the supervisor.
 #[derive(Clone, Debug)]
 pub(super) struct Paths {
     pub(super) logs: PathBuf,
     pub(super) fifos: PathBuf,
     pub(super) processes: PathBuf,
     pub(super) listeners: PathBuf,
-    pub(super) tenure: PathBuf,
+    pub(super) lease: PathBuf,
 }
 
 pub(super) struct Table {
@@ -79,12 +66,12 @@ pub(super) struct Table {
     /// Reused for reading output, which avoids page faults.
     buffer: Vec<u8>,
     paths: Paths,
-    place: Option<Place>,
-    /// Name of this node on this machine, for cgroups and marks.
+    hierarchy: Option<Hierarchy>,
+    /// The name of this node in cgroups and marks.
     node: String,
     boot_id: String,
-    tenure: Tenure,
-    /// Set once everything shall end; who asked is told when it has.
+    lease: Lease,
+    /// Set during shutdown, with the callers that wait for its completion.
     shutting_down: Option<Vec<Caller>>,
 }
 
@@ -92,27 +79,27 @@ impl Table {
     pub(super) fn new(
         mut poll: Poll,
         paths: Paths,
-        place: Option<Place>,
+        hierarchy: Option<Hierarchy>,
         node: String,
         capabilities: Capabilities,
     ) -> io::Result<Self> {
         let boot_id = super::identity::boot_id()?;
-        let tenure = Tenure::open(paths.tenure.clone(), &boot_id)?;
-        poll.watch(tenure.timer(), Source::Tenure)?;
+        let lease = Lease::open(paths.lease.clone(), &boot_id)?;
+        poll.watch(lease.timer(), Source::Lease)?;
         Ok(Self {
             logs: logs::Sender::new(paths.logs.clone(), &mut poll)?,
             poll,
             listeners: Listeners::open(paths.listeners.clone()),
             capabilities,
             outbox: Vec::new(),
-            buffer: vec![0; output::LABELLED_TURN],
+            buffer: vec![0; output::LABELLED_READ_SIZE],
             processes: BTreeMap::new(),
             records: Records::open(paths.processes.clone())?,
             paths,
-            place,
+            hierarchy,
             node,
             boot_id,
-            tenure,
+            lease,
             shutting_down: None,
         })
     }
@@ -125,7 +112,7 @@ impl Table {
         self.processes.contains_key(id)
     }
 
-    /// Readings of those that run.
+    /// Returns the usage of those of the processes that are running.
     pub(super) fn usage(&self, ids: &[ProcessId]) -> Vec<Usage> {
         let running = ids.iter().filter_map(|id| self.processes.get(id));
         let running = running.filter(|process| process.main.is_some());
@@ -144,21 +131,21 @@ impl Table {
         grouped.chain(loose).collect()
     }
 
-    /// Keeps a listening socket no longer, unless some process would need it to be started again.
-    pub(super) fn let_go(&mut self, name: &str) -> Result<(), Refused> {
+    /// Closes a listening socket, unless a process would need it for a restart.
+    pub(super) fn close_listener(&mut self, name: &str) -> Result<(), Refused> {
         let needs = |process: &&Process| {
-            let goes_on = process.phase != Phase::Exited && !process.told_to_stop;
-            goes_on && process.spec.listeners.iter().any(|one| one == name)
+            let active = process.phase != Phase::Exited && !process.stop_requested;
+            active && process.spec.listeners.iter().any(|one| one == name)
         };
         if let Some(process) = self.processes.values().find(needs) {
             let text = format!("process {} needs {name}", process.spec.id);
             return Err(refuse(Refusal::Conflict, text));
         }
-        let saved = self.listeners.let_go(name);
+        let saved = self.listeners.close(name);
         saved.map_err(|error| refuse(Refusal::Internal, error.to_string()))
     }
 
-    /// Drops all that is kept of a process that has ended; one that is not known has been dropped.
+    /// Removes an exited process. Succeeds for an unknown id.
     pub(super) fn forget(&mut self, id: &ProcessId, keep_logs: bool) -> Result<(), Refused> {
         if self
             .processes
@@ -167,7 +154,7 @@ impl Table {
         {
             return Err(refuse(
                 Refusal::Conflict,
-                format!("process {id} still runs"),
+                format!("process {id} is still running"),
             ));
         }
         self.drop_process(id);
@@ -184,7 +171,7 @@ impl Table {
         }
     }
 
-    /// The last lines of its text log. A labelled process has none.
+    /// Returns the last lines of the text log. A labelled process has none.
     pub(super) fn tail(&self, id: &ProcessId, lines: usize) -> Result<Vec<Vec<u8>>, Refused> {
         if !self.contains(id) {
             return Err(unknown(id));
@@ -198,13 +185,13 @@ impl Table {
         })
     }
 
-    /// The next moment at which [`tick`](Self::tick) has something to do.
+    /// Returns the next deadline for [`tick`](Self::tick).
     pub(super) fn due(&self) -> Option<Instant> {
         let processes = self.processes.values().filter_map(Process::due);
         processes.chain(self.logs.due()).min()
     }
 
-    /// Does what has become due.
+    /// Handles all deadlines that have passed.
     pub(super) fn tick(&mut self, now: Now) {
         let due = |process: &Process| process.due().is_some_and(|due| due <= now.mono);
         let ids: Vec<ProcessId> = self
@@ -223,37 +210,36 @@ impl Table {
         self.logs.tick(&mut self.poll, now);
     }
 
-    /// Everything has ended after a shutdown; who asked for it has its answer in the outbox.
+    /// Returns whether a shutdown has completed. If so, queues the replies to its callers.
     pub(super) fn is_shut_down(&mut self) -> bool {
-        let over = self.shutting_down.is_some()
+        let done = self.shutting_down.is_some()
             && self
                 .processes
                 .values()
                 .all(|process| process.phase == Phase::Exited);
-        if over {
+        if done {
             if let Err(error) = self.logs.close(Now::read()) {
                 tracing::warn!(%error, "the last log lines may not be stored");
             }
             for caller in self.shutting_down.take().into_iter().flatten() {
-                self.outbox
-                    .push(Notice::Reply(caller, answer::Result::Done(answer::Done {})));
+                self.outbox.push(Notice::Reply(caller, Response::Done));
             }
-            if let Some(place) = &self.place {
-                place.remove();
+            if let Some(hierarchy) = &self.hierarchy {
+                hierarchy.remove();
             }
         }
-        over
+        done
     }
 
     fn reply(&mut self, caller: Caller, result: Result<&ProcessInfo, Refused>) {
         let result = match result {
-            Ok(info) => answer::Result::Process(convert::process_to_wire(info)),
-            Err(refused) => answer::Result::Refused(refused),
+            Ok(info) => Response::Process(info.clone()),
+            Err(refused) => Response::Refused(refused),
         };
         self.outbox.push(Notice::Reply(caller, result));
     }
 
-    /// Answers all who waited for this.
+    /// Replies to all callers that wait for `until`.
     fn reply_waiters(&mut self, id: &ProcessId, until: Until, result: Result<(), Refused>) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -264,15 +250,19 @@ impl Table {
         }
     }
 
-    fn announce(&mut self, id: &ProcessId, kind: EventKind) {
+    fn announce(&mut self, id: &ProcessId, kind: EventKind, restart_in: Duration) {
         if let Some(process) = self.processes.get(id) {
-            self.outbox
-                .push(Notice::Event(kind, Box::new(process.info())));
+            let process = process.info();
+            self.outbox.push(Notice::Event(ProcessEvent {
+                kind,
+                process,
+                restart_in,
+            }));
         }
     }
 
-    /// Writes the record of a process. Failing is not fatal: the process runs, and only a next
-    /// holder would not know it.
+    /// Writes the record of a process. A failure is not fatal: it only prevents adoption by the
+    /// next supervisor.
     fn save(&self, id: &ProcessId) {
         if let Some(process) = self.processes.get(id)
             && let Err(error) = self.records.write(id, &process.record(&self.boot_id))
@@ -281,9 +271,9 @@ impl Table {
         }
     }
 
-    /// Removes a process that does not run, except its logs.
+    /// Removes a process that is not running, but keeps its logs.
     fn drop_process(&mut self, id: &ProcessId) {
-        self.give_up_replacement(id);
+        self.cancel_replacement(id);
         if let Some(mut process) = self.processes.remove(id) {
             self.close_fifos(&mut process);
             process.fifos.remove();
@@ -299,14 +289,14 @@ impl Table {
 }
 
 pub(super) fn unknown(id: &ProcessId) -> Refused {
-    refuse(Refusal::Unknown, format!("no process is called {id}"))
+    refuse(Refusal::Unknown, format!("process {id} does not exist"))
 }
 
-/// The longest grace; longer ones are cut, so that arithmetic on clocks cannot overflow.
-const LONGEST_GRACE: Duration = Duration::from_secs(24 * 3600);
+/// Longer grace periods are capped, so that time arithmetic cannot overflow.
+const MAX_GRACE: Duration = Duration::from_secs(24 * 3600);
 
 fn after(now: Now, pause: Duration) -> Instant {
-    now.mono + pause.min(LONGEST_GRACE)
+    now.mono + pause.min(MAX_GRACE)
 }
 
 fn usage(process: &Process, reading: Reading) -> Usage {

@@ -1,6 +1,6 @@
-//! The tree of a process on a machine without usable cgroups: searched in `/proc` by a variable
-//! that every descendant inherits. A program that clears its environment and detaches itself gets
-//! away, which is why the ladder calls this advisory.
+//! Finds the tree of a process on a machine without usable cgroups, by searching `/proc` for a
+//! variable that all descendants inherit. A program that clears its environment and detaches is
+//! missed, so this is reported as advisory.
 
 use std::{collections::BTreeMap, fs};
 
@@ -8,28 +8,28 @@ use rustix::process::{Pid, Signal};
 
 use super::{cgroup::Reading, identity, spec::ProcessId, sys};
 
-/// The variable that marks the processes of a holder.
+/// The variable that marks the processes of a supervisor.
 pub(super) const MARK: &str = "FLEET_HELD";
 
-/// Value of the mark: unique per node and process name.
+/// Returns the value of the variable, which is unique per node and process id.
 pub(super) fn mark(node: &str, id: &ProcessId) -> String {
     format!("{node}/{id}")
 }
 
-/// The living processes that carry this mark, and `main`, which may have lost it.
+/// Returns the live processes with this mark, and `main`, which may have removed it.
 pub(super) fn pids(mark: &str, main: Option<u32>) -> Vec<u32> {
-    everybody()
+    all_pids()
         .filter(|pid| Some(*pid) == main || marks(*pid).iter().any(|found| found == mark))
         .filter(|pid| identity::stat(*pid).is_ok_and(|stat| !stat.is_dead()))
         .collect()
 }
 
-fn everybody() -> impl Iterator<Item = u32> {
+fn all_pids() -> impl Iterator<Item = u32> {
     let all = fs::read_dir("/proc").into_iter().flatten().flatten();
     all.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-/// The marks of a process; more than one where a holder runs below another.
+/// Returns the marks of a process. It has several if one supervisor runs below another.
 fn marks(pid: u32) -> Vec<String> {
     let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
     let variables = environment.split(|byte| *byte == 0);
@@ -43,7 +43,7 @@ fn marks(pid: u32) -> Vec<String> {
     variables.filter_map(mark).collect()
 }
 
-/// SIGKILL to all of them. Those forked meanwhile are found by the next call.
+/// Sends SIGKILL to the tree. The next call finds processes that were forked meanwhile.
 pub(super) fn kill(mark: &str, main: Option<u32>) {
     for pid in pids(mark, main) {
         if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
@@ -52,21 +52,21 @@ pub(super) fn kill(mark: &str, main: Option<u32>) {
     }
 }
 
-/// Sums over each tree, in the order asked for; memory counts shared pages more than once. `/proc` is
-/// searched once, however many are asked for.
-pub(super) fn readings(asked: &[(String, Option<u32>)]) -> Vec<Reading> {
-    let mut readings = vec![Reading::default(); asked.len()];
-    if asked.is_empty() {
+/// Returns the usage of each tree, in order, from one scan of `/proc`. Shared pages are counted
+/// more than once.
+pub(super) fn readings(trees: &[(String, Option<u32>)]) -> Vec<Reading> {
+    let mut readings = vec![Reading::default(); trees.len()];
+    if trees.is_empty() {
         return readings;
     }
-    let by_mark = asked.iter().enumerate().map(|(at, (mark, _))| (mark, at));
+    let by_mark = trees.iter().enumerate().map(|(at, (mark, _))| (mark, at));
     let by_mark: BTreeMap<&String, usize> = by_mark.collect();
-    let by_main = asked
+    let by_main = trees
         .iter()
         .enumerate()
         .filter_map(|(at, (_, main))| Some(((*main)?, at)));
     let by_main: BTreeMap<u32, usize> = by_main.collect();
-    for pid in everybody() {
+    for pid in all_pids() {
         let main = by_main.get(&pid).copied();
         let marked = || {
             marks(pid)
@@ -119,19 +119,19 @@ mod tests {
         while pids.iter().any(|pid| marks(*pid).is_empty()) {
             std::thread::yield_now();
         }
-        let asked = [
+        let trees = [
             (mark("f-2"), Some(pids[1])),
             (mark("f-1"), None),
             (mark("f-3"), None),
-            // It has lost its mark, but the holder knows it.
+            // A main process without the mark is found by its pid.
             ("lost".to_owned(), Some(std::process::id())),
         ];
-        let found: Vec<u32> = readings(&asked)
+        let found: Vec<u32> = readings(&trees)
             .iter()
             .map(|reading| reading.pids)
             .collect();
         assert_eq!(found, [1, 2, 0, 1]);
-        assert!(readings(&asked)[1].memory_bytes > 0);
+        assert!(readings(&trees)[1].memory_bytes > 0);
         assert_eq!(readings(&[]), []);
     }
 }

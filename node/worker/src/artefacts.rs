@@ -1,10 +1,10 @@
-//! Unpacked artefacts or image layers: one directory per digest, shared read-only by frontends.
+//! A cache of unpacked artefacts or image layers, with one read-only directory per digest.
 //!
-//! A directory under a digest's name is complete: it gets the name when it is, and loses it
-//! before the first file is removed. Where the bytes come from is the [`Source`]'s business.
+//! A directory that is named after a digest is complete: it is renamed into place after unpacking,
+//! and renamed away before removal. A [`Source`] provides the content.
 
 mod layers;
-mod source;
+mod replicas;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -14,15 +14,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use fleet_images::space;
-use fleet_model::ids::Digest;
+use fleet_model::{assignment::Artefact, ids::Digest};
 
-use super::assignment::Artefact;
-use super::hands::FetchError;
+pub(crate) use self::{layers::Layers, replicas::Replicas};
 
-pub(crate) use self::{layers::Layers, source::Holders};
-
-/// How long an artefact that nobody uses any more is kept: a release that was just unloaded is
-/// often loaded again.
+/// How long an unused artefact is kept. A release that was just unloaded is often loaded again.
 const KEPT_UNUSED: Duration = Duration::from_secs(3600);
 
 /// Above the first percentage of disk use, unused entries are removed early, until use is below the
@@ -35,13 +31,30 @@ const KEPT_AT_LEAST: Duration = Duration::from_secs(120);
 
 const REMOVED: &str = ".removed-";
 
-/// Where an artefact's content comes from.
+/// The directories of the two caches, in the directory of the worker.
+pub(crate) const CODE: &str = "artefacts";
+pub(crate) const LAYERS: &str = "layers";
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub(crate) struct FetchError {
+    pub(crate) reason: String,
+    /// A retry would fail too.
+    pub(crate) permanent: bool,
+}
+
+/// Returns the directory of an artefact in the cache at `root`.
+pub(crate) fn entry<S: Source>(root: &Path, digest: &Digest) -> PathBuf {
+    root.join(&digest.as_str()[..S::NAME_LENGTH])
+}
+
+/// Provides the content of artefacts.
 pub(crate) trait Source: Send + Sync + 'static {
-    /// How many digits of the digest name a directory.
+    /// The number of digits of the digest in a directory name.
     const NAME_LENGTH: usize = 64;
     const KEPT_UNUSED: Duration = KEPT_UNUSED;
 
-    /// Makes `directory`, complete or not at all, from the artefact.
+    /// Unpacks the artefact to `directory` atomically.
     fn unpack(
         &self,
         artefact: &Artefact,
@@ -52,8 +65,8 @@ pub(crate) trait Source: Send + Sync + 'static {
 pub(crate) struct Artefacts<S> {
     root: PathBuf,
     source: S,
-    /// One at a time per digest.
-    turns: Mutex<BTreeMap<PathBuf, Arc<tokio::sync::Mutex<()>>>>,
+    /// One lock per cache entry.
+    locks: Mutex<BTreeMap<PathBuf, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl<S: Source> Artefacts<S> {
@@ -69,20 +82,19 @@ impl<S: Source> Artefacts<S> {
         Ok(Self {
             root,
             source,
-            turns: Mutex::default(),
+            locks: Mutex::default(),
         })
     }
 
-    /// Where an artefact lies once it was provided.
-    pub(crate) fn directory(&self, digest: &Digest) -> PathBuf {
-        self.root.join(&digest.as_str()[..S::NAME_LENGTH])
+    fn directory(&self, digest: &Digest) -> PathBuf {
+        entry::<S>(&self.root, digest)
     }
 
-    /// Sees to it that the artefact is there. Many may ask for the same one: it is fetched once.
+    /// Fetches the artefact unless it is cached. Concurrent calls fetch it once.
     pub(crate) async fn provide(&self, artefact: &Artefact) -> Result<(), FetchError> {
         let directory = self.directory(&artefact.digest);
-        let turn = self.turn(&directory);
-        let _mine = turn.lock().await;
+        let entry_lock = self.entry_lock(&directory);
+        let _guard = entry_lock.lock().await;
         if !directory.is_dir() {
             self.source.unpack(artefact, &directory).await?;
         }
@@ -90,7 +102,7 @@ impl<S: Source> Artefacts<S> {
         Ok(())
     }
 
-    /// Removes what is not in use and was not lately, as far as earlier calls have seen.
+    /// Removes entries that are not in `in_use` and were not used recently.
     pub(crate) async fn collect(
         &self,
         in_use: &BTreeSet<Digest>,
@@ -128,8 +140,10 @@ impl<S: Source> Artefacts<S> {
                 false => S::KEPT_UNUSED,
             };
             let directory = self.root.join(&name);
-            let turn = self.turn(&directory);
-            let Ok(_mine) = turn.try_lock() else { continue };
+            let entry_lock = self.entry_lock(&directory);
+            let Ok(_guard) = entry_lock.try_lock() else {
+                continue;
+            };
             // Read again under the lock: it may have been provided since.
             let used = directory.metadata()?.modified()?;
             if now.duration_since(used).unwrap_or(Duration::ZERO) < kept {
@@ -144,14 +158,14 @@ impl<S: Source> Artefacts<S> {
         Ok(())
     }
 
-    fn turn(&self, directory: &Path) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        turns.retain(|other, turn| other == directory || Arc::strong_count(turn) > 1);
-        turns.entry(directory.to_owned()).or_default().clone()
+    fn entry_lock(&self, directory: &Path) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|other, entry_lock| other == directory || Arc::strong_count(entry_lock) > 1);
+        locks.entry(directory.to_owned()).or_default().clone()
     }
 }
 
-/// Notes when an artefact was last used; only cleaning up reads it, so failing is no failure.
+/// Records the time of last use. Only garbage collection reads it, so errors are ignored.
 fn touch(directory: &Path, now: SystemTime) {
     let _ = File::open(directory).and_then(|dir| dir.set_modified(now));
 }
@@ -174,8 +188,8 @@ mod tests {
             tokio::task::yield_now().await;
             if attempt == 0 {
                 return Err(FetchError {
-                    reason: "no holder".into(),
-                    hopeless: false,
+                    reason: "no replica".into(),
+                    permanent: false,
                 });
             }
             std::fs::create_dir(directory).unwrap();
@@ -184,7 +198,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn many_who_ask_at_once_fetch_once() {
+    async fn concurrent_requests_fetch_once() {
         let dir = tempfile::tempdir().unwrap();
         let source = Arc::new(Counting::default());
         let cache = Artefacts::open(dir.path().join("cache"), source.clone()).unwrap();
@@ -198,37 +212,37 @@ mod tests {
         assert_eq!(
             source.0.load(Ordering::SeqCst),
             2,
-            "and the second did it for all others"
+            "the second served all others"
         );
         assert!(cache.directory(&artefact.digest).is_dir());
     }
 
     #[tokio::test]
-    async fn only_what_is_neither_used_nor_young_is_removed() {
+    async fn only_old_unused_entries_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let source = Arc::new(Counting::default());
         let _ = source.0.fetch_add(1, Ordering::SeqCst);
         let cache = Artefacts::open(dir.path().to_owned(), source.clone()).unwrap();
         let artefact = assignment(1).artefact;
         cache.provide(&artefact).await.unwrap();
-        let there = || cache.directory(&artefact.digest).is_dir();
+        let exists = || cache.directory(&artefact.digest).is_dir();
         let now = SystemTime::now();
         let later = now + KEPT_UNUSED + Duration::from_secs(1);
         let used = BTreeSet::from([artefact.digest.clone()]);
         cache.collect(&BTreeSet::new(), now).await.unwrap();
-        assert!(there(), "young");
+        assert!(exists(), "recently fetched");
         cache.collect(&used, later).await.unwrap();
-        assert!(there(), "used");
+        assert!(exists(), "used");
         cache.collect(&BTreeSet::new(), later).await.unwrap();
-        assert!(there(), "used a moment ago");
+        assert!(exists(), "used a moment ago");
         let later = later + KEPT_UNUSED;
         cache.collect(&BTreeSet::new(), later).await.unwrap();
-        assert!(!there(), "neither");
+        assert!(!exists(), "old and unused");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[tokio::test]
-    async fn a_filling_disk_loses_the_oldest_unused_entries() {
+    async fn the_oldest_unused_entries_are_removed_when_the_disk_fills() {
         let dir = tempfile::tempdir().unwrap();
         let cache = Artefacts::open(dir.path().to_owned(), Arc::new(Counting::default())).unwrap();
         let now = SystemTime::now();
@@ -241,19 +255,19 @@ mod tests {
             );
             digest
         });
-        let there = || {
+        let exists = || {
             digests
                 .each_ref()
                 .map(|digest| cache.directory(digest).is_dir())
         };
         let in_use = BTreeSet::from([digests[0].clone()]);
         cache.collect_with(&in_use, now, || Ok(84)).await.unwrap();
-        assert_eq!(there(), [true; 5]);
+        assert_eq!(exists(), [true; 5]);
         let percent = || Ok(66 + 4 * std::fs::read_dir(dir.path())?.count() as u64);
         cache.collect_with(&in_use, now, percent).await.unwrap();
-        assert_eq!(there(), [true, false, false, true, true]);
+        assert_eq!(exists(), [true, false, false, true, true]);
         cache.collect_with(&in_use, now, || Ok(99)).await.unwrap();
-        assert_eq!(there(), [true, false, false, false, true]);
+        assert_eq!(exists(), [true, false, false, false, true]);
     }
 
     #[tokio::test]

@@ -1,18 +1,17 @@
-//! Build steps that this worker runs: from the source to an archive of what became of it.
+//! Runs build steps and packs their result.
 //!
-//! Control says which attempts there shall be, always all of them; what is not named any more is
-//! ended, and nothing of it stays. Nothing is written down here: what an agent needs to go on where
-//! another died, the holder and the disk tell it. A source that no step has touched is unpacked
-//! anew, a step that was started is never started again, and what the steps left is packed as often
-//! as needed, to the same bytes.
+//! Control always sends the complete list of builds. A build that is no longer listed is stopped
+//! and removed. This module keeps no state of its own: after a restart, the agent continues from
+//! the supervisor's process list and the files on disk. A source that no step has touched is
+//! unpacked again, a started step is never started twice, and packing is repeatable and
+//! deterministic.
 //!
-//! Absent on purpose: sending what was made, which is the business of a session ([`tell`]), and
-//! another attempt, which is control's.
+//! The session uploads the results ([`report`]). Control decides on further attempts.
 
 mod log;
 mod make;
 mod order;
-mod tell;
+mod report;
 
 #[cfg(test)]
 pub(crate) mod testing;
@@ -30,22 +29,22 @@ use std::{
 use fleet_model::image::Image;
 use tokio::{sync::watch, task::JoinHandle};
 
-pub(crate) use self::{order::BuildOrder, tell::tell};
+pub(crate) use self::{order::AssignedBuild, report::report};
 use super::{
     artefacts::Source,
-    machine::{blocking, chain},
-    runtime::workshop::{BuildKey, Workshop},
+    build_runtime::{BuildKey, BuildRuntime},
+    error::{blocking, chain},
 };
 use fleet_blobs::Object;
 
-/// Rest before another attempt at what the machine refused.
+/// The delay before retrying after a transient error.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The directory of the builder's cache, next to that of the builds.
 const BUILDER_CACHE: &str = "builder";
 const PRUNE_EVERY: Duration = Duration::from_secs(600);
 
-/// To talk to the builds of this worker; they end when the last handle is dropped.
+/// A handle to the builds of this worker. The builds task ends when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Builds {
     orders: Arc<watch::Sender<Option<Orders>>>,
@@ -53,10 +52,10 @@ pub(crate) struct Builds {
     root: PathBuf,
 }
 
-/// What control wants; an unreadable order is an answer too, since control waits for one.
-pub(crate) type Orders = Vec<BuildOrder>;
+/// Includes invalid orders, because control waits for their result too.
+pub(crate) type Orders = Vec<AssignedBuild>;
 
-/// How far each build is.
+/// The stage of each build.
 pub(crate) type View = BTreeMap<BuildKey, Stage>;
 
 #[derive(Clone, Debug)]
@@ -65,16 +64,16 @@ pub(crate) enum Stage {
     Ended(Arc<Ended>),
 }
 
-/// What a build came to.
+/// The result of a build.
 #[derive(Debug)]
 pub(crate) struct Ended {
-    pub(crate) end: Result<Made, Failure>,
-    /// All that its steps said.
+    pub(crate) end: Result<Output, Failure>,
+    /// The output of all steps.
     pub(crate) log: Option<Packed>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Made {
+pub(crate) struct Output {
     /// `None` if no command ran, so that the source is unchanged.
     pub(crate) artefact: Option<Packed>,
     pub(crate) images: Vec<Image>,
@@ -82,7 +81,7 @@ pub(crate) struct Made {
     pub(crate) layers: Vec<Packed>,
 }
 
-/// A file with its name as an artefact.
+/// A file and its digest.
 #[derive(Debug)]
 pub(crate) struct Packed {
     pub(crate) object: Object,
@@ -96,10 +95,10 @@ pub(crate) struct Failure {
 }
 
 impl Builds {
-    /// Begins; builds lie in `root`, which is created.
-    pub(crate) fn start<W: Workshop, S: Source>(
+    /// Starts the builds task. Creates `root`, which holds one directory per build.
+    pub(crate) fn start<W: BuildRuntime, S: Source>(
         root: PathBuf,
-        workshop: Arc<W>,
+        runtime: Arc<W>,
         source: S,
     ) -> io::Result<Self> {
         std::fs::create_dir_all(&root)?;
@@ -107,7 +106,7 @@ impl Builds {
         let (publish, view) = watch::channel(View::new());
         let shared = Arc::new(Shared {
             root: root.clone(),
-            workshop,
+            runtime,
             source,
             publish,
         });
@@ -119,8 +118,8 @@ impl Builds {
         })
     }
 
-    /// Takes over what there shall be.
-    pub(crate) fn obey(&self, orders: Orders) {
+    /// Replaces the list of builds.
+    pub(crate) fn apply(&self, orders: Orders) {
         self.orders.send_replace(Some(orders));
     }
 
@@ -128,16 +127,15 @@ impl Builds {
         self.view.clone()
     }
 
-    /// What the steps of a build have said so far.
+    /// Returns the path of a build's log.
     pub(crate) fn log(&self, key: &BuildKey) -> PathBuf {
         log_in(&directory(&self.root, key))
     }
 }
 
-/// What the builds of a worker have in common.
 struct Shared<W, S> {
     root: PathBuf,
-    workshop: Arc<W>,
+    runtime: Arc<W>,
     source: S,
     publish: watch::Sender<View>,
 }
@@ -150,7 +148,7 @@ fn log_in(directory: &Path) -> PathBuf {
     directory.join("log")
 }
 
-async fn run<W: Workshop, S: Source>(
+async fn run<W: BuildRuntime, S: Source>(
     shared: Arc<Shared<W, S>>,
     mut orders: watch::Receiver<Option<Orders>>,
 ) {
@@ -165,16 +163,16 @@ async fn run<W: Workshop, S: Source>(
             }
         }
         let wanted = orders.borrow_and_update().clone().unwrap_or_default();
-        let named: BTreeSet<&BuildKey> = wanted.iter().map(|order| &order.key).collect();
-        for (key, task) in running.extract_if(.., |key, _| !named.contains(key)) {
+        let listed: BTreeSet<&BuildKey> = wanted.iter().map(|order| &order.key).collect();
+        for (key, task) in running.extract_if(.., |key, _| !listed.contains(key)) {
             task.abort();
-            // It publishes nothing any more once it has ended.
+            // Wait, so that the task cannot publish after the removal below.
             let _ = task.await;
             shared.publish.send_modify(|view| {
                 view.remove(&key);
             });
         }
-        sweep(&shared, &named).await;
+        sweep(&shared, &listed).await;
         if wanted.is_empty() {
             prune(&shared.root).await;
         }
@@ -195,23 +193,23 @@ async fn prune(root: &Path) {
     }
 }
 
-/// Ends and removes all attempts but those that are `named`, also those of an earlier agent.
-async fn sweep<W: Workshop, S: Source>(shared: &Shared<W, S>, named: &BTreeSet<&BuildKey>) {
-    while let Err(reason) = sweep_once(shared, named).await {
-        tracing::warn!(reason, "builds that are over could not be removed yet");
+/// Stops and removes all builds that are not listed, including those of an earlier agent.
+async fn sweep<W: BuildRuntime, S: Source>(shared: &Shared<W, S>, listed: &BTreeSet<&BuildKey>) {
+    while let Err(reason) = sweep_once(shared, listed).await {
+        tracing::warn!(reason, "cannot remove finished builds; retrying");
         tokio::time::sleep(RETRY).await;
     }
 }
 
-async fn sweep_once<W: Workshop, S: Source>(
+async fn sweep_once<W: BuildRuntime, S: Source>(
     shared: &Shared<W, S>,
-    named: &BTreeSet<&BuildKey>,
+    listed: &BTreeSet<&BuildKey>,
 ) -> Result<(), String> {
-    let begun = shared.workshop.begun().await;
-    let mut over = begun.map_err(|error| chain(&error))?;
-    over.extend(lying(&shared.root).map_err(|error| error.to_string())?);
-    for key in over.iter().filter(|key| !named.contains(key)) {
-        let closed = shared.workshop.close(key).await;
+    let started = shared.runtime.started().await;
+    let mut found = started.map_err(|error| chain(&error))?;
+    found.extend(on_disk(&shared.root).map_err(|error| error.to_string())?);
+    for key in found.iter().filter(|key| !listed.contains(key)) {
+        let closed = shared.runtime.close(key).await;
         closed.map_err(|error| chain(&error))?;
         match tokio::fs::remove_dir_all(directory(&shared.root, key)).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.to_string()),
@@ -221,8 +219,8 @@ async fn sweep_once<W: Workshop, S: Source>(
     Ok(())
 }
 
-/// Attempts that have a directory.
-fn lying(root: &Path) -> io::Result<Vec<BuildKey>> {
+/// Returns the builds that have a directory.
+fn on_disk(root: &Path) -> io::Result<Vec<BuildKey>> {
     let mut keys = Vec::new();
     for entry in std::fs::read_dir(root)? {
         keys.extend(entry?.file_name().to_str().and_then(BuildKey::parse));

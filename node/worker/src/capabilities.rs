@@ -13,14 +13,14 @@ use fleet_model::{
 use fleet_proto::internal as wire;
 use tokio::sync::watch;
 
-use super::{machine::blocking, runtime::ContainerSettings};
+use super::{error::blocking, runtime::ContainerSettings};
 
 /// Also the longest time for which the firewall rules of containers stay missing.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Probes now, and then regularly until all receivers are dropped.
 pub(super) async fn watch(
-    fixed: Vec<fleet_supervisor::Rung>,
+    fixed: Vec<fleet_supervisor::Feature>,
     settings: ContainerSettings,
     scratch: PathBuf,
 ) -> watch::Receiver<Vec<wire::Capability>> {
@@ -94,27 +94,27 @@ impl Probe {
 }
 
 fn probed(name: &'static str, result: Result<String, String>) -> wire::Capability {
-    let (verdict, sentence) = match result {
+    let (verdict, detail) = match result {
         Ok(detail) => (fleet_supervisor::Verdict::Enforced, detail),
         Err(reason) => (fleet_supervisor::Verdict::Absent, reason),
     };
-    capability(fleet_supervisor::Rung {
+    capability(fleet_supervisor::Feature {
         name,
         verdict,
-        sentence,
+        detail,
     })
 }
 
-fn capability(rung: fleet_supervisor::Rung) -> wire::Capability {
-    let verdict = match rung.verdict {
+fn capability(feature: fleet_supervisor::Feature) -> wire::Capability {
+    let verdict = match feature.verdict {
         fleet_supervisor::Verdict::Enforced => wire::capability::Verdict::Enforced,
         fleet_supervisor::Verdict::Advisory => wire::capability::Verdict::Advisory,
         fleet_supervisor::Verdict::Absent => wire::capability::Verdict::Absent,
     };
-    let name = rung.name.to_owned();
+    let name = feature.name.to_owned();
     wire::Capability {
         name,
         verdict: verdict.into(),
-        sentence: rung.sentence,
+        sentence: feature.detail,
     }
 }

@@ -1,6 +1,6 @@
 //! Sessions on this node: commands in frontends, and jobs. See `docs/sessions.md`.
 //!
-//! A session is a [`process`] of the holder with a unix socket. The agent keeps no state about it, and
+//! A session is a [`process`] of the supervisor with a unix socket. The agent keeps no state about it, and
 //! only [relays](service) messages.
 
 mod config;
@@ -16,17 +16,18 @@ use std::{
     time::Duration,
 };
 
-use fleet_proto::v1::SessionCommand;
+use fleet_model::assignment::AssignedJob;
+use fleet_proto::v1::{SessionCommand, TerminalSize};
 use prost::Message as _;
 use tokio::{net::UnixStream, sync::Mutex};
 
 use self::config::{Config, Kind};
-use super::runtime::{self, JobSession};
+use super::error::RuntimeError;
 use fleet_supervisor::{ProcessId, ProcessInfo, ProcessSpec};
 
 /// Sessions of one node, without jobs.
 const MAX_SESSIONS: usize = 256;
-/// The holder remembers this many ended sessions, so that a late retry starts nothing.
+/// The supervisor remembers this many ended sessions, so that a late retry starts nothing.
 const ENDED_SESSIONS: usize = 64;
 const MAX_COMMAND_BYTES: usize = 64 << 10;
 
@@ -35,6 +36,8 @@ const CONNECT_ATTEMPTS: u64 = 200;
 const STOP_GRACE: Duration = Duration::from_secs(2);
 
 const PREFIX: &str = "x-";
+/// The subcommand of `fleetd` that runs a session.
+const SUBCOMMAND: &str = "session";
 const SOCKET: &str = "socket";
 const SHELL: [&str; 3] = [
     "/bin/sh",
@@ -58,9 +61,9 @@ pub enum Error {
     #[error("the session process does not accept connections")]
     Unresponsive,
     #[error(transparent)]
-    Holder(#[from] fleet_supervisor::Error),
+    Supervisor(#[from] fleet_supervisor::Error),
     #[error(transparent)]
-    Runtime(#[from] runtime::Error),
+    Runtime(#[from] RuntimeError),
 }
 
 /// Where a command runs.
@@ -72,7 +75,7 @@ pub(super) struct Target {
 }
 
 pub(super) struct Sessions {
-    holder: fleet_supervisor::Client,
+    supervisor: fleet_supervisor::Client,
     data_dir: PathBuf,
     fleetd: PathBuf,
     /// Held from counting the sessions until the new one has started.
@@ -81,12 +84,12 @@ pub(super) struct Sessions {
 
 impl Sessions {
     pub(super) fn new(
-        holder: fleet_supervisor::Client,
+        supervisor: fleet_supervisor::Client,
         data_dir: PathBuf,
         fleetd: PathBuf,
     ) -> Self {
         Self {
-            holder,
+            supervisor,
             data_dir,
             fleetd,
             starting: Mutex::default(),
@@ -94,10 +97,14 @@ impl Sessions {
     }
 
     /// Wraps a job's process, or its keeper, in a session process with the same id.
-    pub(super) fn job(&self, process: ProcessSpec, job: JobSession, keeper: bool) -> ProcessSpec {
+    pub(super) fn job(&self, process: ProcessSpec, job: AssignedJob, keeper: bool) -> ProcessSpec {
         let attached = job.attached;
         let kind = Kind::Job { attached, keeper };
-        let config = Config::new(&self.data_dir, &process.id, kind, job.terminal, &process);
+        let terminal = job.terminal.map(|size| TerminalSize {
+            rows: size.rows,
+            columns: size.columns,
+        });
+        let config = Config::new(&self.data_dir, &process.id, kind, terminal, &process);
         let session = config.to_process(&self.fleetd);
         ProcessSpec {
             argv: session.argv,
@@ -118,7 +125,7 @@ impl Sessions {
     ) -> Result<(), Error> {
         validate(command)?;
         let _starting = self.starting.lock().await;
-        let mut sessions = self.holder.list().await?;
+        let mut sessions = self.supervisor.list().await?;
         sessions.retain(|process| process.id.as_str().starts_with(PREFIX));
         if sessions.iter().any(|session| session.id == *id) {
             return Ok(());
@@ -131,7 +138,7 @@ impl Sessions {
         ended.sort_by_key(|session| session.exit.as_ref().map(|exit| exit.at));
         for session in ended.iter().rev().skip(ENDED_SESSIONS) {
             self.remove(&session.id).await;
-            self.holder.forget(&session.id).await?;
+            self.supervisor.forget(&session.id).await?;
         }
 
         let Target {
@@ -151,7 +158,7 @@ impl Sessions {
             stop_grace: STOP_GRACE,
             ..config.to_process(&self.fleetd)
         };
-        self.holder.start(session).await?;
+        self.supervisor.start(session).await?;
         Ok(())
     }
 
@@ -162,11 +169,11 @@ impl Sessions {
             {
                 return Ok(socket);
             }
-            let mut all = self.holder.list().await?.into_iter();
+            let mut all = self.supervisor.list().await?.into_iter();
             let session = all.find(|process| process.id == *id).ok_or(Error::Ended)?;
             if let Some(mut exit) = session.exit {
                 // Except for a job, a session process prints only its own errors.
-                let reason = exit.last_lines.pop();
+                let reason = exit.output.pop();
                 let reason = reason.filter(|_| id.as_str().starts_with(PREFIX));
                 return Err(reason.map_or(Error::Ended, Error::Failed));
             }
@@ -175,7 +182,7 @@ impl Sessions {
         Err(Error::Unresponsive)
     }
 
-    /// How a job ended, for when no holder saw it.
+    /// Returns the status that a job recorded itself, in case the supervisor missed its exit.
     pub(super) fn recorded_status(&self, id: &ProcessId) -> Option<ExitStatus> {
         fleet_container::recorded_status(&directory(&self.data_dir, id))
     }
@@ -191,7 +198,7 @@ impl Sessions {
     }
 }
 
-/// The holder's name for the session with a client's id.
+/// The supervisor's name for the session with a client's id.
 pub(super) fn session_id(id: &str) -> Result<ProcessId, Error> {
     ProcessId::parse(&format!("{PREFIX}{id}"))
         .ok()

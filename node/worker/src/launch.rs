@@ -1,80 +1,97 @@
-//! What a frontend is given when it starts: its variables, the system variables, its port.
+//! An assignment together with what the node adds to it: the port and the system variables.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, fmt};
 
-use super::assignment::{Assignment, Command, Image};
-use super::runtime::Step;
+use fleet_model::{
+    assignment::{AssignedImage, Assignment},
+    manifest::Run,
+};
 
-/// One process of a frontend: the frontend itself, or one of its steps.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Launch {
-    pub(crate) assignment: Box<Assignment>,
-    pub(crate) image: Option<Arc<Image>>,
-    pub(crate) command: Option<Command>,
-    pub(crate) environment: BTreeMap<String, String>,
-    /// The frontend's address on the node.
-    pub(crate) host: String,
-    pub(crate) port: Option<u16>,
+/// A command of a frontend other than its main one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Init,
+    PostStart,
+    PreStop,
 }
 
-/// Where a frontend is started.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Site<'a> {
-    /// The name of the cluster.
-    pub(crate) rack: &'a str,
-    /// Where the node is reached.
-    pub(crate) host: &'a str,
-    /// The frontend's own.
-    pub(crate) port: Option<u16>,
+impl Step {
+    pub(crate) const ALL: [Self; 3] = [Self::Init, Self::PostStart, Self::PreStop];
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Init => "init step",
+            Self::PostStart => "postStart",
+            Self::PreStop => "preStop",
+        })
+    }
+}
+
+/// One process of a frontend on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Launch {
+    pub assignment: Assignment,
+    /// `None` for the main process.
+    pub step: Option<Step>,
+    pub cluster_name: String,
+    /// The advertised host of the node.
+    pub host: String,
+    /// The frontend's port on the node.
+    pub port: Option<u16>,
 }
 
 impl Launch {
-    pub(crate) fn new(assignment: &Assignment, site: Site<'_>) -> Self {
-        Self {
-            assignment: Box::new(assignment.clone()),
-            image: assignment.image.clone(),
-            command: assignment.command.clone(),
-            environment: environment(assignment, site),
-            host: site.host.to_owned(),
-            port: site.port,
+    /// Returns `None` if the frontend lacks this step, or runs the CMD of its image.
+    pub(crate) fn command(&self) -> Option<&Run> {
+        match self.step {
+            None => self.assignment.command.as_ref(),
+            Some(Step::Init) => self.assignment.init_step.as_ref(),
+            Some(Step::PostStart) => self.assignment.post_start.as_ref(),
+            Some(Step::PreStop) => self.assignment.pre_stop.as_ref(),
         }
     }
 
-    /// Another command in the same place, with the same rights.
-    pub(crate) fn step(mut self, step: Step, command: &Command) -> Self {
-        if step == Step::Init {
-            // surface.md B.4, `initContainer`.
-            self.environment
-                .insert("INIT_CONTAINER".to_owned(), "true".to_owned());
-            self.image = self.assignment.init_image.clone().or(self.image);
-        }
-        self.command = Some(command.clone());
-        self
+    /// Returns whether `${NAME}` in the words of the command is left unchanged.
+    pub(crate) fn is_literal(&self) -> bool {
+        self.assignment.job.is_some_and(|job| job.literal)
     }
-}
 
-/// The variables of the release; the system variables win, so that an application can rely on
-/// them whatever its release says.
-fn environment(assignment: &Assignment, site: Site<'_>) -> BTreeMap<String, String> {
-    let mut environment = assignment.variables.clone();
-    let system = [
-        ("APP", assignment.app.as_str()),
-        ("BUILD", &assignment.build_id),
-        ("BUILD_DESCRIPTION", &assignment.build_description),
-        ("RACK", site.rack),
-        ("RELEASE", &assignment.release_id),
-        ("SERVICE", &assignment.service),
-    ];
-    environment.extend(system.map(|(name, value)| (name.to_owned(), value.replace('\0', ""))));
-    if assignment.agent {
-        environment.insert("INSTANCE_IP".to_owned(), site.host.to_owned());
+    /// Returns `None` for a plain process.
+    pub(crate) fn image(&self) -> Option<&AssignedImage> {
+        let init_image = self.assignment.init_image.as_ref();
+        init_image
+            .filter(|_| self.step == Some(Step::Init))
+            .or(self.assignment.image.as_ref())
     }
-    match assignment.container_port().or(site.port) {
-        Some(port) => environment.insert("PORT".to_owned(), port.to_string()),
-        None => environment.remove("PORT"),
-    };
-    environment
+
+    /// Returns the variables of the release and the system variables. The latter take precedence, so
+    /// that an application can rely on them.
+    pub(crate) fn environment(&self) -> BTreeMap<String, String> {
+        let assignment = &self.assignment;
+        let mut environment = assignment.variables.clone();
+        let system = [
+            ("APP", &assignment.app),
+            ("BUILD", &assignment.build_id),
+            ("BUILD_DESCRIPTION", &assignment.build_description),
+            ("RACK", &self.cluster_name),
+            ("RELEASE", &assignment.release_id),
+            ("SERVICE", &assignment.service),
+        ];
+        environment.extend(system.map(|(name, value)| (name.to_owned(), value.replace('\0', ""))));
+        if assignment.agent {
+            environment.insert("INSTANCE_IP".to_owned(), self.host.clone());
+        }
+        if self.step == Some(Step::Init) {
+            environment.insert("INIT_CONTAINER".to_owned(), "true".to_owned());
+        }
+        match assignment.container_port().or(self.port) {
+            Some(port) => environment.insert("PORT".to_owned(), port.to_string()),
+            None => environment.remove("PORT"),
+        };
+        environment
+    }
 }
 
 #[cfg(test)]
@@ -90,12 +107,13 @@ mod tests {
         assignment
             .variables
             .insert("PATH".into(), "/opt/bin".into());
-        let site = Site {
-            rack: "main",
-            host: "10.0.0.4",
+        let mut launch = Launch {
+            assignment,
+            step: None,
+            cluster_name: "main".into(),
+            host: "10.0.0.4".into(),
             port: Some(20_001),
         };
-        let launch = Launch::new(&assignment, site);
         let expected = [
             ("APP", "shop"),
             ("BUILD", "B1"),
@@ -108,21 +126,25 @@ mod tests {
             ("SERVICE", "www"),
         ];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        assert_eq!(launch.environment, BTreeMap::from(expected));
-        let portless = Launch::new(&assignment, Site { port: None, ..site });
-        assert_eq!(portless.environment.get("PORT"), None);
-        assert_eq!(Launch::new(&container(2), site).environment["PORT"], "3000");
-        assignment.agent = true;
-        let agent = Launch::new(&assignment, site);
-        assert_eq!(agent.environment["INSTANCE_IP"], "10.0.0.4");
-        let command = Command::Line("./migrate".into());
-        let step = agent.clone().step(Step::Init, &command);
-        assert_eq!(step.environment["INIT_CONTAINER"], "true");
-        assert_eq!(
-            (step.command, step.port),
-            (Some(command.clone()), Some(20_001))
-        );
-        let other = agent.step(Step::PreStop, &command);
-        assert_eq!(other.environment.get("INIT_CONTAINER"), None);
+        assert_eq!(launch.environment(), BTreeMap::from(expected));
+        let portless = Launch {
+            port: None,
+            ..launch.clone()
+        };
+        assert_eq!(portless.environment().get("PORT"), None);
+        let container = Launch {
+            assignment: container(2),
+            ..launch.clone()
+        };
+        assert_eq!(container.environment()["PORT"], "3000");
+        launch.assignment.agent = true;
+        assert_eq!(launch.environment()["INSTANCE_IP"], "10.0.0.4");
+        let command = Run::Shell("./migrate".into());
+        launch.assignment.init_step = Some(command.clone());
+        launch.step = Some(Step::Init);
+        assert_eq!(launch.environment()["INIT_CONTAINER"], "true");
+        assert_eq!(launch.command(), Some(&command));
+        launch.step = Some(Step::PreStop);
+        assert_eq!(launch.environment().get("INIT_CONTAINER"), None);
     }
 }

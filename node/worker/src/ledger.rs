@@ -1,22 +1,87 @@
-//! The ledger on disk: what this worker has accepted, and the highest fence it has obeyed.
+//! The ledger on disk: the assignments that this worker has accepted, their progress, and the
+//! highest fence that it has applied. It lets a restarted agent neither lose a frontend nor start
+//! one twice.
 //!
-//! One small file, replaced as a whole: eight bytes that name the format, the length and the
-//! CRC-32C of the body, the body. A reader sees a complete old or a complete new one; anything
-//! else is damage, which is told apart from absence.
+//! The file is replaced atomically. It consists of an eight-byte magic, the length and the CRC-32C
+//! of the body, and the body. A damaged file is reported differently from a missing one.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use fleet_proto::internal::WorkerLedger;
-use prost::Message as _;
+use fleet_model::assignment::{Assignment, FrontendStatus};
+use fleet_wire::{Wire, with};
 
 use fleet_local::config::write_atomic;
+
+use super::order::Fence;
 
 const MAGIC: &[u8; 8] = b"FLTLEDG1";
 const HEADER: usize = MAGIC.len() + 8;
 
-/// The layout of the message that this build writes.
+/// The format version that this build writes.
 pub(crate) const VERSION: u32 = 1;
+
+/// The body of `worker/ledger.pb`.
+#[derive(Clone, Debug, Default, PartialEq, Wire)]
+pub(crate) struct WorkerLedger {
+    #[wire(1)]
+    pub(crate) version: u32,
+    #[wire(2)]
+    pub(crate) cluster_id: String,
+    #[wire(3)]
+    pub(crate) node_id: u64,
+    /// The kernel's boot id at the time of writing.
+    #[wire(4)]
+    pub(crate) boot_id: String,
+    #[wire(5, with = with::or_default)]
+    pub(crate) applied: Fence,
+    #[wire(6, with = skip_invalid)]
+    pub(crate) frontends: Vec<LedgerFrontend>,
+}
+
+#[derive(Clone, Debug, PartialEq, Wire)]
+pub(crate) struct LedgerFrontend {
+    #[wire(1)]
+    pub(crate) assignment: Assignment,
+    #[wire(2)]
+    pub(crate) status: FrontendStatus,
+    /// Control has removed it, and its files still have to be removed.
+    #[wire(3)]
+    pub(crate) gone: bool,
+    #[wire(4, with = with::zero_is_none)]
+    pub(crate) port: Option<u16>,
+    /// The start of the main process was requested, or was about to be.
+    #[wire(5)]
+    pub(crate) start_requested: bool,
+    /// By the node's clock. 0 if it never ran.
+    #[wire(6)]
+    pub(crate) started_unix_ms: u64,
+    /// The start of the init step was requested, or was about to be.
+    #[wire(7)]
+    pub(crate) init_requested: bool,
+}
+
+/// Skips entries that cannot be decoded, so that one entry does not invalidate the whole ledger.
+mod skip_invalid {
+    use fleet_wire::{Fields, Result, Value, Writer};
+
+    use super::LedgerFrontend;
+
+    pub(super) fn write(entries: &[LedgerFrontend], number: u32, out: &mut Writer) {
+        for entry in entries {
+            entry.write_present(number, out);
+        }
+    }
+
+    pub(super) fn read(number: u32, fields: &Fields<'_>) -> Result<Vec<LedgerFrontend>> {
+        let entries = fields.all(number).filter_map(|raw| {
+            LedgerFrontend::read(raw)
+                .inspect_err(|error| tracing::error!(%error, "skipping an invalid ledger entry"))
+                .ok()
+        });
+        Ok(entries.collect())
+    }
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct Ledger {
@@ -29,9 +94,14 @@ pub(crate) enum LedgerError {
     Read { path: PathBuf, source: io::Error },
     #[error("could not write {path}")]
     Write { path: PathBuf, source: io::Error },
-    #[error("{path} is damaged: {what}")]
-    Damaged { path: PathBuf, what: &'static str },
-    #[error("{path} was written by a newer fleetd (layout {found}, this one knows {VERSION})")]
+    #[error("{path} is damaged: {problem}")]
+    Damaged {
+        path: PathBuf,
+        problem: &'static str,
+    },
+    #[error(
+        "{path} was written by a newer fleetd (format {found}; this version supports {VERSION})"
+    )]
     Newer { path: PathBuf, found: u32 },
 }
 
@@ -47,7 +117,7 @@ impl Ledger {
         Self { path: path.into() }
     }
 
-    /// What was written last; `None` if nothing ever was.
+    /// Returns `None` if the file does not exist.
     pub(crate) fn read(&self) -> Result<Option<WorkerLedger>, LedgerError> {
         let bytes = match std::fs::read(&self.path) {
             Ok(bytes) => bytes,
@@ -59,9 +129,9 @@ impl Ledger {
                 });
             }
         };
-        let damaged = |what| LedgerError::Damaged {
+        let damaged = |problem| LedgerError::Damaged {
             path: self.path.clone(),
-            what,
+            problem,
         };
         let ledger = WorkerLedger::decode(body(&bytes).map_err(damaged)?)
             .map_err(|_| damaged("its content cannot be read"))?;
@@ -74,23 +144,23 @@ impl Ledger {
         Ok(Some(ledger))
     }
 
-    /// Durable when it returns.
+    /// Writes the file and syncs it.
     pub(crate) fn write(&self, ledger: &WorkerLedger) -> Result<(), LedgerError> {
-        let body = ledger.encode_to_vec();
+        let body = ledger.encode();
         let mut bytes = Vec::with_capacity(HEADER + body.len());
         bytes.extend_from_slice(MAGIC);
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
         bytes.extend_from_slice(&length.to_le_bytes());
         bytes.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());
         bytes.extend_from_slice(&body);
-        // It holds the variables of releases, and with them their secrets.
+        // The file contains the variables of releases, including secrets.
         write_atomic(&self.path, &bytes, 0o600).map_err(|source| LedgerError::Write {
             path: self.path.clone(),
             source,
         })
     }
 
-    /// Moves a damaged ledger out of the way, for people to look at, and returns where to.
+    /// Renames a damaged ledger for later inspection, and returns its new path.
     pub(crate) fn set_aside(&self) -> io::Result<PathBuf> {
         let aside = self.path.with_extension("damaged");
         std::fs::rename(&self.path, &aside)?;
@@ -107,12 +177,12 @@ fn body(bytes: &[u8]) -> Result<&[u8], &'static str> {
         .split_at_checked(MAGIC.len())
         .ok_or("it is too short")?;
     if magic != MAGIC {
-        return Err("it does not begin like a ledger");
+        return Err("it has the wrong magic number");
     }
     let (length, rest) = rest.split_first_chunk::<4>().ok_or("it is too short")?;
     let (sum, body) = rest.split_first_chunk::<4>().ok_or("it is too short")?;
     if u64::from(u32::from_le_bytes(*length)) != body.len() as u64 {
-        return Err("its length is not the one it was written with");
+        return Err("its length does not match");
     }
     if crc32c::crc32c(body) != u32::from_le_bytes(*sum) {
         return Err("its checksum does not match");
@@ -136,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn a_written_ledger_is_read_back() {
         let dir = tempfile::tempdir().unwrap();
         let ledger = Ledger::at(dir.path().join("ledger.pb"));
         assert!(ledger.read().unwrap().is_none());
@@ -151,7 +221,7 @@ mod tests {
         let ledger = Ledger::at(&path);
         ledger.write(&sample()).unwrap();
         let whole = std::fs::read(&path).unwrap();
-        // Every length at which the next write could have been cut off before its rename.
+        // Try every length at which a crash could truncate the temporary file.
         for length in 0..whole.len() {
             std::fs::write(dir.path().join("ledger.pb.tmp"), &whole[..length]).unwrap();
             assert_eq!(ledger.read().unwrap(), Some(sample()));
@@ -161,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_never_taken_for_a_ledger() {
+    fn truncation_and_bit_flips_are_detected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ledger.pb");
         let ledger = Ledger::at(&path);

@@ -1,21 +1,25 @@
-//! What comes down the session, in the worker's own words.
+//! Decodes the orders of a session.
 
-use fleet_model::ids::FrontendId;
+use bytes::Bytes;
+use fleet_model::{assignment::Assignment, ids::FrontendId};
 use fleet_proto::internal as wire;
+use fleet_wire::Wire;
 
-use super::assignment::Assignment;
+use super::assignment::{Invalid, validate};
 
-/// Which leader spoke, and from which state. Ordered: a later term wins, then a later index.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+/// The Raft term of the leader and the log index of its state. Fences compare by term first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub(crate) struct Fence {
+    #[wire(1)]
     pub(crate) term: u64,
+    #[wire(2)]
     pub(crate) index: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Order {
     pub(crate) fence: Fence,
-    /// Addresses of control nodes, as told; empty if nothing was said about them.
+    /// The addresses of the control nodes. Empty if the order has none.
     pub(crate) control: Vec<String>,
     pub(crate) change: Change,
 }
@@ -23,7 +27,7 @@ pub(crate) struct Order {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     None,
-    /// What is not listed is forgotten.
+    /// Frontends that are not listed are removed.
     Full(Vec<Item>),
     Delta {
         upserts: Vec<Item>,
@@ -33,71 +37,67 @@ pub(crate) enum Change {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Item {
-    Usable(Box<Assignment>),
-    /// To be reported as failed, not to be dropped: control waits for an answer.
-    Unusable {
+    Valid(Box<Assignment>),
+    /// It must be reported as failed, because control waits for its status.
+    Invalid {
         id: FrontendId,
         incarnation: u32,
         reason: String,
     },
 }
 
+/// The fields of an [`Assignment`] that are needed to report it as failed.
+#[derive(Wire)]
+struct Header {
+    #[wire(1)]
+    id: FrontendId,
+    #[wire(8)]
+    incarnation: u32,
+}
+
 impl Item {
+    /// Fails only if `bytes` is not a protobuf message.
+    pub(crate) fn decode(bytes: &[u8]) -> fleet_wire::Result<Self> {
+        let Header { id, incarnation } = Header::decode(bytes)?;
+        let decoded = Assignment::decode(bytes).map_err(Invalid::from);
+        Ok(match decoded.and_then(validate) {
+            Ok(assignment) => Self::Valid(Box::new(assignment)),
+            Err(error) => Self::Invalid {
+                id,
+                incarnation,
+                reason: error.to_string(),
+            },
+        })
+    }
+
     pub(crate) fn id(&self) -> FrontendId {
         match self {
-            Item::Usable(assignment) => assignment.id,
-            Item::Unusable { id, .. } => *id,
+            Self::Valid(assignment) => assignment.id,
+            Self::Invalid { id, .. } => *id,
         }
     }
 }
 
-impl From<wire::WorkerOrder> for Order {
-    fn from(wire: wire::WorkerOrder) -> Self {
-        let items =
-            |assignments: Vec<wire::Assignment>| assignments.into_iter().map(item).collect();
-        let change = match wire.order {
+impl TryFrom<wire::WorkerOrder> for Order {
+    type Error = fleet_wire::Error;
+
+    fn try_from(order: wire::WorkerOrder) -> fleet_wire::Result<Self> {
+        let items = |encoded: &[Bytes]| -> fleet_wire::Result<_> {
+            encoded.iter().map(|bytes| Item::decode(bytes)).collect()
+        };
+        let change = match order.order {
             None => Change::None,
-            Some(wire::worker_order::Order::Full(full)) => Change::Full(items(full.assignments)),
+            Some(wire::worker_order::Order::Full(full)) => Change::Full(items(&full.assignments)?),
             Some(wire::worker_order::Order::Delta(delta)) => Change::Delta {
-                upserts: items(delta.upserts),
+                upserts: items(&delta.upserts)?,
                 removals: delta.removals.into_iter().map(FrontendId).collect(),
             },
         };
-        let fence = wire.fence.map(Fence::from).unwrap_or_default();
-        Self {
-            fence,
-            control: wire.control_addresses,
+        let wire::Fence { term, index } = order.fence.unwrap_or_default();
+        Ok(Self {
+            fence: Fence { term, index },
+            control: order.control_addresses,
             change,
-        }
-    }
-}
-
-fn item(wire: wire::Assignment) -> Item {
-    let (id, incarnation) = (FrontendId(wire.frontend_id), wire.incarnation);
-    match Assignment::try_from(wire) {
-        Ok(assignment) => Item::Usable(Box::new(assignment)),
-        Err(error) => Item::Unusable {
-            id,
-            incarnation,
-            reason: error.to_string(),
-        },
-    }
-}
-
-impl From<wire::Fence> for Fence {
-    fn from(wire: wire::Fence) -> Self {
-        Self {
-            term: wire.term,
-            index: wire.index,
-        }
-    }
-}
-
-impl From<Fence> for wire::Fence {
-    fn from(fence: Fence) -> Self {
-        Self {
-            term: fence.term,
-            index: fence.index,
-        }
+        })
     }
 }

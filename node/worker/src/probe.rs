@@ -1,15 +1,15 @@
-//! Asks a frontend whether it is well, from outside, as an ingress would reach it.
+//! Health checks of frontends over the network.
 //!
-//! A check goes to the address that ingresses use, whatever its path says; it follows no
-//! redirect, reads at most 64 KiB of an answer it does not care about, and never outlives its
-//! timeout. What answers add up to is the business of [`Health`] and [`Rows`].
+//! A check always goes to the address that the ingress uses. It follows no redirects, reads at most
+//! 64 KiB of the body and ends within its timeout. [`Health`] and [`Streak`] evaluate the results.
 
 mod health;
-mod rows;
+mod streak;
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use fleet_model::assignment::{CheckKind, HealthCheck};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -23,37 +23,34 @@ use tonic_health::pb::health_client::HealthClient;
 
 pub(crate) use self::{
     health::{Health, Verdict},
-    rows::{Row, Rows},
+    streak::{Streak, Threshold},
 };
-use super::assignment::CheckKind;
 
-/// Of the answer's body; the status is all that counts.
+/// Only the status matters, so the rest of a longer body is not read.
 const BODY_LIMIT: usize = 64 * 1024;
 
-/// One check; `Err` says why it failed, in words for the author of the release.
+/// Runs one check. The error is a message for the user.
 ///
 /// `host` is sent as `Host`, because many frameworks refuse hosts that they do not serve. If it is
 /// empty, the address is sent.
-pub(crate) async fn probe(
-    kind: &CheckKind,
-    patience: Duration,
-    address: &str,
-    host: &str,
-) -> Result<(), String> {
+pub(crate) async fn probe(check: &HealthCheck, address: &str, host: &str) -> Result<(), String> {
     let host = if host.is_empty() { address } else { host };
     let attempt = async {
-        match kind {
+        match check.kind {
             CheckKind::Settle => Ok(()),
             // The runtime executes the command itself.
-            CheckKind::Command { .. } if address.is_empty() => Ok(()),
-            CheckKind::Tcp | CheckKind::Command { .. } => connect(address).await.map(drop),
-            CheckKind::Http(path) => get(address, host, path).await,
-            CheckKind::Grpc => ask(address, host).await,
+            CheckKind::Command if address.is_empty() => Ok(()),
+            CheckKind::Tcp | CheckKind::Command => connect(address).await.map(drop),
+            CheckKind::Http => get(address, host, &check.path).await,
+            CheckKind::Grpc => check_grpc(address, host).await,
         }
     };
-    match timeout(patience, attempt).await {
+    match timeout(check.timeout, attempt).await {
         Ok(result) => result,
-        Err(_) => Err(format!("no answer within {} s", patience.as_secs_f64())),
+        Err(_) => Err(format!(
+            "no answer within {} s",
+            check.timeout.as_secs_f64()
+        )),
     }
 }
 
@@ -67,18 +64,19 @@ async fn connect(address: &str) -> Result<TcpStream, String> {
 
 async fn get(address: &str, host: &str, path: &str) -> Result<(), String> {
     let stream = connect(address).await?;
-    let broken = |error: hyper::Error| format!("answered with something that is not HTTP: {error}");
+    let invalid =
+        |error: hyper::Error| format!("answered with something that is not HTTP: {error}");
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
         .await
-        .map_err(broken)?;
+        .map_err(invalid)?;
     let request = http::Request::get(path)
         .header(http::header::HOST, host)
         .header(http::header::USER_AGENT, "fleet-probe")
         .header(http::header::CONNECTION, "close")
         .body(Empty::<Bytes>::new())
-        .map_err(|error| format!("could not ask for {path}: {error}"))?;
+        .map_err(|error| format!("could not request {path}: {error}"))?;
     let exchange = async {
-        let response = sender.send_request(request).await.map_err(broken)?;
+        let response = sender.send_request(request).await.map_err(invalid)?;
         let status = response.status();
         if !(status.is_success() || status.is_redirection()) {
             let status = status.as_u16();
@@ -87,39 +85,39 @@ async fn get(address: &str, host: &str, path: &str) -> Result<(), String> {
         drain(response.into_body()).await;
         Ok(())
     };
-    // The connection is driven beside the exchange and dropped with it.
+    // Drive the connection during the exchange, and drop it afterwards.
     tokio::select! {
         result = exchange => result,
-        Err(error) = async { connection.await.map_err(broken) } => Err(error),
+        Err(error) = async { connection.await.map_err(invalid) } => Err(error),
     }
 }
 
-/// Asks for the health of the whole server, as clients of gRPC do.
-async fn ask(address: &str, host: &str) -> Result<(), String> {
-    // Who listens is asked first, since that failure has its own words.
+/// Calls the gRPC health service for the whole server.
+async fn check_grpc(address: &str, host: &str) -> Result<(), String> {
+    // Connect first, to get a specific message if nothing listens.
     drop(connect(address).await?);
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| format!("could not ask {address}: {error}"))?;
+        .map_err(|error| format!("invalid address {address}: {error}"))?;
     let endpoint = match format!("http://{host}").parse() {
         Ok(origin) => endpoint.origin(origin),
         Err(_) => endpoint,
     };
     let failed = |error: &dyn std::fmt::Display| format!("did not answer in gRPC: {error}");
     let channel = endpoint.connect().await.map_err(|error| failed(&error))?;
-    let answer = HealthClient::new(channel)
+    let response = HealthClient::new(channel)
         .check(HealthCheckRequest::default())
         .await
         .map_err(|status| match status.code() {
             Code::Unimplemented => "has no health service (grpc.health.v1.Health)".to_owned(),
             _ => failed(&status.message()),
         })?;
-    match answer.into_inner().status() {
+    match response.into_inner().status() {
         ServingStatus::Serving => Ok(()),
-        status => Err(format!("says that it is {}", status.as_str_name())),
+        status => Err(format!("reports the status {}", status.as_str_name())),
     }
 }
 
-/// Lets a frontend finish a small answer, so that its log shows no broken pipe each second.
+/// Reads a small body to its end, so that the frontend does not log a broken pipe for each check.
 async fn drain(mut body: hyper::body::Incoming) {
     let mut read = 0;
     let all = async {
@@ -130,7 +128,7 @@ async fn drain(mut body: hyper::body::Incoming) {
             }
         }
     };
-    // The status has been seen: a body that dribbles changes nothing about it.
+    // A slow body does not change the result.
     let _ = timeout(Duration::from_millis(500), all).await;
 }
 

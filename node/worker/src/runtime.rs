@@ -1,319 +1,428 @@
-//! How frontends are run. The supervisor decides *when*; a [`Runtime`] knows *how*.
+//! Runs frontends as processes of the supervisor: plain processes, or the keepers of containers.
 //!
-//! A frontend is started at most once: its id is never used again, and an implementation must
-//! remember an exited frontend until [`Runtime::remove`] or [`Runtime::revive`], so that a repeated
-//! order starts nothing.
+//! A frontend starts at most once. The supervisor keeps an exited process until [`Runtime::remove`] or
+//! [`Runtime::reset`], so a repeated start has no effect. All methods are idempotent.
+//!
+//! Plain processes are isolated by separate uids (if fleetd is root), `no_new_privs`, an empty
+//! capability set, Landlock, seccomp and cgroup limits. `fleet node describe` shows which of these the
+//! machine supports. They share the kernel, the network and `/usr`, so this isolation suits the apps of
+//! one organisation, not hostile workloads.
+//!
+//! A plain process owns `worker/frontends/<id>/data` (`HOME`) and `tmp` (`TMPDIR`), but not their
+//! parent. Its code is read-only and shared with the other frontends of its release.
 
-pub mod process;
-pub mod workshop;
+mod builds;
+mod command;
+mod containers;
+mod directories;
+mod inventory;
+mod isolation;
+mod launcher;
+mod limits;
+mod names;
+mod sessions;
 
 use std::{
     collections::BTreeMap,
     ops::Range,
-    path::PathBuf,
-    time::{Duration, SystemTime},
+    os::unix::process::ExitStatusExt as _,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
-use fleet_images::ImageConfig;
-use fleet_model::manifest::SecurityContext;
+use fleet_container::exec;
+use fleet_local::clock::BootTime;
+use fleet_model::ids::FrontendId;
+use fleet_proto::internal::FrontendUsage;
+use fleet_supervisor::{
+    Capabilities, Cgroups, Client, EventKind, ExitStatus, PortRedirect, ProcessExit, ProcessId,
+    ProcessInfo, ProcessSpec, Refusal, User,
+};
 use tokio::sync::mpsc;
 
-use fleet_local::clock::BootTime;
+pub use self::containers::ContainerSettings;
+pub(crate) use self::names::process_id;
+use self::{
+    containers::Containers,
+    directories::{Directories, PrivateDirs},
+    isolation::{Owner, Uids},
+    launcher::Launcher,
+    limits::with_defaults,
+    names::{build_key, frontend_id, owner, step_id},
+};
+use crate::{
+    artefacts::{self, Replicas},
+    error::RuntimeError,
+    exec::Sessions,
+    launch::{Launch, Step},
+};
 
-/// The cluster-wide id of a frontend, never used twice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct FrontendKey(pub u64);
+/// The default uids of frontends. They avoid regular users, systemd's dynamic users (61184-65519) and
+/// Debian's default ranges in `/etc/subuid` (100000-165535 for the first user, and eight more).
+pub const UIDS: Range<u32> = 700_000..800_000;
 
-impl std::fmt::Display for FrontendKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
+/// The default `PATH` of frontends.
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// What a frontend runs, as its manifest says it.
+/// The capacity of the channels for exits.
+const UNREAD_EXITS: usize = 1024;
+
+/// How often a hook checks whether its container has started.
+const CONTAINER_POLL: Duration = Duration::from_millis(50);
+
+/// The state of a frontend in the runtime's inventory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
-    /// One line: given to `/bin/sh` for a plain process, split into words for a container.
-    Line(String),
-    /// Program and arguments, in which `${NAME}` is replaced.
-    Words(Vec<String>),
-    /// Program and arguments, executed as they are.
-    Literal(Vec<String>),
+pub enum Found {
+    Running {
+        pid: u32,
+        started_unix_ms: u64,
+    },
+    Exited(ProcessExit),
+    /// It has a step but no main process. `unobserved`: the step exited with an unknown status.
+    OnlyStep {
+        unobserved: bool,
+    },
 }
 
-/// A command that runs beside the main one of a frontend.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
-    /// Before it.
-    Init,
-    /// As soon as it runs.
-    PostStart,
-    /// Before it is told to end.
-    PreStop,
+pub struct Runtime {
+    supervisor: Client,
+    launcher: Launcher,
+    capabilities: Capabilities,
+    directories: Directories,
+    /// The cache of unpacked artefacts.
+    code: PathBuf,
+    uids: Mutex<Uids>,
+    containers: Arc<Containers>,
+    sessions: Arc<Sessions>,
+    fleetd: PathBuf,
 }
 
-impl Step {
-    pub const ALL: [Self; 3] = [Self::Init, Self::PostStart, Self::PreStop];
-}
-
-impl std::fmt::Display for Step {
-    /// As sentences about it begin.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Init => "init step",
-            Self::PostStart => "postStart",
-            Self::PreStop => "preStop",
+impl Runtime {
+    pub async fn new(
+        supervisor: Client,
+        data_dir: PathBuf,
+        uids: Range<u32>,
+        containers: ContainerSettings,
+    ) -> Result<Self, RuntimeError> {
+        let capabilities = supervisor.ping().await?.capabilities;
+        let directories = Directories::new(data_dir.clone());
+        let sessions = Sessions::new(
+            supervisor.clone(),
+            data_dir.clone(),
+            containers.fleetd.clone(),
+        );
+        let mut uids = Uids::new(uids);
+        // Existing processes keep their uids, so that a repeated start has the same spec.
+        for process in supervisor.list().await? {
+            // For a job, the supervisor has only the session process, which has no user of its own.
+            let uid = process.user.map(|user| user.uid);
+            let uid = uid.or_else(|| directories.user(frontend_id(&process.id)?));
+            let frontend = owner(&process.id).map(Owner::Frontend);
+            let owner = frontend.or_else(|| build_key(&process.id).map(Owner::Build));
+            if let (Some(owner), Some(uid)) = (owner, uid) {
+                uids.keep(owner, uid);
+            }
+        }
+        Ok(Self {
+            launcher: Launcher::new(supervisor.clone()),
+            supervisor,
+            capabilities,
+            code: data_dir.join("worker").join(artefacts::CODE),
+            fleetd: containers.fleetd.clone(),
+            containers: Arc::new(Containers::open(&data_dir, containers)?),
+            directories,
+            sessions: Arc::new(sessions),
+            uids: Mutex::new(uids),
         })
     }
-}
 
-/// Limits of one frontend; `None` is unlimited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Limits {
-    pub memory_bytes: Option<u64>,
-    /// Thousandths of a core.
-    pub cpu_millicores: Option<u32>,
-    /// Processes and threads; `None`: what the runtime lets everybody have.
-    pub pids: Option<u32>,
-}
-
-/// What a frontend or one of its steps executes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Program {
-    Process {
-        /// The unpacked artefact, read-only to the frontend and shared by all of its release.
-        code: PathBuf,
-        /// The working directory: `code` or a directory below it.
-        directory: PathBuf,
-        command: Command,
-    },
-    Container(Box<Container>),
-}
-
-/// An image, and the manifest's settings for running it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Container {
-    /// Unpacked layers, lowest first. They have one parent directory and may repeat.
-    pub layers: Vec<PathBuf>,
-    pub config: ImageConfig,
-    /// Replaces CMD. For [`Step::PostStart`] and [`Step::PreStop`] it is the whole command.
-    pub command: Option<Command>,
-    /// PID 1 is an init process instead of the program.
-    pub init: bool,
-    /// The container shares the node's network and listens on the node's port itself.
-    pub host_network: bool,
-    pub security: SecurityContext,
-    pub hostname: String,
-    /// The advertised host of the node.
-    pub node_host: String,
-}
-
-/// The node's settings for all of its containers.
-#[derive(Clone, Debug)]
-pub struct ContainerSettings {
-    /// User and group ids of the host; each frontend gets 65,536 of them.
-    pub ids: Range<u32>,
-    pub network: fleet_container::network::Settings,
-    /// The executable that runs as the keeper.
-    pub fleetd: PathBuf,
-}
-
-/// Everything a runtime needs to run one frontend.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FrontendSpec {
-    pub id: FrontendKey,
-    pub program: Program,
-    /// Variables of the release and system variables, `PORT` among them.
-    pub env: BTreeMap<String, String>,
-    /// Its port on the node.
-    pub port: Option<u16>,
-    /// The port in the manifest. A container listens on it; a plain process may.
-    pub manifest_port: Option<u16>,
-    pub limits: Limits,
-    /// Between SIGTERM and SIGKILL when it is not [`Runtime::stop`] that ends it, but the end of the whole node.
-    pub termination_grace: Duration,
-    /// It may run only until the end of the tenure, see [`Runtime::renew`].
-    pub singleton: bool,
-    /// `None`: a frontend.
-    pub job: Option<JobSession>,
-}
-
-/// How the input and output of a job are connected.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct JobSession {
-    /// `None`: pipes.
-    pub terminal: Option<fleet_proto::v1::TerminalSize>,
-    /// A client is waiting for the output.
-    pub attached: bool,
-}
-
-/// A frontend whose directories and rights are ready, so that starting it is one call.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Prepared<P> {
-    pub id: FrontendKey,
-    /// What the implementation needs to start it.
-    pub plan: P,
-}
-
-/// A frontend as the runtime sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Running {
-    pub id: FrontendKey,
-    /// `None` once it has ended.
-    pub pid: Option<u32>,
-    pub started_at: Option<SystemTime>,
-    /// Set when it has ended; nothing of it runs then.
-    pub exit: Option<Exit>,
-    /// It has no process of its own: everything here is said of one of its steps.
-    pub only_step: bool,
-}
-
-/// How a frontend ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Exit {
-    pub status: ExitStatus,
-    pub out_of_memory: bool,
-    /// Ended because its tenure was not renewed.
-    pub tenure_over: bool,
-    pub at: SystemTime,
-    /// The last lines of its output, oldest first.
-    pub last_lines: Vec<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExitStatus {
-    Code(i32),
-    Signal(i32),
-    /// Nobody was there to see it.
-    Unknown,
-}
-
-/// A reading of one running frontend.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Usage {
-    pub id: FrontendKey,
-    /// CPU time since its start in microseconds, a counter.
-    pub cpu_usec: u64,
-    /// Resident bytes without reclaimable cache.
-    pub memory_bytes: u64,
-    /// Those that are alive.
-    pub processes: u32,
-}
-
-/// A frontend that ended; nothing of it runs any more.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Exited {
-    pub id: FrontendKey,
-    pub exit: Exit,
-}
-
-/// Why a runtime could not do what it was told.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The order can never succeed on this node; the sentence is for the author of the release.
-    #[error("{0}")]
-    Impossible(String),
-    #[error("{doing} {}", path.display())]
-    Files {
-        doing: &'static str,
-        path: PathBuf,
-        source: std::io::Error,
-    },
-    /// The command cannot be executed; the sentence is for the author of the release.
-    #[error("{message}")]
-    NotExecutable { message: String },
-    #[error("frontend {0} is not known to the runtime")]
-    Unknown(FrontendKey),
-    /// The machinery of the node failed; trying again may help.
-    #[error("runtime is unavailable")]
-    Unavailable(#[source] Box<dyn std::error::Error + Send + Sync>),
-}
-
-impl Error {
-    /// Whether the same order may succeed later.
     #[must_use]
-    pub fn is_transient(&self) -> bool {
-        matches!(self, Self::Unavailable(_))
+    pub fn capabilities(&self) -> &Capabilities {
+        &self.capabilities
+    }
+
+    /// Creates the directories of a process and allocates its user. Starts nothing.
+    pub fn prepare(&self, launch: &Launch) -> Result<ProcessSpec, RuntimeError> {
+        let assignment = &launch.assignment;
+        let id = assignment.id;
+        let name = launch
+            .step
+            .map_or_else(|| process_id(id), |step| step_id(id, step));
+        let is_main = launch.step.is_none();
+        let mut process = match launch.image() {
+            None => {
+                let command = launch.command().ok_or_else(command::empty)?;
+                let mut process = self.plain_process(name, launch)?;
+                process.argv = command::argv(command, launch.is_literal(), &process.env)?;
+                process.port_redirect = assignment
+                    .manifest_port
+                    .zip(launch.port)
+                    .filter(|_| is_main && !command::uses_port(command))
+                    .map(|(from, to)| PortRedirect { from, to });
+                process
+            }
+            // Without a cgroup, a container would outlive a keeper that is killed.
+            Some(_) if self.capabilities.cgroups == Cgroups::None => {
+                let problem = &self.capabilities.cgroup_problem;
+                return Err(RuntimeError::Impossible(format!(
+                    "containers need cgroups, but {problem}"
+                )));
+            }
+            Some(image) => self.containers.process(name, launch, image)?,
+        };
+        process.limits = with_defaults(assignment.limits, None);
+        process.stop_grace = assignment.termination_grace;
+        process.singleton = assignment.singleton;
+        if let Some(job) = assignment.job.filter(|_| is_main) {
+            process = self.sessions.job(process, job, launch.image().is_some());
+        }
+        Ok(process)
+    }
+
+    /// Starts a prepared main process and returns after its exec. It may have exited by then.
+    pub async fn start(&self, spec: ProcessSpec) -> Result<ProcessInfo, RuntimeError> {
+        let process = self.launcher.start(spec).await?;
+        Ok(with_exit(process, &self.containers, &self.sessions))
+    }
+
+    /// Runs a step to completion, with the directories and the user of its frontend.
+    pub async fn run_step(&self, launch: &Launch) -> Result<ProcessExit, RuntimeError> {
+        let id = launch.assignment.id;
+        if launch.step != Some(Step::Init) && launch.image().is_some() {
+            self.wait_for_container(id).await?;
+        }
+        let process = self.launcher.run(self.prepare(launch)?).await?;
+        self.exit_of(id, process)
+    }
+
+    /// Runs a health check command in the frontend's container and kills it after `timeout`. The error
+    /// describes why the check failed.
+    pub async fn exec_check(
+        &self,
+        id: FrontendId,
+        argv: &[String],
+        timeout: Duration,
+    ) -> Result<(), String> {
+        exec::check(&self.containers.main(id), argv, timeout).await
+    }
+
+    /// Returns all frontends that are running or have exited and were not removed, including those of
+    /// an earlier agent.
+    pub async fn inventory(&self) -> Result<BTreeMap<FrontendId, Found>, RuntimeError> {
+        let mut found = BTreeMap::new();
+        for process in inventory::list(&self.supervisor).await? {
+            let process = with_exit(process, &self.containers, &self.sessions);
+            if let Some(id) = frontend_id(&process.id) {
+                let main = match (process.exit, process.pid) {
+                    (None, Some(pid)) => Found::Running {
+                        pid,
+                        started_unix_ms: process.started_at.unwrap_or_default().0,
+                    },
+                    (exit, _) => Found::Exited(exit.unwrap_or_default()),
+                };
+                found.insert(id, main);
+            } else if let Some(id) = owner(&process.id) {
+                let unobserved = process.exit.is_some_and(|exit| exit.is_unobserved());
+                found.entry(id).or_insert(Found::OnlyStep { unobserved });
+            }
+        }
+        Ok(found)
+    }
+
+    /// Subscribes to the exits of main processes. To miss none, call this before
+    /// [`inventory`](Self::inventory), and repeat both when the stream ends.
+    pub async fn exits(&self) -> Result<mpsc::Receiver<(FrontendId, ProcessExit)>, RuntimeError> {
+        let mut events = self.supervisor.events().await?;
+        let (sender, receiver) = mpsc::channel(UNREAD_EXITS);
+        let (containers, sessions) = (self.containers.clone(), self.sessions.clone());
+        tokio::spawn(async move {
+            while let Some(event) = events.recv().await {
+                if event.kind == EventKind::Exited
+                    && let Some(id) = frontend_id(&event.process.id)
+                    && let Some(exit) = with_exit(event.process, &containers, &sessions).exit
+                    && sender.send((id, exit)).await.is_err()
+                {
+                    return;
+                }
+            }
+        });
+        Ok(receiver)
+    }
+
+    /// Stops the main process within `grace` and kills the steps. Returns when all are gone.
+    pub async fn stop(&self, id: FrontendId, grace: Duration) -> Result<ProcessExit, RuntimeError> {
+        let process = self.supervisor.stop(&process_id(id), grace).await;
+        self.kill_steps(id).await?;
+        match process {
+            Err(error) if error.refusal() == Some(Refusal::Unknown) => {
+                Err(RuntimeError::Unknown(id))
+            }
+            process => self.exit_of(id, process?),
+        }
+    }
+
+    /// Forgets the previous run of an exited frontend, so that it can start again after a power
+    /// failure. Keeps its directories and logs.
+    pub async fn reset(&self, id: FrontendId) -> Result<(), RuntimeError> {
+        self.kill_steps(id).await?;
+        for name in names::all(id) {
+            self.supervisor.forget_exit(&name).await?;
+        }
+        // A writable layer is not synced, so it may be damaged.
+        self.containers.remove(id).await
+    }
+
+    /// Removes an exited frontend with its directories and logs. Succeeds for an unknown id.
+    pub async fn remove(&self, id: FrontendId) -> Result<(), RuntimeError> {
+        self.kill_steps(id).await?;
+        for name in names::all(id) {
+            self.supervisor.forget(&name).await?;
+        }
+        self.sessions.remove(&process_id(id)).await;
+        self.directories.remove(id).await?;
+        self.containers.remove(id).await?;
+        self.release_uid(Owner::Frontend(id)).await;
+        Ok(())
+    }
+
+    pub(crate) async fn renew(&self, until: BootTime) -> Result<(), RuntimeError> {
+        Ok(self.supervisor.renew(until).await?)
+    }
+
+    /// Returns the usage of those of the frontends that are running.
+    pub async fn usage(&self, ids: &[FrontendId]) -> Result<Vec<FrontendUsage>, RuntimeError> {
+        let names: Vec<_> = ids.iter().copied().map(process_id).collect();
+        let usages = self.supervisor.usage(&names).await?;
+        let usages = usages.into_iter().filter_map(|usage| {
+            Some(FrontendUsage {
+                frontend_id: frontend_id(&usage.id)?.0,
+                cpu_usec: usage.cpu_usec,
+                memory_bytes: usage.memory_bytes,
+                processes: usage.pids,
+            })
+        });
+        Ok(usages.collect())
+    }
+
+    /// Returns the spec of a plain process in the frontend's sandbox, without arguments.
+    fn plain_process(&self, name: ProcessId, launch: &Launch) -> Result<ProcessSpec, RuntimeError> {
+        let assignment = &launch.assignment;
+        let code = artefacts::entry::<Replicas>(&self.code, &assignment.artefact.digest);
+        let user = self.user(&Owner::Frontend(assignment.id))?;
+        let private = self.directories.make(assignment.id, user, &code)?;
+        Ok(ProcessSpec {
+            env: environment(launch.environment(), &private),
+            cwd: code.join(&assignment.directory).components().collect(),
+            user,
+            sandbox: isolation::sandbox(&code, &private, launch.port),
+            ..ProcessSpec::new(name, Vec::new())
+        })
+    }
+
+    fn exit_of(&self, id: FrontendId, process: ProcessInfo) -> Result<ProcessExit, RuntimeError> {
+        let process = with_exit(process, &self.containers, &self.sessions);
+        process.exit.ok_or(RuntimeError::Unknown(id))
+    }
+
+    /// Kills the steps of a frontend. Ignores those that never ran.
+    async fn kill_steps(&self, id: FrontendId) -> Result<(), RuntimeError> {
+        for step in Step::ALL {
+            if let Err(error) = self.supervisor.kill(&step_id(id, step)).await
+                && error.refusal() != Some(Refusal::Unknown)
+            {
+                return Err(error.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the frontend's container accepts commands or has exited.
+    async fn wait_for_container(&self, id: FrontendId) -> Result<(), RuntimeError> {
+        let (directory, name) = (self.containers.main(id), process_id(id));
+        while !exec::is_available(&directory) {
+            let list = self.supervisor.list().await?;
+            let keeper = list.iter().find(|process| process.id == name);
+            if !keeper.ok_or(RuntimeError::Unknown(id))?.is_alive() {
+                break;
+            }
+            tokio::time::sleep(CONTAINER_POLL).await;
+        }
+        Ok(())
+    }
+
+    fn uids(&self) -> MutexGuard<'_, Uids> {
+        self.uids.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the user of a frontend or build, or `None` if the node cannot use separate uids.
+    fn user(&self, owner: &Owner) -> Result<Option<User>, RuntimeError> {
+        if !self.capabilities.own_uids {
+            return Ok(None);
+        }
+        let mut uids = self.uids();
+        let uid = uids.take(owner).ok_or_else(|| {
+            RuntimeError::Impossible(format!(
+                "all {} user ids of the node are in use; widen its setting frontend_uids",
+                uids.capacity()
+            ))
+        })?;
+        Ok(Some(User { uid, gid: uid }))
+    }
+
+    /// Releases the uid of an owner that has no processes. Removes its shared memory first, so that
+    /// the next owner does not inherit it.
+    async fn release_uid(&self, owner: Owner) {
+        let uid = self.uids().of(&owner);
+        if let Some(uid) = uid {
+            let free = move || match directories::is_uid_in_use(uid)? {
+                // Another cluster on this machine uses the same uids.
+                true => Ok(()),
+                false => directories::remove_owned(Path::new(isolation::SHARED_MEMORY), uid),
+            };
+            let freed = tokio::task::spawn_blocking(free).await;
+            if let Err(error) = freed.unwrap_or_else(|error| Err(error.into())) {
+                tracing::warn!(uid, %error, "cannot free the shared memory of a released uid");
+            }
+        }
+        self.uids().release(&owner);
     }
 }
 
-/// One way to run frontends. Every call may be repeated after a lost answer.
-pub trait Runtime: Send + Sync + 'static {
-    /// What [`prepare`](Self::prepare) hands to [`start`](Self::start).
-    type Plan: Send;
+/// Adds defaults for `PATH`, `HOME` and `TMPDIR`.
+fn environment(
+    mut env: BTreeMap<String, String>,
+    private: &PrivateDirs,
+) -> BTreeMap<String, String> {
+    let defaults = [
+        ("PATH", PATH.to_owned()),
+        ("HOME", private.data.to_string_lossy().into_owned()),
+        ("TMPDIR", private.tmp.to_string_lossy().into_owned()),
+    ];
+    for (name, value) in defaults {
+        env.entry(name.to_owned()).or_insert(value);
+    }
+    env
+}
 
-    /// Makes the directories of a frontend and decides its rights; starts nothing.
-    fn prepare(
-        &self,
-        spec: FrontendSpec,
-    ) -> impl Future<Output = Result<Prepared<Self::Plan>, Error>> + Send;
-
-    /// Starts it and returns once it is executed. One that has already ended is returned so.
-    fn start(
-        &self,
-        prepared: Prepared<Self::Plan>,
-    ) -> impl Future<Output = Result<Running, Error>> + Send;
-
-    /// Runs a step of a frontend to its end, in its place and with its rights. A frontend has each
-    /// step once: asked again, this waits for the same one, or tells how it ended.
-    fn run_step(
-        &self,
-        step: Step,
-        spec: FrontendSpec,
-    ) -> impl Future<Output = Result<Exit, Error>> + Send;
-
-    /// Runs a health check command in the frontend's container and kills it after `timeout`. The
-    /// error describes why the check failed.
-    fn exec_check(
-        &self,
-        id: FrontendKey,
-        argv: &[String],
-        timeout: Duration,
-    ) -> impl Future<Output = Result<(), String>> + Send;
-
-    /// Connects to the session that `open` names, and starts it first if `open` asks for that.
-    /// `frontend` is `None` if it is not running. The caller then sends `open` itself.
-    fn open_session(
-        &self,
-        id: FrontendKey,
-        frontend: Option<FrontendSpec>,
-        open: &fleet_proto::v1::SessionOpen,
-    ) -> impl Future<Output = Result<tokio::net::UnixStream, super::exec::Error>> + Send;
-
-    /// Everything that runs or has ended and was not removed, from before this process began too. A
-    /// frontend of which there is only a step is told as that.
-    fn adopt(&self) -> impl Future<Output = Result<Vec<Running>, Error>> + Send;
-
-    /// Ends it, by force after `grace`, and with it its steps; returns once nothing of it runs.
-    fn stop(
-        &self,
-        id: FrontendKey,
-        grace: Duration,
-    ) -> impl Future<Output = Result<Exit, Error>> + Send;
-
-    /// Forgets that a frontend and its steps have run, so that it may be started again in the same
-    /// place: for a machine that lost its power. Only when nothing of it runs.
-    fn revive(&self, id: FrontendKey) -> impl Future<Output = Result<(), Error>> + Send;
-
-    /// Forgets a frontend that has ended, with its directory and its logs. Unknown ones are fine.
-    fn remove(&self, id: FrontendKey) -> impl Future<Output = Result<(), Error>> + Send;
-
-    /// Lets singletons run until then. At its end they are told to end, and killed
-    /// [a little later](fleet_model::node::SINGLETONS_KILLED_AFTER), whether or not anybody who
-    /// could call this still lives; and none is started before it is renewed.
-    fn renew(&self, until: BootTime) -> impl Future<Output = Result<(), Error>> + Send;
-
-    /// Readings of those that run; the others are left out.
-    fn usage(&self, ids: &[FrontendKey]) -> impl Future<Output = Result<Vec<Usage>, Error>> + Send;
-
-    /// Exits from now on. To miss none, call this first and [`adopt`](Self::adopt) after it; do so
-    /// again when the stream ends.
-    fn exits(&self) -> impl Future<Output = Result<mpsc::Receiver<Exited>, Error>> + Send;
-
-    /// The last `lines` lines of its output, oldest first, each with its time and stream.
-    fn tail(
-        &self,
-        id: FrontendKey,
-        lines: u32,
-    ) -> impl Future<Output = Result<Vec<String>, Error>> + Send;
+/// Keeps the exit of a process only if it is final. If the supervisor missed the status, uses the one
+/// that the keeper or the session process recorded.
+fn with_exit(
+    mut process: ProcessInfo,
+    containers: &Containers,
+    sessions: &Sessions,
+) -> ProcessInfo {
+    if process.is_alive() {
+        process.exit = None;
+    }
+    if let Some(exit) = &mut process.exit
+        && exit.status() == ExitStatus::Unknown
+        && let Some(id) = owner(&process.id)
+        && let Some(status) = containers
+            .recorded_status(id, &process.id)
+            .or_else(|| sessions.recorded_status(&process.id))
+    {
+        (exit.code, exit.signal) = (status.code(), status.signal());
+    }
+    process
 }

@@ -1,14 +1,14 @@
-//! The worker's connection to whoever leads: orders down, observed state up.
+//! The worker's session with the leader: it receives orders and reports the status of frontends.
 //!
-//! It looks for the leader among the control nodes it knows, says everything it knows, takes the
-//! full order and from then on deltas. A session that breaks is replaced by a new one; nothing
-//! that runs depends on there being one. Heartbeats go out whatever else is slow: taking an order
-//! over may wait for a disk, and a worker that waits for its disk is not lost.
+//! The worker finds the leader among the known control nodes, sends its complete state, and
+//! receives a full order followed by deltas. A broken session is replaced by a new one, and running
+//! frontends do not depend on it. Heartbeats are sent independently of orders, so a worker with a
+//! slow disk is not declared lost.
 
 mod backoff;
-mod conversation;
+mod connection;
 mod heartbeats;
-mod route;
+mod leader;
 
 #[cfg(test)]
 mod tests;
@@ -16,20 +16,22 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use fleet_proto::internal as wire;
+use fleet_wire::Wire as _;
 use tokio::sync::watch;
 
 use self::backoff::Backoff;
-use self::conversation::{End, converse};
-use self::route::Route;
+use self::connection::{End, run_session};
+use self::leader::LeaderSearch;
 use super::builds::Builds;
-use super::supervisor::{Supervisor, View};
+use super::reconcile::{Reconciler, View};
 use fleet_local::config::{Endpoint, Paths, Peers};
 use fleet_local::trust::Trust;
 
-/// What a worker says of itself when it opens a session.
+/// The facts that a worker sends when it opens a session.
 #[derive(Clone, Debug)]
-pub(crate) struct Introduction {
+pub(crate) struct NodeInfo {
     pub(crate) cluster_id: String,
     pub(crate) node_id: u64,
     pub(crate) boot_id: String,
@@ -41,49 +43,48 @@ pub(crate) struct Introduction {
     pub(crate) host: String,
 }
 
-/// Everything a session needs.
 #[derive(Clone)]
 pub(crate) struct Session {
-    pub(crate) introduction: Introduction,
-    pub(crate) supervisor: Supervisor,
+    pub(crate) node: NodeInfo,
+    pub(crate) reconciler: Reconciler,
     pub(crate) builds: Builds,
-    /// The latest readings.
+    /// The latest usage sample.
     pub(crate) usage: watch::Receiver<wire::WorkerUsage>,
     pub(crate) trust: Trust,
-    /// Where the addresses of control nodes are kept.
+    /// Locates the file with the addresses of control nodes.
     pub(crate) paths: Paths,
-    /// Why the cluster wants no session with this node, while that is so.
+    /// Set while the cluster refuses this node, with the reason.
     pub(crate) refused: watch::Sender<Option<String>>,
     /// This node's control process, if it has one. It is contacted first.
     pub(crate) own: Option<Endpoint>,
 }
 
 impl Session {
-    /// Holds a session with the leader, whoever it is, until dropped.
+    /// Keeps a session with the current leader until the future is dropped.
     pub(crate) async fn run(self) {
-        let mut route = Route::new(self.known());
+        let mut search = LeaderSearch::new(self.known());
         let mut backoff = Backoff::default();
         loop {
-            let target = route.next();
+            let target = search.next();
             let end = match &target {
-                Some(target) => converse(&self, target, &mut backoff).await,
+                Some(target) => run_session(&self, target, &mut backoff).await,
                 None => End::Failed("no control node is known".to_owned()),
             };
-            route.know(self.known());
+            search.set_nodes(self.known());
             match (end, target) {
                 (End::Redirected(leader), Some(target)) => {
-                    tracing::debug!(asked = %target, %leader, "led elsewhere");
-                    if route.led_to(leader) {
+                    tracing::debug!(%target, %leader, "redirected to the leader");
+                    if search.redirected(leader) {
                         continue;
                     }
                 }
                 (End::Redirected(_), None) => {}
                 (End::Refused(reason), target) => {
                     self.refused.send_replace(Some(reason.clone()));
-                    failed(&mut route, target, &reason);
+                    failed(&mut search, target, &reason);
                 }
                 (End::Failed(reason) | End::Broken(reason), target) => {
-                    failed(&mut route, target, &reason);
+                    failed(&mut search, target, &reason);
                 }
             }
             tokio::time::sleep(backoff.pause(rand::random())).await;
@@ -97,36 +98,39 @@ impl Session {
     }
 
     fn hello(&self, view: &View) -> wire::WorkerReport {
-        let Introduction { capabilities, .. } = &self.introduction;
+        let NodeInfo { capabilities, .. } = &self.node;
         report(wire::worker_report::Report::Hello(wire::WorkerHello {
-            cluster_id: self.introduction.cluster_id.clone(),
-            node_id: self.introduction.node_id,
-            boot_id: self.introduction.boot_id.clone(),
-            session_nonce: self.introduction.nonce,
+            cluster_id: self.node.cluster_id.clone(),
+            node_id: self.node.node_id,
+            boot_id: self.node.boot_id.clone(),
+            session_nonce: self.node.nonce,
             capabilities: capabilities.borrow().clone(),
             architecture: std::env::consts::ARCH.to_owned(),
-            cpu_millicores: self.introduction.cpu_millicores,
-            memory_bytes: self.introduction.memory_bytes,
+            cpu_millicores: self.node.cpu_millicores,
+            memory_bytes: self.node.memory_bytes,
             known: view
-                .census
+                .statuses
                 .values()
-                .map(|observed| observed.as_ref().into())
+                .map(|status| status.encode().into())
                 .collect(),
-            obeyed: Some(view.obeyed.into()),
-            advertise_host: self.introduction.host.clone(),
+            applied: Some(wire::Fence {
+                term: view.applied.term,
+                index: view.applied.index,
+            }),
+            advertise_host: self.node.host.clone(),
             version: fleet_local::version::get().to_owned(),
         }))
     }
 }
 
-fn failed(route: &mut Route, target: Option<Endpoint>, reason: &str) {
+fn failed(search: &mut LeaderSearch, target: Option<Endpoint>, reason: &str) {
     let control = target.map(|target| target.to_string());
     tracing::warn!(
         control,
         reason,
         "not connected to the control plane; frontends keep running"
     );
-    route.failed();
+    search.failed();
 }
 
 fn report(report: wire::worker_report::Report) -> wire::WorkerReport {
@@ -135,13 +139,14 @@ fn report(report: wire::worker_report::Report) -> wire::WorkerReport {
     }
 }
 
-/// What changed between two views, as it is reported. What is gone is not: control forgot it first.
-fn changes(sent: &View, now: &View) -> Vec<wire::FrontendObserved> {
-    let sent: &BTreeMap<_, _> = &sent.census;
-    let differs = |(id, observed): &(&_, &Arc<_>)| sent.get(id) != Some(observed);
-    now.census
+/// Returns the encoded statuses that differ between two views. Removed frontends are not reported,
+/// because control removed them first.
+fn changes(sent: &View, now: &View) -> Vec<Bytes> {
+    let sent: &BTreeMap<_, _> = &sent.statuses;
+    let differs = |(id, status): &(&_, &Arc<_>)| sent.get(id) != Some(status);
+    now.statuses
         .iter()
         .filter(differs)
-        .map(|(_, observed)| observed.as_ref().into())
+        .map(|(_, status)| status.encode().into())
         .collect()
 }

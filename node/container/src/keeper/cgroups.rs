@@ -1,4 +1,4 @@
-//! Prepares the keeper's cgroups, which the holder made, for use by the container.
+//! Prepares the keeper's cgroups, which the supervisor made, for use by the container.
 
 use std::{
     fs::{self, File},
@@ -11,7 +11,7 @@ use crate::sys;
 
 pub(super) const CGROUPS: &str = "/sys/fs/cgroup";
 
-/// Lets the container read its limits. The holder creates cgroups with mode 0700, named after the
+/// Lets the container read its limits. The supervisor creates cgroups with mode 0700, named after the
 /// process. In the hierarchies that it does not use, the keeper is in other cgroups, which stay unchanged.
 pub(super) fn allow_reading(name: &str) -> io::Result<()> {
     for line in fs::read_to_string("/proc/self/cgroup")?.lines() {
@@ -30,7 +30,7 @@ pub(super) fn allow_reading(name: &str) -> io::Result<()> {
 }
 
 /// Must be called in the keeper's mount namespace. With read-only cgroups, runc in rootless mode leaves
-/// the container in the keeper's cgroup. It would otherwise create one that the holder does not know, and
+/// the container in the keeper's cgroup. It would otherwise create one that the supervisor does not know, and
 /// recent versions refuse to join one that has processes.
 pub(super) fn make_read_only() -> io::Result<()> {
     sys::set_read_only(&File::open(CGROUPS)?.into(), None)

@@ -3,28 +3,17 @@
 use fleet_images::ImageConfig;
 use fleet_model::{
     State,
-    job::{Job, Origin, Terminal},
-};
-use fleet_proto::{
-    internal::{AssignedJob, Assignment, assignment::Desired},
-    v1::TerminalSize,
+    assignment::{AssignedJob, Assignment, HealthCheck},
+    job::{Job, Origin},
 };
 
-use super::{Instruction, command, limits, of_service};
-
-pub(super) fn instruction(job: &Job) -> Instruction {
-    match (&job.stopping, job.started) {
-        (Some(_), _) => Instruction::Stop,
-        (None, Some(_)) => Instruction::Run,
-        (None, None) => Instruction::Prepare,
-    }
-}
+use super::{Instruction, service_assignment};
 
 pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
     let (spec, key) = (&job.spec, job.release_key());
     let (build, manifest) = (job.build(state)?, job.manifest(state)?);
     let variables = &state.releases.get(&job.release)?.variables;
-    let mut base = of_service(state, &key, build, &manifest, variables, &spec.service)?;
+    let mut base = service_assignment(state, &key, build, &manifest, variables, &spec.service)?;
     // As in the command of a service, `${NAME}` counts as a declaration.
     for name in spec.command.names() {
         if let Some(value) = variables.get(name) {
@@ -45,31 +34,27 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
         && let Ok(mut config) = ImageConfig::parse(image.config.as_bytes())
     {
         config.entrypoint.clear();
-        image.config = config.to_json();
+        image.config = config.to_json().into();
     }
-    let desired = match instruction(job) {
-        Instruction::Prepare | Instruction::Run => Desired::Run,
-        Instruction::Stop => Desired::Stop,
-    };
     Some(Assignment {
-        frontend_id: job.id.0,
+        id: job.id,
         release_name: job.release_name.clone(),
         log_group: job
             .timer()
             .map_or_else(|| "run".to_owned(), |name| format!("timer-{name}")),
-        desired: desired.into(),
-        command: Some(command(&spec.command)),
-        limits: Some(limits(spec.options.limits)),
+        desired: Instruction::for_job(job).desired(),
+        command: Some(spec.command.clone()),
+        limits: spec.options.limits.into(),
         singleton: spec.options.singleton,
         job: Some(AssignedJob {
             may_start: job.started.is_some(),
             literal: !spec.options.expand,
             attached,
-            terminal: terminal.map(|Terminal { rows, columns }| TerminalSize { rows, columns }),
+            terminal,
         }),
         wants_port: false,
-        manifest_port: 0,
-        health: None,
+        manifest_port: None,
+        health: HealthCheck::default(),
         liveness: None,
         startup: None,
         init_step: None,

@@ -1,14 +1,16 @@
-//! What of a manifest reaches the worker.
+//! Tests how the settings of a manifest appear in an assignment.
 #![allow(clippy::unwrap_used)]
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use fleet_model::{
     Time,
+    assignment::Limits,
     build::{Build, BuildStatus},
     environment::{Loaded, LoadedStatus},
     frontend::Observed,
     ids::{AppName, BuildId, Digest, EnvironmentKey, EnvironmentName, LoadedKey, ReleaseId},
+    manifest::Run,
 };
 
 use super::*;
@@ -91,7 +93,7 @@ pub(crate) fn state(service: &str) -> State {
         incarnation: 1,
         node: NodeId(1),
         placed: now,
-        desired: Desired::Run,
+        desired: frontend::Desired::Run,
         desired_since: now,
         observed: Observed::assigned(now),
         revision: 1,
@@ -100,66 +102,63 @@ pub(crate) fn state(service: &str) -> State {
 }
 
 fn assigned(service: &str) -> Assignment {
-    let (_, order) = Said::full(&state(service), NodeId(1));
-    let Order::Full(mut full) = order else {
+    let (_, order) = SentAssignments::full(&state(service), NodeId(1));
+    let Order::Full(full) = order else {
         panic!("{order:?}");
     };
-    full.assignments.pop().unwrap()
+    Assignment::decode(&full.assignments[0]).unwrap()
 }
 
-fn line(line: &str) -> Option<internal::Command> {
-    Some(command(&Run::Shell(line.to_owned())))
+fn line(line: &str) -> Option<Run> {
+    Some(Run::Shell(line.to_owned()))
 }
 
 #[test]
-fn a_service_reaches_the_worker_with_all_it_asks_for() {
+fn an_assignment_has_all_settings_of_its_service() {
     let found = assigned("web");
     assert_eq!(
         found.limits,
-        Some(Limits {
-            memory_bytes: 64 << 20,
-            cpu_millicores: 500,
-            pids: 0
-        })
+        Limits {
+            memory_bytes: Some(64 << 20),
+            cpu_millicores: Some(500),
+            ..Limits::default()
+        }
     );
-    // Declared, defaulted, and named in the command; not what is only set.
+    // OTHER is set, but it is neither declared nor used in the command.
     let given: Vec<_> = found
         .variables
         .iter()
         .map(|(k, v)| format!("{k}={v}"))
         .collect();
     assert_eq!(given, ["GREETING=hello", "KEY=k", "LEVEL=info"]);
-    // Filled in where the port is known, and where nobody reads it along.
+    // The worker expands the variables, because only it knows the port.
     let words = ["./serve", "--port=${PORT}", "--key=${KEY}"].map(String::from);
-    assert_eq!(found.command, Some(command(&Run::Argv(words.to_vec()))));
+    assert_eq!(found.command, Some(Run::Argv(words.to_vec())));
     assert_eq!(found.init_step, line("./migrate"));
     assert_eq!((found.post_start, found.pre_stop), (None, line("./leave")));
     let liveness = found.liveness.unwrap();
     assert_eq!(
-        (liveness.kind(), liveness.path.as_str()),
-        (health_check::Kind::Http, "/alive")
+        (liveness.kind, liveness.path.as_str()),
+        (CheckKind::Http, "/alive")
     );
     assert_eq!(
-        (liveness.grace_ms, liveness.success, liveness.failure),
-        (10_000, 1, 4)
+        (liveness.grace, liveness.success, liveness.failure),
+        (Duration::from_secs(10), 1, 4)
     );
     let startup = found.startup.unwrap();
+    assert_eq!((startup.kind, startup.path.as_str()), (CheckKind::Tcp, ""));
     assert_eq!(
-        (startup.kind(), startup.path.as_str()),
-        (health_check::Kind::Tcp, "")
-    );
-    assert_eq!(
-        (startup.grace_ms, startup.failure),
-        (0, 4),
-        "what it does not say is as liveness"
+        (startup.grace, startup.failure),
+        (Duration::ZERO, 4),
+        "unset timings default to those of the liveness check"
     );
     assert!(found.agent);
 }
 
 #[test]
-fn a_plain_service_asks_for_nothing() {
+fn a_plain_service_has_no_limits_hooks_or_checks() {
     let found = assigned("plain");
-    assert_eq!(found.limits, Some(Limits::default()));
+    assert_eq!(found.limits, Limits::default());
     assert_eq!(
         (found.init_step, found.post_start, found.pre_stop),
         (None, None, None)

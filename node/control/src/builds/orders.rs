@@ -1,33 +1,28 @@
-//! Which build steps a worker shall run, derived from the state.
+//! Derives the build orders of a worker from the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     State,
+    assignment::{BuildCommand, BuildOrder, ImageInput, ImageOrder},
     build::{Build, BuildStep},
     ids::{BuildId, EnvironmentKey, NodeId},
     image::{BuildImage, ImageSource},
     manifest::SourceStep,
 };
-use fleet_proto::internal::{
-    BuildCommand, BuildOrder, BuildOrders, ImageOrder, image_order::Source,
-};
+use fleet_proto::internal::BuildOrders;
 use fleet_wire::Wire as _;
 
-use crate::{
-    Context,
-    assignments::{artefact, command},
-    copies, registries,
-};
+use crate::{Context, assignments::artefact, copies, registries};
 
-/// What a worker was last told. All else of an order is fixed with build and attempt, but for the
-/// order of those it fetches from.
+/// The builds and attempts last sent to a worker. The rest of an order does not change, except for
+/// the order of its replicas.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Told(Option<BTreeSet<(BuildId, u32)>>);
+pub(crate) struct SentBuilds(Option<BTreeSet<(BuildId, u32)>>);
 
-impl Told {
-    /// Everything `node` shall run; `None` if it was told so.
-    pub(crate) fn news(
+impl SentBuilds {
+    /// Returns all builds of `node`, or `None` if they are unchanged.
+    pub(crate) fn update(
         &mut self,
         context: &Context,
         state: &State,
@@ -51,7 +46,7 @@ impl Told {
         *self = now;
         let builds = steps
             .into_iter()
-            .map(|(build, step)| order(context, state, build, step));
+            .map(|(build, step)| order(context, state, build, step).encode().into());
         Some(BuildOrders {
             builds: builds.collect(),
         })
@@ -59,17 +54,20 @@ impl Told {
 }
 
 fn order(context: &Context, state: &State, build: &Build, step: &BuildStep) -> BuildOrder {
-    let commands = build.manifest.source_steps().into_iter().map(one);
-    let images = build.pending_images().map(|of| image(state, build, of));
+    let commands = build.manifest.source_steps().into_iter().map(command);
+    let images = build
+        .pending_images()
+        .map(|image| image_order(state, build, image));
     let mut order = BuildOrder {
-        build_id: build.id.to_string(),
+        build: build.id.clone(),
         attempt: step.attempt,
         app: build.app.to_string(),
-        source: Some(artefact(state, &build.digest, build.size, &build.replicas)),
+        source: artefact(state, &build.digest, build.size, &build.replicas),
         commands: commands.collect(),
-        created_unix_ms: build.created.0,
+        created: build.created,
         images: images.collect(),
-        ..BuildOrder::default()
+        registries: Vec::new(),
+        known_layers: Vec::new(),
     };
     if !order.images.is_empty() {
         order.registries = registries::access(context, state);
@@ -81,9 +79,9 @@ fn order(context: &Context, state: &State, build: &Build, step: &BuildStep) -> B
     order
 }
 
-fn image(state: &State, build: &Build, image: &BuildImage) -> ImageOrder {
+fn image_order(state: &State, build: &Build, image: &BuildImage) -> ImageOrder {
     let mut secrets = BTreeMap::new();
-    let source = match &image.source {
+    let input = match &image.source {
         ImageSource::Dockerfile(dockerfile) => {
             let environment = state.environments.get(&EnvironmentKey {
                 app: build.app.clone(),
@@ -93,23 +91,23 @@ fn image(state: &State, build: &Build, image: &BuildImage) -> ImageOrder {
                 let value = environment?.variables.get(name.as_str())?;
                 Some((name.clone(), value.to_string()))
             }));
-            Some(Source::Dockerfile(dockerfile.encode().into()))
+            Some(ImageInput::Dockerfile(dockerfile.clone()))
         }
-        ImageSource::Registry { reference } => Some(Source::Reference(reference.clone())),
+        ImageSource::Registry { reference } => Some(ImageInput::Reference(reference.clone())),
         ImageSource::Upload { .. } => None,
     };
     ImageOrder {
         services: image.users(),
-        source,
+        input,
         secrets,
     }
 }
 
-fn one(step: SourceStep<'_>) -> BuildCommand {
+fn command(step: SourceStep<'_>) -> BuildCommand {
     BuildCommand {
         service: step.service.to_string(),
         path: step.build.path.clone(),
-        command: Some(command(step.command)),
+        command: step.command.clone(),
         arguments: step.build.args.clone(),
     }
 }

@@ -1,7 +1,8 @@
-//! The session of a worker: what it sees goes into the log, what it shall do comes out of the state.
+//! The session of a worker: commits its reports and sends it the orders derived from the state.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use fleet_model::{
     Command, State, Time,
     command::NodeChange,
@@ -10,7 +11,7 @@ use fleet_model::{
     scaling::FrontendUsage,
 };
 use fleet_proto::internal::{
-    BuildEnded, BuildOutput, FrontendObserved, WorkerHello, WorkerOrder, WorkerReport, WorkerUsage,
+    BuildEnded, BuildOutput, WorkerHello, WorkerOrder, WorkerReport, WorkerUsage,
     capability::Verdict, worker_report, worker_sessions_server::WorkerSessions,
 };
 use tokio::sync::{mpsc, watch};
@@ -20,8 +21,8 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{Opened, QUEUE, deposed, frontend_reports::record, open, removed};
 use crate::{
     Context,
-    assignments::Said,
-    builds::{ended, orders::Told, output::Output},
+    assignments::SentAssignments,
+    builds::{ended, orders::SentBuilds, output::Output},
     context::control_addresses,
     observations::{DuplicateNode, Incarnation},
 };
@@ -57,32 +58,32 @@ impl WorkerSessions for Sessions {
         let opened = context
             .observations
             .worker_opened(node, &incarnation, context.now());
-        if let Err(twin) = opened {
-            return Err(refuse_twin(&context, &state, node, &incarnation, twin).await);
+        if let Err(duplicate) = opened {
+            return Err(reject_duplicate(&context, &state, node, &incarnation, duplicate).await);
         }
-        tracing::info!(%node, known = hello.known.len(), "a worker opens its session");
+        tracing::info!(%node, known = hello.known.len(), "worker session opened");
         let (orders, outgoing) = mpsc::channel(QUEUE);
         tokio::spawn(async move {
             let (observations, incoming) = mpsc::unbounded_channel();
             let _ = observations.send(hello.known.clone());
             let (endings, ended) = mpsc::unbounded_channel();
-            let (beats, heartbeats) = watch::channel(0);
+            let (heartbeat, heartbeats) = watch::channel(0);
             let (confirmations, confirmed) = watch::channel(0);
-            let news = News {
+            let queues = Queues {
                 observations,
                 endings,
-                beats,
+                heartbeat,
             };
             let end = tokio::select! {
                 status = deposed(&context, term) => Some(status),
                 status = removed(&context, node) => Some(status),
-                status = listen(&context, node, &hello, reports, news) => status,
+                status = receive_reports(&context, node, &hello, reports, queues) => status,
                 () = record(&context, node, incoming) => None,
-                status = settle(&context, node, ended) => status,
+                status = record_build_results(&context, node, ended) => status,
                 () = confirm(&context, term, heartbeats, confirmations) => None,
-                () = order(&context, node, confirmed, orders.clone()) => None,
+                () = send_orders(&context, node, confirmed, orders.clone()) => None,
             };
-            tracing::info!(%node, "the session of a worker ended");
+            tracing::info!(%node, "worker session ended");
             context.observations.worker_closed(node, &incarnation);
             if let Some(status) = end {
                 let _ = orders.send(Err(status)).await;
@@ -92,46 +93,46 @@ impl WorkerSessions for Sessions {
     }
 }
 
-/// The answer to a copy of a node; the history names it once.
-async fn refuse_twin(
+/// Rejects a second machine with the identity of `node`, and records it once in the history.
+async fn reject_duplicate(
     context: &Context,
     state: &State,
     node: NodeId,
     incarnation: &Incarnation,
-    twin: DuplicateNode,
+    duplicate: DuplicateNode,
 ) -> Status {
-    if twin.new {
+    if duplicate.new {
         let change = NodeChange::Duplicate {
             boot: incarnation.boot.clone(),
         };
         let command = Command::ChangeNode { node, change };
         if let Err(error) = context.propose(&command).await {
-            tracing::warn!(%error, %node, "the copy of a node was not recorded");
+            tracing::warn!(%error, %node, "cannot record a duplicate node");
         }
     }
     let name = state.nodes.get(&node).map(|node| node.name.as_str());
     Status::already_exists(format!(
-        "another machine speaks as node {} ({node}) now: if this disk is a copy of that one's, wipe \
-         it and let it join as a new node: fleet node leave --force, then fleet node join",
+        "another machine is connected as node {} ({node}); if this disk is a copy, join as a new \
+         node with `fleet node leave --force` and then `fleet node join`",
         name.unwrap_or_default()
     ))
 }
 
-/// What is heard and must be committed.
-struct News {
-    observations: mpsc::UnboundedSender<Vec<FrontendObserved>>,
+/// Passes reports to the tasks that commit or confirm them.
+struct Queues {
+    observations: mpsc::UnboundedSender<Vec<Bytes>>,
     endings: mpsc::UnboundedSender<BuildEnded>,
     /// The sequence of the latest heartbeat.
-    beats: watch::Sender<u64>,
+    heartbeat: watch::Sender<u64>,
 }
 
-/// Hears the worker until its stream ends.
-async fn listen(
+/// Handles reports until the stream ends.
+async fn receive_reports(
     context: &Context,
     node: NodeId,
     hello: &WorkerHello,
     mut reports: Streaming<WorkerReport>,
-    news: News,
+    queues: Queues,
 ) -> Option<Status> {
     context
         .observations
@@ -141,7 +142,7 @@ async fn listen(
         let report = match report {
             Ok(report) => report.report,
             Err(status) => {
-                tracing::debug!(%status, %node, "the stream of a worker broke");
+                tracing::debug!(%status, %node, "worker stream failed");
                 return None;
             }
         };
@@ -150,27 +151,29 @@ async fn listen(
             .record_worker_message(node, context.now());
         match report {
             Some(worker_report::Report::Observed(seen)) => {
-                news.observations.send(seen.frontends).ok()?;
+                queues.observations.send(seen.frontends).ok()?;
             }
-            Some(worker_report::Report::BuildOutput(said)) => hear(context, node, said),
+            Some(worker_report::Report::BuildOutput(output)) => {
+                record_output(context, node, output)
+            }
             Some(worker_report::Report::BuildEnded(ended)) => {
-                news.endings.send(ended).ok()?;
+                queues.endings.send(ended).ok()?;
             }
             Some(worker_report::Report::Capabilities(now)) => {
                 record_facts(context, node, facts(hello, &now.capabilities)).await;
             }
             Some(worker_report::Report::Hello(_)) => {
-                return Some(Status::invalid_argument("hello is said once"));
+                return Some(Status::invalid_argument("unexpected second hello"));
             }
-            // After the board has heard of it: what is confirmed counts from then on.
+            // The lease was renewed above, so a confirmation never precedes the renewal.
             Some(worker_report::Report::Heartbeat(beat)) => {
-                news.beats.send_replace(beat.sequence);
+                queues.heartbeat.send_replace(beat.sequence);
             }
             Some(worker_report::Report::Usage(usage)) => {
                 let (state, now) = (context.snapshot(), context.now());
                 context
                     .observations
-                    .record_usage(&state, node, now, &read(&usage));
+                    .record_usage(&state, node, now, &samples(&usage));
             }
             None => {}
         }
@@ -187,39 +190,39 @@ async fn record_facts(context: &Context, node: NodeId, facts: Facts) {
     if known.as_ref() != Some(&facts) {
         let command = Command::RecordFacts { node, facts };
         if let Err(error) = context.propose(&command).await {
-            tracing::warn!(%error, %node, "what a worker says of itself was not recorded");
+            tracing::warn!(%error, %node, "cannot record the facts of a worker");
         }
     }
 }
 
-fn read(usage: &WorkerUsage) -> Vec<FrontendUsage> {
-    let of = |frontend: &fleet_proto::internal::FrontendUsage| FrontendUsage {
+fn samples(usage: &WorkerUsage) -> Vec<FrontendUsage> {
+    let sample = |frontend: &fleet_proto::internal::FrontendUsage| FrontendUsage {
         frontend: FrontendId(frontend.frontend_id),
         sampled: Time(usage.sampled_boot_ms),
         cpu_usec: frontend.cpu_usec,
         memory_bytes: frontend.memory_bytes,
         processes: frontend.processes,
     };
-    usage.frontends.iter().map(of).collect()
+    usage.frontends.iter().map(sample).collect()
 }
 
-/// Keeps what a build step says, if it is the one that this worker shall run.
-fn hear(context: &Context, node: NodeId, said: BuildOutput) {
+/// Stores the output of a build, if this attempt is assigned to `node`.
+fn record_output(context: &Context, node: NodeId, output: BuildOutput) {
     let state = context.snapshot();
-    let Some(build) = BuildId::parse(&said.build_id) else {
+    let Some(build) = BuildId::parse(&output.build_id) else {
         return;
     };
     let step = state
         .builds
         .get(&build)
         .and_then(|build| build.pending_step());
-    if step.is_some_and(|step| (step.node, step.attempt) == (Some(node), said.attempt)) {
+    if step.is_some_and(|step| (step.node, step.attempt) == (Some(node), output.attempt)) {
         context.observations.append_output(Output {
             build,
-            attempt: said.attempt,
-            offset: said.offset,
-            data: said.data,
-            first: said.first,
+            attempt: output.attempt,
+            offset: output.offset,
+            data: output.data,
+            first: output.first,
         });
     }
     let runs = |build: &BuildId| {
@@ -231,8 +234,8 @@ fn hear(context: &Context, node: NodeId, said: BuildOutput) {
     context.observations.prune_output(runs);
 }
 
-/// Commits how build steps end, until one cannot be believed.
-async fn settle(
+/// Commits build results. An invalid result ends the session.
+async fn record_build_results(
     context: &Context,
     node: NodeId,
     mut endings: mpsc::UnboundedReceiver<BuildEnded>,
@@ -245,8 +248,8 @@ async fn settle(
     None
 }
 
-/// Makes sure, after each heartbeat, that this node leads: a leader that was deposed unknowingly
-/// must not keep a worker from believing that it is lost.
+/// Verifies leadership after each heartbeat. A leader that was deposed without noticing must not
+/// extend the worker's singleton lease.
 async fn confirm(
     context: &Context,
     term: u64,
@@ -254,20 +257,20 @@ async fn confirm(
     confirmed: watch::Sender<u64>,
 ) {
     while heartbeats.changed().await.is_ok() {
-        let heard = *heartbeats.borrow_and_update();
+        let sequence = *heartbeats.borrow_and_update();
         match context.consensus.confirm_leadership(term).await {
-            Ok(()) => drop(confirmed.send_replace(heard)),
-            Err(error) => tracing::debug!(%error, "a heartbeat is not confirmed"),
+            Ok(()) => drop(confirmed.send_replace(sequence)),
+            Err(error) => tracing::debug!(%error, "cannot confirm a heartbeat"),
         }
     }
-    // The worker ended its stream; `listen` sees that, too.
+    // The worker ended its stream; `receive_reports` sees that, too.
     std::future::pending().await
 }
 
-/// Sends what the worker shall run: everything first, then what changes. A heartbeat is confirmed
-/// together with whatever was committed before, and only to a worker that is ready in the log: one
-/// that is not may be declared lost by a command that is on its way.
-async fn order(
+/// Sends all orders first and then the changes. A heartbeat is confirmed together with everything
+/// committed before it, and only if the worker's lease is `Ready`. Otherwise a pending command might
+/// declare the worker lost.
+async fn send_orders(
     context: &Context,
     node: NodeId,
     mut confirmed: watch::Receiver<u64>,
@@ -275,14 +278,14 @@ async fn order(
 ) {
     let mut states = context.state.clone();
     let state = states.borrow_and_update().clone();
-    let (mut said, full) = Said::full(&state, node);
-    let mut told = Told::default();
+    let (mut sent, full) = SentAssignments::full(&state, node);
+    let mut sent_builds = SentBuilds::default();
     let mut addresses = control_addresses(context, &state);
     let first = WorkerOrder {
         fence: Some(context.fence(&state)),
         control_addresses: addresses.clone(),
         order: Some(full),
-        builds: told.news(context, &state, node),
+        builds: sent_builds.update(context, &state, node),
         confirmed: None,
     };
     if orders.send(Ok(first)).await.is_err() {
@@ -298,12 +301,12 @@ async fn order(
         };
         let state = states.borrow_and_update().clone();
         let Some(registered) = state.nodes.get(&node) else {
-            // It was removed, and is told so where its session ends.
+            // The node was removed. `removed` reports that and ends the session.
             return;
         };
         let confirms = confirms.filter(|_| registered.lease == Lease::Ready);
-        let order = said.delta(&state, node);
-        let builds = told.news(context, &state, node);
+        let order = sent.delta(&state, node);
+        let builds = sent_builds.update(context, &state, node);
         let now = control_addresses(context, &state);
         if order.is_none() && builds.is_none() && confirms.is_none() && now == addresses {
             continue;
@@ -323,10 +326,10 @@ async fn order(
 }
 
 fn facts(hello: &WorkerHello, capabilities: &[fleet_proto::internal::Capability]) -> Facts {
-    let capability = |rung: &fleet_proto::internal::Capability| Capability {
-        name: rung.name.clone(),
-        enforced: rung.verdict() == Verdict::Enforced,
-        detail: rung.sentence.clone(),
+    let capability = |capability: &fleet_proto::internal::Capability| Capability {
+        name: capability.name.clone(),
+        enforced: capability.verdict() == Verdict::Enforced,
+        detail: capability.sentence.clone(),
     };
     Facts {
         version: hello.version.clone(),

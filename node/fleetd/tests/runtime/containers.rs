@@ -1,17 +1,18 @@
-//! What a program finds in its container: files, variables, user, rights, limits and ports.
+//! Tests the files, variables, user, privileges, limits and ports of a container.
 
 use std::{
     fs,
     os::unix::fs::{MetadataExt as _, symlink},
 };
 
-use fleet_worker::runtime::{Command, Container, ExitStatus, FrontendKey, Runtime as _};
+use fleet_model::{ids::FrontendId, manifest::Run};
+use fleet_supervisor::ExitStatus;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
 };
 
-use crate::harness::{FLEETD, Node, busybox, eventually, shell};
+use crate::harness::{Container, FLEETD, Node, busybox, eventually, shell};
 
 #[tokio::test]
 async fn the_image_and_the_manifest_define_the_process() {
@@ -20,7 +21,7 @@ async fn the_image_and_the_manifest_define_the_process() {
     };
     let script =
         r#"id; echo $PWD $HOME $A $B $HOSTNAME $(hostname); printf '[%s]' "$0" "$@"; echo"#;
-    let line = Command::Line("'a b' ${B} $B".into());
+    let line = Run::Shell("'a b' ${B} $B".into());
     for (command, arguments) in [(None, "[cmd]"), (Some(line), "[a b][x; y][$B]")] {
         let mut spec = node.spec("", |c| {
             c.config.entrypoint = shell(script);
@@ -30,9 +31,12 @@ async fn the_image_and_the_manifest_define_the_process() {
             c.config.user = "app".into();
             c.command = command;
         });
-        spec.env.insert("B".into(), "x; y".into());
+        spec.assignment.id = FrontendId(1);
+        spec.assignment.variables.insert("B".into(), "x; y".into());
         // The dynamic loader of the keeper or of runc would print an error.
-        spec.env.insert("LD_PRELOAD".into(), "/missing.so".into());
+        spec.assignment
+            .variables
+            .insert("LD_PRELOAD".into(), "/missing.so".into());
         let id = "uid=1000(app) gid=1001(app) groups=33(web),1001(app)";
         assert_eq!(
             node.output(spec).await,
@@ -66,14 +70,10 @@ async fn an_entrypoint_drops_privileges_and_serves_on_port_80() {
     let script = "mkdir /www; chown app /www; ln -s /dev/stdout /log
         exec su app -c 'set -e; echo ready >> /log; echo > /dev/stderr; touch /dev/shm/file
             id -un > /www/index.html; exec httpd -f -p ${PORT} -h /www'";
-    for (port, inner, host_network) in [
-        (20_001, 80, false),
-        (20_002, 80, false),
-        (20_003, 20_003, true),
-    ] {
+    for (port, host_network) in [(20_001, false), (20_002, false), (20_003, true)] {
         let mut spec = node.spec(script, |c| c.host_network = host_network);
-        (spec.port, spec.manifest_port) = (Some(port), Some(80));
-        spec.env.insert("PORT".into(), inner.to_string());
+        (spec.port, spec.assignment.manifest_port) = (Some(port), Some(80));
+
         let id = node.launch(spec).await.id;
         node.printed(id, "ready").await;
         let connect = async || TcpStream::connect(("127.0.0.1", port)).await.ok();
@@ -129,9 +129,9 @@ async fn a_new_agent_does_not_reuse_the_ids_of_a_running_container() {
     };
     let mut maps = Vec::new();
     // Both would get the same one of the four ranges if it were free.
-    for id in [FrontendKey(1), FrontendKey(5)] {
+    for id in [FrontendId(1), FrontendId(5)] {
         let mut spec = node.spec("echo map $(cat /proc/self/uid_map); sleep 999", |_| {});
-        spec.id = id;
+        spec.assignment.id = id;
         node.launch(spec).await;
         maps.push(node.printed(id, "map").await);
         node.restart_agent().await;
@@ -145,7 +145,9 @@ async fn files_and_variables_are_hidden_from_users_of_the_host() {
         return;
     };
     let mut spec = node.spec("echo ready; sleep 999", |_| {});
-    spec.env.insert("TOKEN".into(), "top-secret".into());
+    spec.assignment
+        .variables
+        .insert("TOKEN".into(), "top-secret".into());
     let frontend = node.launch(spec).await;
     node.printed(frontend.id, "ready").await;
     for directory in ["worker/layers", "worker/containers", "run/fifos"] {
@@ -178,11 +180,11 @@ async fn the_memory_limit_is_visible_and_enforced() {
     let script = "cd /sys/fs/cgroup; cat memory.max 2>&- || cat memory/memory.limit_in_bytes
         exec dd if=/dev/zero of=/dev/null bs=512M count=1";
     let mut spec = node.spec(script, |_| {});
-    spec.limits.memory_bytes = Some(128 << 20);
+    spec.assignment.limits.memory_bytes = Some(128 << 20);
     let exit = node.run(spec).await;
-    assert_eq!(exit.last_lines.last().unwrap(), "134217728");
+    assert_eq!(exit.output.last().unwrap(), "134217728");
     assert_eq!(
-        (exit.status, exit.out_of_memory),
+        (exit.status(), exit.out_of_memory),
         (ExitStatus::Signal(9), true)
     );
 }
@@ -209,8 +211,8 @@ async fn the_last_line_explains_why_a_program_cannot_start() {
             c.config.cmd = vec![program.into()];
         });
         let exit = node.run(spec).await;
-        assert!(exit.last_lines.last().unwrap().contains(want), "{exit:?}");
-        assert_eq!(exit.status, ExitStatus::Code(code));
+        assert!(exit.output.last().unwrap().contains(want), "{exit:?}");
+        assert_eq!(exit.status(), ExitStatus::Code(code));
     }
 }
 
@@ -235,7 +237,7 @@ async fn users_come_only_from_a_regular_file_of_the_image() {
             c.security.run_as_non_root = true;
         });
         let exit = node.run(spec).await;
-        assert!(exit.last_lines.last().unwrap().contains(want), "{exit:?}");
+        assert!(exit.output.last().unwrap().contains(want), "{exit:?}");
     }
 }
 
@@ -244,18 +246,17 @@ async fn an_invalid_configuration_is_refused_before_the_start() {
     let Some(node) = Node::start().await else {
         return;
     };
-    let refused = async |want: &str, change: fn(&mut Container)| {
+    let refused = |want: &str, change: fn(&mut Container)| {
         let error = node
             .runtime
-            .prepare(node.spec("true", change))
-            .await
+            .prepare(&node.spec("true", change))
             .unwrap_err();
         assert!(error.to_string().contains(want), "{error}");
     };
-    refused("neither ENTRYPOINT nor CMD", |c| c.config.cmd.clear()).await;
-    refused("no files", |c| c.layers.clear()).await;
-    refused("STOPSIGNAL", |c| c.config.stop_signal = Some("X".into())).await;
-    refused("quote", |c| c.command = Some(Command::Line("a '".into()))).await;
+    refused("neither ENTRYPOINT nor CMD", |c| c.config.cmd.clear());
+    refused("no files", |c| c.layers.clear());
+    refused("STOPSIGNAL", |c| c.config.stop_signal = Some("X".into()));
+    refused("quote", |c| c.command = Some(Run::Shell("a '".into())));
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! A node for containers: a real holder in its own network namespace, and a busybox image.
+//! A node for containers: a real supervisor in its own network namespace, and a busybox image.
 
 use std::{
     fs::{self, File},
@@ -14,13 +14,15 @@ use std::{
 };
 
 use fleet_images::ImageConfig;
-use fleet_supervisor::Client;
-use fleet_worker::runtime::{
-    Command, Container, ContainerSettings, Exit, ExitStatus, FrontendKey, FrontendSpec, Limits,
-    Program, Running, Runtime as _,
-    process::{ProcessRuntime, UIDS},
+use fleet_model::{
+    assignment::{Artefact, AssignedImage, Assignment},
+    ids::{Digest, FrontendId},
+    manifest::{Run, SecurityContext},
 };
+use fleet_supervisor::{Client, ExitStatus, ProcessExit, ProcessId};
+use fleet_worker::{ContainerSettings, Found, Launch, Runtime, Step, UIDS};
 use rustix::process::{Pid, Signal, kill_process};
+use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
@@ -28,7 +30,7 @@ pub(crate) const FLEETD: &str = env!("CARGO_BIN_EXE_fleetd");
 const BUSYBOX: &str = "/bin/busybox";
 const PASSWD: &str = "root:x:0:0::/root:/bin/sh\napp:x:1000:1001::/home/app:/bin/sh\n";
 
-/// Ids for four containers.
+/// Returns settings with ids for four containers.
 pub(crate) fn settings() -> ContainerSettings {
     ContainerSettings {
         ids: 100 << 16..104 << 16,
@@ -37,10 +39,60 @@ pub(crate) fn settings() -> ContainerSettings {
     }
 }
 
+pub(crate) fn artefact() -> Artefact {
+    Artefact {
+        digest: Digest::parse(&"0".repeat(64)).unwrap(),
+        size_bytes: 0,
+        replicas: Vec::new(),
+    }
+}
+
+/// Returns the main process of a frontend that has no command yet.
+pub(crate) fn new_launch(id: FrontendId, artefact: Artefact) -> Launch {
+    Launch {
+        assignment: Assignment {
+            service: "web".into(),
+            ..Assignment::new(id, artefact)
+        },
+        step: None,
+        cluster_name: "main".into(),
+        host: "127.0.0.1".into(),
+        port: None,
+    }
+}
+
+/// Turns the command of `launch` into a step.
+pub(crate) fn as_step(step: Step, mut launch: Launch) -> Launch {
+    let command = launch.assignment.command.take();
+    match step {
+        Step::Init => launch.assignment.init_step = command,
+        Step::PostStart => launch.assignment.post_start = command,
+        Step::PreStop => launch.assignment.pre_stop = command,
+    }
+    launch.step = Some(step);
+    launch
+}
+
+/// The settings of a container that tests vary.
+pub(crate) struct Container {
+    /// Results of [`Node::layer`].
+    pub(crate) layers: Vec<PathBuf>,
+    pub(crate) config: ImageConfig,
+    pub(crate) command: Option<Run>,
+    pub(crate) init: bool,
+    pub(crate) host_network: bool,
+    pub(crate) security: SecurityContext,
+}
+
+pub(crate) struct Started {
+    pub(crate) id: FrontendId,
+    pub(crate) pid: Option<u32>,
+}
+
 pub(crate) struct Node {
-    pub(crate) runtime: ProcessRuntime,
+    pub(crate) runtime: Runtime,
     pub(crate) data_dir: PathBuf,
-    pub(crate) holder_pid: u32,
+    pub(crate) supervisor_pid: u32,
     next_id: AtomicU64,
     _temporary: TempDir,
 }
@@ -60,11 +112,11 @@ impl Node {
         // Closed to other users, too long for a socket address, and unfit for mount options.
         fs::set_permissions(&temporary, fs::Permissions::from_mode(0o700)).unwrap();
         let data_dir = temporary.path().join("data, dir:".repeat(12));
-        let (runtime, holder_pid) = connect(&data_dir).await;
+        let (runtime, supervisor_pid) = connect(&data_dir).await;
         let node = Self {
             runtime,
             data_dir,
-            holder_pid,
+            supervisor_pid,
             next_id: AtomicU64::new(1),
             _temporary: temporary,
         };
@@ -85,13 +137,16 @@ impl Node {
         Some(node)
     }
 
-    /// Also starts a holder if there is none.
+    /// Also starts a supervisor if there is none.
     pub(crate) async fn restart_agent(&mut self) {
-        (self.runtime, self.holder_pid) = connect(&self.data_dir).await;
+        (self.runtime, self.supervisor_pid) = connect(&self.data_dir).await;
     }
 
     pub(crate) fn layer(&self, name: &str, files: &[(&str, &str)]) -> PathBuf {
-        let layer = self.data_dir.join(format!("worker/layers/{name:0>26}"));
+        // The directory of a layer is named after the first 26 digits of its digest.
+        let digits = Sha256::digest(name).into_iter().take(13);
+        let digits: String = digits.map(|byte| format!("{byte:02x}")).collect();
+        let layer = self.data_dir.join("worker/layers").join(digits);
         for (name, text) in files {
             let path = layer.join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -101,8 +156,8 @@ impl Node {
         layer
     }
 
-    /// A new frontend whose CMD is a shell script.
-    pub(crate) fn spec(&self, script: &str, change: impl FnOnce(&mut Container)) -> FrontendSpec {
+    /// Returns a new frontend whose CMD is a shell script.
+    pub(crate) fn spec(&self, script: &str, change: impl FnOnce(&mut Container)) -> Launch {
         let mut container = Container {
             layers: vec![self.layer("base", &[])],
             config: ImageConfig {
@@ -112,61 +167,74 @@ impl Node {
             command: None,
             init: true,
             host_network: false,
-            security: Default::default(),
-            hostname: "web-1".into(),
-            node_host: "127.0.0.1".into(),
+            security: SecurityContext::default(),
         };
         change(&mut container);
-        FrontendSpec {
-            id: FrontendKey(self.next_id.fetch_add(1, Ordering::Relaxed)),
-            program: Program::Container(Box::new(container)),
-            env: [].into(),
-            port: None,
-            manifest_port: None,
-            limits: Limits::default(),
-            termination_grace: Duration::ZERO,
-            singleton: false,
-            job: None,
+        let digest = |layer: &PathBuf| {
+            let name = layer.file_name().unwrap().to_str().unwrap();
+            Digest::parse(&format!("{name:0<64}")).unwrap()
+        };
+        container.config.layers = container.layers.iter().map(digest).collect();
+        container.config.architecture = fleet_images::host_architecture().into();
+        let id = FrontendId(self.next_id.fetch_add(1, Ordering::Relaxed));
+        let mut launch = new_launch(id, artefact());
+        launch.assignment = Assignment {
+            image: Some(AssignedImage {
+                config: container.config.to_json().into(),
+                layers: Vec::new(),
+            }),
+            command: container.command,
+            init: container.init,
+            agent: container.host_network,
+            security: container.security,
+            ..launch.assignment
+        };
+        launch
+    }
+
+    /// Returns a launch that runs `script` for the frontend `id`.
+    pub(crate) fn step(&self, id: FrontendId, script: &str) -> Launch {
+        let mut spec = self.spec("", |c| c.command = Some(Run::Argv(shell(script))));
+        spec.assignment.id = id;
+        spec
+    }
+
+    pub(crate) async fn launch(&self, spec: Launch) -> Started {
+        let prepared = self.runtime.prepare(&spec).unwrap();
+        Started {
+            id: spec.assignment.id,
+            pid: self.runtime.start(prepared).await.unwrap().pid,
         }
     }
 
-    /// A step of a frontend.
-    pub(crate) fn step(&self, id: FrontendKey, script: &str) -> FrontendSpec {
-        let spec = self.spec("", |c| c.command = Some(Command::Words(shell(script))));
-        FrontendSpec { id, ..spec }
-    }
-
-    pub(crate) async fn launch(&self, spec: FrontendSpec) -> Running {
-        let prepared = self.runtime.prepare(spec).await.unwrap();
-        self.runtime.start(prepared).await.unwrap()
-    }
-
-    /// Runs a frontend to its end and removes it.
-    pub(crate) async fn run(&self, spec: FrontendSpec) -> Exit {
+    /// Runs a frontend to completion and removes it.
+    pub(crate) async fn run(&self, spec: Launch) -> ProcessExit {
         let id = self.launch(spec).await.id;
         let exit = self.exit(id).await;
         self.runtime.remove(id).await.unwrap();
         exit
     }
 
-    /// The output of a frontend that must succeed.
-    pub(crate) async fn output(&self, spec: FrontendSpec) -> Vec<String> {
+    /// Returns the output of a frontend that must succeed.
+    pub(crate) async fn output(&self, spec: Launch) -> Vec<String> {
         let mut exit = self.run(spec).await;
-        assert_eq!(exit.status, ExitStatus::Code(0), "{exit:?}");
-        exit.last_lines
+        assert_eq!(exit.status(), ExitStatus::Code(0), "{exit:?}");
+        exit.output
             .retain(|line| !line.starts_with("fleet: warning"));
-        exit.last_lines
+        exit.output
     }
 
-    pub(crate) async fn exit(&self, id: FrontendKey) -> Exit {
+    pub(crate) async fn exit(&self, id: FrontendId) -> ProcessExit {
         eventually("the frontend ends", async || self.ended(id).await).await
     }
 
     /// Waits for a line with `text` and returns the rest of it.
-    pub(crate) async fn printed(&self, id: FrontendKey, text: &str) -> String {
+    pub(crate) async fn printed(&self, id: FrontendId, text: &str) -> String {
+        let supervisor = Client::connect(&self.data_dir.join("run")).await.unwrap();
+        let name = ProcessId::parse(&format!("f-{id}")).unwrap();
         eventually(text, async || {
             assert_eq!(self.ended(id).await, None);
-            let lines = self.runtime.tail(id, 100).await.unwrap();
+            let lines = supervisor.tail(&name, 100).await.unwrap();
             lines
                 .iter()
                 .find_map(|line| Some(line.split_once(text)?.1.trim().to_owned()))
@@ -174,29 +242,28 @@ impl Node {
         .await
     }
 
-    async fn ended(&self, id: FrontendKey) -> Option<Exit> {
-        let frontends = self.runtime.adopt().await.unwrap();
-        frontends
-            .into_iter()
-            .find(|frontend| frontend.id == id)?
-            .exit
+    async fn ended(&self, id: FrontendId) -> Option<ProcessExit> {
+        match self.runtime.inventory().await.unwrap().remove(&id)? {
+            Found::Exited(exit) => Some(exit),
+            Found::Running { .. } | Found::OnlyStep { .. } => None,
+        }
     }
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
-        kill(self.holder_pid, Signal::TERM);
+        kill(self.supervisor_pid, Signal::TERM);
         let deadline = Instant::now() + DEADLINE;
-        while is_alive(self.holder_pid) && Instant::now() < deadline {
+        while is_alive(self.supervisor_pid) && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 }
 
-async fn connect(data_dir: &Path) -> (ProcessRuntime, u32) {
-    let holder = Client::ensure(data_dir, FLEETD.as_ref()).await.unwrap();
-    let pid = holder.ping().await.unwrap().pid;
-    let runtime = ProcessRuntime::new(holder, data_dir.into(), UIDS, settings());
+async fn connect(data_dir: &Path) -> (Runtime, u32) {
+    let supervisor = Client::ensure(data_dir, FLEETD.as_ref()).await.unwrap();
+    let pid = supervisor.ping().await.unwrap().pid;
+    let runtime = Runtime::new(supervisor, data_dir.into(), UIDS, settings());
     (runtime.await.unwrap(), pid)
 }
 

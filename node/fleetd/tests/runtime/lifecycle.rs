@@ -2,10 +2,13 @@
 
 use std::{fs, os::unix::fs::symlink, time::Duration};
 
-use fleet_worker::runtime::{ExitStatus, Runtime as _, Step};
+use fleet_supervisor::ExitStatus;
+use fleet_worker::Step;
 use rustix::process::Signal;
 
-use crate::harness::{DEADLINE, Node, busybox, eventually, is_alive, kill, program, shell};
+use crate::harness::{
+    DEADLINE, Node, as_step, busybox, eventually, is_alive, kill, program, shell,
+};
 
 const IDLE: &str = "echo ready; exec sleep 999";
 
@@ -17,7 +20,7 @@ async fn the_init_reaps_orphans_and_the_exit_status_is_preserved() {
     let exit = node
         .run(node.spec("exit $((138 + $$))", |c| c.init = false))
         .await;
-    assert_eq!(exit.status, ExitStatus::Code(139));
+    assert_eq!(exit.status(), ExitStatus::Code(139));
     if program("catatonit").is_none() {
         return eprintln!("SKIPPED: catatonit is not installed");
     }
@@ -28,7 +31,7 @@ async fn the_init_reaps_orphans_and_the_exit_status_is_preserved() {
         ("kill -SEGV $$", ExitStatus::Signal(11)),
         ("exit 147", ExitStatus::Code(147)),
     ] {
-        assert_eq!(node.run(node.spec(script, |_| {})).await.status, want);
+        assert_eq!(node.run(node.spec(script, |_| {})).await.status(), want);
     }
 }
 
@@ -49,11 +52,15 @@ async fn the_stop_signal_works_with_and_without_an_init_on_the_node() {
             (handler, Some("SIGRTMIN+3"), ExitStatus::Code(7)),
         ] {
             let spec = node.spec(script, |c| c.config.stop_signal = signal.map(Into::into));
-            let mut prepared = node.runtime.prepare(spec).await.unwrap();
-            prepared.plan.env.insert("PATH".into(), path.clone());
-            let id = node.runtime.start(prepared).await.unwrap().id;
+            let mut prepared = node.runtime.prepare(&spec).unwrap();
+            prepared.env.insert("PATH".into(), path.clone());
+            node.runtime.start(prepared).await.unwrap();
+            let id = spec.assignment.id;
             node.printed(id, "ready").await;
-            assert_eq!(node.runtime.stop(id, DEADLINE).await.unwrap().status, want);
+            assert_eq!(
+                node.runtime.stop(id, DEADLINE).await.unwrap().status(),
+                want
+            );
         }
     }
 }
@@ -64,15 +71,15 @@ async fn the_init_step_has_its_own_container_and_hooks_share_the_main_one() {
         return;
     };
     let mut spec = node.spec(IDLE, |_| {});
-    spec.env.insert("A".into(), "main".into());
-    let id = spec.id;
+    spec.assignment.variables.insert("A".into(), "main".into());
+    let id = spec.assignment.id;
     let run = async |step, script| {
         let mut exit = node
             .runtime
-            .run_step(step, node.step(id, script))
+            .run_step(&as_step(step, node.step(id, script)))
             .await
             .unwrap();
-        (exit.status, exit.last_lines.pop().unwrap())
+        (exit.status(), exit.output.pop().unwrap())
     };
     let init = run(Step::Init, "echo init >> /file; cat /file").await;
     assert_eq!(init, (ExitStatus::Code(0), "init".into()));
@@ -90,10 +97,10 @@ async fn the_init_step_has_its_own_container_and_hooks_share_the_main_one() {
     let id = node.launch(broken).await.id;
     let hook = node
         .runtime
-        .run_step(Step::PostStart, node.step(id, "true"))
+        .run_step(&as_step(Step::PostStart, node.step(id, "true")))
         .await;
     assert_eq!(
-        hook.unwrap().last_lines,
+        hook.unwrap().output,
         ["fleet: the container is not running"]
     );
 }
@@ -148,7 +155,7 @@ async fn a_keeper_that_is_killed_at_any_stage_leaves_nothing() {
         eventually(stage, async || fs::metadata(&file).ok()).await;
         let init = fs::read_to_string(format!("/proc/{keeper}/cwd/pid"));
         kill(keeper, Signal::KILL);
-        assert_eq!(node.exit(frontend.id).await.status, ExitStatus::Signal(9));
+        assert_eq!(node.exit(frontend.id).await.status(), ExitStatus::Signal(9));
 
         if let Ok(init) = init {
             eventually("PID 1 ends", async || {
@@ -175,7 +182,7 @@ async fn a_keeper_that_is_killed_at_any_stage_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn containers_outlive_the_holder_and_record_their_status() {
+async fn containers_outlive_the_supervisor_and_record_their_status() {
     let Some(mut node) = Node::start().await else {
         return;
     };
@@ -185,20 +192,20 @@ async fn containers_outlive_the_holder_and_record_their_status() {
     node.printed(stays, "ready").await;
     node.printed(ends.id, "ready").await;
     for (pid, signal) in [
-        (node.holder_pid, Signal::KILL),
+        (node.supervisor_pid, Signal::KILL),
         (ends.pid.unwrap(), Signal::HUP),
     ] {
         kill(pid, signal);
         eventually("the process ends", async || (!is_alive(pid)).then_some(())).await;
     }
     node.restart_agent().await;
-    assert_eq!(node.exit(ends.id).await.status, ExitStatus::Code(5));
+    assert_eq!(node.exit(ends.id).await.status(), ExitStatus::Code(5));
     node.runtime
         .exec_check(stays, &shell("true"), DEADLINE)
         .await
         .unwrap();
 
-    node.runtime.revive(ends.id).await.unwrap();
+    node.runtime.reset(ends.id).await.unwrap();
     let lines = node.output(node.step(ends.id, "echo again")).await;
     assert_eq!(lines.last().unwrap(), "again");
 }

@@ -7,15 +7,14 @@ use std::{fs, os::unix::fs::MetadataExt as _};
 
 use bytes::{Bytes, BytesMut};
 use fleet_exec::frame;
+use fleet_model::{assignment::AssignedJob, job::Terminal};
 use fleet_proto::v1::{
     SessionCommand, SessionInput, SessionMarker, SessionOpen, SessionRequest, SessionResponse,
     TerminalSize, session_open::Mode, session_request::Kind as Request,
     session_response::Kind as Response,
 };
-use fleet_worker::{
-    exec::Error,
-    runtime::{ExitStatus, FrontendSpec, JobSession, Runtime as _, process::ProcessRuntime},
-};
+use fleet_supervisor::ExitStatus;
+use fleet_worker::{Launch, Runtime, exec::Error};
 use rustix::process::Signal;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -37,7 +36,7 @@ struct Client {
     output: String,
 }
 
-struct Frontend<'a>(&'a ProcessRuntime, &'a FrontendSpec);
+struct Frontend<'a>(&'a Runtime, &'a Launch);
 
 fn new_session(mode: Mode) -> SessionOpen {
     SessionOpen {
@@ -71,12 +70,14 @@ fn tool(argv: &[&str]) -> SessionCommand {
 
 impl Frontend<'_> {
     async fn launch(&self) {
-        let prepared = self.0.prepare(self.1.clone()).await.unwrap();
+        let prepared = self.0.prepare(self.1).unwrap();
         self.0.start(prepared).await.unwrap();
     }
 
     async fn open(&self, open: &SessionOpen) -> Result<Client, Error> {
-        let socket = self.0.open_session(self.1.id, Some(self.1.clone()), open);
+        let socket = self
+            .0
+            .open_session(self.1.assignment.id, Some(self.1), open);
         let mut client = Client {
             socket: socket.await?,
             buffer: BytesMut::new(),
@@ -155,7 +156,7 @@ impl Client {
     }
 }
 
-/// What holds for both kinds of frontend. Stops the frontend.
+/// Checks the behaviour that both kinds of frontend share, and stops the frontend.
 async fn check_commands(frontend: &Frontend<'_>) {
     frontend
         .check(command(&["missing"]), 127, "\"missing\" not found")
@@ -207,7 +208,11 @@ async fn check_commands(frontend: &Frontend<'_>) {
 
     let mut last = frontend.start(script("echo started; read a")).await;
     last.expect("started").await;
-    frontend.0.stop(frontend.1.id, DEADLINE).await.unwrap();
+    frontend
+        .0
+        .stop(frontend.1.assignment.id, DEADLINE)
+        .await
+        .unwrap();
     last.finish(137, "").await;
     frontend
         .check(command(&["true"]), 125, "the frontend has exited")
@@ -215,42 +220,44 @@ async fn check_commands(frontend: &Frontend<'_>) {
 }
 
 /// `spec` makes a frontend from a script.
-async fn check_jobs(runtime: &ProcessRuntime, spec: impl Fn(u64, &str) -> FrontendSpec) {
+async fn check_jobs(runtime: &Runtime, spec: impl Fn(u64, &str) -> Launch) {
     let mut exits = runtime.exits().await.unwrap();
     let attach = async |id, script, terminal| {
-        let job = Some(JobSession {
+        let mut spec = spec(id, script);
+        spec.assignment.job = Some(AssignedJob {
             terminal,
             attached: true,
+            ..AssignedJob::default()
         });
-        let spec = FrontendSpec {
-            job,
-            ..spec(id, script)
-        };
         let frontend = Frontend(runtime, &spec);
         frontend.launch().await;
         frontend
             .check(command(&["echo", "exec"]), 0, "exec\n")
             .await;
         let open = new_session(Mode::Attach(SessionMarker {}));
-        (spec.id, frontend.open(&open).await.unwrap())
+        (spec.assignment.id, frontend.open(&open).await.unwrap())
     };
 
     let (_, mut piped) = attach(11, "cat; exit 3", None).await;
     piped.write("input\n", true).await;
     piped.finish(3, "input\n").await;
-    let exit = exits.recv().await.unwrap().exit;
-    assert_eq!(exit.status, ExitStatus::Code(3));
-    assert!(exit.last_lines.contains(&"input".into()), "{exit:?}");
+    let exit = exits.recv().await.unwrap().1;
+    assert_eq!(exit.status(), ExitStatus::Code(3));
+    assert!(exit.output.contains(&"input".into()), "{exit:?}");
 
-    let (_, interactive) = attach(12, TERMINAL_SCRIPT, Some(SIZE)).await;
+    let terminal = Terminal {
+        rows: SIZE.rows,
+        columns: SIZE.columns,
+    };
+    let (_, interactive) = attach(12, TERMINAL_SCRIPT, Some(terminal)).await;
     interactive.check_terminal().await;
 
     let (id, _) = attach(13, "exec cat", None).await;
     let exit = runtime.stop(id, DEADLINE).await.unwrap();
-    assert_eq!(exit.status, ExitStatus::Signal(15));
+    assert_eq!(exit.status(), ExitStatus::Signal(15));
 }
 
-/// Prints what a command must have in common with its frontend.
+/// Prints the properties that a command must share with its frontend.
 const IDENTITY: &str = "(id; pwd; echo $PORT $HOME; ulimit -n; cat /proc/self/cgroup
     grep -E '^(Cap|Seccomp|NoNewPrivs)' /proc/self/status
     for ns in mnt net pid user; do readlink /proc/self/ns/$ns; done)";
@@ -306,7 +313,7 @@ async fn sessions_of_plain_processes() {
     }]) {
         assert!(matches!(frontend.open(open).await, Err(Error::Invalid(_))));
     }
-    // What a power cut leaves of a session.
+    // The remains of a session after a power failure.
     let retry = new_session(Mode::Start(command(&["true"])));
     let directory = format!("node/worker/sessions/x-{}", retry.id);
     fs::create_dir(node.dir.path().join(directory)).unwrap();
@@ -325,7 +332,7 @@ async fn running_and_ended_sessions_are_limited() {
     }
     let node = crate::Node::start().await;
     let mut spec = crate::spec(1, crate::line("sleep 600"), node.code(&[]));
-    spec.limits = Default::default();
+    spec.assignment.limits = Default::default();
     let frontend = Frontend(&node.runtime, &spec);
     frontend.launch().await;
     let mut clients = Vec::new();
@@ -338,14 +345,14 @@ async fn running_and_ended_sessions_are_limited() {
         client.finish(0, "").await;
     }
     eventually("only the frontend runs", async || {
-        let all = node.holder.list().await.unwrap();
+        let all = node.supervisor.list().await.unwrap();
         (all.iter().filter(|process| process.is_alive()).count() == 1).then_some(())
     })
     .await;
     frontend.open(&extra).await.unwrap().finish(0, "").await;
     let directories = fs::read_dir(node.dir.path().join("node/worker/sessions"));
     assert_eq!(directories.unwrap().count(), 64 + 1);
-    assert_eq!(node.holder.list().await.unwrap().len(), 64 + 2);
+    assert_eq!(node.supervisor.list().await.unwrap().len(), 64 + 2);
     node.finish().await;
 }
 
@@ -356,17 +363,18 @@ async fn a_new_agent_does_not_reuse_the_uid_of_a_job() {
         return eprintln!("SKIPPED: separate uids need root");
     }
     let agent = async || {
-        let (holder, data_dir) = (node.holder.clone(), node.dir.path().join("node"));
-        ProcessRuntime::new(holder, data_dir, 799_999..800_000, settings())
+        let (supervisor, data_dir) = (node.supervisor.clone(), node.dir.path().join("node"));
+        Runtime::new(supervisor, data_dir, 799_999..800_000, settings())
             .await
             .unwrap()
     };
-    let job = |id| FrontendSpec {
-        job: Some(JobSession::default()),
-        ..crate::spec(id, crate::line("sleep 600"), node.code(&[]))
+    let job = |id| {
+        let mut spec = crate::spec(id, crate::line("sleep 600"), node.code(&[]));
+        spec.assignment.job = Some(AssignedJob::default());
+        spec
     };
     Frontend(&agent().await, &job(1)).launch().await;
-    let error = agent().await.prepare(job(2)).await.unwrap_err();
+    let error = agent().await.prepare(&job(2)).unwrap_err();
     assert!(error.to_string().contains("are in use"), "{error}");
     node.finish().await;
 }
@@ -378,7 +386,9 @@ async fn sessions_of_containers() {
     };
     let main = format!("{}; exec sleep 600", record_identity());
     let mut spec = node.spec(&main, |c| c.config.user = "app".into());
-    spec.env.insert("TMPDIR".into(), "/dev/shm".into());
+    spec.assignment
+        .variables
+        .insert("TMPDIR".into(), "/dev/shm".into());
     let frontend = Frontend(&node.runtime, &spec);
     frontend.launch().await;
     check_identity(&frontend).await;
@@ -387,14 +397,14 @@ async fn sessions_of_containers() {
 }
 
 #[tokio::test]
-async fn sessions_survive_the_holder_and_start_once() {
+async fn sessions_survive_the_supervisor_and_start_once() {
     let Some(mut node) = Node::start().await else {
         return;
     };
     let mut spec = node.spec("read a; exit 9", |_| {});
-    spec.job = Some(JobSession {
-        terminal: None,
+    spec.assignment.job = Some(AssignedJob {
         attached: true,
+        ..AssignedJob::default()
     });
     let pid = node.launch(spec.clone()).await.pid.unwrap();
     let start = new_session(Mode::Start(script(
@@ -405,8 +415,8 @@ async fn sessions_survive_the_holder_and_start_once() {
     let mut job = frontend.open(&attach).await.unwrap();
     frontend.open(&start).await.unwrap().receive().await;
 
-    kill(node.holder_pid, Signal::KILL);
-    wait_for_exit(node.holder_pid).await;
+    kill(node.supervisor_pid, Signal::KILL);
+    wait_for_exit(node.supervisor_pid).await;
     node.restart_agent().await;
     let mut retry = Frontend(&node.runtime, &spec).open(&start).await.unwrap();
     retry.write("\n", false).await;
@@ -414,21 +424,26 @@ async fn sessions_survive_the_holder_and_start_once() {
     eventually("a late retry is refused", async || {
         let late = node
             .runtime
-            .open_session(spec.id, Some(spec.clone()), &start);
+            .open_session(spec.assignment.id, Some(&spec), &start);
         matches!(late.await, Err(Error::Ended)).then_some(())
     })
     .await;
 
-    kill(node.holder_pid, Signal::KILL);
-    wait_for_exit(node.holder_pid).await;
+    kill(node.supervisor_pid, Signal::KILL);
+    wait_for_exit(node.supervisor_pid).await;
     job.write("\n", false).await;
     job.finish(9, "").await;
     wait_for_exit(pid).await;
     node.restart_agent().await;
-    assert_eq!(node.exit(spec.id).await.status, ExitStatus::Code(9));
-    let directory = node.data_dir.join(format!("worker/sessions/f-{}", spec.id));
+    assert_eq!(
+        node.exit(spec.assignment.id).await.status(),
+        ExitStatus::Code(9)
+    );
+    let directory = node
+        .data_dir
+        .join(format!("worker/sessions/f-{}", spec.assignment.id));
     assert_eq!(directory.metadata().unwrap().mode() & 0o777, 0o700);
-    node.runtime.remove(spec.id).await.unwrap();
+    node.runtime.remove(spec.assignment.id).await.unwrap();
     assert!(!directory.exists());
 }
 

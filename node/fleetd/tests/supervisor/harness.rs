@@ -1,4 +1,4 @@
-//! A holder of its own for every test, and the certainty that nothing of it stays.
+//! Starts a supervisor for each test and checks that it leaves nothing behind.
 
 use std::{
     fs,
@@ -8,15 +8,16 @@ use std::{
 };
 
 use fleet_supervisor::{
-    Capabilities, Client, EventKind, ProcessEvent, ProcessId, ProcessInfo, ProcessSpec,
+    Capabilities, Client, Error, EventKind, ProcessEvent, ProcessId, ProcessInfo, ProcessSpec,
+    Refusal,
 };
 use tempfile::TempDir;
 use tokio::sync::mpsc::Receiver;
 
-/// Nothing here takes this long on a machine that works.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// The limit for anything that a test waits for.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) struct Holder {
+pub(crate) struct Supervisor {
     pub(crate) dir: TempDir,
     pub(crate) client: Client,
     pub(crate) pid: u32,
@@ -24,7 +25,7 @@ pub(crate) struct Holder {
     pub(crate) finished: bool,
 }
 
-impl Holder {
+impl Supervisor {
     pub(crate) async fn start() -> Self {
         Self::start_from(exe()).await
     }
@@ -42,23 +43,23 @@ impl Holder {
         }
     }
 
-    /// Kills the holder alone, as a crash would, and waits until it is gone.
+    /// Kills only the supervisor and waits until it has exited.
     pub(crate) async fn crash(&mut self) {
         let before = self.pid;
         kill(before, "KILL");
-        eventually("holder is gone", || !is_alive(before)).await;
+        eventually("supervisor is gone", || !is_alive(before)).await;
     }
 
-    /// Lets the client find (and so start) the next holder.
+    /// Makes the client start the next supervisor.
     pub(crate) async fn recover(&mut self) {
         self.pid = self.client.ping().await.unwrap().pid;
     }
 
-    /// Ends everything and checks that nothing is left: no process, no zombie, no cgroup.
+    /// Shuts down and checks that the supervisor and its cgroups are gone.
     pub(crate) async fn finish(mut self) {
         self.client.shutdown_all(Duration::ZERO).await.unwrap();
         let pid = self.pid;
-        eventually("holder has ended", || !is_alive(pid)).await;
+        eventually("supervisor has ended", || !is_alive(pid)).await;
         assert_eq!(
             cgroups_of(self.dir.path()),
             Vec::<PathBuf>::new(),
@@ -68,10 +69,10 @@ impl Holder {
     }
 }
 
-impl Drop for Holder {
-    /// A test that failed must not leave its processes behind either: SIGTERM ends all. The holder
-    /// that runs now may be one this test has not met yet, so its lock file is asked; and if none
-    /// runs, one is started to do it.
+impl Drop for Supervisor {
+    /// Stops the processes of a failed test by sending SIGTERM to the supervisor. Its pid comes
+    /// from the lock file, because it may have been restarted. If none is running, one is started
+    /// for this.
     fn drop(&mut self) {
         if !self.finished {
             if !is_alive(self.pid) {
@@ -82,7 +83,7 @@ impl Drop for Holder {
                         .spawn(),
                 );
             }
-            let holder = || {
+            let supervisor = || {
                 fs::read_to_string(self.dir.path().join("run/holder.lock"))
                     .ok()?
                     .trim()
@@ -90,8 +91,8 @@ impl Drop for Holder {
                     .ok()
             };
             let began = Instant::now();
-            while began.elapsed() < PATIENCE {
-                match holder().filter(|pid| is_alive(*pid)) {
+            while began.elapsed() < TIMEOUT {
+                match supervisor().filter(|pid| is_alive(*pid)) {
                     Some(pid) => return kill(pid, "TERM"),
                     None => std::thread::yield_now(),
                 }
@@ -108,7 +109,7 @@ pub(crate) fn id(name: &str) -> ProcessId {
     ProcessId::parse(name).unwrap()
 }
 
-/// A process that runs a shell script.
+/// Returns the spec of a process that runs a shell script.
 pub(crate) fn sh(name: &str, script: &str) -> ProcessSpec {
     let argv = ["/bin/sh", "-c", script].map(Into::into).to_vec();
     let mut spec = ProcessSpec::new(id(name), argv);
@@ -125,15 +126,15 @@ pub(crate) async fn event(
 ) -> ProcessEvent {
     let next = async {
         loop {
-            let event = events.recv().await.expect("events end");
+            let event = events.recv().await.expect("the event stream ended");
             if event.process.id == id(name) && wanted(event.kind) {
                 return event;
             }
         }
     };
-    tokio::time::timeout(PATIENCE, next)
+    tokio::time::timeout(TIMEOUT, next)
         .await
-        .expect("no such event")
+        .expect("timed out waiting for an event")
 }
 
 pub(crate) async fn exited(events: &mut Receiver<ProcessEvent>, name: &str) -> ProcessInfo {
@@ -142,48 +143,48 @@ pub(crate) async fn exited(events: &mut Receiver<ProcessEvent>, name: &str) -> P
         .process
 }
 
-/// Runs a process to its end.
-pub(crate) async fn run(holder: &Holder, spec: ProcessSpec) -> ProcessInfo {
+/// Runs a process to completion.
+pub(crate) async fn run(supervisor: &Supervisor, spec: ProcessSpec) -> ProcessInfo {
     let name = spec.id.to_string();
-    let mut events = holder.client.events().await.unwrap();
-    holder.client.start(spec).await.unwrap();
+    let mut events = supervisor.client.events().await.unwrap();
+    supervisor.client.start(spec).await.unwrap();
     exited(&mut events, &name).await
 }
 
-pub(crate) async fn info(holder: &Holder, name: &str) -> ProcessInfo {
-    let list = holder.client.list().await.unwrap();
+pub(crate) async fn info(supervisor: &Supervisor, name: &str) -> ProcessInfo {
+    let list = supervisor.client.list().await.unwrap();
     list.into_iter()
         .find(|process| process.id == id(name))
         .expect("process is listed")
 }
 
-/// The pause between two looks of whoever polls.
-pub(crate) async fn look_again() {
+/// Sleeps between two polls.
+pub(crate) async fn poll_delay() {
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
-/// Waits for a condition without knowing how long it takes.
+/// Waits until `condition` is true.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
     while !condition() {
-        assert!(began.elapsed() < PATIENCE, "never: {what}");
-        look_again().await;
+        assert!(began.elapsed() < TIMEOUT, "timed out: {what}");
+        poll_delay().await;
     }
 }
 
-/// Waits until the log of a process holds a line with this text, and returns what follows it.
-pub(crate) async fn printed(holder: &Holder, name: &str, text: &str) -> String {
+/// Waits until the log of a process has a line with this text, and returns the rest of the line.
+pub(crate) async fn printed(supervisor: &Supervisor, name: &str, text: &str) -> String {
     let began = Instant::now();
     loop {
-        let lines = holder.client.tail(&id(name), 100).await.unwrap();
+        let lines = supervisor.client.tail(&id(name), 100).await.unwrap();
         if let Some(after) = lines.iter().find_map(|line| line.split_once(text)) {
             return after.1.trim().to_owned();
         }
         assert!(
-            began.elapsed() < PATIENCE,
+            began.elapsed() < TIMEOUT,
             "{name} never printed {text:?}: {lines:?}"
         );
-        look_again().await;
+        poll_delay().await;
     }
 }
 
@@ -194,18 +195,18 @@ pub(crate) fn kill(pid: u32, signal: &str) {
     drop(status);
 }
 
-/// Runs, and is no zombie.
+/// Returns whether the process exists and is not a zombie.
 pub(crate) fn is_alive(pid: u32) -> bool {
     state(pid).is_some_and(|state| state != 'Z' && state != 'X')
 }
 
-/// One letter of `/proc/<pid>/stat`; `None` when there is no such process.
+/// Returns the state letter from `/proc/<pid>/stat`, or `None` if the process does not exist.
 pub(crate) fn state(pid: u32) -> Option<char> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat[stat.rfind(')')? + 1..].trim().chars().next()
 }
 
-/// The children of a process that have ended and were not reaped.
+/// Returns the children of `parent` that have exited and were not reaped.
 pub(crate) fn zombies_of(parent: u32) -> Vec<u32> {
     let all = fs::read_dir("/proc").unwrap().flatten();
     let all = all.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
@@ -223,7 +224,7 @@ pub(crate) fn zombies_of(parent: u32) -> Vec<u32> {
     .collect()
 }
 
-/// Directories of cgroups that belong to the node of this data directory.
+/// Returns the cgroup directories of the node with this data directory.
 pub(crate) fn cgroups_of(data_dir: &Path) -> Vec<PathBuf> {
     use sha2::{Digest as _, Sha256};
     let data_dir = data_dir.canonicalize().unwrap();
@@ -247,7 +248,15 @@ pub(crate) fn cgroups_of(data_dir: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Says why a test does less here.
+/// Returns the errno of a failed spawn.
+pub(crate) fn spawn_errno(error: &Error) -> Option<i32> {
+    match error {
+        Error::Refused(refused) if refused.kind == Refusal::Spawn => refused.errno,
+        _ => None,
+    }
+}
+
+/// Prints why part of a test is skipped.
 pub(crate) fn skip(why: &str) {
     eprintln!("skipped: {why}");
 }

@@ -2,10 +2,10 @@
 
 use std::{fs, process::Command};
 
-use fleet_supervisor::{Cgroups, Client, ExitStatus, Refusal, Restart};
+use fleet_supervisor::{Cgroups, Client, ExitStatus, Restart};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
-use super::harness::{Holder, cgroups_of, exe, id, run, sh, skip};
+use super::harness::{Supervisor, cgroups_of, exe, id, run, sh, skip, spawn_errno};
 
 /// Runs `test` on a new thread for which, as for its children, `call` fails with `errno`.
 fn without_call(call: libc::c_long, errno: i32, test: impl AsyncFnOnce() + Send + 'static) {
@@ -26,15 +26,19 @@ fn without_call(call: libc::c_long, errno: i32, test: impl AsyncFnOnce() + Send 
 #[test]
 fn a_process_starts_in_its_cgroup_without_clone3() {
     without_call(libc::SYS_clone3, libc::ENOSYS, async || {
-        let holder = Holder::start().await;
-        let process = run(&holder, sh("f-1", "grep ^0:: /proc/self/cgroup; exit 7")).await;
+        let supervisor = Supervisor::start().await;
+        let process = run(
+            &supervisor,
+            sh("f-1", "grep ^0:: /proc/self/cgroup; exit 7"),
+        )
+        .await;
         let exit = process.exit.unwrap();
-        assert_eq!(exit.status, ExitStatus::Code(7));
-        match holder.capabilities.cgroups {
+        assert_eq!(exit.status(), ExitStatus::Code(7));
+        match supervisor.capabilities.cgroups {
             Cgroups::None => skip("no cgroups"),
-            _ => assert!(exit.last_lines[0].ends_with("/f-1"), "{exit:?}"),
+            _ => assert!(exit.output[0].ends_with("/f-1"), "{exit:?}"),
         }
-        holder.finish().await;
+        supervisor.finish().await;
     });
 }
 
@@ -59,50 +63,54 @@ async fn the_hard_limit_of_descriptors_is_used_except_for_a_reserve() {
     let mut write = Command::new("/bin/sh");
     write.args(["-c", r#"echo "$0" > "$1" && chmod +x "$1""#, &script]);
     assert!(write.arg(&wrapper).status().unwrap().success());
-    let holder = Holder::start_from(&wrapper).await;
+    let supervisor = Supervisor::start_from(&wrapper).await;
     let frontend = |number: u32| sh(&format!("f-{number}"), "exec sleep 1000");
     for number in 0..40 {
-        holder.client.start(frontend(number)).await.unwrap();
+        supervisor.client.start(frontend(number)).await.unwrap();
     }
-    let error = holder.client.start(frontend(40)).await.unwrap_err();
+    let error = supervisor.client.start(frontend(40)).await.unwrap_err();
     let errno = Some(libc::EMFILE);
-    assert_eq!(error.refusal(), Some(Refusal::Spawn { errno }));
+    assert_eq!(spawn_errno(&error), errno);
     assert!(error.to_string().contains("328 open files"), "{error}");
 
-    holder.client.kill(&id("f-0")).await.unwrap();
-    holder.client.forget(&id("f-0")).await.unwrap();
-    holder.client.start(frontend(40)).await.unwrap();
+    supervisor.client.kill(&id("f-0")).await.unwrap();
+    supervisor.client.forget(&id("f-0")).await.unwrap();
+    supervisor.client.start(frontend(40)).await.unwrap();
     let mut ingress = sh("ingress", "exec sleep 1000");
     ingress.restart = Restart::Always;
-    holder.client.start(ingress).await.unwrap();
-    holder.finish().await;
+    supervisor.client.start(ingress).await.unwrap();
+    supervisor.finish().await;
 }
 
 #[tokio::test]
 async fn a_limit_of_the_kernel_fails_the_start_with_a_remedy() {
-    let holder = Holder::start().await;
-    let cgroups = cgroups_of(holder.dir.path());
+    let supervisor = Supervisor::start().await;
+    let cgroups = cgroups_of(supervisor.dir.path());
     let mut limits = cgroups.iter().map(|dir| dir.join("cgroup.max.descendants"));
     if let Some(limit) = limits.find(|file| file.exists()) {
         fs::write(limit, "0").unwrap();
-        let error = holder.client.start(sh("f-1", "true")).await.unwrap_err();
+        let error = supervisor
+            .client
+            .start(sh("f-1", "true"))
+            .await
+            .unwrap_err();
         let errno = Some(libc::EAGAIN);
-        assert_eq!(error.refusal(), Some(Refusal::Spawn { errno }));
+        assert_eq!(spawn_errno(&error), errno);
         assert!(error.to_string().contains("process limit"), "{error}");
     } else {
         skip("no cgroup at the top of the hierarchy");
     }
-    holder.finish().await;
+    supervisor.finish().await;
 }
 
 #[tokio::test]
 async fn variables_that_are_too_long_for_the_kernel_or_the_socket_are_refused() {
-    let holder = Holder::start().await;
+    let supervisor = Supervisor::start().await;
     for bytes in [3 << 20, 33 << 20] {
         let mut spec = sh("f-1", "true");
         spec.env.insert("LARGE".into(), "x".repeat(bytes));
-        let error = holder.client.start(spec).await.unwrap_err();
+        let error = supervisor.client.start(spec).await.unwrap_err();
         assert!(error.to_string().contains("are too long"), "{error}");
     }
-    holder.finish().await;
+    supervisor.finish().await;
 }

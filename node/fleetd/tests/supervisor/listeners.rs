@@ -1,4 +1,4 @@
-//! Listening sockets: handed over without a refused connection.
+//! Listening sockets pass to a new process without a refused connection.
 
 use std::{
     io::Read as _,
@@ -14,11 +14,12 @@ use std::{
 use fleet_supervisor::{Phase, ProcessInfo, ProcessSpec, Refusal, Restart};
 
 use super::harness::{
-    Holder, PATIENCE, eventually, id, info, is_alive, kill, look_again, printed, sh,
+    Supervisor, TIMEOUT, eventually, id, info, is_alive, kill, poll_delay, printed, sh,
 };
 
-/// Answers every connection on descriptor 3 with its name; ends on SIGTERM after the connection it
-/// is serving. In perl, because that is part of every Debian, and a shell cannot accept.
+/// Responds to every connection on descriptor 3 with its name, and exits on SIGTERM after the
+/// current connection. It uses Perl, which every Debian system has, because a shell cannot accept
+/// connections.
 const SERVER: &str = r#"
     use strict; use Socket;
     my $stop = 0; $SIG{TERM} = sub { $stop = 1 };
@@ -49,15 +50,15 @@ fn any() -> SocketAddr {
     "127.0.0.1:0".parse().unwrap()
 }
 
-fn ask(address: SocketAddr) -> std::io::Result<String> {
+fn request(address: SocketAddr) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
     Ok(answer)
 }
 
-/// Connects without pause until it is ended.
+/// Connects repeatedly until it is stopped.
 struct Load {
     stop: Arc<AtomicBool>,
     answered: Arc<AtomicUsize>,
@@ -74,7 +75,7 @@ impl Load {
         let thread = std::thread::spawn(move || {
             let mut answers = Vec::new();
             while !stopped.load(Ordering::Relaxed) {
-                answers.push(ask(address));
+                answers.push(request(address));
                 count.fetch_add(1, Ordering::Relaxed);
             }
             answers
@@ -86,17 +87,18 @@ impl Load {
         }
     }
 
-    /// Waits for more answers than there are now.
-    async fn goes_on(&self) {
+    /// Waits for 20 more responses.
+    async fn wait_for_progress(&self) {
         let enough = self.answered.load(Ordering::Relaxed) + 20;
-        eventually("load goes on", || {
+        eventually("more responses arrive", || {
             self.answered.load(Ordering::Relaxed) >= enough
         })
         .await;
     }
 
-    /// Ends it; every connection must have been answered, by both.
-    fn end(self) {
+    /// Stops the load and checks that every connection got a response and that both servers
+    /// responded.
+    fn stop(self) {
         self.stop.store(true, Ordering::Relaxed);
         let answers = self.thread.join().unwrap();
         let names = ["ingress-1", "ingress-2"];
@@ -123,33 +125,33 @@ impl Load {
 
 #[tokio::test]
 async fn a_replacement_takes_over_without_a_failed_connection() {
-    let holder = Holder::start().await;
-    let address = holder.client.listen("http", any()).await.unwrap();
-    let old = holder.client.start(server("ingress-1")).await.unwrap();
+    let supervisor = Supervisor::start().await;
+    let address = supervisor.client.listen("http", any()).await.unwrap();
+    let old = supervisor.client.start(server("ingress-1")).await.unwrap();
     let load = Load::on(address);
-    load.goes_on().await;
+    load.wait_for_progress().await;
 
-    let new = holder
+    let new = supervisor
         .client
         .replace(&id("ingress-1"), server("ingress-2"))
         .await
         .unwrap();
     assert!(new.ready);
     eventually("the old one has ended", || !is_alive(old.pid.unwrap())).await;
-    load.goes_on().await;
-    load.end();
-    holder.finish().await;
+    load.wait_for_progress().await;
+    load.stop();
+    supervisor.finish().await;
 }
 
 #[tokio::test]
 async fn a_replacement_that_fails_leaves_the_old_one_in_place() {
-    let holder = Holder::start().await;
-    let address = holder.client.listen("http", any()).await.unwrap();
-    let old = holder.client.start(server("ingress-1")).await.unwrap();
+    let supervisor = Supervisor::start().await;
+    let address = supervisor.client.listen("http", any()).await.unwrap();
+    let old = supervisor.client.start(server("ingress-1")).await.unwrap();
 
     let mut dies = server("ingress-2");
     dies.argv = ["/bin/sh", "-c", "exit 4"].map(Into::into).to_vec();
-    let error = holder
+    let error = supervisor
         .client
         .replace(&id("ingress-1"), dies)
         .await
@@ -158,7 +160,7 @@ async fn a_replacement_that_fails_leaves_the_old_one_in_place() {
     assert!(
         error
             .to_string()
-            .contains("exited with code 4 before it was ready"),
+            .contains("exited with status 4 before it was ready"),
         "{error}"
     );
 
@@ -167,7 +169,7 @@ async fn a_replacement_that_fails_leaves_the_old_one_in_place() {
         .map(Into::into)
         .to_vec();
     hangs.ready_within = Duration::from_millis(200);
-    let error = holder
+    let error = supervisor
         .client
         .replace(&id("ingress-1"), hangs)
         .await
@@ -176,46 +178,43 @@ async fn a_replacement_that_fails_leaves_the_old_one_in_place() {
 
     let mut missing = server("ingress-4");
     missing.argv = vec!["/no/such/program".into()];
-    let error = holder
+    let error = supervisor
         .client
         .replace(&id("ingress-1"), missing)
         .await
         .unwrap_err();
-    assert!(
-        matches!(error.refusal(), Some(Refusal::Spawn { .. })),
-        "{error}"
-    );
+    assert_eq!(error.refusal(), Some(Refusal::Spawn), "{error}");
 
-    let still = info(&holder, "ingress-1").await;
+    let still = info(&supervisor, "ingress-1").await;
     assert_eq!((still.pid, still.phase), (old.pid, Phase::Running));
-    assert_eq!(ask(address).unwrap(), "ingress-1");
-    holder.finish().await;
+    assert_eq!(request(address).unwrap(), "ingress-1");
+    supervisor.finish().await;
 }
 
 #[tokio::test]
-async fn who_replaces_a_replacement_that_is_not_ready_takes_over_from_the_first() {
-    let holder = Holder::start().await;
-    let address = holder.client.listen("http", any()).await.unwrap();
-    let first = holder.client.start(server("ingress-1")).await.unwrap();
-    replace_twice(&holder, first, ["ingress-2", "ingress-3"], PATIENCE).await;
-    assert_eq!(ask(address).unwrap(), "ingress-3");
-    // The same where the one between gives up before the last is ready.
-    let third = info(&holder, "ingress-3").await;
-    let soon = Duration::from_secs(10);
-    replace_twice(&holder, third, ["ingress-4", "ingress-5"], soon).await;
-    assert_eq!(ask(address).unwrap(), "ingress-5");
-    holder.finish().await;
+async fn replacing_an_unready_replacement_stops_the_original() {
+    let supervisor = Supervisor::start().await;
+    let address = supervisor.client.listen("http", any()).await.unwrap();
+    let first = supervisor.client.start(server("ingress-1")).await.unwrap();
+    replace_twice(&supervisor, first, ["ingress-2", "ingress-3"], TIMEOUT).await;
+    assert_eq!(request(address).unwrap(), "ingress-3");
+    // The same, but the second process times out before the third is ready.
+    let third = info(&supervisor, "ingress-3").await;
+    let short = Duration::from_secs(10);
+    replace_twice(&supervisor, third, ["ingress-4", "ingress-5"], short).await;
+    assert_eq!(request(address).unwrap(), "ingress-5");
+    supervisor.finish().await;
 }
 
-/// Replaces `old` by one that is never ready `within` its time, and that by one that is when the first has failed
-/// or need not be waited for.
+/// Replaces `old` with `never`, which does not become ready, and `never` with `last`. If `within`
+/// is short, `last` becomes ready only after `never` has timed out.
 async fn replace_twice(
-    holder: &Holder,
+    supervisor: &Supervisor,
     old: ProcessInfo,
     [never, last]: [&str; 2],
     within: Duration,
 ) {
-    let fails_first = within < PATIENCE;
+    let fails_first = within < TIMEOUT;
     let directory = tempfile::tempdir().unwrap();
     let go = directory.path().join("go");
     let mut hangs = server(never);
@@ -227,27 +226,27 @@ async fn replace_twice(
     next.env.insert("GO".into(), go.display().to_string());
     next.env.insert("SERVER".into(), SERVER.into());
 
-    let first = holder.client.replace(&old.id, hangs);
+    let first = supervisor.client.replace(&old.id, hangs);
     let second = async {
-        while !holder
+        while !supervisor
             .client
             .list()
             .await
             .unwrap()
             .iter()
-            .any(|held| held.id == id(never))
+            .any(|process| process.id == id(never))
         {
-            look_again().await;
+            poll_delay().await;
         }
-        holder.client.replace(&id(never), next).await
+        supervisor.client.replace(&id(never), next).await
     };
-    let go_on = || std::fs::write(&go, "").unwrap();
+    let release = || std::fs::write(&go, "").unwrap();
     if !fails_first {
-        go_on();
+        release();
     }
     let first = async {
         first.await.unwrap_err();
-        go_on();
+        release();
     };
     let ((), second) = tokio::join!(first, second);
     assert!(second.unwrap().ready);
@@ -255,81 +254,92 @@ async fn replace_twice(
 }
 
 #[tokio::test]
-async fn who_was_replaced_has_longer_than_who_is_stopped() {
-    let mut holder = Holder::start().await;
-    let stubborn = |name| {
+async fn a_replaced_process_has_a_longer_grace_period_than_a_stopped_one() {
+    let mut supervisor = Supervisor::start().await;
+    let ignores_sigterm = |name| {
         let script = "trap '' TERM; trap 'echo retired' USR1; echo up; while :; do sleep 0.1; done";
         let mut spec = sh(name, script);
         spec.stop_grace = Duration::from_millis(200);
         spec.retire_grace = Some(Duration::from_secs(600));
         spec
     };
-    let old = holder.client.start(stubborn("ingress-1")).await.unwrap();
-    printed(&holder, "ingress-1", "up").await;
-    let new = stubborn("ingress-2");
-    let new = holder.client.replace(&old.id, new).await.unwrap();
-    printed(&holder, "ingress-2", "up").await;
-    printed(&holder, "ingress-1", "retired").await;
-    // Neither the next holder is in a hurry,
-    holder.crash().await;
-    holder.recover().await;
+    let old = supervisor
+        .client
+        .start(ignores_sigterm("ingress-1"))
+        .await
+        .unwrap();
+    printed(&supervisor, "ingress-1", "up").await;
+    let new = ignores_sigterm("ingress-2");
+    let new = supervisor.client.replace(&old.id, new).await.unwrap();
+    printed(&supervisor, "ingress-2", "up").await;
+    printed(&supervisor, "ingress-1", "retired").await;
+    // The next supervisor keeps the long grace period.
+    supervisor.crash().await;
+    supervisor.recover().await;
     let since = Instant::now();
     while since.elapsed() < Duration::from_secs(1) {
-        assert_eq!(info(&holder, "ingress-1").await.phase, Phase::Stopping);
-        look_again().await;
+        assert_eq!(info(&supervisor, "ingress-1").await.phase, Phase::Stopping);
+        poll_delay().await;
     }
-    // unless everything shall end.
-    kill(holder.pid, "TERM");
+    // A shutdown uses the short one.
+    kill(supervisor.pid, "TERM");
     let gone = |process: &ProcessInfo| !is_alive(process.pid.unwrap());
     eventually("all have ended", || gone(&old) && gone(&new)).await;
-    eventually("the holder has ended", || !is_alive(holder.pid)).await;
-    holder.finished = true;
+    eventually("the supervisor has ended", || !is_alive(supervisor.pid)).await;
+    supervisor.finished = true;
 }
 
 #[tokio::test]
-async fn connections_wait_while_nobody_serves() {
-    let holder = Holder::start().await;
-    let address = holder.client.listen("http", any()).await.unwrap();
-    let waiting = std::thread::spawn(move || ask(address));
-    holder.client.start(server("ingress-1")).await.unwrap();
+async fn connections_wait_until_a_process_accepts_them() {
+    let supervisor = Supervisor::start().await;
+    let address = supervisor.client.listen("http", any()).await.unwrap();
+    let waiting = std::thread::spawn(move || request(address));
+    supervisor.client.start(server("ingress-1")).await.unwrap();
     assert_eq!(waiting.join().unwrap().unwrap(), "ingress-1");
-    holder.finish().await;
+    supervisor.finish().await;
 }
 
 #[tokio::test]
 async fn sockets_are_recovered_from_the_process_that_has_them() {
-    let mut holder = Holder::start().await;
-    let address = holder.client.listen("http", any()).await.unwrap();
-    let old = holder.client.start(server("ingress-1")).await.unwrap();
+    let mut supervisor = Supervisor::start().await;
+    let address = supervisor.client.listen("http", any()).await.unwrap();
+    let old = supervisor.client.start(server("ingress-1")).await.unwrap();
     let load = Load::on(address);
-    load.goes_on().await;
+    load.wait_for_progress().await;
 
-    holder.crash().await;
-    load.goes_on().await;
-    holder.recover().await;
-    assert_eq!(holder.client.listen("http", any()).await.unwrap(), address);
-    holder
+    supervisor.crash().await;
+    load.wait_for_progress().await;
+    supervisor.recover().await;
+    assert_eq!(
+        supervisor.client.listen("http", any()).await.unwrap(),
+        address
+    );
+    supervisor
         .client
         .replace(&id("ingress-1"), server("ingress-2"))
         .await
         .unwrap();
     eventually("the old one has ended", || !is_alive(old.pid.unwrap())).await;
-    load.goes_on().await;
-    load.end();
-    holder.finish().await;
+    load.wait_for_progress().await;
+    load.stop();
+    supervisor.finish().await;
 }
 
 #[tokio::test]
 async fn a_listener_that_does_not_exist_or_cannot_be_bound_is_refused() {
-    let holder = Holder::start().await;
-    let error = holder.client.start(server("ingress-1")).await.unwrap_err();
+    let supervisor = Supervisor::start().await;
+    let error = supervisor
+        .client
+        .start(server("ingress-1"))
+        .await
+        .unwrap_err();
     assert_eq!(error.refusal(), Some(Refusal::Unknown), "{error}");
     let taken = std::net::TcpListener::bind(any()).unwrap();
-    let error = holder
+    let error = supervisor
         .client
         .listen("http", taken.local_addr().unwrap())
         .await
         .unwrap_err();
     assert_eq!(error.refusal(), Some(Refusal::Address), "{error}");
-    holder.finish().await;
+    supervisor.finish().await;
 }

@@ -6,19 +6,19 @@ use std::time::Duration;
 use fleet_logs::{Cursor, Filter, Line, LogName, Reader, Source, Store, Stream};
 use fleet_supervisor::{ExitStatus, write_labels};
 
-use super::harness::{Holder, eventually, id, is_alive, kill, printed, run, sh, state};
+use super::harness::{Supervisor, eventually, id, is_alive, kill, printed, run, sh, state};
 
-fn label(holder: &Holder, name: &str, app: &str) {
+fn label(supervisor: &Supervisor, name: &str, app: &str) {
     let source = Source {
         app,
         environment: "prod",
         ..Source::default()
     };
-    write_labels(&holder.dir.path().join("logs").join(name), source).unwrap();
+    write_labels(&supervisor.dir.path().join("logs").join(name), source).unwrap();
 }
 
-fn read(holder: &Holder, app: &str, mut emit: impl FnMut(Line<'_>)) {
-    let store = Store::new(&holder.dir.path().join("logs"));
+fn read(supervisor: &Supervisor, app: &str, mut emit: impl FnMut(Line<'_>)) {
+    let store = Store::new(&supervisor.dir.path().join("logs"));
     let mut reader = Reader::new(
         &store,
         &LogName::new(app, "prod").unwrap(),
@@ -31,10 +31,10 @@ fn read(holder: &Holder, app: &str, mut emit: impl FnMut(Line<'_>)) {
 }
 
 /// Waits until the log of `shop` consists of these lines.
-async fn stored(holder: &Holder, expected: &[&str]) {
+async fn stored(supervisor: &Supervisor, expected: &[&str]) {
     eventually(&format!("the log is {expected:?}"), || {
         let mut lines = Vec::new();
-        read(holder, "shop", |line| {
+        read(supervisor, "shop", |line| {
             lines.push(String::from_utf8_lossy(line.text).into_owned())
         });
         lines == expected
@@ -42,8 +42,8 @@ async fn stored(holder: &Holder, expected: &[&str]) {
     .await;
 }
 
-fn writer(holder: &Holder) -> u32 {
-    let dir = holder.dir.path().canonicalize().unwrap();
+fn writer(supervisor: &Supervisor) -> u32 {
+    let dir = supervisor.dir.path().canonicalize().unwrap();
     let command = format!("fleetd\0log-writer\0{}/logs\0", dir.display());
     let mut all = fs::read_dir("/proc").unwrap().flatten();
     let found = all.find(|entry| {
@@ -62,8 +62,8 @@ fn writer(holder: &Holder) -> u32 {
 struct Stalled(u32);
 
 impl Stalled {
-    async fn new(holder: &Holder) -> Self {
-        let stalled = Self(writer(holder));
+    async fn new(supervisor: &Supervisor) -> Self {
+        let stalled = Self(writer(supervisor));
         kill(stalled.0, "STOP");
         eventually("the writer is stopped", || state(stalled.0) == Some('T')).await;
         stalled
@@ -78,82 +78,82 @@ impl Drop for Stalled {
 
 #[tokio::test]
 async fn output_outlives_its_process_and_is_complete_after_a_shutdown() {
-    let mut holder = Holder::start().await;
-    label(&holder, "f-1", "shop");
-    let init = run(&holder, sh("f-1.init", "printf migrated >&2")).await;
-    assert_eq!(init.exit.unwrap().last_lines, ["migrated"]);
-    holder.client.forget(&id("f-1.init")).await.unwrap();
+    let mut supervisor = Supervisor::start().await;
+    label(&supervisor, "f-1", "shop");
+    let init = run(&supervisor, sh("f-1.init", "printf migrated >&2")).await;
+    assert_eq!(init.exit.unwrap().output, ["migrated"]);
+    supervisor.client.forget(&id("f-1.init")).await.unwrap();
     let script = "trap 'echo bye; exit' TERM; sleep 1000 & echo up; wait";
     let mut spec = sh("f-1", script);
     spec.stop_grace = Duration::from_secs(30);
-    holder.client.start(spec).await.unwrap();
-    stored(&holder, &["migrated", "up"]).await;
+    supervisor.client.start(spec).await.unwrap();
+    stored(&supervisor, &["migrated", "up"]).await;
 
     // A service manager signals all processes.
-    let writer = writer(&holder);
+    let writer = writer(&supervisor);
     kill(writer, "TERM");
-    kill(holder.pid, "TERM");
+    kill(supervisor.pid, "TERM");
     eventually("both have exited", || {
-        !is_alive(holder.pid) && !is_alive(writer)
+        !is_alive(supervisor.pid) && !is_alive(writer)
     })
     .await;
-    holder.finished = true;
-    stored(&holder, &["migrated", "up", "bye"]).await;
-    read(&holder, "shop", |line| match line.text {
+    supervisor.finished = true;
+    stored(&supervisor, &["migrated", "up", "bye"]).await;
+    read(&supervisor, "shop", |line| match line.text {
         b"migrated" => assert_eq!((line.source.step, line.stream), ("init", Stream::Err)),
         _ => assert_eq!((line.source.step, line.stream), ("", Stream::Out)),
     });
-    let log = fs::read_to_string(holder.dir.path().join("logs/holder.log")).unwrap();
+    let log = fs::read_to_string(supervisor.dir.path().join("logs/holder.log")).unwrap();
     assert!(!log.contains("log writer exited"), "{log}");
 }
 
 #[tokio::test]
 async fn a_running_process_is_labelled_and_logs_across_crashes() {
-    let mut holder = Holder::start().await;
-    holder
+    let mut supervisor = Supervisor::start().await;
+    supervisor
         .client
         .start(sh("f-1", "echo unlabelled; exec sleep 1000"))
         .await
         .unwrap();
-    printed(&holder, "f-1", "unlabelled").await;
-    label(&holder, "f-1", "shop");
-    let stdout = holder.dir.path().join("run/fifos/f-1~out");
+    printed(&supervisor, "f-1", "unlabelled").await;
+    label(&supervisor, "f-1", "shop");
+    let stdout = supervisor.dir.path().join("run/fifos/f-1~out");
     fs::write(&stdout, "1\n").unwrap();
-    stored(&holder, &["1"]).await;
+    stored(&supervisor, &["1"]).await;
 
-    let stalled = Stalled::new(&holder).await;
-    run(&holder, sh("f-1.post-start", "echo 2")).await;
+    let stalled = Stalled::new(&supervisor).await;
+    run(&supervisor, sh("f-1.post-start", "echo 2")).await;
     kill(stalled.0, "KILL");
     drop(stalled);
-    stored(&holder, &["1", "2"]).await;
+    stored(&supervisor, &["1", "2"]).await;
 
-    holder.crash().await;
+    supervisor.crash().await;
     fs::write(&stdout, "3\n").unwrap();
-    holder.recover().await;
-    stored(&holder, &["1", "2", "3"]).await;
-    holder.finish().await;
+    supervisor.recover().await;
+    stored(&supervisor, &["1", "2", "3"]).await;
+    supervisor.finish().await;
 }
 
 #[tokio::test]
 async fn a_stalled_disk_blocks_no_process_and_drops_only_the_flood() {
     const LINES: usize = 30_000;
-    let holder = Holder::start().await;
-    label(&holder, "f-1", "shop");
-    label(&holder, "f-2", "flood");
-    run(&holder, sh("f-1.init", "echo before")).await;
-    stored(&holder, &["before"]).await;
+    let supervisor = Supervisor::start().await;
+    label(&supervisor, "f-1", "shop");
+    label(&supervisor, "f-2", "flood");
+    run(&supervisor, sh("f-1.init", "echo before")).await;
+    stored(&supervisor, &["before"]).await;
 
-    let stalled = Stalled::new(&holder).await;
+    let stalled = Stalled::new(&supervisor).await;
     let script = format!("yes {} 2>/dev/null | head -n {LINES}", "x".repeat(999));
-    let flood = run(&holder, sh("f-2", &script)).await;
-    assert_eq!(flood.exit.unwrap().status, ExitStatus::Code(0));
-    run(&holder, sh("f-1", "echo during")).await;
+    let flood = run(&supervisor, sh("f-2", &script)).await;
+    assert_eq!(flood.exit.unwrap().status(), ExitStatus::Code(0));
+    run(&supervisor, sh("f-1", "echo during")).await;
     drop(stalled);
 
-    stored(&holder, &["before", "during"]).await;
+    stored(&supervisor, &["before", "during"]).await;
     eventually("each line is stored or counted", || {
         let (mut kept, mut dropped) = (0, 0);
-        read(&holder, "flood", |line| match line.stream {
+        read(&supervisor, "flood", |line| match line.stream {
             Stream::System => {
                 let (count, _) = str::from_utf8(line.text).unwrap().split_once(' ').unwrap();
                 dropped += count.parse::<usize>().unwrap();
@@ -163,5 +163,5 @@ async fn a_stalled_disk_blocks_no_process_and_drops_only_the_flood() {
         dropped > 0 && kept + dropped == LINES
     })
     .await;
-    holder.finish().await;
+    supervisor.finish().await;
 }

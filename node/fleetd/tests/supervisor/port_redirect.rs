@@ -5,7 +5,7 @@ use std::io::read_to_string;
 use fleet_supervisor::{ExitStatus, Landlock, PortRedirect, ProcessSpec, User};
 use tokio::net::TcpSocket;
 
-use super::harness::{Holder, info, printed, run, sh, skip};
+use super::harness::{Supervisor, info, printed, run, sh, skip};
 
 /// `bind_port` prints the port that it got, or the error, and returns the socket.
 const PRELUDE: &str = r#"
@@ -54,21 +54,23 @@ fn frontend(name: &str, host: &str, from: u16, to: u16, script: &str) -> Process
 }
 
 /// Does not skip on `port_redirect`: a program that the kernel rejects must fail the tests.
-async fn holder() -> Option<Holder> {
-    let holder = Holder::start().await;
+async fn supervisor() -> Option<Supervisor> {
+    let supervisor = Supervisor::start().await;
     let has_bpf = std::path::Path::new("/proc/sys/kernel/unprivileged_bpf_disabled").exists();
-    if has_bpf && holder.capabilities.own_uids && holder.capabilities.tree_kill {
-        assert!(holder.capabilities.port_redirect);
-        return Some(holder);
+    if has_bpf && supervisor.capabilities.own_uids && supervisor.capabilities.tree_kill {
+        assert!(supervisor.capabilities.port_redirect);
+        return Some(supervisor);
     }
     skip("needs root, cgroup v2 and BPF");
-    holder.finish().await;
+    supervisor.finish().await;
     None
 }
 
 #[tokio::test]
 async fn several_copies_bind_the_same_privileged_port() {
-    let Some(holder) = holder().await else { return };
+    let Some(supervisor) = supervisor().await else {
+        return;
+    };
     let mut copies = Vec::new();
     for (name, host) in [("f-1", "127.0.0.1"), ("f-2", "127.0.0.1"), ("f-3", "::1")] {
         let Ok((_reserved, to)) = reserve(host) else {
@@ -77,20 +79,22 @@ async fn several_copies_bind_the_same_privileged_port() {
         };
         let script = format!("accept(my $c, bind_port($from)); print $c '{name}'");
         let spec = frontend(name, host, 80, to, &script);
-        holder.client.start(spec).await.unwrap();
-        assert_eq!(printed(&holder, name, "port ").await, to.to_string());
+        supervisor.client.start(spec).await.unwrap();
+        assert_eq!(printed(&supervisor, name, "port ").await, to.to_string());
         copies.push((name, host, to));
     }
     for (name, host, port) in copies {
         let stream = std::net::TcpStream::connect((host, port)).unwrap();
         assert_eq!(read_to_string(stream).unwrap(), name);
     }
-    holder.finish().await;
+    supervisor.finish().await;
 }
 
 #[tokio::test]
 async fn other_programs_get_the_same_results_as_without_a_redirect() {
-    let Some(holder) = holder().await else { return };
+    let Some(supervisor) = supervisor().await else {
+        return;
+    };
     // No other test binds UDP ports on this address.
     let host = "127.80.0.1";
     let [(_a, from), (_b, to), (_c, other)] = [host; 3].map(|host| reserve(host).unwrap());
@@ -119,32 +123,32 @@ async fn other_programs_get_the_same_results_as_without_a_redirect() {
                 port_redirect: None,
                 ..spec("plain")
             };
-            let expected = run(&holder, plain).await.exit.unwrap().last_lines;
-            let process = run(&holder, spec("redirected")).await;
+            let expected = run(&supervisor, plain).await.exit.unwrap().output;
+            let process = run(&supervisor, spec("redirected")).await;
             let exit = process.exit.as_ref().unwrap();
             assert_eq!(
-                (exit.status, &exit.last_lines),
+                (exit.status(), &exit.output),
                 (ExitStatus::Code(0), &expected)
             );
         }
     }
-    holder.finish().await;
+    supervisor.finish().await;
 }
 
 #[tokio::test]
-async fn the_redirect_survives_the_holder() {
-    let Some(mut holder) = holder().await else {
+async fn the_redirect_survives_the_supervisor() {
+    let Some(mut supervisor) = supervisor().await else {
         return;
     };
     let (_reserved, to) = reserve("127.0.0.1").unwrap();
     let script = r#"$SIG{USR1} = sub { bind_port($from) }; print "waiting\n"; sleep 1 while 1"#;
     let spec = frontend("f-1", "127.0.0.1", 80, to, script);
-    let pid = holder.client.start(spec).await.unwrap().pid;
-    printed(&holder, "f-1", "waiting").await;
-    holder.crash().await;
-    holder.recover().await;
+    let pid = supervisor.client.start(spec).await.unwrap().pid;
+    printed(&supervisor, "f-1", "waiting").await;
+    supervisor.crash().await;
+    supervisor.recover().await;
     super::harness::kill(pid.unwrap(), "USR1");
-    assert_eq!(printed(&holder, "f-1", "port ").await, to.to_string());
-    assert_eq!(info(&holder, "f-1").await.pid, pid);
-    holder.finish().await;
+    assert_eq!(printed(&supervisor, "f-1", "port ").await, to.to_string());
+    assert_eq!(info(&supervisor, "f-1").await.pid, pid);
+    supervisor.finish().await;
 }

@@ -1,12 +1,12 @@
-//! What is taken away from a process is really gone.
+//! Tests that the restrictions of the sandbox are enforced.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 
 use fleet_supervisor::{Landlock, Limits, ProcessSpec, Sandbox, User};
 
-use super::harness::{Holder, run, sh, skip};
+use super::harness::{Supervisor, run, sh, skip};
 
-/// A frontend with everything the holder can take away, allowed to write to `dir` alone.
+/// Returns a frontend with all restrictions, which may write only to `dir`.
 fn confined(name: &str, dir: &Path, script: &str) -> ProcessSpec {
     let mut spec = sh(name, script);
     spec.user = Some(User {
@@ -31,25 +31,25 @@ fn confined(name: &str, dir: &Path, script: &str) -> ProcessSpec {
     spec
 }
 
-fn own_dir(holder: &Holder) -> std::path::PathBuf {
-    fs::set_permissions(holder.dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    let dir = holder.dir.path().join("own");
+fn own_dir(supervisor: &Supervisor) -> std::path::PathBuf {
+    fs::set_permissions(supervisor.dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    let dir = supervisor.dir.path().join("own");
     fs::create_dir(&dir).unwrap();
     std::os::unix::fs::chown(&dir, Some(700_002), Some(700_002)).unwrap();
     dir
 }
 
 #[tokio::test]
-async fn a_confined_process_has_no_rights_but_its_own() {
-    let holder = Holder::start().await;
-    if !holder.capabilities.own_uids {
+async fn a_confined_process_has_no_privileges() {
+    let supervisor = Supervisor::start().await;
+    if !supervisor.capabilities.own_uids {
         skip("giving a process another uid needs root");
-        return holder.finish().await;
+        return supervisor.finish().await;
     }
-    let dir = own_dir(&holder);
+    let dir = own_dir(&supervisor);
     let script = "id -u; id -G; ulimit -n; umask; echo mine > file && cat file; \
                   grep -E '^(NoNewPrivs|Seccomp|CapEff|CapBnd|SigIgn|SigBlk):' /proc/self/status | tr -d '\\t'; ls /proc/self/fd | wc -l";
-    let exit = run(&holder, confined("f-1", &dir, script))
+    let exit = run(&supervisor, confined("f-1", &dir, script))
         .await
         .exit
         .unwrap();
@@ -69,19 +69,19 @@ async fn a_confined_process_has_no_rights_but_its_own() {
     ]);
     // 0, 1, 2 and the directory that ls reads.
     want.extend(["Seccomp:2", "4"]);
-    assert_eq!(exit.last_lines, want);
-    holder.finish().await;
+    assert_eq!(exit.output, want);
+    supervisor.finish().await;
 }
 
 #[tokio::test]
-async fn a_confined_process_reaches_nothing_else() {
-    let holder = Holder::start().await;
-    if !holder.capabilities.own_uids || holder.capabilities.landlock_abi == 0 {
+async fn a_confined_process_cannot_access_other_files() {
+    let supervisor = Supervisor::start().await;
+    if !supervisor.capabilities.own_uids || supervisor.capabilities.landlock_abi == 0 {
         skip("needs root and a kernel with Landlock");
-        return holder.finish().await;
+        return supervisor.finish().await;
     }
-    let dir = own_dir(&holder);
-    let other = holder.dir.path().join("other");
+    let dir = own_dir(&supervisor);
+    let other = supervisor.dir.path().join("other");
     fs::write(&other, "of another").unwrap();
     fs::set_permissions(&other, fs::Permissions::from_mode(0o666)).unwrap();
     let tries = [
@@ -96,17 +96,17 @@ async fn a_confined_process_reaches_nothing_else() {
     for (number, attempt) in tries.iter().enumerate() {
         let name = format!("f-{number}");
         let exit = run(
-            &holder,
+            &supervisor,
             confined(&name, &dir, &format!("({attempt}) 2>&1 && echo reached")),
         )
         .await
         .exit
         .unwrap();
         assert!(
-            !exit.last_lines.contains(&"reached".to_owned()),
+            !exit.output.contains(&"reached".to_owned()),
             "{attempt}: {exit:?}"
         );
-        let denied = exit.last_lines.iter().any(|line| {
+        let denied = exit.output.iter().any(|line| {
             line.contains("ermission denied")
                 || line.contains("not permitted")
                 || line.contains("cannot create")
@@ -114,17 +114,17 @@ async fn a_confined_process_reaches_nothing_else() {
         });
         assert!(denied, "{attempt}: {exit:?}");
     }
-    holder.finish().await;
+    supervisor.finish().await;
 }
 
 #[tokio::test]
 async fn a_confined_process_binds_only_its_port_and_signals_only_itself() {
-    let holder = Holder::start().await;
-    if !holder.capabilities.own_uids || holder.capabilities.landlock_abi < 6 {
+    let supervisor = Supervisor::start().await;
+    if !supervisor.capabilities.own_uids || supervisor.capabilities.landlock_abi < 6 {
         skip("needs root and Landlock ABI 6 (kernel 6.12)");
-        return holder.finish().await;
+        return supervisor.finish().await;
     }
-    let dir = own_dir(&holder);
+    let dir = own_dir(&supervisor);
     let free = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
@@ -140,10 +140,10 @@ async fn a_confined_process_binds_only_its_port_and_signals_only_itself() {
         spec.argv = ["perl", "-e", bind].map(Into::into).to_vec();
         spec.env.insert("AT".into(), at.to_string());
         spec.sandbox.landlock.as_mut().unwrap().bind_tcp = vec![free];
-        assert_eq!(run(&holder, spec).await.exit.unwrap().last_lines, [want]);
+        assert_eq!(run(&supervisor, spec).await.exit.unwrap().output, [want]);
     }
-    // A neighbour of the same uid, which plain permissions would let it signal.
-    let neighbour = holder
+    // A process with the same uid, which it could signal without Landlock.
+    let neighbour = supervisor
         .client
         .start(confined("f-3", &dir, "exec sleep 1000"))
         .await
@@ -151,15 +151,15 @@ async fn a_confined_process_binds_only_its_port_and_signals_only_itself() {
         .pid
         .unwrap();
     let exit = run(
-        &holder,
+        &supervisor,
         confined("f-4", &dir, &format!("kill -9 {neighbour} || echo refused")),
     )
     .await
     .exit
     .unwrap();
-    // What the shell says of it on standard error may come before or after.
-    let refused = exit.last_lines.iter().any(|line| line == "refused");
-    assert!(refused, "{:?}", exit.last_lines);
+    // The shell's error message may come before or after this line.
+    let refused = exit.output.iter().any(|line| line == "refused");
+    assert!(refused, "{:?}", exit.output);
     assert!(super::harness::is_alive(neighbour));
-    holder.finish().await;
+    supervisor.finish().await;
 }

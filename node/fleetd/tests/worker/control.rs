@@ -1,15 +1,19 @@
-//! A control node of the test's making: it holds one artefact and gives the orders it is told to.
+//! A fake control node that serves one artefact and sends the orders of the test.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
+use fleet_model::assignment::{Artefact, Assignment, CheckKind, FrontendStatus, HealthCheck};
+use fleet_model::{frontend::Phase, ids::FrontendId, manifest::Run};
+use fleet_proto::internal as wire;
 use fleet_proto::internal::blobs_server::BlobsServer;
 use fleet_proto::internal::worker_order::Order;
 use fleet_proto::internal::worker_report::Report;
 use fleet_proto::internal::worker_sessions_server::{WorkerSessions, WorkerSessionsServer};
-use fleet_proto::internal::{self as wire, frontend_observed::Phase};
 use fleet_trust::{Authority, Credentials, Incoming, NodeKey};
+use fleet_wire::Wire as _;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -18,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::soon;
+use crate::with_timeout;
 
 pub(crate) struct Control {
     pub(crate) address: String,
@@ -29,13 +33,12 @@ pub(crate) struct Control {
     _blobs: TempDir,
 }
 
-/// One session as control sees it.
+/// The control side of a session.
 pub(crate) struct Session {
     reports: Streaming<wire::WorkerReport>,
     orders: mpsc::Sender<Result<wire::WorkerOrder, Status>>,
-    /// What was last told of each frontend: nothing is told twice, so who waits for one frontend
-    /// must not lose what he hears of another.
-    told: BTreeMap<u64, wire::FrontendObserved>,
+    /// The latest status of each frontend. The worker reports each change only once.
+    pub(crate) statuses: BTreeMap<u64, FrontendStatus>,
 }
 
 struct Service(mpsc::Sender<Session>);
@@ -52,7 +55,7 @@ impl WorkerSessions for Service {
         let session = Session {
             reports: request.into_inner(),
             orders,
-            told: BTreeMap::new(),
+            statuses: BTreeMap::new(),
         };
         self.0.send(session).await.unwrap();
         Ok(Response::new(ReceiverStream::new(stream)))
@@ -60,7 +63,7 @@ impl WorkerSessions for Service {
 }
 
 impl Control {
-    /// Control that has one build, whose command runs `script` in Perl.
+    /// Starts a control node with one build, whose command runs `script` in Perl.
     pub(crate) async fn start(script: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let store = fleet_blobs::Store::open(dir.path(), fleet_blobs::MAX_ARTEFACT_BYTES).unwrap();
@@ -85,21 +88,25 @@ impl Control {
         }
     }
 
-    /// The next session and its first message.
+    /// Returns the next session and its hello.
     pub(crate) async fn accept(&mut self) -> (Session, wire::WorkerHello) {
-        let mut session = soon(self.sessions.recv()).await.unwrap();
-        match soon(session.next()).await {
+        let mut session = with_timeout(self.sessions.recv()).await.unwrap();
+        match with_timeout(session.next()).await {
             Report::Hello(hello) => {
                 session.remember(&hello.known);
                 (session, hello)
             }
-            other => panic!("began with {other:?}"),
+            other => panic!("expected a hello, got {other:?}"),
         }
     }
 
-    pub(crate) fn assignment(&self, id: u64) -> wire::Assignment {
-        wire::Assignment {
-            frontend_id: id,
+    pub(crate) fn assignment(&self, id: u64) -> Assignment {
+        let artefact = Artefact {
+            digest: self.artefact.digest.clone(),
+            size_bytes: self.artefact.size,
+            replicas: vec![self.address.clone()],
+        };
+        Assignment {
             app: "shop".to_owned(),
             environment: "prod".to_owned(),
             release_id: "RABCDEFGHIJ".to_owned(),
@@ -107,25 +114,17 @@ impl Control {
             service: "www".to_owned(),
             slot: 1,
             incarnation: 1,
-            desired: wire::assignment::Desired::Run.into(),
-            artefact: Some(wire::Artefact {
-                sha256: self.artefact.digest.to_string(),
-                size_bytes: self.artefact.size,
-                holders: vec![self.address.clone()],
-            }),
-            command: Some(wire::Command {
-                command: Some(wire::command::Command::Line("perl app.pl".to_owned())),
-            }),
+            command: Some(Run::Shell("perl app.pl".to_owned())),
             variables: BTreeMap::from([("GREETING".to_owned(), "hello".to_owned())]),
             wants_port: true,
-            health: Some(wire::HealthCheck {
-                kind: wire::health_check::Kind::Http.into(),
+            health: HealthCheck {
+                kind: CheckKind::Http,
                 path: "/health".to_owned(),
-                interval_ms: 100,
-                ..wire::HealthCheck::default()
-            }),
-            termination_grace_ms: 2_000,
-            ..wire::Assignment::default()
+                interval: Duration::from_millis(100),
+                ..HealthCheck::default()
+            },
+            termination_grace: Duration::from_secs(2),
+            ..Assignment::new(FrontendId(id), artefact)
         }
     }
 }
@@ -137,8 +136,9 @@ impl Drop for Control {
 }
 
 impl Session {
-    /// Sends all that shall be. A worker that was killed does not take it.
-    pub(crate) async fn order(&self, index: u64, assignments: Vec<wire::Assignment>) {
+    /// Sends a full order. Ignores the error if the worker was killed.
+    pub(crate) async fn order(&self, index: u64, assignments: Vec<Assignment>) {
+        let assignments = assignments.iter().map(|a| a.encode().into()).collect();
         let order = wire::WorkerOrder {
             fence: Some(wire::Fence { term: 1, index }),
             control_addresses: Vec::new(),
@@ -149,27 +149,32 @@ impl Session {
         let _ = self.orders.send(Ok(order)).await;
     }
 
-    /// Reads on until a frontend is in a phase, unless it was told to be in it already.
-    pub(crate) async fn until(&mut self, id: u64, phase: Phase) -> wire::FrontendObserved {
-        // One deadline for all: heartbeats come for ever.
-        let deadline = tokio::time::Instant::now() + crate::PATIENCE;
+    /// Waits until the latest status of a frontend has this phase.
+    pub(crate) async fn until(&mut self, id: u64, phase: Phase) -> FrontendStatus {
+        // One deadline for the whole loop, because heartbeats keep arriving.
+        let deadline = tokio::time::Instant::now() + crate::TIMEOUT;
         loop {
-            let told = self.told.get(&id);
-            if let Some(found) = told.filter(|told| told.phase() == phase) {
+            if let Some(found) = self
+                .statuses
+                .get(&id)
+                .filter(|status| status.phase == phase)
+            {
                 return found.clone();
             }
             let next = tokio::time::timeout_at(deadline, self.next()).await;
             match next {
                 Ok(Report::Observed(observed)) => self.remember(&observed.frontends),
                 Ok(_) => {}
-                Err(_) => panic!("frontend {id} not {phase:?}: {:?}", self.told.get(&id)),
+                Err(_) => panic!("frontend {id} not {phase:?}: {:?}", self.statuses.get(&id)),
             }
         }
     }
 
-    fn remember(&mut self, frontends: &[wire::FrontendObserved]) {
-        let news = frontends.iter().map(|one| (one.frontend_id, one.clone()));
-        self.told.extend(news);
+    fn remember(&mut self, frontends: &[Bytes]) {
+        for bytes in frontends {
+            let status = FrontendStatus::decode(bytes).unwrap();
+            self.statuses.insert(status.id.0, status);
+        }
     }
 
     async fn next(&mut self) -> Report {

@@ -1,4 +1,4 @@
-//! A node with a holder of its own, on which agents come and go.
+//! A node with its own supervisor, on which tests start and kill agents.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -12,24 +12,24 @@ use tempfile::TempDir;
 use crate::control::Control;
 
 pub(crate) struct Node {
-    pub(crate) holder: fleet_supervisor::Client,
-    holder_pid: u32,
+    pub(crate) supervisor: fleet_supervisor::Client,
+    supervisor_pid: u32,
     ports: String,
     dir: TempDir,
 }
 
-/// An agent process; ends with the value, by force.
+/// An agent process. It is killed when dropped.
 pub(crate) struct Agent(Child);
 
 impl Node {
-    /// A worker that belongs to a cluster and has never run.
+    /// Creates a worker that has joined a cluster but has never run.
     pub(crate) async fn start(control: &Control) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        // Frontends have other uids and must be able to cross it.
-        let crossed = Command::new("chmod").arg("755").arg(dir.path()).status();
-        assert!(crossed.unwrap().success());
+        // Frontends have other uids and must be able to traverse the directory.
+        let chmod = Command::new("chmod").arg("755").arg(dir.path()).status();
+        assert!(chmod.unwrap().success());
         let paths = Paths::new(dir.path());
-        equip(&paths, &control.authority);
+        write_certificates(&paths, &control.authority);
         let peers = Peers::parse(std::slice::from_ref(&control.address));
         peers.write(&paths).unwrap();
         let identity = Identity {
@@ -44,20 +44,20 @@ impl Node {
         };
         identity.write(&paths).unwrap();
         let exe = Path::new(env!("CARGO_BIN_EXE_fleetd"));
-        let holder = fleet_supervisor::Client::ensure(dir.path(), exe)
+        let supervisor = fleet_supervisor::Client::ensure(dir.path(), exe)
             .await
             .unwrap();
-        let holder_pid = holder.ping().await.unwrap().pid;
+        let supervisor_pid = supervisor.ping().await.unwrap().pid;
         let ports = ports();
         Self {
-            holder,
-            holder_pid,
+            supervisor,
+            supervisor_pid,
             ports,
             dir,
         }
     }
 
-    /// A new agent, which takes over what the last one left.
+    /// Starts an agent, which adopts the processes of the previous one.
     pub(crate) fn agent(&self) -> Agent {
         let log = self.dir.path().join("agent.log");
         let log = std::fs::File::options().create(true).append(true).open(log);
@@ -71,55 +71,52 @@ impl Node {
         Agent(agent.unwrap())
     }
 
-    /// Waits until the holder has no process any more.
+    /// Waits until the supervisor has no processes.
     pub(crate) async fn until_empty(&self) {
-        crate::soon(async {
-            let mut looks = tokio::time::interval(Duration::from_millis(20));
-            while !self.holder.list().await.unwrap().is_empty() {
-                looks.tick().await;
+        crate::with_timeout(async {
+            let mut polls = tokio::time::interval(Duration::from_millis(20));
+            while !self.supervisor.list().await.unwrap().is_empty() {
+                polls.tick().await;
             }
         })
         .await;
     }
 
-    /// Waits until a process of the holder has ended; its status.
+    /// Waits until a process has exited and returns its exit code.
     pub(crate) async fn until_exited(&self, name: &str) -> Option<i32> {
-        crate::soon(async {
-            let mut looks = tokio::time::interval(Duration::from_millis(20));
+        crate::with_timeout(async {
+            let mut polls = tokio::time::interval(Duration::from_millis(20));
             loop {
-                let list = self.holder.list().await.unwrap();
+                let list = self.supervisor.list().await.unwrap();
                 let found = list.into_iter().find(|process| process.id.as_str() == name);
                 if let Some(exit) = found.and_then(|process| process.exit) {
-                    return match exit.status {
-                        fleet_supervisor::ExitStatus::Code(code) => Some(code),
-                        _ => None,
-                    };
+                    return exit.code;
                 }
-                looks.tick().await;
+                polls.tick().await;
             }
         })
         .await
     }
 
     pub(crate) async fn finish(self) {
-        self.holder.shutdown_all(Duration::ZERO).await.unwrap();
+        self.supervisor.shutdown_all(Duration::ZERO).await.unwrap();
     }
 }
 
 impl Drop for Node {
-    /// A test that failed tells what the agents said, and leaves nothing behind: SIGTERM to the
-    /// holder ends all. After a test that passed it is gone already.
+    /// After a failure, prints the log of the agents and stops the supervisor with all its
+    /// processes.
     fn drop(&mut self) {
         if std::thread::panicking() {
             let log = std::fs::read_to_string(self.dir.path().join("agent.log"));
             eprintln!("{}", log.unwrap_or_default());
-            signal(self.holder_pid, rustix::process::Signal::TERM);
+            signal(self.supervisor_pid, rustix::process::Signal::TERM);
         }
     }
 }
 
 impl Agent {
-    /// `kill -9`, and certain that it is gone.
+    /// Sends SIGKILL and waits for the exit.
     pub(crate) fn kill(mut self) {
         self.end();
     }
@@ -145,8 +142,8 @@ fn signal(pid: u32, signal: rustix::process::Signal) {
     rustix::process::kill_process(pid, signal).unwrap();
 }
 
-/// Makes it node 4 of the cluster of `authority`.
-fn equip(paths: &Paths, authority: &Authority) {
+/// Writes the certificates of node 4.
+fn write_certificates(paths: &Paths, authority: &Authority) {
     let key = NodeKey::generate().unwrap();
     let signed = authority.sign(4, ["worker"], &key.public(), SystemTime::now());
     let signed = signed.unwrap();
@@ -160,7 +157,7 @@ fn equip(paths: &Paths, authority: &Authority) {
     certified.write(paths).unwrap();
 }
 
-/// Ten ports from one on that the system has just given away.
+/// Returns a range of ten ports that starts at a free one.
 fn ports() -> String {
     let given = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let first = given.local_addr().unwrap().port().min(65_500);

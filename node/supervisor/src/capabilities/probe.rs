@@ -1,50 +1,54 @@
-//! Asks the kernel and the machine.
+//! Queries the kernel for its features.
 
 use std::fs;
 
 use super::{
     super::{
-        cgroup::{Kind, Place, Unusable},
+        cgroup::{CgroupError, Hierarchy, Kind},
         port_redirect, sys,
     },
     Capabilities, Cgroups,
 };
 
-/// What this process can enforce, given the place found for its cgroups.
-pub(in super::super) fn probe(place: &Result<Place, Unusable>) -> Capabilities {
+/// Returns what this process can enforce with the given cgroup hierarchy.
+pub(in super::super) fn probe(hierarchy: &Result<Hierarchy, CgroupError>) -> Capabilities {
     let root = rustix::process::geteuid().is_root();
-    let has = |kind| place.as_ref().is_ok_and(|place| place.has(kind));
+    let has = |kind| {
+        hierarchy
+            .as_ref()
+            .is_ok_and(|hierarchy| hierarchy.has(kind))
+    };
     Capabilities {
         root,
-        cgroups: match place {
-            Ok(place) if place.is_unified() => Cgroups::Unified,
+        cgroups: match hierarchy {
+            Ok(hierarchy) if hierarchy.is_unified() => Cgroups::Unified,
             Ok(_) => Cgroups::Hybrid,
             Err(_) => Cgroups::None,
         },
         memory_limit: has(Kind::Memory),
         cpu_limit: has(Kind::Cpu),
         pids_limit: has(Kind::Pids),
-        tree_kill: place.is_ok(),
+        tree_kill: hierarchy.is_ok(),
         landlock_abi: sys::landlock_abi(),
         seccomp: sys::has_seccomp(),
         own_uids: root
             && maps_every_uid(&fs::read_to_string("/proc/self/uid_map").unwrap_or_default()),
         user_namespaces: sys::may_create_user_namespace(),
         exit_status_after_adoption: sys::keeps_exit_status(),
-        port_redirect: place.as_ref().is_ok_and(|place| {
-            port_redirect::probe(place, sys::landlock_abi())
+        port_redirect: hierarchy.as_ref().is_ok_and(|hierarchy| {
+            port_redirect::probe(hierarchy, sys::landlock_abi())
                 .inspect_err(|error| tracing::info!(%error, "fixed ports are not supported"))
                 .is_ok()
         }),
-        cgroup_problem: place
+        cgroup_problem: hierarchy
             .as_ref()
             .err()
             .map_or_else(String::new, ToString::to_string),
     }
 }
 
-/// Whether uids up to a million exist here: inside a user namespace, root has only those that were
-/// mapped for it, usually 65536.
+/// Returns whether uids up to one million exist. In a user namespace, root has only the mapped
+/// uids, usually 65,536.
 fn maps_every_uid(uid_map: &str) -> bool {
     uid_map.lines().any(|line| {
         let fields: Vec<u64> = line

@@ -1,10 +1,10 @@
-//! What a cgroup has used, read from its files (32 µs, engineering/runtime.md section 5).
+//! Reads the resource usage of a cgroup. One sample takes about 32 µs.
 
 use std::{fs, path::Path};
 
 use super::{Cgroup, Kind};
 
-/// One reading; 0 for what the machine does not account.
+/// One sample. Values that the machine does not account are 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in super::super) struct Reading {
     pub(in super::super) cpu_usec: u64,
@@ -20,7 +20,7 @@ pub(super) fn read(cgroup: &Cgroup) -> Reading {
         // Accounted in every v2 cgroup, with or without the cpu controller.
         reading.cpu_usec = field(&dir.join("cpu.stat"), "usage_usec");
     }
-    match cgroup.dir_about(Kind::Memory) {
+    match cgroup.controller_dir(Kind::Memory) {
         Some((Kind::Unified, dir)) => {
             let cache = field(&dir.join("memory.stat"), "inactive_file");
             reading.memory_bytes = number(&dir.join("memory.current")).saturating_sub(cache);
@@ -34,7 +34,7 @@ pub(super) fn read(cgroup: &Cgroup) -> Reading {
         None => {}
     }
     let pids = cgroup
-        .dir_about(Kind::Pids)
+        .controller_dir(Kind::Pids)
         .map_or(0, |(_, dir)| number(&dir.join("pids.current")));
     let pids = if pids > 0 {
         pids
@@ -52,7 +52,7 @@ fn number(path: &Path) -> u64 {
         .unwrap_or(0)
 }
 
-/// The value behind `name` in a file of lines `name value`.
+/// Returns the value of `name` in a file with lines of the form `name value`.
 fn field(path: &Path, name: &str) -> u64 {
     let text = fs::read_to_string(path).unwrap_or_default();
     let mut values = text.lines().filter_map(|line| line.split_once(' '));

@@ -1,4 +1,4 @@
-//! One connection: a task that reads, a task that writes, and calls that wait for their answers.
+//! A connection to the supervisor, with a reader task and a writer task.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_proto::internal::{self as pb, holder_call as ask, holder_reply as answer};
+use fleet_wire::Wire as _;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 use tokio::{
     io::{Interest, unix::AsyncFd},
@@ -18,40 +18,40 @@ use tokio::{
 
 use super::{
     super::{
-        convert,
-        spec::ProcessEvent,
-        wire::{self, Joiner, PACKET},
+        framing::{self, MAX_PACKET, Reassembler},
+        protocol::{Call, Frame, FrameHeader, Refusal, Request, Response, refuse},
+        status::ProcessEvent,
     },
-    Error, Refusal, envelope,
+    Error,
 };
 
-/// Events a subscriber may leave unread before its stream is ended.
+/// The event stream ends if the subscriber falls this far behind.
 const UNREAD_EVENTS: usize = 4096;
 
-/// Requests that may wait for the socket.
+/// The capacity of the send queue.
 const UNSENT_CALLS: usize = 256;
 
-/// A cheap handle. The receiver of its events lives in the handles until a subscriber takes it;
-/// the connection closes when that receiver is gone.
+/// A cheap handle. The handles own the event receiver until a subscriber takes it. The connection
+/// closes when that receiver is dropped.
 #[derive(Clone)]
 pub(super) struct Connection {
     calls: mpsc::Sender<VecDeque<Vec<u8>>>,
     waiting: Arc<Mutex<Waiting>>,
     events: Arc<Mutex<Option<mpsc::Receiver<ProcessEvent>>>>,
-    /// Who listens at the other end.
-    pub(super) holder: Option<u32>,
+    /// The pid of the peer.
+    pub(super) peer_pid: Option<u32>,
 }
 
-/// The calls under way. `None` once the connection is lost, so that no call can begin to wait
-/// after the reader has told everybody.
+/// The pending calls. `calls` is `None` after the connection is lost, so that a new call fails
+/// instead of waiting.
 struct Waiting {
-    next: u64,
-    calls: Option<HashMap<u64, oneshot::Sender<answer::Result>>>,
+    last: u64,
+    calls: Option<HashMap<u64, oneshot::Sender<Result<Response, Error>>>>,
 }
 
 impl Connection {
     pub(super) fn open(run_dir: &Path) -> io::Result<Self> {
-        let (_dir, address) = wire::address(run_dir)?;
+        let (_dir, address) = framing::address(run_dir)?;
         let socket = rustix::net::socket_with(
             AddressFamily::UNIX,
             SocketType::SEQPACKET,
@@ -62,7 +62,7 @@ impl Connection {
         let peer = rustix::net::sockopt::socket_peercred(&socket).ok();
         let socket = Arc::new(register(socket)?);
         let waiting = Arc::new(Mutex::new(Waiting {
-            next: 1,
+            last: 0,
             calls: Some(HashMap::new()),
         }));
         let (calls, unsent) = mpsc::channel(UNSENT_CALLS);
@@ -73,7 +73,7 @@ impl Connection {
             calls,
             waiting,
             events: Arc::new(Mutex::new(Some(events))),
-            holder: peer.map(|peer| peer.pid.as_raw_nonzero().get().unsigned_abs()),
+            peer_pid: peer.map(|peer| peer.pid.as_raw_nonzero().get().unsigned_abs()),
         })
     }
 
@@ -81,50 +81,50 @@ impl Connection {
         lock(&self.waiting).calls.is_none()
     }
 
-    /// The events of this connection; they begin after a Watch.
+    /// Takes the event receiver. Events arrive after a `Watch` request.
     pub(super) fn take_events(&mut self) -> mpsc::Receiver<ProcessEvent> {
         let events = lock(&self.events).take();
         events.unwrap_or_else(|| mpsc::channel(1).1)
     }
 
-    pub(super) async fn call(
-        &self,
-        request: ask::Request,
-        within: Duration,
-    ) -> Result<answer::Result, Error> {
-        // The holder would close the connection, which all calls share. A packet covers the envelope.
-        let size = request.encoded_len();
-        if size > wire::MESSAGE - PACKET {
-            return Err(Error::Refused {
-                refusal: Refusal::Invalid,
-                message: format!("arguments and variables are too long: {size} bytes"),
-            });
-        }
-        let (sender, receiver) = oneshot::channel();
+    pub(super) async fn call(&self, request: Request, within: Duration) -> Result<Response, Error> {
         let call = {
             let mut waiting = lock(&self.waiting);
-            let call = waiting.next;
-            waiting.next += 1;
-            waiting
-                .calls
-                .as_mut()
-                .ok_or(Error::Disconnected)?
-                .insert(call, sender);
-            call
+            waiting.last += 1;
+            waiting.last
         };
-        let packets = wire::packets(&envelope(call, request));
-        let answered = async {
+        let message = Call {
+            number: call,
+            request,
+        }
+        .encode();
+        // The supervisor would close the connection, which all calls share.
+        if message.len() > framing::MAX_MESSAGE - MAX_PACKET {
+            let text = format!(
+                "arguments and variables are too long: {} bytes",
+                message.len()
+            );
+            return Err(refuse(Refusal::Invalid, text).into());
+        }
+        let (sender, receiver) = oneshot::channel();
+        lock(&self.waiting)
+            .calls
+            .as_mut()
+            .ok_or(Error::Disconnected)?
+            .insert(call, sender);
+        let packets = framing::packets(&message);
+        let reply = async {
             self.calls
                 .send(packets)
                 .await
                 .map_err(|_| Error::Disconnected)?;
-            receiver.await.map_err(|_| Error::Disconnected)
+            receiver.await.map_err(|_| Error::Disconnected)?
         };
-        let answered = tokio::time::timeout(within, answered).await;
+        let reply = tokio::time::timeout(within, reply).await;
         if let Some(calls) = lock(&self.waiting).calls.as_mut() {
             calls.remove(&call);
         }
-        answered.unwrap_or(Err(Error::TimedOut(within)))
+        reply.unwrap_or(Err(Error::TimedOut(within)))
     }
 }
 
@@ -136,7 +136,7 @@ fn register(socket: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     AsyncFd::with_interest(socket, Interest::READABLE | Interest::WRITABLE)
 }
 
-/// Sends until the last handle is gone or the holder is.
+/// Sends packets until the last handle is dropped or the connection fails.
 async fn write(socket: Arc<AsyncFd<OwnedFd>>, mut unsent: mpsc::Receiver<VecDeque<Vec<u8>>>) {
     while let Some(packets) = unsent.recv().await {
         for packet in packets {
@@ -146,7 +146,7 @@ async fn write(socket: Arc<AsyncFd<OwnedFd>>, mut unsent: mpsc::Receiver<VecDequ
                 })
                 .await;
             if sent.is_err() {
-                // The reader sees the end of the connection and tells everybody.
+                // The reader sees the closed connection and fails all pending calls.
                 return;
             }
         }
@@ -158,8 +158,8 @@ async fn read(
     waiting: Arc<Mutex<Waiting>>,
     events: mpsc::Sender<ProcessEvent>,
 ) {
-    let mut joiner = Joiner::default();
-    let mut packet = vec![0; PACKET];
+    let mut reassembler = Reassembler::default();
+    let mut packet = vec![0; MAX_PACKET];
     'connected: loop {
         let receive = socket.async_io(Interest::READABLE, |socket| {
             Ok(rustix::net::recv(socket, &mut packet[..], RecvFlags::empty())?.0)
@@ -169,17 +169,17 @@ async fn read(
             () = events.closed() => break,
         };
         let Ok(length @ 1..) = received else { break };
-        joiner.push(&packet[..length]);
+        reassembler.push(&packet[..length]);
         loop {
-            match joiner.next::<pb::HolderFrame>() {
+            match reassembler.next() {
                 Ok(Some(frame)) => {
-                    if !deliver(frame, &waiting, &events) {
+                    if !deliver(&frame, &waiting, &events) {
                         break 'connected;
                     }
                 }
                 Ok(None) => break,
                 Err(error) => {
-                    tracing::warn!(%error, "holder sent something that is no message");
+                    tracing::warn!(%error, "the supervisor sent an invalid message");
                     break 'connected;
                 }
             }
@@ -189,34 +189,35 @@ async fn read(
     lock(&waiting).calls = None;
 }
 
-/// Hands a frame to whom it is for; false when the connection is of no more use.
-fn deliver(
-    frame: pb::HolderFrame,
-    waiting: &Mutex<Waiting>,
-    events: &mpsc::Sender<ProcessEvent>,
-) -> bool {
-    match frame.frame {
-        Some(pb::holder_frame::Frame::Reply(reply)) => {
-            let caller = lock(waiting)
-                .calls
-                .as_mut()
-                .and_then(|calls| calls.remove(&reply.call));
-            if let (Some(caller), Some(result)) = (caller, reply.result) {
-                // A caller that gave up does not mind.
-                let _ = caller.send(result);
-            }
-            true
-        }
-        Some(pb::holder_frame::Frame::Event(event)) => match convert::event_from_wire(event) {
-            // A full channel ends the stream: events are never dropped silently.
-            Ok(event) => events.try_send(event).is_ok(),
-            Err(error) => {
-                tracing::warn!(%error, "holder sent an event that means nothing");
-                true
+/// Passes a frame to its caller or to the subscriber. Returns false if the connection must be
+/// closed.
+fn deliver(frame: &[u8], waiting: &Mutex<Waiting>, events: &mpsc::Sender<ProcessEvent>) -> bool {
+    let (number, result) = match Frame::decode(frame) {
+        Ok(Frame::Reply(reply)) => match reply.response {
+            Response::Refused(refused) => (reply.number, Err(refused.into())),
+            response => (reply.number, Ok(response)),
+        },
+        // A full channel ends the stream: events are never dropped silently.
+        Ok(Frame::Event(event)) => return events.try_send(event).is_ok(),
+        Err(error) => match FrameHeader::decode(frame) {
+            Ok(FrameHeader {
+                reply: Some(header),
+            }) => (header.number, Err(Error::Protocol(error.to_string()))),
+            header => {
+                tracing::warn!(%error, "the supervisor sent an invalid message");
+                return header.is_ok();
             }
         },
-        None => true,
+    };
+    let caller = lock(waiting)
+        .calls
+        .as_mut()
+        .and_then(|calls| calls.remove(&number));
+    if let Some(caller) = caller {
+        // The caller may have timed out.
+        let _ = caller.send(result);
     }
+    true
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {

@@ -1,4 +1,4 @@
-//! Starts a holder that outlives its starter.
+//! Starts a supervisor that outlives the calling process.
 
 use std::{
     ffi::OsString,
@@ -12,21 +12,20 @@ use std::{
 
 use super::{Connection, Error};
 
-/// How long a new holder may take to answer. It adopts what its predecessor left first, at about
-/// a millisecond per process.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(15);
+/// The time that a new supervisor has to accept connections. It first adopts existing processes, at
+/// about one millisecond each.
+const START_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Pause between attempts to connect to a holder that has just been started.
+/// Pause between attempts to connect to a supervisor that has just been started.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// How to start a holder.
 pub(super) struct Launch {
     data_dir: PathBuf,
     exe: PathBuf,
 }
 
 impl Launch {
-    /// The paths are made absolute: the holder runs in `/`.
+    /// The paths are made absolute: the supervisor runs in `/`.
     pub(super) fn new(data_dir: &Path, exe: &Path) -> Self {
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         Self {
@@ -35,9 +34,9 @@ impl Launch {
         }
     }
 
-    /// Starts a holder and connects to it. When two do this at once, one holder loses the lock and
-    /// ends, and both connect to the other.
-    pub(super) async fn holder(&self, run_dir: &Path) -> Result<Connection, Error> {
+    /// Starts a supervisor and connects to it. If two clients do this at once, one supervisor fails
+    /// to take the lock and exits, and both clients connect to the other.
+    pub(super) async fn start(&self, run_dir: &Path) -> Result<Connection, Error> {
         let failed = |source| Error::Launch {
             exe: self.exe.clone(),
             source,
@@ -46,21 +45,22 @@ impl Launch {
         let began = Instant::now();
         loop {
             if let Ok(connection) = Connection::open(run_dir) {
-                // One that lost, and is slow to look, would find the lock free after the end of the other.
-                if connection.holder != child.id() {
+                // Kill the redundant child. If it starts slowly, it could take the lock after the
+                // other supervisor has shut down.
+                if connection.peer_pid != child.id() {
                     let _ = child.start_kill();
                 }
                 return Ok(connection);
             }
             let ended = child.try_wait().map_err(failed)?;
-            if began.elapsed() > ANSWERS_WITHIN {
-                return Err(Error::LaunchTimedOut(ANSWERS_WITHIN));
+            if began.elapsed() > START_TIMEOUT {
+                return Err(Error::LaunchTimedOut(START_TIMEOUT));
             }
             if let Some(status) = ended.filter(|status| !status.success()) {
                 let path = self.data_dir.join("logs/holder.log");
                 let log = std::fs::read_to_string(&path).unwrap_or_default();
                 let message = format!(
-                    "it ended at once ({status}); last line of {}: {}",
+                    "it exited immediately ({status}); last line of {}: {}",
                     path.display(),
                     log.lines().next_back().unwrap_or_default()
                 );
@@ -92,7 +92,7 @@ impl Launch {
         } else {
             hold.into()
         };
-        // `kill_on_drop` stays off: tokio reaps the holder should it end before this process does.
+        // Without `kill_on_drop`, tokio still reaps the supervisor if it exits first.
         tokio::process::Command::new(&line[0])
             .args(&line[1..])
             .current_dir("/")
@@ -104,15 +104,16 @@ impl Launch {
     }
 }
 
-/// Whether this process belongs to a systemd unit whose end would take the holder with it.
+/// Returns whether this process is in a systemd unit, which would kill the supervisor when it
+/// stops.
 fn in_systemd_unit() -> bool {
     Path::new("/run/systemd/system").is_dir()
         && std::fs::read_to_string("/proc/self/cgroup")
             .is_ok_and(|cgroups| cgroups.lines().any(|line| line.ends_with(".service")))
 }
 
-/// The same command in a delegated scope of its own. Frontends inside the agent's unit would keep
-/// systemd from restarting the agent (status 219/CGROUP) for as long as one of them lives.
+/// Wraps the command to run in its own delegated scope. Frontends inside the agent's unit would
+/// prevent systemd from restarting the agent (status 219/CGROUP).
 fn in_own_scope(command: &[OsString], root: bool) -> Vec<OsString> {
     let mut line: Vec<OsString> = vec!["systemd-run".into()];
     if !root {

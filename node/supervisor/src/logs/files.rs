@@ -36,7 +36,7 @@ impl Files {
         Ok(files)
     }
 
-    /// Writes one or more lines, which have newlines between them.
+    /// Writes one or more newline-separated lines.
     pub(super) fn push(&mut self, stream: Stream, text: &[u8], now: SystemTime) {
         let stream = match stream {
             Stream::Out => "out",

@@ -1,4 +1,4 @@
-//! The end of a log, read backwards from the newest file.
+//! Reads the last lines of a text log.
 
 use std::{
     fs::File,
@@ -6,8 +6,8 @@ use std::{
     path::Path,
 };
 
-/// Most bytes read from the end of each file: what a person reads is less, and the loop must not
-/// spend longer on it.
+/// The maximum number of bytes read from the end of each file. It bounds the time for which the
+/// event loop blocks.
 const READ_LIMIT: u64 = 1 << 20;
 
 /// The last `n` lines of the log in `dir`, oldest first, with time and stream.

@@ -1,6 +1,6 @@
-//! `fleetd log-writer`: stores the output of apps, so that the holder does not wait for the disk.
+//! `fleetd log-writer`: stores the output of apps, so that the supervisor does not wait for the disk.
 //!
-//! It receives records on standard input, and exits when the holder has gone and all are stored.
+//! It receives records on standard input, and exits when the supervisor has gone and all are stored.
 //! It inherits a blocked SIGTERM, so it still stores the last lines when the machine shuts down.
 
 use std::{
@@ -26,7 +26,7 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 pub fn run_log_writer(dir: &Path) -> io::Result<()> {
     // Otherwise `top` shows "exe".
     let _ = rustix::thread::set_name(c"fleetd");
-    // The writer of a killed holder may not have finished yet.
+    // The writer of a killed supervisor may not have finished yet.
     let lock = File::open(dir)?;
     lock.lock()?;
     let mut writer = Writer::new(Store::new(dir));

@@ -1,4 +1,4 @@
-//! Files, ports, signals and abstract sockets that a process may reach.
+//! Restricts the files, ports, signals and abstract sockets that a process may use.
 
 use std::{
     os::fd::OwnedFd,
@@ -13,7 +13,7 @@ use landlock::{
 
 use super::super::spec::Landlock;
 
-/// The newest ABI whose rights are understood here; older kernels enforce the part they know.
+/// The newest supported ABI. Older kernels enforce the rights that they know.
 const NEWEST: ABI = ABI::V6;
 
 /// `None` on a kernel without Landlock.
@@ -31,7 +31,7 @@ pub(super) fn ruleset(
         .scope(scope)?
         .create()?;
     let read = AccessFs::ReadFile | AccessFs::ReadDir;
-    // Devices are written to and controlled, but never made.
+    // A process may write to devices and control them, but not create them.
     let write = AccessFs::from_all(NEWEST)
         & !(AccessFs::MakeChar | AccessFs::MakeBlock | AccessFs::Execute);
     ruleset = allow(ruleset, &rules.read, read)?;
@@ -51,7 +51,7 @@ fn allow(
     access: BitFlags<AccessFs>,
 ) -> Result<RulesetCreated, RulesetError> {
     for path in paths {
-        // What does not exist needs no rule.
+        // A missing path needs no rule.
         let Ok(fd) = PathFd::new(path) else { continue };
         let access = if path.is_dir() {
             access

@@ -1,8 +1,7 @@
-//! System calls no frontend needs, most of which have been the way out of a sandbox.
+//! Denies system calls that frontends do not need. Most have been used for sandbox escapes.
 //!
-//! A deny-list, not an allow-list: frontends are programs of any kind, and a list of what they may
-//! do would break some of them with every new kernel and libc. Uid, `no_new_privs` and Landlock
-//! stand in front of it.
+//! This is a deny-list because frontends are arbitrary programs, and an allow-list would break some
+//! of them with each new kernel and libc. It complements the uid, `no_new_privs` and Landlock.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ use seccompiler::{
     SeccompFilter, SeccompRule, TargetArch,
 };
 
-/// Answered with EPERM, as if a capability were missing.
+/// These fail with EPERM, as if a capability were missing.
 const DENIED: &[libc::c_long] = &[
     // Mounts and namespaces.
     libc::SYS_mount,
@@ -41,18 +40,18 @@ const DENIED: &[libc::c_long] = &[
     libc::SYS_bpf,
     libc::SYS_perf_event_open,
     libc::SYS_userfaultfd,
-    // Time of the machine.
+    // The system clock.
     libc::SYS_settimeofday,
     libc::SYS_clock_settime,
     libc::SYS_clock_adjtime,
     libc::SYS_adjtimex,
-    // Other processes, which share the uid where only one is to be had.
+    // Access to other processes, which share the uid if fleetd is not root.
     libc::SYS_ptrace,
     libc::SYS_process_vm_readv,
     libc::SYS_process_vm_writev,
     libc::SYS_pidfd_getfd,
     libc::SYS_kcmp,
-    // Keys are not bound to a process, and handles not to a path.
+    // Keys are not bound to a process, and file handles bypass path rules.
     libc::SYS_add_key,
     libc::SYS_request_key,
     libc::SYS_keyctl,
@@ -60,8 +59,8 @@ const DENIED: &[libc::c_long] = &[
     libc::SYS_vhangup,
 ];
 
-/// Answered with ENOSYS: callers fall back to something that can be judged. `clone3` hides its
-/// flags in memory where no filter can read them; io_uring does system calls that no filter sees.
+/// These fail with ENOSYS, so that callers fall back to calls that a filter can inspect. `clone3`
+/// passes its flags in memory, and io_uring operations bypass seccomp.
 const ABSENT: &[libc::c_long] = &[
     libc::SYS_clone3,
     libc::SYS_io_uring_setup,

@@ -1,4 +1,4 @@
-//! The clients: what they send, what they are sent, and who wants events.
+//! The client connections of the supervisor.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -9,27 +9,26 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_proto::internal::{
-    HolderCall, HolderFrame, HolderReply, holder_frame, holder_reply as answer,
-};
+use bytes::BytesMut;
+use fleet_wire::Wire as _;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, sockopt};
 
 use super::super::{
-    convert,
+    framing::{self, MAX_PACKET, Reassembler},
     poll::{Poll, Source, Token},
     process::Caller,
+    protocol::{Frame, Reply},
     table::Notice,
-    wire::{self, Joiner, PACKET},
 };
 
-/// Unsent packets (at most 64 KiB each) at which a client that does not read is dropped.
-const MOST_UNSENT: usize = 1024;
+/// A client is dropped if more packets (of at most 64 KiB each) wait for it.
+const MAX_UNSENT: usize = 1024;
 
-/// Clients at once: one agent, a few tools.
-const MOST_CONNECTIONS: usize = 64;
+/// Enough for one agent and a few tools.
+const MAX_CONNECTIONS: usize = 64;
 
-/// How long the last answers may take to be sent when the holder ends.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// The time for sending the last replies at shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Connections {
@@ -41,20 +40,20 @@ pub(super) struct Connections {
 struct Connection {
     fd: OwnedFd,
     token: Token,
-    joiner: Joiner,
+    reassembler: Reassembler,
     unsent: VecDeque<Vec<u8>>,
     watches: bool,
 }
 
 impl Connections {
-    /// Opens the socket, which only our own user may connect to.
+    /// Opens the socket. Only the supervisor's user can connect.
     pub(super) fn listen(&mut self, run_dir: &Path, poll: &mut Poll) -> io::Result<()> {
-        let path = run_dir.join(wire::SOCKET);
+        let path = run_dir.join(framing::SOCKET);
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let (_dir, address) = wire::address(run_dir)?;
+        let (_dir, address) = framing::address(run_dir)?;
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let fd = rustix::net::socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
         rustix::net::bind(&fd, &address)?;
@@ -71,7 +70,7 @@ impl Connections {
         };
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         while let Ok(fd) = rustix::net::accept_with(listener, flags) {
-            if self.open.len() >= MOST_CONNECTIONS || !is_trusted(&fd) {
+            if self.open.len() >= MAX_CONNECTIONS || !is_trusted(&fd) {
                 continue;
             }
             let number = self.next;
@@ -80,7 +79,7 @@ impl Connections {
                 let connection = Connection {
                     fd,
                     token,
-                    joiner: Joiner::default(),
+                    reassembler: Reassembler::default(),
                     unsent: VecDeque::new(),
                     watches: false,
                 };
@@ -89,27 +88,27 @@ impl Connections {
         }
     }
 
-    /// The whole calls that have come in. Also sends what can be sent: a connection is woken for
-    /// both.
-    pub(super) fn receive(&mut self, number: u64, poll: &mut Poll) -> Vec<HolderCall> {
+    /// Returns the complete messages that have arrived. Also sends pending packets, because the
+    /// same event signals writability.
+    pub(super) fn receive(&mut self, number: u64, poll: &mut Poll) -> Vec<BytesMut> {
         let mut calls = Vec::new();
         let Some(connection) = self.open.get_mut(&number) else {
             return calls;
         };
-        let mut packet = vec![0; PACKET];
+        let mut packet = vec![0; MAX_PACKET];
         let mut usable = true;
         while usable {
             match rustix::net::recv(&connection.fd, &mut packet[..], RecvFlags::empty()) {
-                Ok((length @ 1.., _)) => connection.joiner.push(&packet[..length]),
+                Ok((length @ 1.., _)) => connection.reassembler.push(&packet[..length]),
                 Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => break,
                 Ok(_) | Err(_) => usable = false,
             }
             loop {
-                match connection.joiner.next::<HolderCall>() {
+                match connection.reassembler.next() {
                     Ok(Some(call)) => calls.push(call),
                     Ok(None) => break,
                     Err(error) => {
-                        tracing::warn!(%error, "client sent something that is no message");
+                        tracing::warn!(%error, "a client sent an invalid message");
                         usable = false;
                         break;
                     }
@@ -129,20 +128,21 @@ impl Connections {
         }
     }
 
-    /// Sends answers to callers and events to watchers; what cannot be sent now is kept.
+    /// Sends replies to callers and events to watchers. Queues what cannot be sent now.
     pub(super) fn send(&mut self, notices: Vec<Notice>, poll: &mut Poll) {
         let mut touched = Vec::new();
         for notice in notices {
             let (frame, only) = match notice {
-                Notice::Reply(Caller { connection, call }, result) => {
-                    (reply(call, result), Some(connection))
-                }
-                Notice::Event(kind, process) => (
-                    holder_frame::Frame::Event(convert::event_to_wire(kind, &process)),
-                    None,
+                Notice::Reply(Caller { connection, call }, response) => (
+                    Frame::Reply(Reply {
+                        number: call,
+                        response,
+                    }),
+                    Some(connection),
                 ),
+                Notice::Event(event) => (Frame::Event(event), None),
             };
-            let packets = wire::packets(&HolderFrame { frame: Some(frame) });
+            let packets = framing::packets(&frame.encode());
             for (number, connection) in &mut self.open {
                 if only.map_or(connection.watches, |only| only == *number) {
                     connection.unsent.extend(packets.iter().cloned());
@@ -161,9 +161,9 @@ impl Connections {
         }
     }
 
-    /// Sends the rest before the holder ends.
+    /// Sends the queued packets before the supervisor exits.
     pub(super) fn flush(&mut self) {
-        let deadline = Instant::now() + FAREWELL;
+        let deadline = Instant::now() + FLUSH_TIMEOUT;
         for connection in self.open.values_mut() {
             while let Some(packet) = connection.unsent.front() {
                 match rustix::net::send(&connection.fd, packet, SendFlags::NOSIGNAL) {
@@ -177,7 +177,7 @@ impl Connections {
         }
     }
 
-    fn close(&mut self, number: u64, poll: &mut Poll) {
+    pub(super) fn close(&mut self, number: u64, poll: &mut Poll) {
         if let Some(connection) = self.open.remove(&number) {
             poll.forget(&connection.fd, connection.token);
         }
@@ -185,7 +185,7 @@ impl Connections {
 }
 
 impl Connection {
-    /// Sends what the socket takes; false when the connection is of no more use.
+    /// Sends as much as the socket accepts. Returns false if the connection must be closed.
     fn send(&mut self, poll: &mut Poll) -> bool {
         while let Some(packet) = self.unsent.front() {
             match rustix::net::send(&self.fd, packet, SendFlags::NOSIGNAL) {
@@ -194,21 +194,14 @@ impl Connection {
                 Err(_) => return false,
             }
         }
-        self.unsent.len() <= MOST_UNSENT
+        self.unsent.len() <= MAX_UNSENT
             && poll
                 .want_write(&self.fd, self.token, !self.unsent.is_empty())
                 .is_ok()
     }
 }
 
-fn reply(call: u64, result: answer::Result) -> holder_frame::Frame {
-    holder_frame::Frame::Reply(HolderReply {
-        call,
-        result: Some(result),
-    })
-}
-
-/// Root and our own user may give orders; the mode of the socket says the same.
+/// Only root and the supervisor's user may send requests, as the mode of the socket also ensures.
 fn is_trusted(fd: &OwnedFd) -> bool {
     let own = rustix::process::geteuid();
     sockopt::socket_peercred(fd).is_ok_and(|peer| peer.uid.is_root() || peer.uid == own)

@@ -1,157 +1,118 @@
-//! From a call to what it does.
+//! Decodes a call and executes its request.
 
-use std::time::Duration;
-
-use fleet_proto::internal::{HolderCall, holder_call as ask, holder_reply as answer};
+use fleet_local::clock::BootTime;
+use fleet_wire::Wire as _;
 
 use super::{
     super::{
         clock::Now,
-        convert::{self, Malformed},
         listeners,
         process::Caller,
-        spec::{ProcessId, ProcessSpec},
-        table::{Notice, Refusal, Refused, Table, refuse},
+        protocol::{Header, Refusal, Refused, Request, Response, Version, refuse},
+        table::{Notice, Table},
     },
     connections::Connections,
 };
-use fleet_local::clock::BootTime;
 
-/// Most lines of one tail; with the longest line each, they fit a message.
-const MOST_LINES: u32 = 1000;
+/// The maximum number of lines of one tail. They fit into a message even at their maximum length.
+const MAX_LINES: u32 = 1000;
 
 pub(super) fn dispatch(
     table: &mut Table,
     connections: &mut Connections,
     connection: u64,
-    call: HolderCall,
+    message: &[u8],
     now: Now,
 ) {
-    let caller = Caller {
-        connection,
-        call: call.call,
-    };
-    let answered = match call.request {
-        Some(ask::Request::Watch(_)) => {
-            connections.watch(connection);
-            Ok(Some(answer::Result::Done(answer::Done {})))
+    let call = match Header::decode(message) {
+        Ok(header) => header.number,
+        Err(error) => {
+            tracing::warn!(%error, "a client sent an invalid message");
+            return connections.close(connection, &mut table.poll);
         }
-        Some(request) => answer_to(table, request, caller, now),
-        None => Err(refuse(
-            Refusal::Invalid,
-            "this holder does not know the request",
-        )),
     };
-    let result = match answered {
-        Ok(Some(result)) => result,
-        // Answered by the table, now or later.
-        Ok(None) => return,
-        Err(refused) => answer::Result::Refused(refused),
-    };
-    table.outbox.push(Notice::Reply(caller, result));
+    let caller = Caller { connection, call };
+    // A request from a newer agent gets a refusal, and the connection stays usable.
+    let request = Request::decode(message)
+        .map_err(|error| invalid(format!("invalid or unknown request: {error}")));
+    if request == Ok(Request::Watch) {
+        connections.watch(connection);
+    }
+    let response = request.and_then(|request| execute(table, request, caller, now));
+    if let Some(response) = response.unwrap_or_else(|refused| Some(Response::Refused(refused))) {
+        table.outbox.push(Notice::Reply(caller, response));
+    }
 }
 
-fn answer_to(
+/// Returns `None` if the table sends the reply.
+fn execute(
     table: &mut Table,
-    request: ask::Request,
+    request: Request,
     caller: Caller,
     now: Now,
-) -> Result<Option<answer::Result>, Refused> {
-    let done = || Ok(Some(answer::Result::Done(answer::Done {})));
-    match request {
-        ask::Request::Ping(_) => Ok(Some(answer::Result::Pong(answer::Pong {
+) -> Result<Option<Response>, Refused> {
+    Ok(match request {
+        Request::Ping => Some(Response::Pong(Version {
             version: fleet_local::version::get().to_owned(),
             pid: std::process::id(),
-            capabilities: Some(convert::capabilities_to_wire(&table.capabilities)),
-        }))),
-        ask::Request::Listen(listen) => self::listen(table, &listen).map(Some),
-        ask::Request::LetGo(let_go) => {
-            table.let_go(&let_go.name)?;
-            done()
+            capabilities: table.capabilities.clone(),
+        })),
+        Request::Listen { name, address } => Some(listen(table, &name, &address)?),
+        Request::CloseListener { name } => {
+            table.close_listener(&name)?;
+            Some(Response::Done)
         }
-        ask::Request::Start(start) => {
-            table.start(spec(start.spec)?, caller, now);
-            Ok(None)
+        Request::Start { spec } => {
+            table.start(spec.validate().map_err(invalid)?, caller, now);
+            None
         }
-        ask::Request::Replace(replace) => {
-            table.replace(&id(&replace.old_id)?, spec(replace.spec)?, caller, now);
-            Ok(None)
+        Request::Replace { old, spec } => {
+            table.replace(&old, spec.validate().map_err(invalid)?, caller, now);
+            None
         }
-        ask::Request::List(_) => {
-            let processes = table.list().iter().map(convert::process_to_wire).collect();
-            Ok(Some(answer::Result::Processes(answer::HeldProcesses {
-                processes,
-            })))
+        Request::List => Some(Response::Processes {
+            processes: table.list(),
+        }),
+        Request::Stop { id, grace } => {
+            table.stop(&id, grace, caller, now);
+            None
         }
-        ask::Request::Stop(stop) => {
-            table.stop(
-                &id(&stop.id)?,
-                Duration::from_millis(stop.grace_ms),
-                caller,
-                now,
-            );
-            Ok(None)
+        Request::Forget { id, keep_logs } => {
+            table.forget(&id, keep_logs)?;
+            Some(Response::Done)
         }
-        ask::Request::Forget(forget) => {
-            table.forget(&id(&forget.id)?, forget.keep_logs)?;
-            done()
+        Request::Watch => Some(Response::Done),
+        Request::Tail { id, lines } => Some(Response::Lines {
+            lines: table.tail(&id, lines.min(MAX_LINES) as usize)?,
+        }),
+        Request::Usage { ids } => Some(Response::Usages {
+            usages: table.usage(&ids),
+        }),
+        Request::Renew { until_boot_ms } => {
+            table.renew(BootTime(until_boot_ms), now)?;
+            Some(Response::Done)
         }
-        ask::Request::Watch(_) => done(),
-        ask::Request::Tail(tail) => {
-            let lines = table.tail(&id(&tail.id)?, tail.lines.min(MOST_LINES) as usize)?;
-            let lines = lines.into_iter().map(Into::into).collect();
-            Ok(Some(answer::Result::Lines(answer::Lines { lines })))
+        Request::ShutDown { grace } => {
+            table.shut_down(Some(grace), Some(caller), now);
+            None
         }
-        ask::Request::Usage(usage) => {
-            let ids: Vec<ProcessId> = usage
-                .ids
-                .iter()
-                .map(|name| id(name))
-                .collect::<Result<_, _>>()?;
-            let usages = table
-                .usage(&ids)
-                .iter()
-                .map(convert::usage_to_wire)
-                .collect();
-            Ok(Some(answer::Result::Usages(answer::Usages { usages })))
-        }
-        ask::Request::Renew(renew) => {
-            table.renew(BootTime(renew.until_boot_ms), now)?;
-            done()
-        }
-        ask::Request::ShutDown(shut_down) => {
-            table.shut_down(
-                Some(Duration::from_millis(shut_down.grace_ms)),
-                Some(caller),
-                now,
-            );
-            Ok(None)
-        }
-    }
+    })
 }
 
-fn listen(table: &mut Table, listen: &ask::Listen) -> Result<answer::Result, Refused> {
-    let invalid = |text: String| refuse(Refusal::Invalid, text);
+fn listen(table: &mut Table, name: &str, address: &str) -> Result<Response, Refused> {
     // Names are joined with ':' in LISTEN_FDNAMES.
-    let named = !listen.name.is_empty()
-        && listen
-            .name
-            .bytes()
-            .all(|b| b.is_ascii_alphanumeric() || b == b'-');
-    if !named {
+    if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
         return Err(invalid(format!(
-            "listener name {:?} must be of letters, digits and '-'",
-            listen.name
+            "listener name {name:?} must consist of letters, digits and '-'"
         )));
     }
-    let address = listen
-        .address
+    let address = address
         .parse()
-        .map_err(|_| invalid(format!("{:?} is not ip:port", listen.address)))?;
-    match table.listeners.listen(&listen.name, address) {
-        Ok(bound) => Ok(answer::Result::Listening(answer::Listening {
+        .map_err(|_| invalid(format!("{address:?} is not ip:port")))?;
+    match table.listeners.listen(name, address) {
+        Ok(bound) => Ok(Response::Listening {
             address: bound.to_string(),
-        })),
+        }),
         Err(error) => {
             let kind = match error {
                 listeners::Error::Overlaps { .. } => Refusal::Conflict,
@@ -163,11 +124,6 @@ fn listen(table: &mut Table, listen: &ask::Listen) -> Result<answer::Result, Ref
     }
 }
 
-fn id(name: &str) -> Result<ProcessId, Refused> {
-    ProcessId::parse(name).map_err(|error| refuse(Refusal::Invalid, error.to_string()))
-}
-
-fn spec(wire: Option<fleet_proto::internal::HeldSpec>) -> Result<ProcessSpec, Refused> {
-    convert::spec_from_wire(wire.unwrap_or_default())
-        .map_err(|Malformed(text)| refuse(Refusal::Invalid, text))
+fn invalid(error: impl ToString) -> Refused {
+    refuse(Refusal::Invalid, error.to_string())
 }

@@ -1,5 +1,5 @@
-//! Between clone and exec: system calls on memory that was ready before, and nothing else. No
-//! allocation, no formatting, no library that might hold a lock.
+//! The code between clone and exec. It only makes system calls on prepared memory: no allocation,
+//! no formatting and no library that might hold a lock.
 #![allow(unsafe_code)]
 
 use std::{
@@ -11,7 +11,7 @@ use std::{
 
 use seccompiler::BpfProgram;
 
-use super::{super::spec::User, ABOVE, Failed};
+use super::{super::spec::User, Failed, SPARE_FDS_FROM};
 
 /// What the child was doing when it failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Step {
     ];
 }
 
-/// A failure as eight bytes on a pipe.
+/// Encodes a failure as eight bytes for the pipe.
 pub(super) struct Failure;
 
 impl Failure {
@@ -84,17 +84,17 @@ impl<'a> Pointers<'a> {
     }
 }
 
-/// One step of a child on its way to the program.
+/// One setup step of the child.
 type Action<C> = unsafe fn(&C) -> Result<(), c_int>;
 
-/// Everything the child needs, ready.
+/// The prepared data of the child.
 pub(super) struct Child<'a> {
     pub(super) programs: Vec<CString>,
     pub(super) argv: Pointers<'a>,
     pub(super) env: Pointers<'a>,
     pub(super) cwd: CString,
-    /// To become descriptors 0, 1, 2, …; each numbered above all of these.
-    pub(super) places: &'a [OwnedFd],
+    /// These become descriptors 0, 1, 2, …. Their own numbers are higher than all targets.
+    pub(super) descriptors: &'a [OwnedFd],
     /// Membership files of the cgroups that it does not start in.
     pub(super) members: Vec<OwnedFd>,
     pub(super) report: &'a OwnedFd,
@@ -109,15 +109,15 @@ pub(super) struct Child<'a> {
 }
 
 impl Child<'_> {
-    /// Becomes the program, or reports why not and ends.
+    /// Executes the program, or reports the failure and exits.
     ///
     /// # Safety
-    /// Only to be called in a child just cloned from a process with one thread.
+    /// Must be called only in a child that was just cloned from a single-threaded process.
     pub(super) unsafe fn run(&self) -> ! {
-        // SAFETY: the caller's promise is the promise of every step.
+        // SAFETY: guaranteed by the caller.
         let (step, errno) = unsafe { self.become_program() };
         let failure = Failure::encode(step, errno);
-        // SAFETY: writes eight bytes of the stack to a descriptor of ours; _exit never returns.
+        // SAFETY: writes eight bytes from the stack to an open descriptor; _exit never returns.
         unsafe {
             libc::write(
                 self.report.as_raw_fd(),
@@ -128,18 +128,18 @@ impl Child<'_> {
         }
     }
 
-    /// Returns only what went wrong.
+    /// Returns only on failure.
     unsafe fn become_program(&self) -> (Step, c_int) {
-        // SAFETY: as for `run`; each step makes system calls on memory that was ready.
+        // SAFETY: as for `run`; each step makes system calls on prepared memory.
         unsafe {
             let steps: [(Step, Action<Self>); 7] = [
                 (Step::Cgroup, Self::join_cgroups),
-                (Step::Session, Self::leave_the_holder),
+                (Step::Session, Self::reset_inherited_state),
                 (Step::Descriptors, Self::place_descriptors),
                 (Step::Limits, Self::set_limits),
                 (Step::User, Self::become_user),
                 (Step::Directory, Self::enter_directory),
-                (Step::Sandbox, Self::close_sandbox),
+                (Step::Sandbox, Self::apply_sandbox),
             ];
             for (step, run) in steps {
                 if let Err(errno) = run(self) {
@@ -161,9 +161,8 @@ impl Child<'_> {
         Ok(())
     }
 
-    /// A session of its own, no signal blocked or ignored, files others may read, and no share in
-    /// the protection of the holder from the out-of-memory killer.
-    unsafe fn leave_the_holder(&self) -> Result<(), c_int> {
+    /// Starts a new session and resets signals, the umask and the OOM score.
+    unsafe fn reset_inherited_state(&self) -> Result<(), c_int> {
         // SAFETY: plain system calls on memory of the stack; the set is initialised by
         // sigemptyset, and four words are the size of a kernel sigaction.
         unsafe {
@@ -171,9 +170,10 @@ impl Child<'_> {
             let mut none: libc::sigset_t = std::mem::zeroed();
             libc::sigemptyset(&mut none);
             check(libc::sigprocmask(libc::SIG_SETMASK, &none, ptr::null_mut()).into())?;
-            // What is ignored stays so across exec: SIGPIPE by Rust, others by whoever started the
-            // agent. A kernel sigaction of zeroes is the default action; libc's own function keeps
-            // two signals to itself. Fails for SIGKILL and SIGSTOP.
+            // Ignored signals stay ignored across exec: Rust ignores SIGPIPE, and the agent's
+            // parent may have ignored others. A zeroed kernel sigaction is the default action. The
+            // raw call is needed because libc reserves two signals. It fails for SIGKILL and
+            // SIGSTOP.
             let default = [0_u64; 4];
             for signal in 1..=64 {
                 libc::syscall(
@@ -197,23 +197,23 @@ impl Child<'_> {
     }
 
     unsafe fn place_descriptors(&self) -> Result<(), c_int> {
-        let mut place: c_int = 0;
-        for fd in self.places {
-            // SAFETY: the source is numbered above every place.
-            check(unsafe { libc::dup3(fd.as_raw_fd(), place, 0) }.into())?;
-            place += 1;
+        let mut target: c_int = 0;
+        for fd in self.descriptors {
+            // SAFETY: the source has a higher number than every target.
+            check(unsafe { libc::dup3(fd.as_raw_fd(), target, 0) }.into())?;
+            target += 1;
         }
         if self.terminal {
             // SAFETY: this request takes an integer.
             check(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) }.into())?;
         }
-        // Whoever started the holder may have left it descriptors. Kernels before 5.11 lack the
-        // flag; ours are closed on exec anyway.
+        // The supervisor may have inherited descriptors. Kernels before 5.11 lack the flag, but the
+        // supervisor's own descriptors are closed on exec anyway.
         // SAFETY: only marks descriptors.
         unsafe {
             libc::syscall(
                 libc::SYS_close_range,
-                place,
+                target,
                 c_int::MAX,
                 libc::CLOSE_RANGE_CLOEXEC,
             )
@@ -239,11 +239,11 @@ impl Child<'_> {
         let Some(User { uid, gid }) = self.user else {
             return Ok(());
         };
-        // SAFETY: plain system calls. Raw ones, because libc's wrappers signal other threads,
-        // which this process has none of, under a lock, which it need not take.
+        // SAFETY: plain system calls. They are raw because libc's wrappers take a lock and signal
+        // other threads.
         unsafe {
             if libc::geteuid() == 0 {
-                // Fails past the last capability; 63 is the last there can be.
+                // Fails after the last capability; 63 is the highest possible one.
                 for capability in 0..=63 {
                     if libc::prctl(libc::PR_CAPBSET_DROP, capability, 0, 0, 0) != 0 {
                         break;
@@ -262,13 +262,13 @@ impl Child<'_> {
     }
 
     unsafe fn enter_directory(&self) -> Result<(), c_int> {
-        // SAFETY: reads a string that was ready.
+        // SAFETY: reads a prepared string.
         check(unsafe { libc::chdir(self.cwd.as_ptr()) }.into())
     }
 
-    unsafe fn close_sandbox(&self) -> Result<(), c_int> {
-        // SAFETY: system calls on a descriptor and on programs that were ready; seccompiler's
-        // sock_filter has the layout of the kernel's, which is all that sock_fprog asks.
+    unsafe fn apply_sandbox(&self) -> Result<(), c_int> {
+        // SAFETY: system calls on a prepared descriptor and prepared programs. seccompiler's
+        // sock_filter has the kernel's layout, as sock_fprog requires.
         unsafe {
             if self.no_new_privs {
                 check(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0).into())?;
@@ -296,12 +296,12 @@ impl Child<'_> {
         Ok(())
     }
 
-    /// Tries every place the program may be in; returns the most telling errno. A program that is
-    /// there but may not be executed says more than one that is not there.
+    /// Tries each candidate path and returns the most specific errno: EACCES takes precedence over
+    /// ENOENT.
     unsafe fn exec(&self) -> c_int {
-        let mut telling = libc::ENOENT;
+        let mut result = libc::ENOENT;
         for program in &self.programs {
-            // SAFETY: null-terminated arrays of strings that were ready.
+            // SAFETY: the arguments are prepared null-terminated arrays of strings.
             unsafe {
                 libc::execve(
                     program.as_ptr(),
@@ -311,11 +311,11 @@ impl Child<'_> {
             }
             match errno() {
                 libc::ENOENT | libc::ENOTDIR => {}
-                libc::EACCES => telling = libc::EACCES,
+                libc::EACCES => result = libc::EACCES,
                 errno => return errno,
             }
         }
-        telling
+        result
     }
 }
 
@@ -323,8 +323,8 @@ impl Child<'_> {
 unsafe fn call(function: &dyn Fn() -> u8) -> ! {
     // SAFETY: the owners of the descriptors are never used or dropped again, also after a panic.
     unsafe {
-        // A session process has a few from 3 and a few from `ABOVE`. close_range needs Linux 5.9.
-        for fd in 3..4 * ABOVE {
+        // A session process has a few from 3 and a few from `SPARE_FDS_FROM`. close_range needs Linux 5.9.
+        for fd in 3..4 * SPARE_FDS_FROM {
             libc::close(fd);
         }
         libc::_exit(

@@ -1,4 +1,4 @@
-//! Lets a session process start its command as the holder starts a frontend. Like the holder, the
+//! Lets a session process start its command as the supervisor starts a frontend. Like the supervisor, the
 //! caller must have one thread.
 #![allow(unsafe_code)]
 
@@ -9,14 +9,13 @@ use std::{
     path::Path,
 };
 
-use fleet_proto::internal::HeldRecord;
-use prost::Message as _;
+use fleet_wire::Wire as _;
 use rustix::process::{Pid, WaitOptions, waitpid};
 
 pub use super::super::sandbox::forbid_new_code;
 use super::{
-    super::{cgroup::Cgroup, sandbox, spec::ProcessSpec, sys, tree},
-    Gifts, Step, c_string,
+    super::{cgroup::Cgroup, record::Record, sandbox, spec::ProcessSpec, sys, tree},
+    ChildSetup, Step, c_string,
 };
 
 /// A command that did not start.
@@ -49,7 +48,7 @@ pub fn start(
     let mut cgroup = None;
     if let Some(data_dir) = join {
         let record = fs::read(data_dir.join("run/processes").join(spec.id.as_str()))?;
-        let record = HeldRecord::decode(&record[..]).map_err(io::Error::from)?;
+        let record = Record::decode(&record).map_err(io::Error::other)?;
         if record.pid == 0 {
             return Err(io::Error::other("the frontend has exited").into());
         }
@@ -63,7 +62,7 @@ pub fn start(
     // The command may signal its frontend where a separate uid protects all other processes.
     let scope_signals = join.is_none() || spec.user.is_none();
     let processes = spec.limits.pids.map(u64::from);
-    let gifts = Gifts {
+    let setup = ChildSetup {
         input: Some(stdin.as_fd()),
         output: [stdout.as_fd(), stderr.as_fd()],
         listeners: Vec::new(),
@@ -76,7 +75,7 @@ pub fn start(
         limit_processes: processes.filter(|_| node.is_some() && spec.user.is_some()),
         function,
     };
-    let spawned = super::spawn(spec, &gifts)?;
+    let spawned = super::spawn(spec, &setup)?;
     let pid = Pid::from_raw(spawned.pid.cast_signed()).ok_or_else(|| io::Error::other("no pid"))?;
     rustix::io::ioctl_fionbio(&spawned.outcome, false).map_err(io::Error::from)?;
     let Some(Err(failed)) = super::outcome(&spawned.outcome) else {

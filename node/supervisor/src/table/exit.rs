@@ -1,8 +1,7 @@
-//! Ends: reaping, clearing what is left of the tree, reporting, and starting again.
+//! Handles exits: reaps the main process, kills the rest of its tree, reports and restarts.
 //!
-//! A process is its main process: when that ends, whatever it left behind is killed, as in a
-//! container. An exit is reported once the tree is gone, so that its port is free and nothing of it
-//! can still act.
+//! As in a container, all descendants are killed when the main process exits. The exit is reported
+//! only after the tree is gone, so that its port is free and none of its processes can still act.
 
 use std::time::Duration;
 
@@ -10,19 +9,20 @@ use super::{
     super::{
         clock::Now,
         process::{Process, Until},
-        spec::{EventKind, Exit, ExitStatus, Phase, ProcessId},
+        spec::ProcessId,
+        status::{EventKind, ExitStatus, Phase, ProcessExit},
         sys, tree,
     },
     Refusal, Refused, Table, refuse,
 };
 
-/// How long the parent of an adopted process (init, mostly) may take to reap it: the kernel tells
-/// its status only then. Some inits look every two seconds.
+/// The time that the parent of an adopted process (usually init) has to reap it. The kernel reports
+/// the status only afterwards, and some inits reap every two seconds.
 const REAPED_WITHIN: Duration = Duration::from_secs(5);
 
 impl Table {
-    /// Reaps every child that has ended: main processes, and orphans of their trees, which come to
-    /// us because we are the subreaper.
+    /// Reaps all exited children: main processes, and orphans, which the supervisor inherits as a
+    /// subreaper.
     pub(in super::super) fn reap(&mut self, now: Now) {
         while let Some((pid, status)) = sys::reap() {
             self.logs.child_exited(pid, now);
@@ -31,7 +31,7 @@ impl Table {
                 .values()
                 .find(|process| process.pid() == Some(pid));
             if let Some(id) = main.map(|process| process.spec.id.clone()) {
-                self.main_ended(&id, decode(status), now);
+                self.main_exited(&id, decode(status), now);
             }
         }
         let clearing = self
@@ -46,8 +46,8 @@ impl Table {
         }
     }
 
-    /// An adopted main process has ended.
-    pub(in super::super) fn adopted_ended(&mut self, id: &ProcessId, now: Now) {
+    /// Handles the exit of an adopted main process.
+    pub(in super::super) fn adopted_exited(&mut self, id: &ProcessId, now: Now) {
         let Some(main) = self
             .processes
             .get(id)
@@ -60,15 +60,15 @@ impl Table {
             .try_clone()
             .ok()
             .filter(|_| self.capabilities.exit_status_after_adoption);
-        self.main_ended(id, ExitStatus::Unknown, now);
+        self.main_exited(id, ExitStatus::Unknown, now);
         if let Some(process) = self.processes.get_mut(id) {
             process.unread_status = pidfd.map(|pidfd| (pidfd, now.mono + REAPED_WITHIN));
         }
         self.clear(id, now);
     }
 
-    pub(super) fn main_ended(&mut self, id: &ProcessId, status: ExitStatus, now: Now) {
-        // An exec that failed and one that succeeded and ended at once look alike to waitpid.
+    pub(super) fn main_exited(&mut self, id: &ProcessId, status: ExitStatus, now: Now) {
+        // waitpid cannot distinguish a failed exec from a program that exited immediately.
         self.exec_outcome(id, now);
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -84,20 +84,20 @@ impl Table {
         process.phase = Phase::Clearing;
         process.ended = Some(status);
         process.kill_at = None;
-        process.look_again = None;
+        process.recheck = None;
     }
 
     pub(super) fn tick_clearing(&mut self, id: &ProcessId, now: Now) {
         let process = self.processes.get(id);
         let due = process
-            .and_then(|process| process.look_again)
+            .and_then(|process| process.recheck)
             .is_some_and(|(at, _)| at <= now.mono);
         if due {
             self.clear(id, now);
         }
     }
 
-    /// Kills what is left of a tree whose main process has ended; finishes when nothing is.
+    /// Kills the rest of a tree whose main process has exited, and finishes once the tree is empty.
     pub(super) fn clear(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -109,7 +109,7 @@ impl Table {
         let (alive, kills) = match &process.cgroup {
             Some(cgroup) if cgroup.is_populated() => {
                 if let Err(error) = cgroup.kill() {
-                    tracing::error!(%id, %error, "rest of a tree cannot be killed");
+                    tracing::error!(%id, %error, "cannot kill the remaining processes");
                 }
                 (true, 0)
             }
@@ -124,41 +124,47 @@ impl Table {
             }
         };
         process.oom_kills = process.oom_kills.max(kills);
-        if alive || is_status_open(process, now) {
-            process.look_later(now);
+        if alive || is_status_pending(process, now) {
+            process.schedule_recheck(now);
         } else {
             self.finish(id, now);
         }
     }
 
-    /// Nothing of the tree is left.
+    /// Records the exit after the whole tree is gone.
     fn finish(&mut self, id: &ProcessId, now: Now) {
         self.drain(id, now);
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
         process.cgroup = None;
-        process.look_again = None;
+        process.recheck = None;
         let failure = process.exec_failure.take();
         let first_start = process
             .waiters
             .iter()
             .any(|waiter| waiter.until != Until::Exited);
-        let mut last_lines = process.log.last_lines();
-        last_lines.extend(failure.as_ref().map(|failure| failure.sentence.clone()));
-        process.exit = Some(Exit {
-            status: process.ended.take().unwrap_or(ExitStatus::Unknown),
-            oom_killed: std::mem::take(&mut process.oom_kills) > 0,
-            tenure_over: process.tenure_over,
-            at: now.wall,
-            last_lines,
+        let mut output = process.log.last_lines();
+        output.extend(failure.as_ref().map(|failure| failure.message.clone()));
+        let (code, signal) = match process.ended.take() {
+            Some(ExitStatus::Code(code)) => (Some(code), None),
+            Some(ExitStatus::Signal(signal)) => (None, Some(signal)),
+            Some(ExitStatus::Unknown) | None => (None, None),
+        };
+        process.exit = Some(ProcessExit {
+            code,
+            signal,
+            out_of_memory: std::mem::take(&mut process.oom_kills) > 0,
+            at: now.time(),
+            output,
+            lease_expired: process.lease_expired,
         });
         let refused = failure.map(|failure| Refused {
-            errno: failure.errno,
-            ..refuse(Refusal::Spawn, failure.sentence)
+            errno: Some(failure.errno),
+            ..refuse(Refusal::Spawn, failure.message)
         });
         match refused {
-            // It never ran: the caller is told, and the id is free again.
+            // The program never ran: fail the call and free the id.
             Some(refused) if first_start => {
                 for until in [Until::Executed, Until::Ready, Until::Exited] {
                     self.reply_waiters(id, until, Err(refused.clone()));
@@ -182,16 +188,16 @@ impl Table {
             process.ready = false;
             process.restart_at = Some(now.mono + pause);
             self.save(id);
-            self.announce(id, EventKind::Restarting { pause });
+            self.announce(id, EventKind::Restarting, pause);
             self.reply_waiters(id, Until::Executed, Ok(()));
             return;
         }
         self.exited(id);
     }
 
-    /// The end for good.
+    /// Marks a process as exited, without a restart.
     pub(super) fn exited(&mut self, id: &ProcessId) {
-        self.give_up_replacement(id);
+        self.cancel_replacement(id);
         let Some(mut process) = self.processes.remove(id) else {
             return;
         };
@@ -201,14 +207,11 @@ impl Table {
         process.kill_at = None;
         self.close_fifos(&mut process);
         process.fifos.remove();
-        let status = process
-            .exit
-            .as_ref()
-            .map_or(ExitStatus::Unknown, |exit| exit.status);
+        let exit = process.exit.clone().unwrap_or_default();
         self.processes.insert(id.clone(), process);
         self.save(id);
-        self.announce(id, EventKind::Exited);
-        let text = format!("process {id} {status} before it was ready");
+        self.announce(id, EventKind::Exited, Duration::ZERO);
+        let text = format!("process {id} {exit} before it was ready");
         self.reply_waiters(id, Until::Ready, Err(refuse(Refusal::NotReady, text)));
         self.reply_waiters(id, Until::Executed, Ok(()));
         self.reply_waiters(id, Until::Exited, Ok(()));
@@ -232,8 +235,9 @@ impl Table {
     }
 }
 
-/// Reads the status of an adopted process if it can be read by now; true while it may come.
-fn is_status_open(process: &mut Process, now: Now) -> bool {
+/// Reads the status of an adopted process if it is available. Returns true while it is still
+/// expected.
+fn is_status_pending(process: &mut Process, now: Now) -> bool {
     let Some((pidfd, deadline)) = &process.unread_status else {
         return false;
     };

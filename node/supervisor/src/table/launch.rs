@@ -1,10 +1,10 @@
-//! From a spec to a cloned child, and from there to a program that runs or a reason why not.
+//! Clones a child from a spec and handles the result of its exec.
 
 use std::{collections::BTreeMap, io, os::fd::AsFd};
 
 use super::{
     super::{
-        cgroup::{Cgroup, Kind, Place},
+        cgroup::{Cgroup, Hierarchy, Kind},
         clock::Now,
         fifos,
         identity::Identity,
@@ -13,8 +13,9 @@ use super::{
         port_redirect::{self, LANDLOCK_PORTS_ABI},
         process::{ExecFailure, Main, Process},
         sandbox,
-        spawn::{self, Gifts},
-        spec::{Phase, ProcessId, ProcessSpec, Sandbox},
+        spawn::{self, ChildSetup},
+        spec::{ProcessId, ProcessSpec, Sandbox},
+        status::Phase,
         tree,
     },
     Table,
@@ -30,7 +31,7 @@ impl Table {
         if launched.is_err() {
             self.close_fifos(&mut process);
             if let Some(cgroup) = process.cgroup.take() {
-                // Empty, since nothing was cloned.
+                // The cgroup is empty, because nothing was cloned.
                 let _ = cgroup.remove();
             }
         }
@@ -48,18 +49,23 @@ impl Table {
         process.adopted = false;
         process.exec_failure = None;
         process.ended = None;
-        process.said.clear();
+        process.notify_input.clear();
         process.starts += 1;
         process.started = Some(now);
-        process.cgroup = match &self.place {
-            Some(place) => Some(Cgroup::create(place, id.as_str(), &process.spec.limits)?),
+        process.cgroup = match &self.hierarchy {
+            Some(hierarchy) => Some(Cgroup::create(
+                hierarchy,
+                id.as_str(),
+                &process.spec.limits,
+            )?),
             None => None,
         };
         let mut sandbox = process.spec.sandbox.clone();
         self.redirect_port(process, &mut sandbox);
         process.fifos.make(process.spec.user, process.spec.notify)?;
         self.open_fifos(process)?;
-        // Before the clone: should this holder die between the two, the next one finds the cgroup.
+        // Write the record before the clone, so that the next supervisor finds the cgroup if this
+        // one dies in between.
         self.records.write(&id, &process.record(&self.boot_id))?;
 
         let out = fifos::process_end(process.fifos.output(Stream::Out))?;
@@ -75,12 +81,12 @@ impl Table {
             .iter()
             .filter_map(|name| self.listeners.get(name));
         let has = |kind| {
-            self.place
+            self.hierarchy
                 .as_ref()
-                .is_some_and(|place: &Place| place.has(kind))
+                .is_some_and(|hierarchy: &Hierarchy| hierarchy.has(kind))
         };
         let limits = &process.spec.limits;
-        let gifts = Gifts {
+        let setup = ChildSetup {
             input: None,
             function: None,
             output: [out.as_fd(), err.as_fd()],
@@ -91,16 +97,16 @@ impl Table {
             cgroup: process.cgroup.as_ref(),
             env: self.environment(&process.spec),
             limit_data: limits.memory_bytes.filter(|_| !has(Kind::Memory)),
-            // Counted for the whole user, so it means something only for a user of its own.
+            // RLIMIT_NPROC applies per user, so it is useful only with a separate uid.
             limit_processes: limits
                 .pids
                 .map(u64::from)
                 .filter(|_| !has(Kind::Pids) && process.spec.user.is_some()),
         };
-        let spawned = spawn::spawn(&process.spec, &gifts)?;
+        let spawned = spawn::spawn(&process.spec, &setup)?;
         let token = self.poll.watch(&spawned.outcome, Source::Exec(id))?;
         process.main = Some(Main {
-            // It cannot have been reaped, so its pid is still its own.
+            // The child has not been reaped, so its pid cannot have been reused.
             identity: Identity::of(spawned.pid, &self.boot_id)?,
             pidfd: spawned.pidfd,
             outcome: Some((spawned.outcome, token)),
@@ -128,7 +134,7 @@ impl Table {
         }
     }
 
-    /// The variables of the spec and those that tell of the gifts.
+    /// Returns the variables of the spec, plus those that describe inherited descriptors.
     fn environment(&self, spec: &ProcessSpec) -> BTreeMap<String, String> {
         let mut env = spec.env.clone();
         if !spec.listeners.is_empty() {
@@ -138,13 +144,13 @@ impl Table {
         if spec.notify {
             env.insert("NOTIFY_FD".into(), (3 + spec.listeners.len()).to_string());
         }
-        if self.place.is_none() {
+        if self.hierarchy.is_none() {
             env.insert(tree::MARK.into(), tree::mark(&self.node, &spec.id));
         }
         env
     }
 
-    /// The pipe of an exec has something to say.
+    /// Reads the result of a pending exec.
     pub(in super::super) fn exec_outcome(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -162,11 +168,11 @@ impl Table {
         main.outcome = None;
         match outcome {
             Ok(()) => self.executed(id, now),
-            // The child ends by itself; what follows happens when it has been reaped.
+            // The child exits by itself. The failure is reported after it has been reaped.
             Err(failed) => {
-                let sentence = failed.describe(&process.spec);
+                let message = failed.describe(&process.spec);
                 process.exec_failure = Some(ExecFailure {
-                    sentence,
+                    message,
                     errno: failed.errno,
                 });
             }

@@ -1,4 +1,4 @@
-//! What processes print, and how they say that they are ready.
+//! Reads the output and the readiness notifications of processes.
 
 use std::{io, time::Duration};
 
@@ -14,14 +14,14 @@ use super::{
     Table,
 };
 
-/// Bytes taken from one stream before the others get their turn.
-const TURN: usize = 64 << 10;
+/// The maximum size of one read, so that one stream cannot starve the others.
+const READ_SIZE: usize = 64 << 10;
 
 /// The same for the log store, which has no cost per line.
-pub(super) const LABELLED_TURN: usize = 256 << 10;
+pub(super) const LABELLED_READ_SIZE: usize = 256 << 10;
 
-/// What a process may say of its readiness before it is no longer listened to.
-const LONGEST_SAYING: usize = 4 << 10;
+/// Input on the notify FIFO beyond this size is ignored.
+const MAX_NOTIFY_BYTES: usize = 4 << 10;
 
 impl Table {
     pub(super) fn open_fifos(&mut self, process: &mut Process) -> io::Result<()> {
@@ -51,7 +51,7 @@ impl Table {
         }
     }
 
-    /// Takes one turn's worth of output.
+    /// Reads one chunk of output.
     pub(in super::super) fn output(&mut self, id: &ProcessId, stream: Stream, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -64,10 +64,14 @@ impl Table {
         let pause = labelled
             && !process.reads.take(1, now.mono)
             && rustix::pipe::fcntl_getpipe_size(fd) == Ok(fifos::CAPACITY);
-        let turn = if labelled { LABELLED_TURN } else { TURN };
-        match rustix::io::read(fd, &mut self.buffer[..turn]) {
+        let size = if labelled {
+            LABELLED_READ_SIZE
+        } else {
+            READ_SIZE
+        };
+        match rustix::io::read(fd, &mut self.buffer[..size]) {
             Ok(0) => {
-                // Nobody has it open any more, which epoll would report for ever.
+                // No writer is left, and epoll would keep reporting that.
                 self.poll.forget(fd, *token);
                 process.outputs[stream as usize] = None;
             }
@@ -96,18 +100,18 @@ impl Table {
         }
     }
 
-    /// Takes all that a process which is gone has left, and no more: without cgroups somebody may have got away from
-    /// its tree who writes without end.
+    /// Reads the remaining output of an exited process. The amount is bounded, because without
+    /// cgroups an escaped descendant could keep writing.
     pub(super) fn drain(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
-        let mut buffer = vec![0; TURN];
+        let mut buffer = vec![0; READ_SIZE];
         for stream in [Stream::Out, Stream::Err] {
             let Some((fd, _)) = &process.outputs[stream as usize] else {
                 continue;
             };
-            for _ in 0..fifos::CAPACITY / TURN {
+            for _ in 0..fifos::CAPACITY / READ_SIZE {
                 let Ok(length @ 1..) = rustix::io::read(fd, &mut buffer) else {
                     break;
                 };
@@ -119,7 +123,7 @@ impl Table {
         process.log.end(now, &mut self.logs.queue);
     }
 
-    /// Listens to a process that tells of its readiness.
+    /// Reads from the notify FIFO of a process.
     pub(in super::super) fn notified(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -134,13 +138,13 @@ impl Table {
                 process.notify = None;
                 return;
             }
-            Ok(length) if process.said.len() < LONGEST_SAYING => {
-                process.said.extend_from_slice(&buffer[..length])
+            Ok(length) if process.notify_input.len() < MAX_NOTIFY_BYTES => {
+                process.notify_input.extend_from_slice(&buffer[..length])
             }
             _ => return,
         }
         let ready = process
-            .said
+            .notify_input
             .split_inclusive(|byte| *byte == b'\n')
             .any(|line| line == b"READY=1\n");
         if ready {

@@ -1,5 +1,5 @@
-//! Replace: a second process beside the first, with the same listeners, takes over when it is
-//! ready. Both accept from the same sockets meanwhile, so that no connection is refused.
+//! Replaces a process: the new one starts with the same listeners and takes over when it is ready.
+//! Both accept from the same sockets meanwhile, so no connection is refused.
 
 use super::{
     super::{
@@ -20,7 +20,7 @@ impl Table {
     ) {
         let id = spec.id.clone();
         match self.begin_replacement(old, spec, now) {
-            Ok(()) => self.answer_when(&id, caller, Until::Ready),
+            Ok(()) => self.reply_when(&id, caller, Until::Ready),
             Err(refused) => self.reply(caller, Err(refused)),
         }
     }
@@ -38,7 +38,7 @@ impl Table {
                 format!("a replacement of {old} needs another id"),
             ));
         }
-        // A repeated call finds the new one there, and perhaps the old one gone.
+        // For a repeated call, the new process exists and the old one may be gone.
         let repeated = self.contains(&id);
         if !repeated
             && !self
@@ -56,7 +56,8 @@ impl Table {
         Ok(())
     }
 
-    /// The new one is ready: the old one retires, and with it whom that was to replace and has not yet.
+    /// Retires the old process now that the new one is ready, along with any process that the old
+    /// one was still waiting to replace.
     pub(super) fn complete_replacement(&mut self, id: &ProcessId, now: Now) {
         let replaced = |process: &mut Process| process.replaces.take();
         let mut next = self.processes.get_mut(id).and_then(replaced);
@@ -69,27 +70,28 @@ impl Table {
         }
     }
 
-    /// Whom it was to replace stays; or belongs to who is to replace this one, if somebody is.
-    pub(super) fn give_up_replacement(&mut self, id: &ProcessId) {
-        let given_up = self.processes.get_mut(id);
-        let Some((old, _)) = given_up.and_then(|process| process.replaces.take()) else {
+    /// Cancels the replacement by `id`. The old process keeps running. If a third process is
+    /// replacing `id`, it now replaces the old one instead.
+    pub(super) fn cancel_replacement(&mut self, id: &ProcessId) {
+        let cancelled = self.processes.get_mut(id);
+        let Some((old, _)) = cancelled.and_then(|process| process.replaces.take()) else {
             return;
         };
-        let mut heirs = Vec::new();
-        for (heir, process) in &mut self.processes {
+        let mut successors = Vec::new();
+        for (successor, process) in &mut self.processes {
             if let Some((replaced, _)) = &mut process.replaces
                 && replaced == id
             {
                 replaced.clone_from(&old);
-                heirs.push(heir.clone());
+                successors.push(successor.clone());
             }
         }
-        for heir in heirs {
-            self.save(&heir);
+        for successor in successors {
+            self.save(&successor);
         }
     }
 
-    /// Gives up a replacement that did not become ready in time; the old one stays.
+    /// Cancels a replacement that was not ready in time. The old process keeps running.
     pub(super) fn tick_replacement(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -102,9 +104,9 @@ impl Table {
             return;
         }
         let (within, grace) = (process.spec.ready_within, process.spec.stop_grace);
-        self.give_up_replacement(id);
+        self.cancel_replacement(id);
         let text = format!("process {id} was not ready within {within:?}");
         self.reply_waiters(id, Until::Ready, Err(refuse(Refusal::NotReady, text)));
-        self.tell_to_stop(id, grace, now);
+        self.request_stop(id, grace, now);
     }
 }

@@ -5,14 +5,17 @@ use std::io;
 use rustix::process::{Resource, getrlimit};
 
 use super::{
-    super::spec::{Phase, ProcessId, ProcessSpec, Restart},
+    super::{
+        spec::{ProcessId, ProcessSpec, Restart},
+        status::Phase,
+    },
     Refusal, Refused, Table, refuse,
 };
 
 /// The log, two FIFOs, the pidfd, and the pipe that reports the exec.
 const DESCRIPTORS_PER_PROCESS: u64 = 5;
 
-/// For clients, listeners and short-lived files. A holder without free descriptors could neither
+/// For clients, listeners and short-lived files. A supervisor without free descriptors could neither
 /// accept the agent nor restart the ingress.
 const RESERVED_DESCRIPTORS: u64 = 128;
 
@@ -36,13 +39,13 @@ impl Table {
             "the node's limit of {limit} open files allows no more processes; {RAISE_NOFILE}"
         );
         Err(Refused {
-            errno: libc::EMFILE,
+            errno: Some(libc::EMFILE),
             ..refuse(Refusal::Spawn, message)
         })
     }
 }
 
-/// The worker retries `Internal` without reporting it, so that kind is only for errors that pass.
+/// The worker retries `Internal` without reporting it, so that kind is only for transient errors.
 pub(super) fn start_error(id: &ProcessId, action: &str, error: &io::Error) -> Refused {
     let errno = error.raw_os_error().unwrap_or(0);
     let kind = match errno {
@@ -60,7 +63,7 @@ pub(super) fn start_error(id: &ProcessId, action: &str, error: &io::Error) -> Re
     };
     let remedy = remedy.map(|text| format!("; {text}")).unwrap_or_default();
     Refused {
-        errno,
+        errno: error.raw_os_error(),
         ..refuse(
             kind,
             format!("cannot {action} process {id}: {error}{remedy}"),

@@ -1,12 +1,15 @@
-//! Start: an id is started once.
+//! Starts processes. Repeating a start has no effect.
+
+use std::time::Duration;
 
 use super::{
     super::{
         clock::Now,
         logs,
         process::{Caller, Process, Until, Waiter},
-        spawn::MOST_LISTENERS,
-        spec::{EventKind, Phase, ProcessId, ProcessSpec, Restart},
+        spawn::MAX_LISTENERS,
+        spec::{ProcessId, ProcessSpec, Restart},
+        status::{EventKind, Phase},
     },
     Refusal, Refused, Table, refuse,
     resources::start_error,
@@ -18,13 +21,16 @@ impl Table {
         if let Err(refused) = self.begin(spec, now) {
             return self.reply(caller, Err(refused));
         }
-        self.answer_when(&id, caller, Until::Executed);
+        self.reply_when(&id, caller, Until::Executed);
     }
 
-    /// Starts a process unless one of that id and an equal spec is there.
+    /// Starts a process, unless one with the same id and an equal spec exists.
     pub(super) fn begin(&mut self, spec: ProcessSpec, now: Now) -> Result<(), Refused> {
         if self.shutting_down.is_some() {
-            return Err(refuse(Refusal::ShuttingDown, "the holder is shutting down"));
+            return Err(refuse(
+                Refusal::ShuttingDown,
+                "the supervisor is shutting down",
+            ));
         }
         let id = spec.id.clone();
         let (fifos, logs_dir) = (self.fifos(&id), self.paths.logs.join(id.as_str()));
@@ -37,7 +43,7 @@ impl Table {
             let process = open(spec)?;
             let same = present.hash == process.hash;
             match (present.phase, present.spec.restart) {
-                // A tenant that was stopped is started anew.
+                // A stopped control or ingress process can be started again.
                 (Phase::Exited, Restart::Always) => {
                     let starts = present.starts;
                     self.drop_process(&id);
@@ -45,11 +51,11 @@ impl Table {
                 }
                 _ if same => return Ok(()),
                 (Phase::Exited, Restart::Never) => {
-                    let text = format!("process {id} has ended and was specified differently");
+                    let text = format!("process {id} has exited and had a different spec");
                     return Err(refuse(Refusal::Conflict, text));
                 }
                 _ => {
-                    let text = format!("process {id} already runs and is specified differently");
+                    let text = format!("process {id} is already running with a different spec");
                     return Err(refuse(Refusal::Conflict, text));
                 }
             }
@@ -59,12 +65,12 @@ impl Table {
 
     fn insert(&mut self, process: Process, now: Now) -> Result<(), Refused> {
         let id = process.spec.id.clone();
-        self.admit(&id, process.spec.tenured, now)?;
+        self.admit(&id, process.spec.singleton, now)?;
         self.check_descriptors(&process.spec)?;
-        if process.spec.listeners.len() > MOST_LISTENERS {
+        if process.spec.listeners.len() > MAX_LISTENERS {
             return Err(refuse(
                 Refusal::Invalid,
-                format!("process {id} wants more than {MOST_LISTENERS} listeners"),
+                format!("process {id} requests more than {MAX_LISTENERS} listeners"),
             ));
         }
         if let Some(name) = process
@@ -75,7 +81,7 @@ impl Table {
         {
             return Err(refuse(
                 Refusal::Unknown,
-                format!("no listener is called {name:?}"),
+                format!("listener {name:?} does not exist"),
             ));
         }
         self.processes.insert(id.clone(), process);
@@ -85,8 +91,8 @@ impl Table {
         })
     }
 
-    /// Answers now if it is so already, else when it comes to be.
-    pub(super) fn answer_when(&mut self, id: &ProcessId, caller: Caller, until: Until) {
+    /// Replies now if the process has reached `until`, and otherwise when it does.
+    pub(super) fn reply_when(&mut self, id: &ProcessId, caller: Caller, until: Until) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
@@ -103,7 +109,7 @@ impl Table {
         }
     }
 
-    /// The exec has succeeded.
+    /// Handles a successful exec.
     pub(super) fn executed(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -112,7 +118,7 @@ impl Table {
             process.phase = Phase::Running;
         }
         self.save(id);
-        self.announce(id, EventKind::Started);
+        self.announce(id, EventKind::Started, Duration::ZERO);
         self.reply_waiters(id, Until::Executed, Ok(()));
         if self
             .processes
@@ -123,7 +129,7 @@ impl Table {
         }
     }
 
-    /// The process can serve.
+    /// Marks a process as ready.
     pub(super) fn became_ready(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id).filter(|process| !process.ready) else {
             return;
@@ -131,14 +137,14 @@ impl Table {
         process.ready = true;
         self.complete_replacement(id, now);
         let process = self.processes.get(id);
-        // One that was given up a moment ago serves nobody: the ports are still those of the other.
+        // A cancelled replacement does not serve, so the old process keeps its ports.
         let serves =
-            process.filter(|process| !process.spec.listeners.is_empty() && !process.told_to_stop);
+            process.filter(|process| !process.spec.listeners.is_empty() && !process.stop_requested);
         if let Some(started) = serves.and_then(|process| process.started) {
             self.listeners.served(started.mono);
         }
         self.save(id);
-        self.announce(id, EventKind::Ready);
+        self.announce(id, EventKind::Ready, Duration::ZERO);
         self.reply_waiters(id, Until::Ready, Ok(()));
     }
 }

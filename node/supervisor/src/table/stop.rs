@@ -1,9 +1,9 @@
-//! Stop: SIGTERM to the main process, SIGKILL to the tree after the grace. Who was replaced and may take its
-//! time is told SIGUSR1 instead, and SIGTERM when it may not any more.
+//! Stops processes: SIGTERM to the main process, then SIGKILL to the tree after the grace period. A
+//! replaced process with a retire grace gets SIGUSR1 instead, and SIGTERM if it is stopped later.
 //!
-//! SIGTERM goes to the main process alone. Servers with workers (nginx, gunicorn, puma) drain them
-//! in their own way and order; a SIGTERM to each of them at once would drop the requests that the
-//! grace is for. What the main process leaves behind is killed when it has ended.
+//! Only the main process gets SIGTERM. Servers such as nginx, gunicorn and puma drain their workers
+//! themselves, and signalling all workers at once would drop the requests that the grace period
+//! protects. Remaining descendants are killed when the main process has exited.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use super::{
     super::{
         clock::Now,
         process::{Caller, Process, Until},
-        spec::{Phase, ProcessId},
+        spec::ProcessId,
+        status::Phase,
         tree,
     },
     Table, after, unknown,
@@ -30,11 +31,12 @@ impl Table {
         if !self.contains(id) {
             return self.reply(caller, Err(unknown(id)));
         }
-        self.tell_to_stop(id, grace, now);
-        self.answer_when(id, caller, Until::Exited);
+        self.request_stop(id, grace, now);
+        self.reply_when(id, caller, Until::Exited);
     }
 
-    /// Ends everything with this grace, or each with its own. Who has retired has no longer than the others.
+    /// Stops all processes with `grace`, or each with its own grace period. This also applies to
+    /// retiring processes.
     pub(in super::super) fn shut_down(
         &mut self,
         grace: Option<Duration>,
@@ -47,15 +49,15 @@ impl Table {
                 .processes
                 .get(&id)
                 .map_or(Duration::ZERO, |process| process.spec.stop_grace);
-            self.tell_to_stop(&id, grace.unwrap_or(own), now);
+            self.request_stop(&id, grace.unwrap_or(own), now);
         }
     }
 
-    pub(super) fn tell_to_stop(&mut self, id: &ProcessId, grace: Duration, now: Now) {
-        self.tell(id, Signal::TERM, grace, now);
+    pub(super) fn request_stop(&mut self, id: &ProcessId, grace: Duration, now: Now) {
+        self.signal_stop(id, Signal::TERM, grace, now);
     }
 
-    /// Another one has taken its place.
+    /// Stops a process that was replaced.
     pub(super) fn retire(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -65,14 +67,14 @@ impl Table {
             Some(grace) => (Signal::USR1, grace),
             None => (Signal::TERM, process.spec.stop_grace),
         };
-        self.tell(id, signal, grace, now);
+        self.signal_stop(id, signal, grace, now);
     }
 
-    fn tell(&mut self, id: &ProcessId, signal: Signal, grace: Duration, now: Now) {
+    fn signal_stop(&mut self, id: &ProcessId, signal: Signal, grace: Duration, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
-        process.told_to_stop = true;
+        process.stop_requested = true;
         match process.phase {
             Phase::Exited | Phase::Clearing => {}
             Phase::BackingOff => self.exited(id),
@@ -83,10 +85,10 @@ impl Table {
                         .kill_at
                         .map_or(deadline, |before| before.min(deadline)),
                 );
-                let knows = process.phase == Phase::Stopping
+                let signalled = process.phase == Phase::Stopping
                     && (signal != Signal::TERM || !process.retires());
                 process.phase = Phase::Stopping;
-                if !knows && grace > Duration::ZERO {
+                if !signalled && grace > Duration::ZERO {
                     send(process, signal);
                 }
                 self.save(id);
@@ -95,7 +97,7 @@ impl Table {
         }
     }
 
-    /// Kills the tree when its grace is over.
+    /// Kills the tree when its grace period has passed.
     pub(super) fn tick_kill(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -116,7 +118,7 @@ impl Table {
     }
 }
 
-/// Fails only for a process that has ended and is about to be reaped.
+/// Fails only for a process that has exited and is about to be reaped.
 fn send(process: &Process, signal: Signal) {
     if let Some(main) = &process.main {
         let _ = pidfd_send_signal(&main.pidfd, signal);

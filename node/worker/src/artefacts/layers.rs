@@ -9,32 +9,29 @@ use std::{
 };
 
 use fleet_images::layer;
+use fleet_model::assignment::Artefact;
 use tokio::sync::Semaphore;
 
-use super::{Artefacts, Holders, Source};
-use crate::{
-    assignment::Artefact,
-    hands::FetchError,
-    machine::{blocking, chain},
-};
+use super::{Artefacts, FetchError, Replicas, Source};
+use crate::error::{blocking, chain};
 
 /// Layers that a node fetches at the same time; Docker's default.
 const CONCURRENT: usize = 3;
 
 pub(crate) struct Layers {
-    holders: Holders,
+    replicas: Replicas,
     permits: Semaphore,
 }
 
 impl Layers {
-    pub(crate) fn cache(root: PathBuf, holders: Holders) -> io::Result<Artefacts<Self>> {
+    pub(crate) fn cache(root: PathBuf, replicas: Replicas) -> io::Result<Artefacts<Self>> {
         // Layers contain set-user-id programs that root owns.
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(&root)?;
         let permits = Semaphore::new(CONCURRENT);
-        Artefacts::open(root, Self { holders, permits })
+        Artefacts::open(root, Self { replicas, permits })
     }
 }
 
@@ -46,7 +43,7 @@ impl Source for Layers {
 
     async fn unpack(&self, artefact: &Artefact, directory: &Path) -> Result<(), FetchError> {
         let _permit = self.permits.acquire().await;
-        let blob = self.holders.download(artefact).await?;
+        let blob = self.replicas.download(artefact).await?;
         let (digest, directory) = (artefact.digest.clone(), directory.to_owned());
         let unpacked = blocking(move || layer::unpack(blob, &digest, &directory)).await;
         unpacked.map_err(|error| FetchError {
@@ -55,7 +52,7 @@ impl Source for Layers {
                 artefact.digest.as_str(),
                 chain(&error)
             ),
-            hopeless: error.is_invalid() || error.is_disk_full(),
+            permanent: error.is_invalid() || error.is_disk_full(),
         })?;
         tracing::info!(digest = %artefact.digest, bytes = artefact.size_bytes, "layer unpacked");
         Ok(())

@@ -1,8 +1,8 @@
-//! The log of a build: one bounded file with all that its steps said, copied from what the holder
-//! keeps of each while it runs.
+//! The log of a build: one bounded file with the output of all steps, copied from the supervisor's
+//! log files while they run.
 //!
-//! It can be lost at any time: an agent that begins anew copies it again. Its beginning and the
-//! last lines, which a failure is reported with, matter most; in between it may be cut.
+//! The file is disposable, because a restarted agent copies it again. Output beyond the size limit
+//! is dropped. A failure report has the last lines separately.
 
 use std::{
     fs::{self, File},
@@ -15,34 +15,33 @@ use std::{
 
 use tokio::task::JoinHandle;
 
-/// Bytes kept of one build: twice what the holder keeps of one step.
-const MOST: u64 = 16 << 20;
+/// Twice the size that the supervisor keeps of one step.
+const MAX_BYTES: u64 = 16 << 20;
 
-/// How often the holder's files are looked at: as often as a reader notices.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Where a build's log is gathered.
-pub(super) struct Copy {
+/// The log file of a build.
+pub(super) struct BuildLog {
     file: File,
     size: u64,
 }
 
-impl Copy {
+impl BuildLog {
     pub(super) fn create(path: &Path) -> io::Result<Self> {
         let file = File::create(path)?;
         Ok(Self { file, size: 0 })
     }
 
-    /// A line of our own, in the form of the holder's.
+    /// Appends a line in the format of the supervisor's logs.
     pub(super) fn heading(&mut self, text: &str) -> io::Result<()> {
         let text = text.replace('\n', " ");
         self.append(format!("{:.3} out {text}\n", jiff::Timestamp::now()).as_bytes())
     }
 
-    /// Whole lines; what goes beyond the bound is left out.
+    /// Appends whole lines, up to the size limit.
     fn append(&mut self, lines: &[u8]) -> io::Result<()> {
-        let room = usize::try_from(MOST - self.size).unwrap_or(usize::MAX);
-        let fits = match lines.get(..room) {
+        let capacity = usize::try_from(MAX_BYTES - self.size).unwrap_or(usize::MAX);
+        let fits = match lines.get(..capacity) {
             None => lines,
             Some(fits) => {
                 let end = fits.iter().rposition(|byte| *byte == b'\n');
@@ -55,26 +54,26 @@ impl Copy {
     }
 }
 
-/// Reads the log of one process as it grows and moves on from file to file.
+/// Follows the log of one process across rotations.
 pub(super) struct Follower {
     directory: PathBuf,
-    /// The one that is read, or was read to its end.
+    /// The file that is being read.
     file: Option<File>,
-    /// The beginning of a line whose end has not come.
+    /// An incomplete last line.
     partial: Vec<u8>,
 }
 
-/// A follower at work.
+/// A running [`Follower`].
 pub(super) struct Following {
-    /// Dropped to say that nothing more will be written.
-    _over: mpsc::Sender<()>,
-    task: JoinHandle<io::Result<Copy>>,
+    /// Dropping it stops the follower.
+    _stop: mpsc::Sender<()>,
+    task: JoinHandle<io::Result<BuildLog>>,
 }
 
 impl Following {
-    /// Takes what is still there; nothing is written any more.
-    pub(super) async fn end(self) -> io::Result<Copy> {
-        drop(self._over);
+    /// Copies the remaining output and stops. The process must have exited.
+    pub(super) async fn end(self) -> io::Result<BuildLog> {
+        drop(self._stop);
         self.task.await.map_err(io::Error::other)?
     }
 }
@@ -88,23 +87,23 @@ impl Follower {
         }
     }
 
-    /// Copies until it is told to end.
-    pub(super) fn follow(mut self, mut copy: Copy) -> Following {
-        let (over, wait) = mpsc::channel();
+    /// Starts copying in a blocking task.
+    pub(super) fn follow(mut self, mut copy: BuildLog) -> Following {
+        let (stop, wait) = mpsc::channel();
         let task = tokio::task::spawn_blocking(move || {
             loop {
-                let last = wait.recv_timeout(LOOK) != Err(RecvTimeoutError::Timeout);
-                self.look(&mut copy)?;
+                let last = wait.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Timeout);
+                self.poll(&mut copy)?;
                 if last {
                     return Ok(copy);
                 }
             }
         });
-        Following { _over: over, task }
+        Following { _stop: stop, task }
     }
 
-    /// Copies what has come since the last look.
-    fn look(&mut self, copy: &mut Copy) -> io::Result<()> {
+    /// Copies new output.
+    fn poll(&mut self, copy: &mut BuildLog) -> io::Result<()> {
         if self.file.is_none() {
             self.file = match open(&self.directory.join("previous"))? {
                 Some(previous) => Some(previous),
@@ -112,13 +111,13 @@ impl Follower {
             };
         }
         while let Some(file) = &mut self.file {
-            // Before reading: what was moved away is not written to after that.
+            // Open before reading, because a file is complete once it has been rotated.
             let current = open(&self.directory.join("current"))?;
-            let mut news = std::mem::take(&mut self.partial);
-            file.read_to_end(&mut news)?;
-            let end = news.iter().rposition(|byte| *byte == b'\n');
-            self.partial = news.split_off(end.map_or(0, |end| end + 1));
-            copy.append(&news)?;
+            let mut data = std::mem::take(&mut self.partial);
+            file.read_to_end(&mut data)?;
+            let end = data.iter().rposition(|byte| *byte == b'\n');
+            self.partial = data.split_off(end.map_or(0, |end| end + 1));
+            copy.append(&data)?;
             let Some(current) = current else { break };
             if inode(&current)? == inode(file)? {
                 break;
@@ -141,29 +140,29 @@ fn inode(file: &File) -> io::Result<u64> {
     Ok(file.metadata()?.ino())
 }
 
-/// The piece of a log that begins at `offset`, at most `most` bytes.
-pub(super) fn piece(path: &Path, offset: u64, most: u64) -> io::Result<Vec<u8>> {
+/// Reads at most `limit` bytes from `offset`.
+pub(super) fn read_chunk(path: &Path, offset: u64, limit: u64) -> io::Result<Vec<u8>> {
     use io::Seek as _;
     let Some(mut file) = open(path)? else {
         return Ok(Vec::new());
     };
     file.seek(io::SeekFrom::Start(offset))?;
     let mut data = Vec::new();
-    file.take(most).read_to_end(&mut data)?;
+    file.take(limit).read_to_end(&mut data)?;
     Ok(data)
 }
 
-/// Where the last `most` bytes of a log begin, at the start of a line.
-pub(super) fn tail(path: &Path, most: u64) -> io::Result<u64> {
+/// Returns the offset of the first line that starts within the last `limit` bytes.
+pub(super) fn tail(path: &Path, limit: u64) -> io::Result<u64> {
     let size = match fs::metadata(path) {
-        Ok(about) => about.len(),
+        Ok(metadata) => metadata.len(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
         Err(error) => return Err(error),
     };
-    let Some(begin) = size.checked_sub(most).filter(|begin| *begin > 0) else {
+    let Some(begin) = size.checked_sub(limit).filter(|begin| *begin > 0) else {
         return Ok(0);
     };
-    let data = piece(path, begin, most)?;
+    let data = read_chunk(path, begin, limit)?;
     let line = data.iter().position(|byte| *byte == b'\n');
     Ok(begin + line.map_or(0, |line| line as u64 + 1))
 }
@@ -188,50 +187,53 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (current, previous) = (dir.path().join("current"), dir.path().join("previous"));
         let log = dir.path().join("log");
-        let mut copy = Copy::create(&log).unwrap();
+        let mut copy = BuildLog::create(&log).unwrap();
         let mut follower = Follower::new(dir.path().to_owned());
-        let mut look = |expected: &str| {
-            follower.look(&mut copy).unwrap();
+        let mut poll = |expected: &str| {
+            follower.poll(&mut copy).unwrap();
             assert_eq!(fs::read_to_string(&log).unwrap(), expected);
         };
-        look("");
+        poll("");
         write(&current, "one\ntw");
-        look("one\n");
+        poll("one\n");
         write(&current, "o\n");
         fs::rename(&current, &previous).unwrap();
         write(&current, "three\n");
-        look("one\ntwo\nthree\n");
+        poll("one\ntwo\nthree\n");
         write(&current, "four\n");
-        look("one\ntwo\nthree\nfour\n");
+        poll("one\ntwo\nthree\nfour\n");
     }
 
     #[test]
-    fn another_agent_copies_it_anew() {
+    fn a_restarted_agent_copies_the_log_again() {
         let dir = tempfile::tempdir().unwrap();
         write(&dir.path().join("previous"), "one\n");
         write(&dir.path().join("current"), "two\n");
         let log = dir.path().join("log");
         write(&log, "left from before\n");
-        let mut copy = Copy::create(&log).unwrap();
+        let mut copy = BuildLog::create(&log).unwrap();
         Follower::new(dir.path().to_owned())
-            .look(&mut copy)
+            .poll(&mut copy)
             .unwrap();
         assert_eq!(fs::read_to_string(&log).unwrap(), "one\ntwo\n");
     }
 
     #[test]
-    fn it_is_bounded_and_ends_with_a_whole_line() {
+    fn the_log_is_bounded_and_ends_with_a_whole_line() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
-        let mut copy = Copy::create(&log).unwrap();
+        let mut copy = BuildLog::create(&log).unwrap();
         let lines = ("x".repeat(999) + "\n").repeat(10_000);
         copy.append(lines.as_bytes()).unwrap();
         copy.append(lines.as_bytes()).unwrap();
         copy.append(b"more\n").unwrap();
         let size = fs::metadata(&log).unwrap().len();
-        assert_eq!(size, MOST / 1_000 * 1_000 + 5);
+        assert_eq!(size, MAX_BYTES / 1_000 * 1_000 + 5);
         let begin = tail(&log, 1_500).unwrap();
-        assert_eq!(piece(&log, begin, 4).unwrap(), b"xxxx");
-        assert_eq!((begin, tail(&log, MOST * 2).unwrap()), (size - 1_005, 0));
+        assert_eq!(read_chunk(&log, begin, 4).unwrap(), b"xxxx");
+        assert_eq!(
+            (begin, tail(&log, MAX_BYTES * 2).unwrap()),
+            (size - 1_005, 0)
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! One build, from its source to its images and an archive.
+//! Runs one build, from its source to its images and its artefact.
 
 mod images;
 
@@ -11,41 +11,45 @@ use std::{
     sync::Arc,
 };
 
+use fleet_blobs::{Object, archive, digest};
+use fleet_model::assignment::{BuildCommand, BuildOrder, Limits};
+use fleet_supervisor::ProcessExit;
+
 use super::{
-    Ended, Failure, Made, Packed, RETRY, Shared, Stage, directory,
-    log::{Copy, Follower},
+    Ended, Failure, Output, Packed, RETRY, Shared, Stage, directory,
+    log::{BuildLog, Follower},
     log_in,
-    order::{BuildCommand, BuildOrder, Plan},
+    order::AssignedBuild,
 };
 use crate::{
     artefacts::Source,
-    machine::{blocking, chain},
-    runtime::{
-        self, Limits,
-        workshop::{BuildKey, BuildStep, TREE, Workshop},
-    },
-    supervisor::Exit,
+    build_runtime::{BuildKey, BuildRuntime, BuildStep, TREE},
+    error::{RuntimeError, blocking, chain},
 };
-use fleet_blobs::{Object, archive, digest};
 
-/// What a build step may use of its worker: as much as a small machine of a build service has.
+/// The limits of a build step, comparable to a small machine of a hosted build service.
 const LIMITS: Limits = Limits {
     memory_bytes: Some(2 << 30),
     cpu_millicores: Some(2_000),
     pids: None,
+    open_files: None,
+    cpu_weight: None,
 };
 
-/// Why an attempt came to nothing.
-enum Trouble {
-    /// The build is at fault, and stays so.
+enum AttemptError {
+    /// The build failed, and a retry would fail too.
     Failed(Failure),
-    /// This machine, or whoever has the source, is; and may not be a moment later.
-    Later(String),
+    /// A transient problem of this node or of a replica.
+    Transient(String),
 }
 
-/// Sees a build to its end and publishes that. Dropped, it leaves its steps running.
-pub(super) async fn make<W: Workshop, S: Source>(shared: Arc<Shared<W, S>>, order: BuildOrder) {
-    let key = order.key.clone();
+/// Runs a build to completion and publishes its result. If the future is dropped, the steps keep
+/// running.
+pub(super) async fn make<W: BuildRuntime, S: Source>(
+    shared: Arc<Shared<W, S>>,
+    build: AssignedBuild,
+) {
+    let key = build.key.clone();
     let publish = |stage| {
         shared.publish.send_modify(|view| {
             view.insert(key.clone(), stage);
@@ -53,190 +57,187 @@ pub(super) async fn make<W: Workshop, S: Source>(shared: Arc<Shared<W, S>>, orde
     };
     publish(Stage::Running);
     let end = loop {
-        match attempt(&shared, &order).await {
+        match attempt(&shared, &build).await {
             Ok(made) => break Ok(made),
-            Err(Trouble::Failed(failure)) => break Err(failure),
-            Err(Trouble::Later(reason)) => {
-                tracing::warn!(build = %key, reason, "will be tried again");
+            Err(AttemptError::Failed(failure)) => break Err(failure),
+            Err(AttemptError::Transient(reason)) => {
+                tracing::warn!(build = %key, reason, "retrying");
                 tokio::time::sleep(RETRY).await;
             }
         }
     };
     let log = log_in(&directory(&shared.root, &key));
-    let log = blocking(move || named(&log)).await;
+    let log = blocking(move || with_digest(&log)).await;
     if let Err(error) = &log {
-        tracing::warn!(build = %key, %error, "the log of a build is lost");
+        tracing::warn!(build = %key, %error, "cannot read the build log");
     }
     publish(Stage::Ended(Arc::new(Ended { end, log: log.ok() })));
 }
 
-async fn attempt<W: Workshop, S: Source>(
+async fn attempt<W: BuildRuntime, S: Source>(
     shared: &Shared<W, S>,
-    order: &BuildOrder,
-) -> Result<Made, Trouble> {
-    let key = &order.key;
-    let plan = order
-        .plan
+    build: &AssignedBuild,
+) -> Result<Output, AttemptError> {
+    let key = &build.key;
+    let order = build
+        .order
         .as_ref()
         .map_err(|reason| failed(reason.clone()))?;
     let directory = directory(&shared.root, key);
-    let reserve = fleet_images::space::ensure(&shared.root, plan.source.size_bytes);
+    let reserve = fleet_images::space::ensure(&shared.root, order.source.size_bytes);
     reserve.map_err(|error| failed(chain(&error)))?;
-    prepare(shared, key, plan, &directory).await?;
+    prepare(shared, key, order, &directory).await?;
     let log = log_in(&directory);
-    let mut copy = blocking(move || Copy::create(&log))
+    let mut copy = blocking(move || BuildLog::create(&log))
         .await
-        .map_err(|error| Trouble::Later(format!("its log cannot be written: {error}")))?;
+        .map_err(|error| AttemptError::Transient(format!("cannot write the build log: {error}")))?;
     // Images come first: a builder runs as root and must not read links that a command has made.
-    let mut made = Made::default();
-    for number in 0..plan.images.len() {
-        copy = images::make(shared, plan, key, number, &mut made, copy).await?;
+    let mut made = Output::default();
+    for number in 0..order.images.len() {
+        copy = images::make(shared, order, key, number, &mut made, copy).await?;
     }
-    for (number, command) in (plan.images.len()..).zip(&plan.commands) {
-        copy = run_command(shared, plan, key, number, command, copy).await?;
+    for (number, command) in (order.images.len()..).zip(&order.commands) {
+        copy = run_command(shared, order, key, number, command, copy).await?;
     }
-    if plan.images.is_empty() || !plan.commands.is_empty() {
-        let created = plan.created;
-        made.artefact = Some(blocking(move || packed(&directory, created)).await?);
+    if order.images.is_empty() || !order.commands.is_empty() {
+        let created = order.created.0 / 1_000;
+        made.artefact = Some(blocking(move || pack(&directory, created)).await?);
     }
     Ok(made)
 }
 
-/// Sees to it that the source lies there as no step has touched it, or as the steps left it.
-async fn prepare<W: Workshop, S: Source>(
+/// Unpacks the source, unless a step of this build has already been started.
+async fn prepare<W: BuildRuntime, S: Source>(
     shared: &Shared<W, S>,
     key: &BuildKey,
-    plan: &Plan,
+    order: &BuildOrder,
     directory: &Path,
-) -> Result<(), Trouble> {
-    let begun = shared.workshop.begun().await;
-    if begun
-        .map_err(|error| Trouble::Later(chain(&error)))?
+) -> Result<(), AttemptError> {
+    let started = shared.runtime.started().await;
+    if started
+        .map_err(|error| AttemptError::Transient(chain(&error)))?
         .contains(key)
     {
         return Ok(());
     }
-    let failed_at = |error: io::Error| Trouble::Later(format!("{}: {error}", directory.display()));
+    let failed_at =
+        |error: io::Error| AttemptError::Transient(format!("{}: {error}", directory.display()));
     match tokio::fs::remove_dir_all(directory).await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed_at(error)),
         Ok(()) | Err(_) => {}
     }
-    // On this thread: a build that is ended meanwhile must not come back with its directory. The
-    // steps pass through it and change nothing in it, so that their tree cannot be exchanged.
+    // Synchronous, so that a cancelled build cannot recreate its directory. Steps can traverse the
+    // directory but not change it, so they cannot replace their tree with a link.
     let made = std::fs::DirBuilder::new().mode(0o711).create(directory);
     made.map_err(failed_at)?;
     let tree = directory.join(TREE);
-    let unpacked = shared.source.unpack(&plan.source, &tree).await;
-    unpacked.map_err(|error| match error.hopeless {
+    let unpacked = shared.source.unpack(&order.source, &tree).await;
+    unpacked.map_err(|error| match error.permanent {
         true => failed(error.reason),
-        false => Trouble::Later(error.reason),
+        false => AttemptError::Transient(error.reason),
     })?;
-    if plan.commands.is_empty() {
+    if order.commands.is_empty() {
         return Ok(());
     }
-    let opened = shared.workshop.open(key, directory).await;
-    opened.map_err(|error| Trouble::Later(chain(&error)))
+    let opened = shared.runtime.open(key, directory).await;
+    opened.map_err(|error| AttemptError::Transient(chain(&error)))
 }
 
-async fn run_command<W: Workshop, S: Source>(
+async fn run_command<W: BuildRuntime, S: Source>(
     shared: &Shared<W, S>,
-    plan: &Plan,
+    order: &BuildOrder,
     key: &BuildKey,
     number: usize,
     command: &BuildCommand,
-    mut copy: Copy,
-) -> Result<Copy, Trouble> {
+    mut copy: BuildLog,
+) -> Result<BuildLog, AttemptError> {
     copy.heading(&format!("{}: {}", command.service, command.command))
         .map_err(log_failed)?;
-    let process = shared.workshop.run(BuildStep {
+    let process = shared.runtime.run(BuildStep {
         key: key.clone(),
         number,
         directory: directory(&shared.root, key),
-        path: command.path.clone(),
-        command: command.command.clone().into(),
-        env: environment(plan, key, command),
+        path: command.path.clone().into(),
+        command: command.command.clone(),
+        env: environment(order, key, command),
         limits: LIMITS,
     });
     let name = format!("build step of {}", command.service);
     let (copy, exit) = run(shared, key, number, &name, process, copy).await?;
     match exit.problem() {
         None => Ok(copy),
-        Some(problem) => Err(Trouble::Failed(Failure {
+        Some(problem) => Err(AttemptError::Failed(Failure {
             reason: format!("{name} {problem}"),
-            last_lines: exit.last_lines,
+            last_lines: exit.output,
         })),
     }
 }
 
 /// Waits for one process of a build, and copies its output to the log meanwhile.
-async fn run<W: Workshop, S: Source>(
+async fn run<W: BuildRuntime, S: Source>(
     shared: &Shared<W, S>,
     key: &BuildKey,
     number: usize,
     name: &str,
-    process: impl Future<Output = Result<runtime::Exit, runtime::Error>>,
-    copy: Copy,
-) -> Result<(Copy, Exit), Trouble> {
-    let following = Follower::new(shared.workshop.log(key, number)).follow(copy);
+    process: impl Future<Output = Result<ProcessExit, RuntimeError>>,
+    copy: BuildLog,
+) -> Result<(BuildLog, ProcessExit), AttemptError> {
+    let following = Follower::new(shared.runtime.log(key, number)).follow(copy);
     let exit = process.await;
     let copy = following.end().await.map_err(log_failed)?;
-    let exit = Exit::from(exit.map_err(|error| match error.is_transient() {
-        true => Trouble::Later(chain(&error)),
+    let exit = exit.map_err(|error| match error.is_transient() {
+        true => AttemptError::Transient(chain(&error)),
         false => failed(format!("{name} could not be started: {}", chain(&error))),
-    })?);
-    if is_unseen(&exit) {
+    })?;
+    if exit.is_unobserved() {
         // Its result cannot be trusted, so the whole build starts again.
-        let closed = shared.workshop.close(key).await;
-        closed.map_err(|error| Trouble::Later(chain(&error)))?;
-        return Err(Trouble::Later(
+        let closed = shared.runtime.close(key).await;
+        closed.map_err(|error| AttemptError::Transient(chain(&error)))?;
+        return Err(AttemptError::Transient(
             "the exit status of its step is unknown".to_owned(),
         ));
     }
     Ok((copy, exit))
 }
 
-fn log_failed(error: io::Error) -> Trouble {
-    Trouble::Later(format!("its log: {error}"))
+fn log_failed(error: io::Error) -> AttemptError {
+    AttemptError::Transient(format!("cannot write the build log: {error}"))
 }
 
-/// Ended while no holder was there, as when the machine went down.
-fn is_unseen(exit: &Exit) -> bool {
-    (exit.code, exit.signal, exit.out_of_memory) == (None, None, false)
-}
-
-/// The arguments of the manifest and the system variables, which win. Never a variable of a
-/// release: an artefact is public to all environments.
-fn environment(plan: &Plan, key: &BuildKey, command: &BuildCommand) -> BTreeMap<String, String> {
+/// Returns the manifest's arguments, overridden by the system variables. Release variables are
+/// excluded, because all environments share an artefact.
+fn environment(
+    order: &BuildOrder,
+    key: &BuildKey,
+    command: &BuildCommand,
+) -> BTreeMap<String, String> {
     let mut environment = command.arguments.clone();
-    let system = [("APP", plan.app.as_str()), ("BUILD", key.build.as_str())];
+    let system = [("APP", order.app.as_str()), ("BUILD", key.build.as_str())];
     environment.extend(system.map(|(name, value)| (name.to_owned(), value.to_owned())));
     environment
 }
 
-/// Packs what the steps left and looks at it as at any archive that comes from outside.
-fn packed(directory: &Path, created: u64) -> Result<Packed, Trouble> {
+/// Packs the build tree and validates the archive like an uploaded one. `created` is in seconds.
+fn pack(directory: &Path, created: u64) -> Result<Packed, AttemptError> {
     let file = directory.join("artefact.tar");
-    let later = |error: io::Error| Trouble::Later(format!("{}: {error}", file.display()));
-    let mut out = BufWriter::new(File::create(&file).map_err(later)?);
-    let packed = archive::pack(&directory.join(TREE), created, &mut out);
-    packed.map_err(|error| {
+    let transient =
+        |error: io::Error| AttemptError::Transient(format!("{}: {error}", file.display()));
+    let mut out = BufWriter::new(File::create(&file).map_err(transient)?);
+    let result = archive::pack(&directory.join(TREE), created, &mut out);
+    result.map_err(|error| failed(format!("cannot pack the output of the build step: {error}")))?;
+    out.flush().map_err(transient)?;
+    let archive = BufReader::new(File::open(&file).map_err(transient)?);
+    archive::inspect(archive, &archive::Limits::default()).map_err(|error| {
         failed(format!(
-            "what the build step left cannot be packed: {error}"
-        ))
-    })?;
-    out.flush().map_err(later)?;
-    let packed = BufReader::new(File::open(&file).map_err(later)?);
-    archive::inspect(packed, &archive::Limits::default()).map_err(|error| {
-        failed(format!(
-            "what the build step left is refused: {}",
+            "the output of the build step is invalid: {}",
             chain(&error)
         ))
     })?;
-    named(&file).map_err(later)
+    with_digest(&file).map_err(transient)
 }
 
-/// A file under the name of its content.
-fn named(file: &Path) -> io::Result<Packed> {
+/// Computes the digest of a file.
+fn with_digest(file: &Path) -> io::Result<Packed> {
     let mut hasher = digest::Hasher::default();
     let mut content = File::open(file)?;
     let mut buffer = vec![0; 256 << 10];
@@ -259,8 +260,8 @@ fn named(file: &Path) -> io::Result<Packed> {
     })
 }
 
-fn failed(reason: String) -> Trouble {
-    Trouble::Failed(Failure {
+fn failed(reason: String) -> AttemptError {
+    AttemptError::Failed(Failure {
         reason,
         last_lines: Vec::new(),
     })

@@ -1,4 +1,4 @@
-//! A workshop whose steps are closures.
+//! A fake build runtime and a fake source.
 #![allow(clippy::unwrap_used)]
 
 use std::{
@@ -9,64 +9,66 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
-    time::UNIX_EPOCH,
 };
+
+use fleet_model::{
+    Time,
+    assignment::{Artefact, BuildCommand, BuildOrder, Limits},
+    ids::BuildId,
+    manifest::Run,
+};
+use fleet_supervisor::ProcessExit;
 
 use super::Builds;
 use crate::{
-    artefacts::Source,
-    assignment::{Artefact, Command},
-    hands::FetchError,
-    runtime::{
-        self, Exit, ExitStatus,
-        workshop::{BuildKey, BuildStep, TREE, Workshop},
-    },
+    artefacts::{FetchError, Source},
+    assignment::testing::artefact,
+    build_runtime::{BuildKey, BuildRuntime, BuildStep, TREE},
+    error::RuntimeError,
 };
 
-/// Runs a line that names a file by writing it, one that begins with `exit` by failing so, `hang`
-/// without end, and `vanish` unseen the first time.
-pub(crate) struct Bench {
+/// Interprets a command line: `exit N` fails with that code, `hang` never exits, `vanish` exits
+/// with an unknown status the first time, and any other line creates a file with that name.
+pub(crate) struct FakeRuntime {
     logs: PathBuf,
-    pub(super) begun: Mutex<BTreeSet<BuildKey>>,
+    pub(super) started: Mutex<BTreeSet<BuildKey>>,
     pub(super) steps: Mutex<Vec<BuildStep>>,
     vanished: AtomicBool,
 }
 
-impl Bench {
+impl FakeRuntime {
     pub(super) fn new(logs: &Path) -> Arc<Self> {
         Arc::new(Self {
             logs: logs.to_owned(),
-            begun: Mutex::default(),
+            started: Mutex::default(),
             steps: Mutex::default(),
             vanished: AtomicBool::new(false),
         })
     }
 
-    fn exit(code: i32, line: &str) -> Exit {
-        Exit {
-            status: ExitStatus::Code(code),
-            out_of_memory: false,
-            tenure_over: false,
-            at: UNIX_EPOCH,
-            last_lines: vec![line.to_owned()],
+    fn exit(code: i32, line: &str) -> ProcessExit {
+        ProcessExit {
+            code: Some(code),
+            output: vec![line.to_owned()],
+            ..ProcessExit::default()
         }
     }
 }
 
-impl Workshop for Bench {
-    async fn begun(&self) -> Result<BTreeSet<BuildKey>, runtime::Error> {
-        Ok(self.begun.lock().unwrap().clone())
+impl BuildRuntime for FakeRuntime {
+    async fn started(&self) -> Result<BTreeSet<BuildKey>, RuntimeError> {
+        Ok(self.started.lock().unwrap().clone())
     }
 
-    async fn open(&self, _: &BuildKey, directory: &Path) -> Result<(), runtime::Error> {
+    async fn open(&self, _: &BuildKey, directory: &Path) -> Result<(), RuntimeError> {
         assert!(directory.join(TREE).is_dir());
         Ok(())
     }
 
-    async fn run(&self, step: BuildStep) -> Result<Exit, runtime::Error> {
-        self.begun.lock().unwrap().insert(step.key.clone());
+    async fn run(&self, step: BuildStep) -> Result<ProcessExit, RuntimeError> {
+        self.started.lock().unwrap().insert(step.key.clone());
         self.steps.lock().unwrap().push(step.clone());
-        let runtime::Command::Line(line) = &step.command else {
+        let Run::Shell(line) = &step.command else {
             panic!("only lines are understood");
         };
         let log = self.log(&step.key, step.number);
@@ -77,17 +79,13 @@ impl Workshop for Bench {
             std::future::pending::<()>().await;
         }
         if line == "vanish" && !self.vanished.swap(true, Ordering::SeqCst) {
-            let status = ExitStatus::Unknown;
-            return Ok(Exit {
-                status,
-                ..Self::exit(0, "")
-            });
+            return Ok(ProcessExit::default());
         }
         if let Some(code) = line.strip_prefix("exit ") {
             return Ok(Self::exit(code.parse().unwrap(), "no such header"));
         }
-        let place = step.directory.join(TREE).join(&step.path);
-        fs::write(place.join(line), line).unwrap();
+        let directory = step.directory.join(TREE).join(&step.path);
+        fs::write(directory.join(line), line).unwrap();
         Ok(Self::exit(0, ""))
     }
 
@@ -96,8 +94,8 @@ impl Workshop for Bench {
         _: &BuildKey,
         _: usize,
         _: &Path,
-        _: runtime::Limits,
-    ) -> Result<Exit, runtime::Error> {
+        _: Limits,
+    ) -> Result<ProcessExit, RuntimeError> {
         panic!("images are tested with real builders, in the scenarios");
     }
 
@@ -105,17 +103,17 @@ impl Workshop for Bench {
         self.logs.join(format!("{key}.{number}"))
     }
 
-    async fn close(&self, key: &BuildKey) -> Result<(), runtime::Error> {
-        self.begun.lock().unwrap().remove(key);
+    async fn close(&self, key: &BuildKey) -> Result<(), RuntimeError> {
+        self.started.lock().unwrap().remove(key);
         Ok(())
     }
 }
 
-/// Gives a tree with a manifest and a directory `web`.
+/// Unpacks a tree with a manifest and a directory `web`, and counts the calls.
 #[derive(Clone, Default)]
-pub(super) struct Unpacking(pub(super) Arc<AtomicUsize>);
+pub(super) struct FakeSource(pub(super) Arc<AtomicUsize>);
 
-impl Source for Unpacking {
+impl Source for FakeSource {
     async fn unpack(&self, _: &Artefact, directory: &Path) -> Result<(), FetchError> {
         self.0.fetch_add(1, Ordering::SeqCst);
         fs::create_dir_all(directory.join("web")).unwrap();
@@ -124,11 +122,33 @@ impl Source for Unpacking {
     }
 }
 
-/// For sessions that are about something else.
+/// Returns a handle for tests that run no builds.
 pub(crate) fn idle(root: &Path) -> Builds {
-    Builds::start(root.to_owned(), Bench::new(root), Unpacking::default()).unwrap()
+    Builds::start(
+        root.to_owned(),
+        FakeRuntime::new(root),
+        FakeSource::default(),
+    )
+    .unwrap()
 }
 
-pub(super) fn line(line: &str) -> Command {
-    Command::Line(line.to_owned())
+/// Returns an order with commands, each given as its directory and its line.
+pub(super) fn order(attempt: u32, commands: &[(&str, &str)]) -> BuildOrder {
+    let commands = commands.iter().map(|(path, line)| BuildCommand {
+        service: "web".to_owned(),
+        path: (*path).to_owned(),
+        command: Run::Shell((*line).to_owned()),
+        arguments: [("BUILD".to_owned(), "overridden".to_owned())].into(),
+    });
+    BuildOrder {
+        build: BuildId::from_index(7),
+        attempt,
+        app: "shop".to_owned(),
+        source: artefact(),
+        commands: commands.collect(),
+        created: Time(1_500_000_000_000),
+        images: Vec::new(),
+        registries: Vec::new(),
+        known_layers: Vec::new(),
+    }
 }

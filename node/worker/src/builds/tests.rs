@@ -1,36 +1,36 @@
 #![allow(clippy::unwrap_used)]
 
-use std::{fs, path::Path, sync::Arc, sync::atomic::Ordering, time::Duration};
+use std::{fs, sync::Arc, sync::atomic::Ordering, time::Duration};
 
 use fleet_model::ids::BuildId;
 
 use super::{
     Builds, Ended, Stage,
-    order::{BuildCommand, BuildOrder, Plan},
-    testing::{Bench, Unpacking, line},
+    order::AssignedBuild,
+    testing::{self, FakeRuntime, FakeSource},
 };
-use crate::{assignment::testing::assignment, runtime::workshop::BuildKey};
+use crate::build_runtime::BuildKey;
 
-struct Place {
+struct Node {
     dir: tempfile::TempDir,
-    bench: Arc<Bench>,
-    source: Unpacking,
+    runtime: Arc<FakeRuntime>,
+    source: FakeSource,
 }
 
-impl Place {
+impl Node {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let bench = Bench::new(&dir.path().join("logs"));
+        let runtime = FakeRuntime::new(&dir.path().join("logs"));
         Self {
-            bench,
+            runtime,
             dir,
-            source: Unpacking::default(),
+            source: FakeSource::default(),
         }
     }
 
     fn agent(&self) -> Builds {
         let root = self.dir.path().join("builds");
-        Builds::start(root, self.bench.clone(), self.source.clone()).unwrap()
+        Builds::start(root, self.runtime.clone(), self.source.clone()).unwrap()
     }
 
     fn unpacked(&self) -> usize {
@@ -45,24 +45,10 @@ fn key(attempt: u32) -> BuildKey {
     }
 }
 
-fn order(attempt: u32, commands: &[(&str, &str)]) -> BuildOrder {
-    let commands = commands.iter().map(|(path, said)| BuildCommand {
-        service: "web".to_owned(),
-        path: Path::new(path).to_owned(),
-        command: line(said),
-        arguments: [("BUILD".to_owned(), "mine".to_owned())].into(),
-    });
-    BuildOrder {
+fn order(attempt: u32, commands: &[(&str, &str)]) -> AssignedBuild {
+    AssignedBuild {
         key: key(attempt),
-        plan: Ok(Plan {
-            app: "shop".to_owned(),
-            source: assignment(1).artefact,
-            commands: commands.collect(),
-            created: 1_500_000_000,
-            images: Vec::new(),
-            registries: Vec::new(),
-            known_layers: [].into(),
-        }),
+        order: Ok(testing::order(attempt, commands)),
     }
 }
 
@@ -81,12 +67,12 @@ async fn ended(builds: &Builds, key: &BuildKey) -> Arc<Ended> {
 }
 
 #[tokio::test]
-async fn commands_run_one_after_the_other_and_what_they_left_is_packed() {
+async fn commands_run_in_order_and_their_output_is_packed() {
     let mut digests = Vec::new();
     for _ in 0..2 {
-        let place = Place::new();
-        let builds = place.agent();
-        builds.obey(vec![order(1, &[("", "one"), ("web", "two")])]);
+        let node = Node::new();
+        let builds = node.agent();
+        builds.apply(vec![order(1, &[("", "one"), ("web", "two")])]);
         let ended = ended(&builds, &key(1)).await;
         let made = artefact(&ended);
         let mut entries = Vec::new();
@@ -96,9 +82,9 @@ async fn commands_run_one_after_the_other_and_what_they_left_is_packed() {
         }
         assert_eq!(entries, ["fleet.yml", "one", "web", "web/two"]);
         let log = fs::read_to_string(&ended.log.as_ref().unwrap().file).unwrap();
-        let said: Vec<&str> = log.lines().filter_map(|line| line.get(29..)).collect();
-        assert_eq!(said, ["web: one", "ran one", "web: two", "ran two"]);
-        let steps = place.bench.steps.lock().unwrap();
+        let text: Vec<&str> = log.lines().filter_map(|line| line.get(29..)).collect();
+        assert_eq!(text, ["web: one", "ran one", "web: two", "ran two"]);
+        let steps = node.runtime.steps.lock().unwrap();
         assert_eq!(steps[0].env["APP"], "shop");
         assert_eq!(steps[0].env["BUILD"], key(1).build.as_str());
         digests.push(made.object.digest.clone());
@@ -107,71 +93,71 @@ async fn commands_run_one_after_the_other_and_what_they_left_is_packed() {
 }
 
 #[tokio::test]
-async fn the_first_command_that_fails_is_the_last() {
-    let place = Place::new();
-    let builds = place.agent();
-    builds.obey(vec![order(1, &[("", "one"), ("", "exit 3"), ("", "two")])]);
+async fn a_failed_command_ends_the_build() {
+    let node = Node::new();
+    let builds = node.agent();
+    builds.apply(vec![order(1, &[("", "one"), ("", "exit 3"), ("", "two")])]);
     let ended = ended(&builds, &key(1)).await;
     let failure = ended.end.as_ref().unwrap_err();
     assert_eq!(failure.reason, "build step of web exited with status 3");
     assert_eq!(failure.last_lines, ["no such header"]);
-    assert_eq!(place.bench.steps.lock().unwrap().len(), 2);
+    assert_eq!(node.runtime.steps.lock().unwrap().len(), 2);
 }
 
 #[tokio::test]
-async fn another_agent_goes_on_and_does_not_begin_anew() {
-    let place = Place::new();
-    let builds = place.agent();
-    builds.obey(vec![order(1, &[("", "one")])]);
+async fn a_restarted_agent_continues_the_build() {
+    let node = Node::new();
+    let builds = node.agent();
+    builds.apply(vec![order(1, &[("", "one")])]);
     let first = ended(&builds, &key(1)).await;
     drop(builds);
-    let builds = place.agent();
-    builds.obey(vec![order(1, &[("", "one")])]);
+    let builds = node.agent();
+    builds.apply(vec![order(1, &[("", "one")])]);
     let second = ended(&builds, &key(1)).await;
-    assert_eq!(place.unpacked(), 1);
+    assert_eq!(node.unpacked(), 1);
     let digest = |ended: &Ended| artefact(ended).object.digest.clone();
     assert_eq!(digest(&first), digest(&second));
 }
 
 #[tokio::test]
-async fn a_source_that_no_step_has_touched_is_unpacked_anew() {
-    let place = Place::new();
-    let left = place.dir.path().join("builds").join(key(1).to_string());
+async fn an_untouched_source_is_unpacked_again() {
+    let node = Node::new();
+    let left = node.dir.path().join("builds").join(key(1).to_string());
     fs::create_dir_all(left.join("tree")).unwrap();
     fs::write(left.join("tree/half"), "").unwrap();
-    let builds = place.agent();
-    builds.obey(vec![order(1, &[("", "one")])]);
+    let builds = node.agent();
+    builds.apply(vec![order(1, &[("", "one")])]);
     ended(&builds, &key(1)).await.end.as_ref().unwrap();
     assert!(!left.join("tree/half").exists());
 }
 
 #[tokio::test]
-async fn what_is_not_ordered_any_more_is_gone() {
-    let place = Place::new();
-    let builds = place.agent();
-    let root = place.dir.path().join("builds");
+async fn unlisted_builds_are_removed() {
+    let node = Node::new();
+    let builds = node.agent();
+    let root = node.dir.path().join("builds");
     let left = root.join(key(9).to_string());
     fs::create_dir_all(&left).unwrap();
-    place.bench.begun.lock().unwrap().insert(key(8));
-    builds.obey(vec![order(1, &[("", "hang")])]);
+    node.runtime.started.lock().unwrap().insert(key(8));
+    builds.apply(vec![order(1, &[("", "hang")])]);
     let mut view = builds.view();
     view.wait_for(|view| view.contains_key(&key(1)))
         .await
         .unwrap();
-    builds.obey(vec![order(2, &[("", "one")])]);
+    builds.apply(vec![order(2, &[("", "one")])]);
     ended(&builds, &key(2)).await.end.as_ref().unwrap();
     assert!(!builds.view().borrow().contains_key(&key(1)));
     assert_eq!(fs::read_dir(&root).unwrap().count(), 1);
-    let begun = place.bench.begun.lock().unwrap().clone();
-    assert_eq!(begun, [key(2)].into());
+    let started = node.runtime.started.lock().unwrap().clone();
+    assert_eq!(started, [key(2)].into());
 }
 
 #[tokio::test]
-async fn an_order_that_cannot_be_read_is_answered() {
-    let place = Place::new();
-    let builds = place.agent();
-    let plan = Err("order has no source".to_owned());
-    builds.obey(vec![BuildOrder { key: key(1), plan }]);
+async fn an_invalid_order_is_reported_as_failed() {
+    let node = Node::new();
+    let builds = node.agent();
+    let order = Err("order has no source".to_owned());
+    builds.apply(vec![AssignedBuild { key: key(1), order }]);
     let ended = ended(&builds, &key(1)).await;
     assert_eq!(
         ended.end.as_ref().unwrap_err().reason,
@@ -181,11 +167,11 @@ async fn an_order_that_cannot_be_read_is_answered() {
 }
 
 #[tokio::test]
-async fn what_ended_unseen_is_begun_anew_from_the_source() {
-    let place = Place::new();
-    let builds = place.agent();
-    builds.obey(vec![order(1, &[("", "one"), ("", "vanish")])]);
+async fn a_step_with_an_unknown_status_restarts_the_build() {
+    let node = Node::new();
+    let builds = node.agent();
+    builds.apply(vec![order(1, &[("", "one"), ("", "vanish")])]);
     ended(&builds, &key(1)).await.end.as_ref().unwrap();
-    assert_eq!(place.unpacked(), 2);
-    assert_eq!(place.bench.steps.lock().unwrap().len(), 4);
+    assert_eq!(node.unpacked(), 2);
+    assert_eq!(node.runtime.steps.lock().unwrap().len(), 4);
 }

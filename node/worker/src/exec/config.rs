@@ -1,5 +1,5 @@
 //! The input of a session process. Settings and variables are passed in its environment, which the
-//! holder does not write to disk.
+//! supervisor does not write to disk.
 
 use std::{
     env,
@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use fleet_proto::v1::TerminalSize;
 use serde::{Deserialize, Serialize};
 
-use super::process::SUBCOMMAND;
+use super::SUBCOMMAND;
 use fleet_supervisor::{ProcessId, ProcessSpec, Sandbox, User};
 
 /// During an upgrade, an old agent can start a new session process. An incompatible change of
@@ -85,7 +85,7 @@ impl Config {
             sandbox: command.sandbox,
             pids: command.limits.pids,
         };
-        // Fails only for a path that is not UTF-8, which the holder does not support either.
+        // Fails only for a path that is not UTF-8, which the supervisor does not support either.
         let settings = serde_json::to_string(&settings).unwrap_or_default();
         let argv = [&*fleetd.to_string_lossy(), SUBCOMMAND, self.id.as_str()].map(String::from);
         let mut process = ProcessSpec::new(self.id.clone(), [argv.into(), command.argv].concat());

@@ -26,13 +26,11 @@ use fleet_proto::v1::TerminalSize;
 use rustix::process::{self, Pid, WaitId, WaitIdOptions};
 
 use super::{
-    SOCKET,
+    SOCKET, SUBCOMMAND,
     config::{Config, Kind},
     short_path,
 };
 use fleet_supervisor::{ProcessSpec, session as child, session::StartError};
-
-pub(super) const SUBCOMMAND: &str = "session";
 
 const EXEC_RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Shorter, because a job can block on its output, and cannot end, while it waits for its client.
@@ -51,7 +49,7 @@ fn run() -> anyhow::Result<ExitStatus> {
     let terminate = child::catch_sigterm()?;
     let config = Config::of_this_process()?;
     let path = super::directory(&config.data_dir, &config.id);
-    // The holder does not sync its records, so after a power cut only the directory may be left.
+    // The supervisor does not sync its records, so after a power cut only the directory may be left.
     anyhow::ensure!(
         !path.exists(),
         "the command may have run before the node restarted, and is not started again"

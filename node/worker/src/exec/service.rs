@@ -23,35 +23,25 @@ use tokio::{
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::Error;
-use crate::{
-    machine::{Machine, chain},
-    runtime::{FrontendKey, Runtime},
-    supervisor::Supervisor,
-};
+use crate::{error::chain, reconcile::Reconciler, runtime::Runtime};
 use fleet_supervisor::Refusal;
 
 type Responses = BoxStream<'static, Result<SessionResponse, Status>>;
 
-pub(crate) struct Service<R> {
-    runtime: Arc<R>,
-    machine: Arc<Machine<R>>,
-    supervisor: Supervisor,
+pub(crate) struct Service {
+    runtime: Arc<Runtime>,
+    reconciler: Reconciler,
 }
 
-pub(crate) fn server<R: Runtime>(
-    runtime: Arc<R>,
-    machine: Arc<Machine<R>>,
-    supervisor: Supervisor,
-) -> NodeExecServer<Service<R>> {
+pub(crate) fn server(runtime: Arc<Runtime>, reconciler: Reconciler) -> NodeExecServer<Service> {
     NodeExecServer::new(Service {
         runtime,
-        machine,
-        supervisor,
+        reconciler,
     })
 }
 
 #[tonic::async_trait]
-impl<R: Runtime> NodeExec for Service<R> {
+impl NodeExec for Service {
     type SessionStream = Responses;
 
     async fn session(
@@ -64,9 +54,11 @@ impl<R: Runtime> NodeExec for Service<R> {
         let Some(Kind::Open(open)) = &first.kind else {
             return Err(Status::invalid_argument("the first message must be open"));
         };
-        let launch = self.supervisor.running(FrontendId(id)).await;
-        let frontend = launch.map(|launch| self.machine.spec(launch));
-        let socket = self.runtime.open_session(FrontendKey(id), frontend, open);
+        let launch = self.reconciler.running(FrontendId(id)).await;
+
+        let socket = self
+            .runtime
+            .open_session(FrontendId(id), launch.as_ref(), open);
         let (reader, writer) = socket.await.map_err(status)?.into_split();
         // A separate task, so that a final `close` arrives even if the responses are dropped first.
         tokio::spawn(forward(first, requests, writer));
@@ -115,8 +107,8 @@ fn status(error: Error) -> Status {
         Error::NotRunning | Error::Ended => Code::NotFound,
         Error::TooMany => Code::ResourceExhausted,
         Error::Failed(_) | Error::Runtime(_) => Code::FailedPrecondition,
-        Error::Holder(error) => match error.refusal() {
-            Some(Refusal::Spawn { .. } | Refusal::Invalid) => Code::FailedPrecondition,
+        Error::Supervisor(error) => match error.refusal() {
+            Some(Refusal::Spawn | Refusal::Invalid) => Code::FailedPrecondition,
             _ => Code::Unavailable,
         },
         Error::Unresponsive => Code::Unavailable,

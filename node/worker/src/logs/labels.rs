@@ -1,13 +1,13 @@
-//! Tells the holder to which environment the output of a frontend or job belongs.
+//! Labels the output of a frontend or job with its environment, for the supervisor.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use fleet_logs::{LogName, Source, Store};
 
-use crate::assignment::Assignment;
 use crate::ledger::Ledger;
-use crate::runtime::{FrontendKey, process::process_id};
+use crate::runtime::process_id;
+use fleet_model::assignment::Assignment;
 
 /// Not fatal if it fails: the output then goes to text files, which the next agent imports.
 pub(crate) fn label(logs_dir: &Path, assignment: &Assignment) {
@@ -25,7 +25,7 @@ pub(crate) fn label(logs_dir: &Path, assignment: &Assignment) {
         },
         step: "",
     };
-    let dir = logs_dir.join(process_id(FrontendKey(assignment.id.0)).as_str());
+    let dir = logs_dir.join(process_id(assignment.id).as_str());
     if fleet_supervisor::read_labels(&dir) != Some(source.to_string())
         && let Err(error) = fleet_supervisor::write_labels(&dir, source)
     {
@@ -37,18 +37,16 @@ pub(crate) fn label(logs_dir: &Path, assignment: &Assignment) {
 pub(crate) async fn adopt(
     logs_dir: PathBuf,
     ledger: &Ledger,
-    holder: &fleet_supervisor::Client,
+    supervisor: &fleet_supervisor::Client,
 ) -> Result<(), fleet_supervisor::Error> {
-    // The supervisor reports a ledger that cannot be read.
+    // The reconciler reports an unreadable ledger.
     for frontend in ledger.read().ok().flatten().unwrap_or_default().frontends {
-        if let Some(Ok(assignment)) = frontend.assignment.map(Assignment::try_from) {
-            label(&logs_dir, &assignment);
-        }
+        label(&logs_dir, &frontend.assignment);
     }
-    // The holder has one thread, so after this reply it no longer writes their text files.
-    if holder.ping().await?.version.starts_with("0.1.") {
+    // The supervisor has one thread, so after this reply it no longer writes their text files.
+    if supervisor.ping().await?.version.starts_with("0.1.") {
         tracing::warn!(
-            "logs are not stored while the holder of version 0.1.0 runs; \
+            "logs are not stored while the supervisor of version 0.1.0 runs; \
              replace it with `fleetd stop` and a new start"
         );
         return Ok(());

@@ -1,21 +1,21 @@
-//! What the answers to probes add up to. Pure: it counts, and is told everything it knows.
+//! Derives the health of a frontend from the results of its checks.
 
 use std::time::Duration;
 
-use crate::assignment::{CheckKind, HealthCheck};
+use fleet_model::assignment::{CheckKind, HealthCheck};
 
-/// Checks in a row that must fail before a healthy frontend counts as unhealthy.
+/// The number of consecutive failures that make a healthy frontend unhealthy.
 pub(crate) const FAILURES: u32 = 3;
 
-/// Checks in a row that an unhealthy frontend must pass: one more than a starting one, so that a
-/// check that fails every other time does not flap into the log of the cluster.
+/// The number of consecutive successes that make an unhealthy frontend healthy. With two, a check
+/// that fails every other time does not flood the Raft log with changes.
 pub(crate) const RECOVERIES: u32 = 2;
 
-/// Between checks until the first success.
+/// The interval of checks until the first success.
 pub(crate) const STARTING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a process without a check must live to count as healthy: an application that exits
-/// at once has done so by then.
+/// A process without a check is healthy after running for this long. An application that fails at
+/// startup has exited by then.
 pub(crate) const SETTLE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,22 +26,20 @@ pub(crate) enum Verdict {
     Unhealthy,
 }
 
-/// The memory of one frontend's checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Health {
     verdict: Verdict,
-    /// In a row, of the kind that could change the verdict.
+    /// The number of consecutive results that contradict the verdict.
     streak: u32,
     last_failure: Option<String>,
 }
 
 impl Health {
-    /// Of a process that was just started.
     pub(crate) fn starting() -> Self {
         Self::resumed(Verdict::Starting)
     }
 
-    /// Of an adopted process, which was `verdict` when it was last looked at.
+    /// Returns the health of an adopted process with its last known verdict.
     pub(crate) fn resumed(verdict: Verdict) -> Self {
         Self {
             verdict,
@@ -54,16 +52,15 @@ impl Health {
         self.verdict
     }
 
-    /// What the last check that failed said.
     pub(crate) fn last_failure(&self) -> Option<&str> {
         self.last_failure.as_deref()
     }
 
-    /// Counts one check; `Err` holds why it failed.
-    pub(crate) fn observe(&mut self, result: Result<(), String>, kind: &CheckKind) {
-        let (failures, recoveries) = match kind {
+    /// Records the result of one check.
+    pub(crate) fn observe(&mut self, result: Result<(), String>, check: &HealthCheck) {
+        let (failures, recoveries) = match check.kind {
             // As in Docker.
-            CheckKind::Command { retries, .. } => (*retries, 1),
+            CheckKind::Command => (check.retries, 1),
             _ => (FAILURES, RECOVERIES),
         };
         let (verdict, needed) = match (self.verdict, &result) {
@@ -86,7 +83,7 @@ impl Health {
         }
     }
 
-    /// How long after a check the next one is due; `None` if one was enough.
+    /// Returns the delay until the next check, or `None` if no more checks are needed.
     pub(crate) fn next_after(&self, check: &HealthCheck) -> Option<Duration> {
         match (&check.kind, self.verdict) {
             (CheckKind::Settle, _) => None,
@@ -95,7 +92,7 @@ impl Health {
         }
     }
 
-    /// How long after the start the first check is due.
+    /// Returns the delay between the start and the first check.
     pub(crate) fn first_after(check: &HealthCheck) -> Duration {
         match check.kind {
             CheckKind::Settle => SETTLE,
@@ -108,9 +105,14 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::assignment::{INTERVAL, testing};
 
-    /// Plays a string of checks (`+` passed, `-` failed) from a verdict and reads the verdict
-    /// after each as `s`, `h` or `u`.
+    fn tcp() -> HealthCheck {
+        testing::health(CheckKind::Tcp, "")
+    }
+
+    /// Applies a sequence of checks (`+` passed, `-` failed) and returns the verdict after each as
+    /// `s`, `h` or `u`.
     fn play(from: Verdict, checks: &str) -> String {
         let mut health = Health::resumed(from);
         let step = |check| {
@@ -120,7 +122,7 @@ mod tests {
                 } else {
                     Err("no".to_owned())
                 },
-                &CheckKind::Tcp,
+                &tcp(),
             );
             match health.verdict() {
                 Verdict::Starting => 's',
@@ -150,38 +152,33 @@ mod tests {
 
     #[test]
     fn a_healthcheck_counts_as_in_docker() {
-        let kind = CheckKind::Command {
-            argv: Vec::new(),
+        let check = HealthCheck {
             retries: 1,
+            ..testing::health(CheckKind::Command, "")
         };
         let mut health = Health::resumed(Verdict::Healthy);
-        health.observe(Err("no".to_owned()), &kind);
+        health.observe(Err("no".to_owned()), &check);
         assert_eq!(health.verdict(), Verdict::Unhealthy);
-        health.observe(Ok(()), &kind);
+        health.observe(Ok(()), &check);
         assert_eq!(health.verdict(), Verdict::Healthy);
     }
 
     #[test]
     fn the_last_failure_is_kept_until_healthy() {
         let mut health = Health::starting();
-        health.observe(Err("connection refused".to_owned()), &CheckKind::Tcp);
+        health.observe(Err("connection refused".to_owned()), &tcp());
         assert_eq!(health.last_failure(), Some("connection refused"));
-        health.observe(Ok(()), &CheckKind::Tcp);
+        health.observe(Ok(()), &tcp());
         assert_eq!(health.last_failure(), None);
     }
 
     #[test]
-    fn a_starting_frontend_is_asked_more_often() {
-        let check = HealthCheck {
-            kind: CheckKind::Tcp,
-            interval: HealthCheck::INTERVAL,
-            timeout: HealthCheck::TIMEOUT,
-            start_deadline: HealthCheck::START_DEADLINE,
-        };
+    fn a_starting_frontend_is_checked_more_often() {
+        let check = tcp();
         let mut health = Health::starting();
         assert_eq!(health.next_after(&check), Some(STARTING_INTERVAL));
-        health.observe(Ok(()), &CheckKind::Tcp);
-        assert_eq!(health.next_after(&check), Some(HealthCheck::INTERVAL));
+        health.observe(Ok(()), &tcp());
+        assert_eq!(health.next_after(&check), Some(INTERVAL));
         let quick = HealthCheck {
             interval: Duration::from_millis(100),
             ..check.clone()

@@ -1,4 +1,4 @@
-//! Against real sockets: a listener that answers one connection as the case says.
+//! Runs checks against real sockets.
 #![allow(clippy::unwrap_used)]
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -7,13 +7,27 @@ use tokio::sync::oneshot;
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+fn tcp() -> HealthCheck {
+    HealthCheck {
+        kind: CheckKind::Tcp,
+        timeout: Duration::from_secs(60),
+        ..HealthCheck::default()
+    }
+}
 
-/// Serves one connection with `answer` and returns what was asked.
+fn http(path: &str) -> HealthCheck {
+    HealthCheck {
+        kind: CheckKind::Http,
+        path: path.into(),
+        ..tcp()
+    }
+}
+
+/// Serves one connection with `answer`. Returns the address and the request.
 async fn serve(answer: &'static [u8], hold_open: bool) -> (String, oneshot::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let (asked, question) = oneshot::channel();
+    let (sender, received) = oneshot::channel();
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut request = Vec::new();
@@ -24,17 +38,17 @@ async fn serve(answer: &'static [u8], hold_open: bool) -> (String, oneshot::Rece
             }
             request.push(byte[0]);
         }
-        let _ = asked.send(String::from_utf8(request).unwrap());
+        let _ = sender.send(String::from_utf8(request).unwrap());
         let _ = stream.write_all(answer).await;
         if hold_open {
             std::future::pending::<()>().await;
         }
     });
-    (address, question)
+    (address, received)
 }
 
 #[tokio::test]
-async fn the_status_decides() {
+async fn the_status_code_determines_the_result() {
     let cases: [(&[u8], Result<(), &str>); 8] = [
         (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok", Ok(())),
         (b"HTTP/1.1 204 No Content\r\n\r\n", Ok(())),
@@ -52,14 +66,8 @@ async fn the_status_decides() {
         (b"", Err("not HTTP")),
     ];
     for (answer, expected) in cases {
-        let (address, _question) = serve(answer, false).await;
-        let result = probe(
-            &CheckKind::Http("/health?a=1".into()),
-            PATIENCE,
-            &address,
-            "",
-        )
-        .await;
+        let (address, _received) = serve(answer, false).await;
+        let result = probe(&http("/health?a=1"), &address, "").await;
         match (result, expected) {
             (Ok(()), Ok(())) => {}
             (Err(found), Err(expected)) => assert!(found.contains(expected), "{found}"),
@@ -74,60 +82,48 @@ async fn the_status_decides() {
 }
 
 #[tokio::test]
-async fn the_frontend_itself_is_asked() {
-    let (address, question) = serve(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", false).await;
-    probe(
-        &CheckKind::Http("/health?a=1".into()),
-        PATIENCE,
-        &address,
-        "",
-    )
-    .await
-    .unwrap();
-    let question = question.await.unwrap().to_ascii_lowercase();
+async fn the_request_goes_to_the_frontend() {
+    let (address, received) = serve(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", false).await;
+    probe(&http("/health?a=1"), &address, "").await.unwrap();
+    let received = received.await.unwrap().to_ascii_lowercase();
     assert!(
-        question.starts_with("get /health?a=1 http/1.1\r\n"),
-        "{question}"
+        received.starts_with("get /health?a=1 http/1.1\r\n"),
+        "{received}"
     );
     assert!(
-        question.contains(&format!("host: {address}\r\n")),
-        "{question}"
+        received.contains(&format!("host: {address}\r\n")),
+        "{received}"
     );
 }
 
 #[tokio::test]
 async fn the_host_of_the_service_is_sent_and_shown() {
-    let (address, question) = serve(b"HTTP/1.1 400 Bad Request\r\n\r\n", false).await;
-    let result = probe(
-        &CheckKind::Http("/".into()),
-        PATIENCE,
-        &address,
-        "shop.example",
-    )
-    .await;
+    let (address, received) = serve(b"HTTP/1.1 400 Bad Request\r\n\r\n", false).await;
+    let result = probe(&http("/"), &address, "shop.example").await;
     assert_eq!(
         result.unwrap_err(),
         "answered with status 400 (Host: shop.example)"
     );
-    assert!(question.await.unwrap().contains("host: shop.example\r\n"));
+    assert!(received.await.unwrap().contains("host: shop.example\r\n"));
 }
 
 #[tokio::test]
 async fn an_endless_body_is_not_read() {
     // More than the limit is announced, little of it comes, and the connection stays open.
     let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 1073741824\r\n\r\nabc";
-    let (address, _question) = serve(answer, true).await;
-    probe(&CheckKind::Http("/".into()), PATIENCE, &address, "")
-        .await
-        .unwrap();
+    let (address, _received) = serve(answer, true).await;
+    probe(&http("/"), &address, "").await.unwrap();
 }
 
 #[tokio::test]
-async fn silence_ends_with_the_timeout() {
-    let (address, _question) = serve(b"HTTP/1.1 200 OK\r\nContent-", true).await;
-    let quick = Duration::from_millis(50);
+async fn an_incomplete_response_times_out() {
+    let (address, _received) = serve(b"HTTP/1.1 200 OK\r\nContent-", true).await;
+    let quick = HealthCheck {
+        timeout: Duration::from_millis(50),
+        ..http("/")
+    };
     assert_eq!(
-        probe(&CheckKind::Http("/".into()), quick, &address, "").await,
+        probe(&quick, &address, "").await,
         Err("no answer within 0.05 s".to_owned())
     );
 }
@@ -136,12 +132,9 @@ async fn silence_ends_with_the_timeout() {
 async fn tcp_needs_a_listener_and_nothing_else() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    assert_eq!(probe(&CheckKind::Tcp, PATIENCE, &address, "").await, Ok(()));
+    assert_eq!(probe(&tcp(), &address, "").await, Ok(()));
     drop(listener);
-    let nobody = Err(format!("nothing listens on {address}"));
-    assert_eq!(probe(&CheckKind::Tcp, PATIENCE, &address, "").await, nobody);
-    assert_eq!(
-        probe(&CheckKind::Http("/".into()), PATIENCE, &address, "").await,
-        nobody
-    );
+    let refused = Err(format!("nothing listens on {address}"));
+    assert_eq!(probe(&tcp(), &address, "").await, refused);
+    assert_eq!(probe(&http("/"), &address, "").await, refused);
 }

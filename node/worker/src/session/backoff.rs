@@ -1,4 +1,4 @@
-//! How long to wait before the next attempt. Pure: the randomness is an argument.
+//! The delay between attempts to open a session.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ const FIRST: Duration = Duration::from_millis(100);
 /// Short, because a worker that is cut off is lost after 15 seconds.
 const LONGEST: Duration = Duration::from_secs(2);
 
-/// Doubles with every failure in a row, up to two seconds.
+/// Doubles with each consecutive failure, up to two seconds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
-    /// The next pause: between half of the current step and all of it, as `random` says, so that
-    /// workers cut off together do not return together.
+    /// Returns the next delay. `random` selects between half and all of the current step, so that
+    /// workers that were disconnected together do not reconnect together.
     pub(crate) fn pause(&mut self, random: u32) -> Duration {
         let step = FIRST.saturating_mul(1 << self.failures.min(8)).min(LONGEST);
         self.failures = self.failures.saturating_add(1);
@@ -23,7 +23,6 @@ impl Backoff {
         step.mul_f64(0.5 + share / 2.0)
     }
 
-    /// Something went well: begin anew.
     pub(crate) fn reset(&mut self) {
         self.failures = 0;
     }
@@ -34,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_to_a_bound_and_begin_anew() {
+    fn delays_double_up_to_a_limit_and_can_be_reset() {
         let mut backoff = Backoff::default();
         let pauses: Vec<_> = (0..7)
             .map(|_| backoff.pause(u32::MAX).as_millis())

@@ -1,8 +1,8 @@
-//! What a confirmed heartbeat is worth. Pure.
+//! Computes the singleton lease from confirmed heartbeats.
 //!
-//! Control counts the silence of a worker from when it heard a heartbeat, the worker from when it
-//! sent it, which was earlier. So whatever the network and the leader do in between, the worker is
-//! the first to run out of patience (docs/survival.md has the arithmetic).
+//! Control measures the silence of a worker from the time it received a heartbeat. The worker
+//! measures from the earlier time at which it sent it. So the worker's lease always expires first,
+//! regardless of network and leader delays (see docs/operating.md).
 
 use std::collections::VecDeque;
 
@@ -10,10 +10,10 @@ use fleet_model::node::SINGLETONS_STOP_AFTER;
 
 use fleet_local::clock::BootTime;
 
-/// Heartbeats to remember: of those sent earlier, singletons have long been stopped.
+/// The number of heartbeats to remember. The lease of any older one has long expired.
 const REMEMBERED: usize = 32;
 
-/// The heartbeats of one session, and when each was sent.
+/// The heartbeats of one session, with their send times.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Heartbeats {
     last: u64,
@@ -21,7 +21,7 @@ pub(crate) struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// The sequence of a heartbeat that is about to be sent; `now` must have been read before.
+    /// Returns the sequence number of the next heartbeat. `now` must be read before it is sent.
     pub(crate) fn next(&mut self, now: BootTime) -> u64 {
         self.last += 1;
         if self.sent.len() == REMEMBERED {
@@ -31,8 +31,7 @@ impl Heartbeats {
         self.last
     }
 
-    /// Until when singletons may run, now that the leader has confirmed this heartbeat. Nothing
-    /// follows of one that is not remembered.
+    /// Returns the end of the lease for a confirmed heartbeat, or `None` for an unknown one.
     pub(crate) fn confirmed(&mut self, sequence: u64) -> Option<BootTime> {
         let sent = self.sent.iter().find(|(other, _)| *other == sequence)?.1;
         self.sent.retain(|(other, _)| *other > sequence);
@@ -45,28 +44,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_counts_from_when_the_heartbeat_was_sent() {
+    fn the_lease_starts_when_the_heartbeat_is_sent() {
         let mut beats = Heartbeats::default();
         let first = beats.next(BootTime(1_000));
         let second = beats.next(BootTime(2_000));
         assert_eq!(beats.confirmed(second), Some(BootTime(12_000)));
-        // The answer to an earlier one says less, and was overtaken.
+        // The later confirmation supersedes the earlier one.
         assert_eq!(beats.confirmed(first), None);
         assert_eq!(beats.confirmed(second), None, "once");
         assert_eq!(beats.confirmed(77), None, "never sent");
     }
 
     #[test]
-    fn an_agent_that_slept_learns_that_it_is_too_late() {
+    fn a_delayed_confirmation_gives_an_expired_lease() {
         let mut beats = Heartbeats::default();
         let before = beats.next(BootTime(1_000));
-        // A minute under SIGSTOP; the confirmation waited in the socket.
+        // The agent was frozen for a minute while the confirmation waited in the socket.
         let until = beats.confirmed(before);
         assert!(until.is_some_and(|until| until < BootTime(61_000)));
     }
 
     #[test]
-    fn a_leader_that_never_confirms_costs_no_memory() {
+    fn unconfirmed_heartbeats_are_bounded() {
         let mut beats = Heartbeats::default();
         let first = beats.next(BootTime(0));
         for second in 1..1_000 {

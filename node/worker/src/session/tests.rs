@@ -1,15 +1,20 @@
-//! Against control nodes that speak real gRPC and say what the test tells them to.
+//! Tests the session against fake control nodes over real gRPC.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fleet_model::node::SINGLETONS_STOP_AFTER;
+use fleet_model::{
+    assignment::{Assignment, FrontendStatus},
+    frontend::Phase,
+};
+use fleet_proto::internal as wire;
 use fleet_proto::internal::worker_order::Order;
 use fleet_proto::internal::worker_report::Report;
 use fleet_proto::internal::worker_sessions_server::{WorkerSessions, WorkerSessionsServer};
-use fleet_proto::internal::{self as wire, frontend_observed::Phase};
 use fleet_trust::Incoming;
+use fleet_wire::Wire as _;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -17,21 +22,21 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Introduction, Session};
-use crate::assignment::Assignment;
+use super::{NodeInfo, Session};
+
 use crate::builds::testing;
-use crate::supervisor::tests::fake::{Place, run};
+use crate::reconcile::tests::fake::{Node, run};
 use fleet_local::clock::BootTime;
 use fleet_local::config::{Endpoint, Paths, Peers};
 use fleet_local::trust::testing::TestAuthority;
 
-/// A control node that hands every session to the test, or names the leader.
+/// A control node that passes each session to the test, or redirects to the leader.
 struct Control {
     address: String,
     leader: Arc<Mutex<Option<String>>>,
     sessions: mpsc::Receiver<Opened>,
-    /// How often somebody came, with whatever certificate.
-    knocks: watch::Receiver<u32>,
+    /// The number of connection attempts, with any certificate.
+    attempts: watch::Receiver<u32>,
     server: JoinHandle<()>,
 }
 
@@ -81,10 +86,10 @@ impl Control {
             leader: leader.clone(),
             sessions: sender,
         };
-        let (count, knocks) = watch::channel(0);
+        let (count, attempts) = watch::channel(0);
         let trust = authority.node(1, &["control"]);
         let incoming = Incoming::new(listener, move || {
-            count.send_modify(|knocks| *knocks += 1);
+            count.send_modify(|attempts| *attempts += 1);
             trust.credentials()
         });
         let served = Server::builder()
@@ -95,7 +100,7 @@ impl Control {
             address,
             leader,
             sessions,
-            knocks,
+            attempts,
             server,
         }
     }
@@ -104,7 +109,7 @@ impl Control {
         *self.leader.lock().unwrap() = Some(leader.address.clone());
     }
 
-    /// The next session and its first message.
+    /// Returns the next session and its hello.
     async fn accept(&mut self) -> (Opened, wire::WorkerHello) {
         let mut opened = soon(self.sessions.recv()).await.unwrap();
         match opened.next().await {
@@ -141,13 +146,13 @@ impl Opened {
         self.orders.send(Ok(order)).await.unwrap();
     }
 
-    /// Reads on until a frontend is reported in a phase.
-    async fn until(&mut self, id: u64, phase: Phase) -> wire::FrontendObserved {
+    /// Reads reports until a frontend is in `phase`.
+    async fn until(&mut self, id: u64, phase: Phase) -> FrontendStatus {
         loop {
-            if let Report::Observed(observed) = self.next().await {
-                let mut frontends = observed.frontends.into_iter();
-                let wanted =
-                    |one: &wire::FrontendObserved| one.frontend_id == id && one.phase() == phase;
+            if let Report::Observed(status) = self.next().await {
+                let decode = |bytes: &bytes::Bytes| FrontendStatus::decode(bytes).unwrap();
+                let mut frontends = status.frontends.iter().map(decode);
+                let wanted = |one: &FrontendStatus| one.id.0 == id && one.phase == phase;
                 if let Some(found) = frontends.find(wanted) {
                     return found;
                 }
@@ -157,16 +162,13 @@ impl Opened {
 }
 
 fn full(ids: &[u64]) -> Option<Order> {
-    let assignments = ids
-        .iter()
-        .map(|id| wire::Assignment::from(&run(*id)))
-        .collect();
+    let assignments = ids.iter().map(|id| run(*id).encode().into()).collect();
     Some(Order::Full(wire::FullAssignments { assignments }))
 }
 
-/// A worker with a session that looks for control at `known`.
+/// A worker with a running session.
 struct Worker {
-    place: Place,
+    node: Node,
     paths: Paths,
     usage: watch::Sender<wire::WorkerUsage>,
     session: JoinHandle<()>,
@@ -182,11 +184,11 @@ impl Worker {
             .map(|control| control.address.clone())
             .collect();
         Peers::parse(&addresses).write(&paths).unwrap();
-        let place = Place::new();
+        let node = Node::new();
         let (readings, usage) = watch::channel(wire::WorkerUsage::default());
         readings.send_replace(reading(1));
         let session = Session {
-            introduction: Introduction {
+            node: NodeInfo {
                 cluster_id: "c1".to_owned(),
                 node_id: 4,
                 boot_id: "boot-1".to_owned(),
@@ -196,7 +198,7 @@ impl Worker {
                 memory_bytes: 1 << 30,
                 host: "127.0.0.1".to_owned(),
             },
-            supervisor: place.start().await,
+            reconciler: node.start().await,
             builds: testing::idle(&dir.path().join("builds")),
             usage,
             trust: authority.node(4, &["worker"]),
@@ -205,7 +207,7 @@ impl Worker {
             own: None,
         };
         Self {
-            place,
+            node,
             paths,
             usage: readings,
             session: tokio::spawn(session.run()),
@@ -249,18 +251,18 @@ async fn the_leader_is_found_through_a_follower() {
         ),
         ("c1", 4, 99)
     );
-    assert_eq!(hello.known, []);
+    assert!(hello.known.is_empty());
 }
 
 #[tokio::test]
-async fn orders_are_carried_out_and_reported_between_heartbeats() {
+async fn orders_are_executed_and_reported_between_heartbeats() {
     let authority = TestAuthority::new("c1");
     let mut control = Control::start(&authority).await;
     let worker = Worker::start(&authority, &[&control]).await;
     let (mut opened, _) = control.accept().await;
     opened.order(2, 20, &[], full(&[7])).await;
     let healthy = opened.until(7, Phase::Healthy).await;
-    assert_eq!((healthy.pid, healthy.based_on_index), (1007, 20));
+    assert_eq!((healthy.pid, healthy.based_on_index), (Some(1007), 20));
     let mut beats = Vec::new();
     while beats.len() < 2 {
         if let Report::Heartbeat(beat) = opened.next().await {
@@ -274,11 +276,11 @@ async fn orders_are_carried_out_and_reported_between_heartbeats() {
     };
     opened.order(2, 21, &[], Some(Order::Delta(delta))).await;
     opened.until(7, Phase::Stopped).await;
-    assert!(worker.place.machine.running.lock().unwrap().is_empty());
+    assert!(worker.node.machine.running.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn a_new_leader_is_told_everything_and_nothing_is_repeated() {
+async fn a_new_leader_gets_the_full_state_and_nothing_restarts() {
     let authority = TestAuthority::new("c1");
     let mut first = Control::start(&authority).await;
     let mut second = Control::start(&authority).await;
@@ -299,19 +301,19 @@ async fn a_new_leader_is_told_everything_and_nothing_is_repeated() {
         "kept for the next start"
     );
 
-    // The leader is gone, and only the order told of the other one.
+    // The leader fails. The worker knows the other node only from the order.
     drop((opened, first));
     let (mut opened, hello) = second.accept().await;
-    assert_eq!(hello.obeyed, Some(wire::Fence { term: 2, index: 20 }));
-    let known = &hello.known[0];
+    assert_eq!(hello.applied, Some(wire::Fence { term: 2, index: 20 }));
+    let known = FrontendStatus::decode(&hello.known[0]).unwrap();
     assert_eq!(
-        (known.frontend_id, known.phase(), known.pid),
-        (7, Phase::Healthy, 1007)
+        (known.id.0, known.phase, known.pid),
+        (7, Phase::Healthy, Some(1007))
     );
 
     opened.order(3, 25, &[], full(&[7, 8])).await;
     opened.until(8, Phase::Healthy).await;
-    let starts = worker.place.machine.starts.lock().unwrap().clone();
+    let starts = worker.node.machine.starts.lock().unwrap().clone();
     assert_eq!(
         starts.iter().map(|(id, _)| id.0).collect::<Vec<_>>(),
         [7, 8]
@@ -319,7 +321,7 @@ async fn a_new_leader_is_told_everything_and_nothing_is_repeated() {
 }
 
 #[tokio::test]
-async fn a_leader_of_the_past_is_left() {
+async fn a_stale_order_ends_the_session() {
     let authority = TestAuthority::new("c1");
     let mut control = Control::start(&authority).await;
     let worker = Worker::start(&authority, &[&control]).await;
@@ -328,11 +330,11 @@ async fn a_leader_of_the_past_is_left() {
     opened.until(7, Phase::Healthy).await;
     opened.order(4, 60, &[], full(&[])).await;
     let (_opened, hello) = control.accept().await;
-    assert_eq!(hello.obeyed, Some(wire::Fence { term: 5, index: 50 }));
+    assert_eq!(hello.applied, Some(wire::Fence { term: 5, index: 50 }));
     assert_eq!(
-        worker.place.machine.running.lock().unwrap().len(),
+        worker.node.machine.running.lock().unwrap().len(),
         1,
-        "it runs on"
+        "the frontend keeps running"
     );
 }
 
@@ -340,7 +342,7 @@ async fn a_leader_of_the_past_is_left() {
 async fn with_the_certificate_of_another_cluster_there_is_no_session() {
     let mut control = Control::start(&TestAuthority::new("c1")).await;
     let _worker = Worker::start(&TestAuthority::new("c1"), &[&control]).await;
-    soon(control.knocks.wait_for(|knocks| *knocks >= 3))
+    soon(control.attempts.wait_for(|attempts| *attempts >= 3))
         .await
         .unwrap();
     assert!(control.sessions.try_recv().is_err(), "a session was opened");
@@ -352,7 +354,7 @@ async fn a_confirmed_heartbeat_lets_singletons_run_for_ten_seconds() {
     let mut control = Control::start(&authority).await;
     let worker = Worker::start(&authority, &[&control]).await;
     let (mut opened, _) = control.accept().await;
-    let mut tenure = worker.place.machine.tenure.subscribe();
+    let mut lease = worker.node.machine.lease.subscribe();
     let before = BootTime::now();
     let beat = loop {
         if let Report::Heartbeat(beat) = opened.next().await {
@@ -364,7 +366,7 @@ async fn a_confirmed_heartbeat_lets_singletons_run_for_ten_seconds() {
         ..run(1)
     };
     let full = wire::FullAssignments {
-        assignments: vec![(&singleton).into()],
+        assignments: vec![singleton.encode().into()],
     };
     let order = |confirmed| wire::WorkerOrder {
         fence: Some(wire::Fence { term: 1, index: 10 }),
@@ -375,10 +377,10 @@ async fn a_confirmed_heartbeat_lets_singletons_run_for_ten_seconds() {
     // A heartbeat that was never sent confirms nothing.
     opened.orders.send(Ok(order(Some(77)))).await.unwrap();
     opened.until(1, Phase::Starting).await;
-    assert_eq!(*tenure.borrow_and_update(), BootTime::default());
+    assert_eq!(*lease.borrow_and_update(), BootTime::default());
     opened.orders.send(Ok(order(Some(beat)))).await.unwrap();
-    soon(tenure.changed()).await.unwrap();
-    let until = *tenure.borrow_and_update();
+    soon(lease.changed()).await.unwrap();
+    let until = *lease.borrow_and_update();
     let after = BootTime::now();
     let ten_seconds = SINGLETONS_STOP_AFTER;
     assert!(before.plus(ten_seconds) <= until && until < after.plus(ten_seconds));
@@ -386,21 +388,21 @@ async fn a_confirmed_heartbeat_lets_singletons_run_for_ten_seconds() {
 }
 
 #[tokio::test]
-async fn readings_are_told_as_they_come_and_none_from_before_the_session() {
+async fn only_samples_from_during_the_session_are_reported() {
     let authority = TestAuthority::new("c1");
     let mut control = Control::start(&authority).await;
     let worker = Worker::start(&authority, &[&control]).await;
     let (mut opened, _) = control.accept().await;
-    // Beyond the first heartbeat it listens for readings.
+    // After the first heartbeat, the session is watching for samples.
     while !matches!(opened.next().await, Report::Heartbeat(_)) {}
     for sampled in [2, 3] {
         worker.usage.send_replace(reading(sampled));
-        let told = loop {
+        let reported = loop {
             if let Report::Usage(usage) = opened.next().await {
                 break usage.sampled_boot_ms;
             }
         };
-        assert_eq!(told, sampled);
+        assert_eq!(reported, sampled);
     }
 }
 
@@ -410,9 +412,9 @@ async fn no_order_is_too_large() {
     let mut control = Control::start(&authority).await;
     let _worker = Worker::start(&authority, &[&control]).await;
     let (mut opened, _) = control.accept().await;
-    // Ten bytes each, of frontends that nobody knows.
+    // Ids of unknown frontends, at ten bytes each.
     let delta = wire::AssignmentDelta {
-        upserts: vec![(&run(7)).into()],
+        upserts: vec![run(7).encode().into()],
         removals: vec![u64::MAX; 2 << 20],
     };
     opened.order(2, 20, &[], Some(Order::Delta(delta))).await;

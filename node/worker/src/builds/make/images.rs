@@ -7,72 +7,97 @@ use std::{
     path::Path,
 };
 
-use fleet_builder::{Built, Job, Source as JobSource};
+use fleet_blobs::Object;
+use fleet_builder::{Built, Dockerfile, Job, Registry, Source as JobSource};
+use fleet_model::assignment::{BuildOrder, ImageInput, Limits, RegistryAccess};
 
-use super::{LIMITS, Trouble, failed, log_failed, run};
+use super::{AttemptError, LIMITS, failed, log_failed, run};
 use crate::{
     artefacts::Source,
-    builds::{BUILDER_CACHE, Failure, Made, Packed, Shared, directory, log::Copy, order::Plan},
-    runtime::{
-        Limits,
-        workshop::{BuildKey, TREE, Workshop},
-    },
+    assignment::Invalid,
+    build_runtime::{BuildKey, BuildRuntime, TREE},
+    builds::{BUILDER_CACHE, Failure, Output, Packed, Shared, directory, log::BuildLog},
     usage,
 };
-use fleet_blobs::{Object, image};
 
-pub(super) async fn make<W: Workshop, S: Source>(
+pub(super) async fn make<W: BuildRuntime, S: Source>(
     shared: &Shared<W, S>,
-    plan: &Plan,
+    order: &BuildOrder,
     key: &BuildKey,
     number: usize,
-    made: &mut Made,
-    mut copy: Copy,
-) -> Result<Copy, Trouble> {
-    let order = &plan.images[number];
+    made: &mut Output,
+    mut copy: BuildLog,
+) -> Result<BuildLog, AttemptError> {
+    let image = &order.images[number];
+    let services = image.services.join(", ");
     let build = directory(&shared.root, key);
-    let own = build.join(format!("image-{number}"));
-    let mut job = Job {
-        source: order.source.clone(),
-        registries: plan.registries.clone(),
-        known_layers: plan.known_layers.clone(),
-        cache: shared.root.with_file_name(BUILDER_CACHE),
-        output: own.join("output"),
-    };
-    job.known_layers.extend(
-        made.layers
-            .iter()
-            .map(|layer| layer.object.digest.to_string()),
-    );
-    let action = match &mut job.source {
-        JobSource::Registry { reference } => format!("pulling {reference}"),
-        JobSource::Dockerfile(dockerfile) => {
-            let action = format!("building {}", dockerfile.file.display());
-            dockerfile.context = build.join(TREE).join(&dockerfile.context);
-            dockerfile.file = build.join(TREE).join(&dockerfile.file);
-            action
+    let (tree, work) = (build.join(TREE), build.join(format!("image-{number}")));
+    let (action, source) = match image.input.clone() {
+        None => return Err(failed(Invalid::Missing("image source").to_string())),
+        Some(ImageInput::Reference(reference)) => (
+            format!("pulling {reference}"),
+            JobSource::Registry { reference },
+        ),
+        Some(ImageInput::Dockerfile(dockerfile)) => {
+            let service = image.services.first().map_or("", String::as_str);
+            let source = JobSource::Dockerfile(Dockerfile {
+                context: tree.join(&dockerfile.context),
+                file: tree.join(&dockerfile.file),
+                args: dockerfile.args,
+                secrets: image.secrets.clone(),
+                target: dockerfile.target,
+                no_cache: dockerfile.no_cache,
+                cache_key: format!("{}/{service}", order.app),
+            });
+            (format!("building {}", dockerfile.file), source)
         }
     };
-    copy.heading(&format!("{}: {action}", order.services))
+    let new_layers = made
+        .layers
+        .iter()
+        .map(|layer| layer.object.digest.to_string());
+    let job = Job {
+        source,
+        registries: order.registries.iter().cloned().map(registry).collect(),
+        known_layers: order
+            .known_layers
+            .iter()
+            .cloned()
+            .chain(new_layers)
+            .collect(),
+        cache: shared.root.with_file_name(BUILDER_CACHE),
+        output: work.join("output"),
+    };
+    copy.heading(&format!("{services}: {action}"))
         .map_err(log_failed)?;
-    let name = format!("making the image of {}", order.services);
-    let io_failed = |error: io::Error| failed(format!("{name} failed: {}: {error}", own.display()));
-    let file = own.join("job.json");
+    let name = format!("making the image of {services}");
+    let io_failed =
+        |error: io::Error| failed(format!("{name} failed: {}: {error}", work.display()));
+    let file = work.join("job.json");
     write_job(&job, &file).map_err(io_failed)?;
-    let process = shared.workshop.make_image(key, number, &file, limits());
+    let process = shared.runtime.make_image(key, number, &file, limits());
     let (copy, exit) = run(shared, key, number, &name, process, copy).await?;
     fs::remove_file(&file).map_err(io_failed)?;
     let reason = match fleet_builder::result(&job.output).map_err(io_failed)? {
         Some(Ok(built)) => return add(made, built).map(|()| copy).map_err(io_failed),
-        Some(Err(reason)) if !exit.out_of_memory => format!("{}: {reason}", order.services),
-        Some(Err(_)) | None => format!("{name} {}", exit.sentence()),
+        Some(Err(reason)) if !exit.out_of_memory => format!("{services}: {reason}"),
+        Some(Err(_)) | None => format!("{name} {exit}"),
     };
     // The error of a pull is complete; that of a RUN instruction is in its output.
     let last_lines = match job.source {
         JobSource::Registry { .. } => Vec::new(),
-        JobSource::Dockerfile(_) => exit.last_lines,
+        JobSource::Dockerfile(_) => exit.output,
     };
-    Err(Trouble::Failed(Failure { reason, last_lines }))
+    Err(AttemptError::Failed(Failure { reason, last_lines }))
+}
+
+fn registry(access: RegistryAccess) -> Registry {
+    Registry {
+        server: access.server,
+        login: (!access.username.is_empty()).then_some((access.username, access.password)),
+        mirrors: access.mirrors,
+        insecure: access.insecure,
+    }
 }
 
 /// Compilers and bundlers in Dockerfiles often need more than a build step gets.
@@ -95,8 +120,8 @@ fn write_job(job: &Job, file: &Path) -> io::Result<()> {
     fs::rename(new, file)
 }
 
-fn add(made: &mut Made, built: Built) -> io::Result<()> {
-    let image = image::from_config(&built.config, built.pinned);
+fn add(made: &mut Output, built: Built) -> io::Result<()> {
+    let image = fleet_images::image_from_config(&built.config, built.pinned);
     made.images.push(image.map_err(io::Error::other)?);
     for (digest, file) in built.new_layers {
         let size = file.metadata()?.len();

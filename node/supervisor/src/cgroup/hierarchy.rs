@@ -1,0 +1,251 @@
+//! Finds the parent directories for the cgroups of a supervisor.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use super::{Cgroup, Kind, members, write};
+
+/// The directories in which the cgroups of processes are created.
+pub(in super::super) struct Hierarchy {
+    roots: Vec<(Kind, PathBuf)>,
+    /// The v2 hierarchy has controllers.
+    unified: bool,
+}
+
+/// Why cgroups are not used.
+#[derive(Debug, thiserror::Error)]
+pub(in super::super) enum CgroupError {
+    #[error("no cgroup v2 hierarchy is mounted")]
+    NoUnified,
+    #[error("the cgroup of fleetd is not delegated to it, and it is not root")]
+    NotDelegated,
+    #[error("{} cannot be created: {source}", path.display())]
+    ReadOnly { path: PathBuf, source: io::Error },
+}
+
+impl Hierarchy {
+    /// Finds and creates the directories for the node called `name`.
+    pub(in super::super) fn find(name: &str) -> Result<Self, CgroupError> {
+        let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let memberships = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let mounts = Mounts::parse(&mounts);
+        let mount = mounts.unified.ok_or(CgroupError::NoUnified)?;
+        let root = rustix::process::geteuid().is_root();
+        let base = base(&mount, own_cgroup(&memberships), root).ok_or(CgroupError::NotDelegated)?;
+        let controllers = fs::read_to_string(base.join("cgroup.controllers")).unwrap_or_default();
+        let unified = controllers.split_whitespace().any(|name| name == "memory");
+        let mut roots = vec![(Kind::Unified, base.join(name))];
+        make(&roots[0].1)?;
+        if unified {
+            enable(&base);
+            enable(&roots[0].1);
+        } else {
+            for (kind, mount) in mounts.v1 {
+                let dir = mount.join(name);
+                // An unusable controller is reported as a missing capability.
+                if make(&dir).is_ok() {
+                    roots.push((kind, dir));
+                }
+            }
+        }
+        Ok(Self { roots, unified })
+    }
+
+    pub(in super::super) fn is_unified(&self) -> bool {
+        self.unified
+    }
+
+    /// Whether limits of this kind can be set.
+    pub(in super::super) fn has(&self, kind: Kind) -> bool {
+        let v1 = self.roots.iter().any(|(known, _)| *known == kind);
+        let delegated = || {
+            fs::read_to_string(self.roots[0].1.join("cgroup.subtree_control")).unwrap_or_default()
+        };
+        v1 || self.unified
+            && delegated()
+                .split_whitespace()
+                .any(|name| name == kind.name())
+    }
+
+    /// Returns the names of all existing process cgroups.
+    pub(in super::super) fn existing(&self) -> Vec<String> {
+        let entries = self
+            .roots
+            .iter()
+            .filter_map(|(_, root)| fs::read_dir(root).ok())
+            .flatten();
+        let dirs = entries
+            .flatten()
+            .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        let mut names: Vec<String> = dirs
+            .filter_map(|entry| entry.file_name().into_string().ok())
+            .collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+
+    /// Returns the cgroup with this name, which may not exist.
+    pub(in super::super) fn cgroup(&self, name: &str) -> Cgroup {
+        Cgroup {
+            dirs: self
+                .roots()
+                .map(|(kind, root)| (kind, root.join(name)))
+                .collect(),
+        }
+    }
+
+    /// Removes the directories if they are empty.
+    pub(in super::super) fn remove(&self) {
+        for (_, root) in &self.roots {
+            let _ = fs::remove_dir(root);
+        }
+    }
+
+    pub(super) fn roots(&self) -> impl Iterator<Item = (Kind, &Path)> {
+        self.roots
+            .iter()
+            .map(|(kind, root)| (*kind, root.as_path()))
+    }
+
+    pub(super) fn memory_dir<'a>(&self, cgroup: &'a Cgroup) -> Option<&'a Path> {
+        self.has(Kind::Memory)
+            .then(|| cgroup.controller_dir(Kind::Memory))
+            .flatten()
+            .map(|(_, dir)| dir)
+    }
+
+    pub(super) fn cpu_dir<'a>(&self, cgroup: &'a Cgroup) -> Option<(Kind, &'a Path)> {
+        self.has(Kind::Cpu)
+            .then(|| cgroup.controller_dir(Kind::Cpu))
+            .flatten()
+    }
+
+    pub(super) fn pids_dir<'a>(&self, cgroup: &'a Cgroup) -> Option<&'a Path> {
+        self.has(Kind::Pids)
+            .then(|| cgroup.controller_dir(Kind::Pids))
+            .flatten()
+            .map(|(_, dir)| dir)
+    }
+}
+
+/// Returns the v2 parent directory: the own cgroup if it is delegated (systemd marks it), otherwise
+/// the top of the hierarchy if the user is root.
+fn base(mount: &Path, own: Option<&str>, root: bool) -> Option<PathBuf> {
+    let own = mount.join(own.unwrap_or("/").trim_start_matches('/'));
+    let marked = |name| rustix::fs::getxattr(&own, name, &mut [0_u8; 8][..]).is_ok();
+    let writable = || {
+        let access = rustix::fs::Access::WRITE_OK;
+        ["cgroup.procs", "cgroup.subtree_control"]
+            .iter()
+            .all(|file| rustix::fs::access(own.join(file), access).is_ok())
+    };
+    if own != mount
+        && (marked("trusted.delegate") || marked("user.delegate") || !root && writable())
+    {
+        // A v2 cgroup that enables controllers for its children cannot contain processes.
+        let anchor = own.join("anchor");
+        make(&anchor).ok()?;
+        for pid in members(&own).unwrap_or_default() {
+            let _ = write(&anchor.join("cgroup.procs"), &pid.to_string());
+        }
+        return Some(own);
+    }
+    root.then(|| mount.to_owned())
+}
+
+fn make(dir: &Path) -> Result<(), CgroupError> {
+    match fs::create_dir(dir) {
+        Err(source) if source.kind() != io::ErrorKind::AlreadyExists => {
+            Err(CgroupError::ReadOnly {
+                path: dir.to_owned(),
+                source,
+            })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Enables the controllers for the children of a v2 cgroup, one at a time because one may be
+/// missing.
+fn enable(dir: &Path) {
+    for kind in Kind::V1 {
+        let _ = write(
+            &dir.join("cgroup.subtree_control"),
+            &format!("+{}", kind.name()),
+        );
+    }
+}
+
+/// Returns the v2 cgroup of this process.
+fn own_cgroup(memberships: &str) -> Option<&str> {
+    memberships
+        .lines()
+        .find_map(|line| line.strip_prefix("0::"))
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Mounts {
+    unified: Option<PathBuf>,
+    v1: Vec<(Kind, PathBuf)>,
+}
+
+impl Mounts {
+    /// Parses `/proc/self/mountinfo`: `id parent dev root POINT options … - TYPE source OPTIONS`.
+    fn parse(mountinfo: &str) -> Self {
+        let mut mounts = Self::default();
+        for line in mountinfo.lines() {
+            let Some((before, after)) = line.split_once(" - ") else {
+                continue;
+            };
+            let Some(point) = before.split(' ').nth(4).map(PathBuf::from) else {
+                continue;
+            };
+            let mut after = after.split(' ');
+            match (after.next(), after.nth(1)) {
+                (Some("cgroup2"), _) if mounts.unified.is_none() => mounts.unified = Some(point),
+                (Some("cgroup"), Some(options)) => {
+                    let has = |kind: &Kind| options.split(',').any(|option| option == kind.name());
+                    let new = Kind::V1.into_iter().filter(has);
+                    mounts.v1.extend(new.map(|kind| (kind, point.clone())));
+                }
+                _ => {}
+            }
+        }
+        mounts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hybrid_and_unified_mounts_are_parsed() {
+        let hybrid = "\
+            30 24 0:26 / /sys/fs/cgroup rw - tmpfs tmpfs rw,mode=755\n\
+            31 30 0:27 / /sys/fs/cgroup/cpu,cpuacct rw - cgroup cgroup rw,cpu,cpuacct\n\
+            32 30 0:28 / /sys/fs/cgroup/memory rw shared:9 - cgroup cgroup rw,memory\n\
+            33 30 0:29 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,name=systemd\n\
+            34 30 0:30 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw\n";
+        let want = Mounts {
+            unified: Some("/sys/fs/cgroup/unified".into()),
+            v1: vec![
+                (Kind::Cpu, "/sys/fs/cgroup/cpu,cpuacct".into()),
+                (Kind::Memory, "/sys/fs/cgroup/memory".into()),
+            ],
+        };
+        assert_eq!(Mounts::parse(hybrid), want);
+        let unified = "30 24 0:26 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw,nsdelegate\n";
+        assert_eq!(
+            Mounts::parse(unified).unified,
+            Some("/sys/fs/cgroup".into())
+        );
+        assert_eq!(
+            own_cgroup("9:name=systemd:/\n0::/fleet.slice/x.scope\n"),
+            Some("/fleet.slice/x.scope")
+        );
+    }
+}

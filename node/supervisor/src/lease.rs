@@ -1,0 +1,167 @@
+//! The singleton lease: the time until which singletons may run on this node.
+//!
+//! Before the cluster replaces a singleton, it must know that the old process is dead, even if its
+//! node is unreachable. The agent therefore renews the lease while control confirms this node. If
+//! renewals stop (network failure, frozen or crashed agent), the supervisor stops the singletons
+//! without help from any other process.
+//!
+//! The lease uses `CLOCK_BOOTTIME`, which includes suspend. It is written to disk, so that the next
+//! supervisor neither shortens nor extends it.
+
+use std::{io, os::fd::OwnedFd, path::PathBuf};
+
+use fleet_model::{
+    node::{SINGLETONS_KILLED_AFTER, SINGLETONS_STOP_AFTER},
+    time::Millis,
+};
+use fleet_wire::Wire as _;
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
+};
+
+use super::record::{self, LeaseRecord};
+use fleet_local::clock::BootTime;
+
+/// The time from expiry to SIGKILL. It overrides the grace period of the process.
+const GRACE: Millis = Millis(SINGLETONS_KILLED_AFTER.0 - SINGLETONS_STOP_AFTER.0);
+
+pub(super) struct Lease {
+    until: BootTime,
+    path: PathBuf,
+    boot_id: String,
+    timer: OwnedFd,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeaseState {
+    Valid,
+    /// Singletons get SIGTERM, and SIGKILL after this time.
+    Expired(Millis),
+}
+
+impl Lease {
+    /// Loads the lease of the previous supervisor. It counts as expired if none was written since
+    /// boot.
+    pub(super) fn open(path: PathBuf, boot_id: &str) -> io::Result<Self> {
+        let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
+        let mut lease = Self {
+            until: BootTime(0),
+            boot_id: boot_id.to_owned(),
+            timer: timerfd_create(TimerfdClockId::Boottime, flags)?,
+            path,
+        };
+        // An unreadable file counts as an expired lease.
+        let written = std::fs::read(&lease.path).unwrap_or_default();
+        if let Ok(written) = LeaseRecord::decode(written.as_slice())
+            && written.boot_id == boot_id
+        {
+            lease.until = BootTime(written.until_boot_ms);
+        }
+        lease.wake(BootTime::now())?;
+        Ok(lease)
+    }
+
+    /// Returns a descriptor that becomes readable when the state of the lease changes.
+    pub(super) fn timer(&self) -> &OwnedFd {
+        &self.timer
+    }
+
+    /// Extends the lease. An earlier time has no effect.
+    pub(super) fn renew(&mut self, until: BootTime, now: BootTime) -> io::Result<()> {
+        if until > self.until {
+            let written = LeaseRecord {
+                boot_id: self.boot_id.clone(),
+                until_boot_ms: until.0,
+            };
+            // Write first, so that the next supervisor does not stop singletons early. No sync is
+            // needed, because a power failure ends all processes. A failed write is not fatal: the
+            // next supervisor would stop singletons too early, but never too late.
+            if let Err(error) = record::replace(&self.path, &written.encode()) {
+                tracing::warn!(%error, "the singleton lease was renewed but cannot be saved");
+            }
+            self.until = until;
+        }
+        self.wake(now)
+    }
+
+    pub(super) fn state(&self, now: BootTime) -> LeaseState {
+        state(self.until, now)
+    }
+
+    /// Sets the timer for the next change of state.
+    pub(super) fn wake(&mut self, now: BootTime) -> io::Result<()> {
+        let next = [self.until, self.until.plus(GRACE)].map(|at| at.0);
+        // Zero disarms the timer.
+        let at = next.into_iter().find(|at| *at > now.0).unwrap_or(0);
+        let at = Timespec {
+            tv_sec: (at / 1000).cast_signed(),
+            tv_nsec: (at % 1000).cast_signed() * 1_000_000,
+        };
+        let never = Timespec {
+            tv_sec: 0,
+            tv_nsec: 0,
+        };
+        let timer = Itimerspec {
+            it_interval: never,
+            it_value: at,
+        };
+        timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &timer)?;
+        Ok(())
+    }
+}
+
+fn state(until: BootTime, now: BootTime) -> LeaseState {
+    if now < until {
+        return LeaseState::Valid;
+    }
+    // The time of SIGKILL does not depend on when the supervisor wakes up.
+    LeaseState::Expired(Millis(until.plus(GRACE).0.saturating_sub(now.0)))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn a_late_wake_up_does_not_delay_sigkill() {
+        let until = BootTime(10_000);
+        for (now, expected) in [
+            (9_999, LeaseState::Valid),
+            (10_000, LeaseState::Expired(Millis(3_000))),
+            (12_500, LeaseState::Expired(Millis(500))),
+            (13_000, LeaseState::Expired(Millis(0))),
+            (60_000, LeaseState::Expired(Millis(0))),
+        ] {
+            assert_eq!(state(until, BootTime(now)), expected, "at {now}");
+        }
+    }
+
+    #[test]
+    fn the_lease_survives_a_restart_but_not_a_reboot() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |boot: &str| Lease::open(dir.path().join("tenure"), boot).unwrap();
+        let now = BootTime::now();
+        assert_eq!(
+            open("one").state(now),
+            LeaseState::Expired(Millis(0)),
+            "never"
+        );
+        open("one").renew(now.plus(Millis(60_000)), now).unwrap();
+        assert_eq!(open("one").state(now), LeaseState::Valid);
+        open("one").renew(now.plus(Millis(1)), now).unwrap();
+        assert_eq!(open("one").state(now), LeaseState::Valid, "not moved back");
+        assert_eq!(open("two").state(now), LeaseState::Expired(Millis(0)));
+    }
+
+    #[test]
+    fn the_lease_is_renewed_even_if_it_cannot_be_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut lease = Lease::open(dir.path().join("missing/tenure"), "one").unwrap();
+        let now = BootTime::now();
+        lease.renew(now.plus(Millis(60_000)), now).unwrap();
+        assert_eq!(lease.state(now), LeaseState::Valid);
+    }
+}

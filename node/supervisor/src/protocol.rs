@@ -1,0 +1,221 @@
+//! The messages between the agent and the supervisor, on the SEQPACKET socket `run/holder.sock`.
+//!
+//! Calls may overlap, so a reply carries the number of its call. After `Watch`, events arrive between
+//! replies. The supervisor outlives upgrades of the agent, so both sides must understand the
+//! previous version. [`Client`](super::Client) documents the requests.
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use fleet_wire::{Wire, with};
+
+use super::{
+    capabilities::Capabilities,
+    spec::{ProcessId, ProcessSpec},
+    status::{ProcessEvent, ProcessInfo, Usage},
+};
+
+#[derive(Debug, PartialEq, Wire)]
+pub(crate) struct Call {
+    /// Chosen by the client, and unique on its connection.
+    #[wire(1)]
+    pub(crate) number: u64,
+    #[wire(flatten)]
+    pub(crate) request: Request,
+}
+
+/// The part of a [`Call`] or [`Reply`] that can be decoded even if the rest is invalid or unknown.
+#[derive(Wire)]
+pub(crate) struct Header {
+    #[wire(1)]
+    pub(crate) number: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Wire)]
+pub(crate) enum Request {
+    #[wire(2)]
+    Ping,
+    #[wire(3)]
+    Listen {
+        #[wire(1)]
+        name: String,
+        #[wire(2)]
+        address: String,
+    },
+    #[wire(4)]
+    Start {
+        #[wire(1)]
+        spec: ProcessSpec,
+    },
+    #[wire(5)]
+    Replace {
+        #[wire(1)]
+        old: ProcessId,
+        #[wire(2)]
+        spec: ProcessSpec,
+    },
+    #[wire(6)]
+    List,
+    #[wire(7)]
+    Stop {
+        #[wire(1)]
+        id: ProcessId,
+        #[wire(2)]
+        grace: Duration,
+    },
+    #[wire(8)]
+    Forget {
+        #[wire(1)]
+        id: ProcessId,
+        #[wire(80)]
+        keep_logs: bool,
+    },
+    #[wire(9)]
+    Watch,
+    #[wire(10)]
+    Tail {
+        #[wire(1)]
+        id: ProcessId,
+        #[wire(2)]
+        lines: u32,
+    },
+    #[wire(11)]
+    Usage {
+        #[wire(1)]
+        ids: Vec<ProcessId>,
+    },
+    #[wire(12)]
+    ShutDown {
+        #[wire(1)]
+        grace: Duration,
+    },
+    #[wire(80)]
+    Renew {
+        #[wire(1)]
+        until_boot_ms: u64,
+    },
+    #[wire(81)]
+    CloseListener {
+        #[wire(1)]
+        name: String,
+    },
+}
+
+/// A message from the supervisor.
+#[derive(Debug, PartialEq, Wire)]
+pub(crate) enum Frame {
+    #[wire(1)]
+    Reply(Reply),
+    #[wire(2)]
+    Event(ProcessEvent),
+}
+
+/// The [`Header`] of a [`Frame`], if the frame is a reply.
+#[derive(Wire)]
+pub(crate) struct FrameHeader {
+    #[wire(1)]
+    pub(crate) reply: Option<Header>,
+}
+
+#[derive(Debug, PartialEq, Wire)]
+pub(crate) struct Reply {
+    #[wire(1)]
+    pub(crate) number: u64,
+    #[wire(flatten)]
+    pub(crate) response: Response,
+}
+
+#[derive(Debug, PartialEq, Wire)]
+pub(crate) enum Response {
+    #[wire(2)]
+    Refused(Refused),
+    #[wire(3)]
+    Pong(Version),
+    #[wire(4)]
+    Listening {
+        #[wire(1)]
+        address: String,
+    },
+    #[wire(5)]
+    Process(ProcessInfo),
+    #[wire(6)]
+    Processes {
+        #[wire(1)]
+        processes: Vec<ProcessInfo>,
+    },
+    #[wire(7)]
+    Done,
+    #[wire(8)]
+    Lines {
+        #[wire(1)]
+        lines: Vec<Vec<u8>>,
+    },
+    #[wire(9)]
+    Usages {
+        #[wire(1)]
+        usages: Vec<Usage>,
+    },
+}
+
+/// The response to a ping.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Version {
+    #[wire(1)]
+    pub version: String,
+    #[wire(2)]
+    pub pid: u32,
+    #[wire(3, with = with::or_default)]
+    pub capabilities: Capabilities,
+}
+
+/// The supervisor refused a request.
+#[derive(Clone, Debug, PartialEq, Eq, Wire, thiserror::Error)]
+#[error("{message}")]
+pub struct Refused {
+    #[wire(1)]
+    pub kind: Refusal,
+    #[wire(2)]
+    pub message: String,
+    #[wire(3, with = with::zero_is_none)]
+    pub errno: Option<i32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub enum Refusal {
+    /// The request is invalid.
+    #[wire(1)]
+    Invalid,
+    /// No process or listener has that name.
+    #[wire(2)]
+    Unknown,
+    /// The name is in use with different settings, or the process is still running.
+    #[wire(3)]
+    Conflict,
+    /// The process could not be started.
+    #[wire(4)]
+    Spawn,
+    /// A replacement exited or timed out before it was ready.
+    #[wire(5)]
+    NotReady,
+    /// The address could not be bound.
+    #[wire(6)]
+    Address,
+    /// The supervisor had a problem with the disk, cgroups or descriptors.
+    #[wire(7)]
+    Internal,
+    #[wire(8)]
+    ShuttingDown,
+    /// The process is a singleton, and the lease has expired.
+    #[wire(80)]
+    LeaseExpired,
+}
+
+pub(crate) fn refuse(kind: Refusal, message: impl Into<String>) -> Refused {
+    Refused {
+        kind,
+        message: message.into(),
+        errno: None,
+    }
+}

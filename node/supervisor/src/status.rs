@@ -1,0 +1,207 @@
+//! What the supervisor reports about a process.
+
+use std::{fmt, time::Duration};
+
+use fleet_model::{Time, frontend::Exit, node::SINGLETONS_STOP_AFTER};
+use fleet_wire::{Wire, with};
+
+use super::spec::{ProcessId, User};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub enum Phase {
+    /// Cloned; the result of the exec is not known yet.
+    #[wire(1)]
+    Starting,
+    #[wire(2)]
+    Running,
+    /// It has been signalled to stop.
+    #[wire(3)]
+    Stopping,
+    /// The main process has exited, and the rest of its tree is being killed.
+    #[wire(4)]
+    Clearing,
+    /// It has exited and will be restarted.
+    #[wire(5)]
+    BackingOff,
+    /// Its whole tree is gone, and it will not be restarted.
+    #[wire(6)]
+    Exited,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct ProcessInfo {
+    #[wire(1)]
+    pub id: ProcessId,
+    #[wire(2)]
+    pub phase: Phase,
+    #[wire(3)]
+    pub ready: bool,
+    /// The main process, while it exists.
+    #[wire(4, with = with::zero_is_none)]
+    pub pid: Option<u32>,
+    /// The number of starts under this id.
+    #[wire(5)]
+    pub starts: u32,
+    /// The time of the latest start.
+    #[wire(6, with = with::zero_is_none)]
+    pub started_at: Option<Time>,
+    /// The latest exit. It is kept across restarts.
+    #[wire(7)]
+    pub exit: Option<ProcessExit>,
+    /// The SHA-256 of the encoded spec.
+    #[wire(8)]
+    pub spec_hash: Vec<u8>,
+    #[wire(9)]
+    pub user: Option<User>,
+    /// An earlier supervisor started it, so old kernels do not report its exit status.
+    #[wire(10)]
+    pub adopted: bool,
+}
+
+impl ProcessInfo {
+    /// Returns whether the process exists or will be restarted.
+    #[must_use]
+    pub fn is_alive(&self) -> bool {
+        self.phase != Phase::Exited
+    }
+}
+
+/// An [`Exit`] with the facts that only its node needs. It is a separate message because its field
+/// numbers differ from those of `Exit`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct ProcessExit {
+    #[wire(1)]
+    pub code: Option<i32>,
+    #[wire(2)]
+    pub signal: Option<i32>,
+    /// The OOM killer killed a process of its tree.
+    #[wire(3)]
+    pub out_of_memory: bool,
+    #[wire(4)]
+    pub at: Time,
+    /// The last 20 lines of stdout and stderr, oldest first.
+    #[wire(5)]
+    pub output: Vec<String>,
+    /// The supervisor stopped it because the singleton lease expired.
+    #[wire(80)]
+    pub lease_expired: bool,
+}
+
+/// The wait status of a main process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExitStatus {
+    Code(i32),
+    Signal(i32),
+    /// It exited while no supervisor was running, and the kernel did not keep the status.
+    Unknown,
+}
+
+impl ProcessExit {
+    #[must_use]
+    pub fn status(&self) -> ExitStatus {
+        let signal = self.signal.map_or(ExitStatus::Unknown, ExitStatus::Signal);
+        self.code.map_or(signal, ExitStatus::Code)
+    }
+
+    /// Returns whether nothing is known about the cause, as after a power failure.
+    #[must_use]
+    pub fn is_unobserved(&self) -> bool {
+        self.status() == ExitStatus::Unknown && !self.out_of_memory && !self.lease_expired
+    }
+
+    /// Describes the exit, unless the process succeeded.
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        (self.code != Some(0) || self.out_of_memory).then(|| self.to_string())
+    }
+}
+
+impl From<ProcessExit> for Exit {
+    fn from(exit: ProcessExit) -> Self {
+        Self {
+            code: exit.code,
+            signal: exit.signal,
+            out_of_memory: exit.out_of_memory,
+            output: exit.output,
+        }
+    }
+}
+
+/// The text of [`Exit`], with the names of this platform's signals.
+impl fmt::Display for ProcessExit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.lease_expired {
+            return write!(
+                f,
+                "no control node confirmed this worker for {SINGLETONS_STOP_AFTER}"
+            );
+        }
+        match self.signal.and_then(signal_name) {
+            Some(name) if !self.out_of_memory => write!(f, "was killed by {name}"),
+            _ => Exit::from(self.clone()).fmt(f),
+        }
+    }
+}
+
+fn signal_name(signal: i32) -> Option<&'static str> {
+    Some(match signal {
+        libc::SIGHUP => "SIGHUP",
+        libc::SIGINT => "SIGINT",
+        libc::SIGQUIT => "SIGQUIT",
+        libc::SIGILL => "SIGILL",
+        libc::SIGTRAP => "SIGTRAP",
+        libc::SIGABRT => "SIGABRT",
+        libc::SIGBUS => "SIGBUS",
+        libc::SIGFPE => "SIGFPE",
+        libc::SIGKILL => "SIGKILL",
+        libc::SIGSEGV => "SIGSEGV",
+        libc::SIGPIPE => "SIGPIPE",
+        libc::SIGTERM => "SIGTERM",
+        libc::SIGSYS => "SIGSYS",
+        _ => return None,
+    })
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct ProcessEvent {
+    #[wire(1)]
+    pub kind: EventKind,
+    /// The state after the event.
+    #[wire(2)]
+    pub process: ProcessInfo,
+    /// The delay of [`EventKind::Restarting`], otherwise zero.
+    #[wire(3)]
+    pub restart_in: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub enum EventKind {
+    /// The exec succeeded.
+    #[wire(1)]
+    Started,
+    #[wire(2)]
+    Ready,
+    /// Its whole tree is gone.
+    #[wire(3)]
+    Exited,
+    /// It exited and will be restarted.
+    #[wire(4)]
+    Restarting,
+}
+
+/// The resource usage of a process tree since its latest start.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Usage {
+    #[wire(1)]
+    pub id: ProcessId,
+    /// A counter of CPU time.
+    #[wire(2)]
+    pub cpu_usec: u64,
+    /// Excludes reclaimable file cache.
+    #[wire(3)]
+    pub memory_bytes: u64,
+    #[wire(4)]
+    pub pids: u32,
+    #[wire(5)]
+    pub oom_kills: u64,
+}

@@ -1,0 +1,60 @@
+//! The errors of the runtime, and helpers for reporting them.
+
+use std::path::PathBuf;
+
+use fleet_model::ids::FrontendId;
+use fleet_supervisor::Refusal;
+
+#[derive(Debug, thiserror::Error)]
+pub enum RuntimeError {
+    /// The request cannot succeed on this node. The message is for the user.
+    #[error("{0}")]
+    Impossible(String),
+    #[error("{action} {}", path.display())]
+    Files {
+        action: &'static str,
+        path: PathBuf,
+        source: std::io::Error,
+    },
+    /// The command cannot be executed. The message is for the user.
+    #[error("{0}")]
+    NotExecutable(String),
+    #[error("frontend {0} is not known to the runtime")]
+    Unknown(FrontendId),
+    /// A problem of the node. A retry may succeed.
+    #[error("runtime is unavailable")]
+    Unavailable(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl RuntimeError {
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Unavailable(_))
+    }
+}
+
+impl From<fleet_supervisor::Error> for RuntimeError {
+    fn from(error: fleet_supervisor::Error) -> Self {
+        match error.refusal() {
+            Some(Refusal::Spawn) => Self::NotExecutable(error.to_string()),
+            Some(Refusal::Invalid | Refusal::LeaseExpired) => Self::Impossible(error.to_string()),
+            _ => Self::Unavailable(Box::new(error)),
+        }
+    }
+}
+
+/// Formats an error and all its causes on one line.
+pub(crate) fn chain(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| cause.source());
+    causes.fold(error.to_string(), |line, cause| format!("{line}: {cause}"))
+}
+
+/// Runs `work` on a thread that may block, and propagates its panic.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The task was cancelled because the agent is exiting.
+        Err(_) => std::future::pending().await,
+    }
+}

@@ -1,0 +1,90 @@
+//! The side effects of the reconciler. Tests replace them with a fake.
+
+pub(crate) mod node;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use fleet_local::clock::BootTime;
+use fleet_model::{
+    assignment::{Assignment, HealthCheck},
+    ids::{Digest, FrontendId},
+};
+use fleet_supervisor::ProcessExit;
+use tokio::{sync::mpsc, time::Instant};
+
+use super::{artefacts::FetchError, launch::Launch, runtime::Found};
+
+/// Performs actions on frontends. All methods are idempotent, and errors are messages for the user.
+pub(crate) trait Executor: Send + Sync + 'static {
+    /// Returns an inventory, followed by exits. Another inventory follows whenever exits may have been
+    /// missed.
+    fn events(&self) -> mpsc::Receiver<RuntimeEvent>;
+
+    /// Ensures that the artefact or the layers of a frontend are unpacked in the cache.
+    fn fetch(&self, assignment: &Assignment)
+    -> impl Future<Output = Result<(), FetchError>> + Send;
+
+    /// Starts the main process. Retries while the supervisor is down, because only the supervisor
+    /// knows whether the process exists.
+    fn start(&self, launch: Launch) -> impl Future<Output = Started> + Send;
+
+    /// Runs a step to completion, with the same retries as [`start`](Self::start). A repeated call
+    /// returns the exit of the first. Fails if the step could not be started.
+    fn run_step(&self, launch: Launch) -> impl Future<Output = Result<ProcessExit, String>> + Send;
+
+    /// Runs one check against the frontend at `address`.
+    fn probe(
+        &self,
+        id: FrontendId,
+        check: &HealthCheck,
+        address: &str,
+        host: &str,
+    ) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// Stops the main process and all steps. `pre_stop` runs first, within `grace`.
+    fn stop(
+        &self,
+        id: FrontendId,
+        grace: Duration,
+        pre_stop: Option<Launch>,
+    ) -> impl Future<Output = Result<ProcessExit, String>> + Send;
+
+    /// Extends the singleton lease. When it expires, the supervisor stops all singletons, and kills
+    /// them [a little later](fleet_model::node::SINGLETONS_KILLED_AFTER), even if the agent is dead.
+    fn renew(&self, until: BootTime) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// Allows a frontend that has no processes to be started again.
+    fn reset(&self, id: FrontendId) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// Removes the files and records of a frontend that has ended.
+    fn clean(&self, id: FrontendId) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// Removes old artefacts and layers that are not in `in_use`.
+    fn collect(&self, in_use: &BTreeSet<Digest>) -> impl Future<Output = ()> + Send;
+
+    fn port_is_free(&self, port: u16) -> bool;
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum RuntimeEvent {
+    /// All frontends that the runtime had at `listed_at`.
+    Inventory {
+        listed_at: Instant,
+        found: BTreeMap<FrontendId, Found>,
+    },
+    Exited(FrontendId, ProcessExit),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Started {
+    Running {
+        pid: u32,
+    },
+    /// The process ran and has already exited.
+    Exited(ProcessExit),
+    /// No process was created.
+    Failed(String),
+}

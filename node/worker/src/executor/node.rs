@@ -1,0 +1,193 @@
+//! The [`Executor`] of a real node: it uses the runtime, the artefact caches and sockets.
+
+use std::{
+    collections::BTreeSet,
+    net::{Ipv4Addr, TcpListener},
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use fleet_local::clock::BootTime;
+use fleet_model::{
+    assignment::{Assignment, CheckKind, HealthCheck},
+    ids::{Digest, FrontendId},
+};
+use fleet_supervisor::ProcessExit;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
+
+use super::{Executor, RuntimeEvent, Started};
+use crate::{
+    artefacts::{Artefacts, FetchError, Layers, Replicas},
+    error::{RuntimeError, chain},
+    launch::{Launch, Step},
+    logs, probe,
+    runtime::Runtime,
+};
+
+/// The delay between attempts while the supervisor is down. It restarts within tens of milliseconds.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// The time between SIGTERM and SIGKILL if the preStop hook has used up a longer grace period.
+const MIN_GRACE: Duration = Duration::from_secs(2);
+
+pub(crate) struct NodeExecutor {
+    pub(crate) runtime: Arc<Runtime>,
+    pub(crate) artefacts: Artefacts<Replicas>,
+    pub(crate) layers: Artefacts<Layers>,
+    pub(crate) logs_dir: PathBuf,
+}
+
+impl NodeExecutor {
+    /// Labels the log of a process, and calls `start` until its result is not a transient error.
+    async fn launch<T, F>(&self, launch: &Launch, start: impl Fn() -> F) -> Result<T, String>
+    where
+        F: Future<Output = Result<T, RuntimeError>>,
+    {
+        logs::label(&self.logs_dir, &launch.assignment);
+        loop {
+            match start().await {
+                Ok(result) => return Ok(result),
+                Err(error) if error.is_transient() => {
+                    let (frontend, error) = (launch.assignment.id, chain(&error));
+                    let step = launch.step.map(tracing::field::display);
+                    tracing::warn!(%frontend, step, error, "cannot start the process; retrying");
+                }
+                Err(error) => return Err(format!("could not be started: {}", chain(&error))),
+            }
+            sleep(RETRY).await;
+        }
+    }
+}
+
+impl Executor for NodeExecutor {
+    fn events(&self) -> mpsc::Receiver<RuntimeEvent> {
+        let (sender, events) = mpsc::channel(64);
+        let runtime = self.runtime.clone();
+        tokio::spawn(async move {
+            while !sender.is_closed() {
+                if let Err(error) = watch(&runtime, &sender).await {
+                    tracing::warn!(error = %chain(&error), "cannot watch the processes; retrying");
+                    sleep(RETRY).await;
+                }
+            }
+        });
+        events
+    }
+
+    async fn fetch(&self, assignment: &Assignment) -> Result<(), FetchError> {
+        if assignment.image.is_none() {
+            self.artefacts.provide(&assignment.artefact).await?;
+        }
+        // All run to completion, because an unpacking thread cannot be cancelled.
+        let layers = assignment.layers().map(|layer| self.layers.provide(layer));
+        futures::future::join_all(layers)
+            .await
+            .into_iter()
+            .collect()
+    }
+
+    async fn start(&self, launch: Launch) -> Started {
+        let start = || async { self.runtime.start(self.runtime.prepare(&launch)?).await };
+        match self.launch(&launch, start).await {
+            Ok(process) => match (process.exit, process.pid) {
+                (None, Some(pid)) => Started::Running { pid },
+                (exit, _) => Started::Exited(exit.unwrap_or_default()),
+            },
+            Err(reason) => Started::Failed(reason),
+        }
+    }
+
+    async fn run_step(&self, launch: Launch) -> Result<ProcessExit, String> {
+        self.launch(&launch, || self.runtime.run_step(&launch))
+            .await
+    }
+
+    async fn probe(
+        &self,
+        id: FrontendId,
+        check: &HealthCheck,
+        address: &str,
+        host: &str,
+    ) -> Result<(), String> {
+        probe::probe(check, address, host).await?;
+        match check.kind {
+            CheckKind::Command => {
+                self.runtime
+                    .exec_check(id, &check.argv, check.timeout)
+                    .await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn stop(
+        &self,
+        id: FrontendId,
+        grace: Duration,
+        pre_stop: Option<Launch>,
+    ) -> Result<ProcessExit, String> {
+        let began = Instant::now();
+        if let Some(launch) = pre_stop {
+            // The frontend is stopped even if the hook fails.
+            let problem = match tokio::time::timeout(grace, self.run_step(launch)).await {
+                Ok(Ok(exit)) => exit.problem(),
+                Ok(Err(reason)) => Some(reason),
+                Err(_) => Some("took the whole termination grace".to_owned()),
+            };
+            if let Some(problem) = problem {
+                tracing::warn!(frontend = %id, "{}: {problem}", Step::PreStop);
+            }
+        }
+        let left = grace.saturating_sub(began.elapsed());
+        match self.runtime.stop(id, left.max(MIN_GRACE.min(grace))).await {
+            // It has no process, so it is stopped.
+            Err(RuntimeError::Unknown(_)) => Ok(ProcessExit::default()),
+            result => result.map_err(|error| chain(&error)),
+        }
+    }
+
+    async fn renew(&self, until: BootTime) -> Result<(), String> {
+        self.runtime.renew(until).await.map_err(|e| chain(&e))
+    }
+
+    async fn reset(&self, id: FrontendId) -> Result<(), String> {
+        self.runtime.reset(id).await.map_err(|e| chain(&e))
+    }
+
+    async fn clean(&self, id: FrontendId) -> Result<(), String> {
+        self.runtime.remove(id).await.map_err(|e| chain(&e))
+    }
+
+    async fn collect(&self, in_use: &BTreeSet<Digest>) {
+        if let Err(error) = self.artefacts.collect(in_use, SystemTime::now()).await {
+            tracing::warn!(%error, "could not remove unused artefacts");
+        }
+        if let Err(error) = self.layers.collect(in_use, SystemTime::now()).await {
+            tracing::warn!(%error, "could not remove unused layers");
+        }
+    }
+
+    fn port_is_free(&self, port: u16) -> bool {
+        // Most applications bind all addresses.
+        TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok()
+    }
+}
+
+/// Sends an inventory and then exits, until the subscription or the receiver ends.
+async fn watch(runtime: &Runtime, events: &mpsc::Sender<RuntimeEvent>) -> Result<(), RuntimeError> {
+    // Subscribe first, so that no exit is missed.
+    let mut exits = runtime.exits().await?;
+    let listed_at = Instant::now();
+    let found = runtime.inventory().await?;
+    let mut event = RuntimeEvent::Inventory { listed_at, found };
+    while events.send(event).await.is_ok()
+        && let Some((id, exit)) = exits.recv().await
+    {
+        event = RuntimeEvent::Exited(id, exit);
+    }
+    Ok(())
+}

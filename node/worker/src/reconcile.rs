@@ -1,0 +1,409 @@
+//! Moves each frontend from its current state to its desired state, one action at a time.
+//!
+//! [`WorkerState`] makes all decisions, as a pure function of orders, outcomes and time. This file
+//! has the loop around it, and the order of the loop matters: it writes the state to the ledger
+//! before it executes actions, acknowledges orders and publishes statuses. An agent that is killed
+//! at any point therefore finds in the ledger everything that it may have done.
+//!
+//! While the ledger cannot be written, nothing is started. Frontends are still stopped and orders
+//! accepted, because a frontend may be what fills the disk, and singletons run only while orders
+//! arrive. If the disk is full, health checks and reports continue too, and new frontends fail.
+//!
+//! Invariants:
+//! - Each frontend has at most one executor call in flight (a check may overlap a stop).
+//! - A frontend is not started while a process with its id may be running.
+//! - No frontend is stopped because control is unreachable. The supervisor stops singletons.
+
+mod action;
+mod end;
+mod execute;
+mod frontend;
+mod next;
+mod resume;
+mod running;
+mod stage;
+mod state;
+
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fleet_model::ids::FrontendId;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use self::action::Action;
+use self::stage::Outcome;
+pub(crate) use self::state::{StaleOrder, StatusMap, WorkerState};
+use super::executor::{Executor, RuntimeEvent};
+use super::launch::Launch;
+use super::ledger::{self, Ledger, LedgerError, WorkerLedger};
+use super::order::{Fence, Order};
+use fleet_local::clock::{self, BootTime};
+use fleet_local::config::Range;
+
+/// The identity and the settings of this worker.
+#[derive(Clone, Debug)]
+pub(crate) struct WorkerConfig {
+    pub(crate) cluster_id: String,
+    pub(crate) cluster_name: String,
+    pub(crate) node_id: u64,
+    pub(crate) boot_id: String,
+    /// The host at which the frontends of this node are reachable.
+    pub(crate) host: String,
+    pub(crate) ports: Range,
+}
+
+/// A handle to the event loop, which ends when the last handle is dropped.
+#[derive(Clone, Debug)]
+pub(crate) struct Reconciler {
+    orders: mpsc::Sender<(Order, oneshot::Sender<Result<(), StaleOrder>>)>,
+    lookups: mpsc::Sender<Lookup>,
+    confirmed: Arc<watch::Sender<BootTime>>,
+    view: watch::Receiver<View>,
+}
+
+/// The latest published state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct View {
+    pub(crate) applied: Fence,
+    pub(crate) statuses: StatusMap,
+}
+
+impl View {
+    fn of(state: &WorkerState) -> Self {
+        Self {
+            applied: state.applied(),
+            statuses: state.statuses(),
+        }
+    }
+}
+
+/// Why an order was not applied.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApplyError {
+    #[error(transparent)]
+    StaleOrder(#[from] StaleOrder),
+    #[error("the reconciler has ended")]
+    Ended,
+}
+
+/// The delay between attempts to write the ledger.
+const WRITE_RETRY: Duration = Duration::from_secs(1);
+
+/// The grace period of orphans, whose manifest is unknown.
+const ORPHAN_GRACE: Duration = Duration::from_secs(30);
+
+impl Reconciler {
+    /// Reads the ledger, adopts running frontends and starts the event loop. Waits until the
+    /// runtime is available.
+    pub(crate) async fn start<H: Executor>(
+        config: WorkerConfig,
+        ledger: Ledger,
+        executor: Arc<H>,
+    ) -> Result<(Self, tokio::task::JoinHandle<()>), LedgerError> {
+        let stored = load_ledger(&ledger, &config)?;
+        let mut events = executor.events();
+        let found = loop {
+            match events.recv().await {
+                Some(RuntimeEvent::Inventory { found, .. }) => break found,
+                Some(RuntimeEvent::Exited(..)) => {}
+                None => std::future::pending().await,
+            }
+        };
+        let same_boot = stored.boot_id == config.boot_id;
+        let state = WorkerState::resume(&config.host, stored, found, same_boot, clock::now());
+        let (orders, inbox) = mpsc::channel(16);
+        let (lookups_in, lookups) = mpsc::channel(16);
+        let (outcomes_in, outcomes) = mpsc::channel(256);
+        // Publish immediately, so that the first session does not report an empty worker.
+        let (publish, view) = watch::channel(View::of(&state));
+        let (confirmed, confirmations) = watch::channel(BootTime::default());
+        let (renewed_in, renewed) = mpsc::channel(1);
+        let event_loop = EventLoop {
+            state,
+            config,
+            ledger,
+            executor,
+            tasks: JoinSet::new(),
+            outcomes_in,
+            pending: Vec::new(),
+            unacknowledged: Vec::new(),
+            publish,
+            collect_at: Instant::now(),
+            renewed_in,
+        };
+        let inbox = Inbox {
+            orders: inbox,
+            lookups,
+            outcomes,
+            events,
+            confirmations,
+            renewed,
+        };
+        let task = tokio::spawn(event_loop.run(inbox));
+        let reconciler = Self {
+            orders,
+            lookups: lookups_in,
+            confirmed: Arc::new(confirmed),
+            view,
+        };
+        Ok((reconciler, task))
+    }
+
+    /// Applies an order. On return the order is in the ledger, unless the ledger cannot be written.
+    pub(crate) async fn apply(&self, order: Order) -> Result<(), ApplyError> {
+        let (reply, answer) = oneshot::channel();
+        self.orders
+            .send((order, reply))
+            .await
+            .map_err(|_| ApplyError::Ended)?;
+        Ok(answer.await.map_err(|_| ApplyError::Ended)??)
+    }
+
+    /// Extends the singleton lease after control has confirmed this node. Call it only after
+    /// [`apply`](Self::apply) has returned for all earlier orders.
+    pub(crate) fn confirm(&self, until: BootTime) {
+        self.confirmed.send_replace(until);
+    }
+
+    /// Returns how a frontend was started, if it is running.
+    pub(crate) async fn running(&self, id: FrontendId) -> Option<Launch> {
+        let (reply, answer) = oneshot::channel();
+        self.lookups.send((id, reply)).await.ok()?;
+        answer.await.ok()?
+    }
+
+    pub(crate) fn view(&self) -> watch::Receiver<View> {
+        self.view.clone()
+    }
+}
+
+/// Returns the ledger of this node, or an empty one. A damaged ledger does not stop the worker:
+/// running frontends are then reported as failed and replaced.
+fn load_ledger(ledger: &Ledger, config: &WorkerConfig) -> Result<WorkerLedger, LedgerError> {
+    match ledger.read() {
+        Ok(Some(stored))
+            if stored.cluster_id == config.cluster_id && stored.node_id == config.node_id =>
+        {
+            Ok(stored)
+        }
+        Ok(Some(stored)) => {
+            tracing::warn!(
+                cluster = stored.cluster_id,
+                node = stored.node_id,
+                "the worker ledger belongs to another node and is ignored"
+            );
+            Ok(WorkerLedger::default())
+        }
+        Ok(None) => Ok(WorkerLedger::default()),
+        Err(error @ LedgerError::Damaged { .. }) => {
+            let aside = ledger.set_aside().map_err(|source| LedgerError::Write {
+                path: ledger.path().to_owned(),
+                source,
+            })?;
+            tracing::error!(%error, aside = %aside.display(), "starting with an empty ledger");
+            Ok(WorkerLedger::default())
+        }
+        Err(error) => Err(error),
+    }
+}
+
+type Lookup = (FrontendId, oneshot::Sender<Option<Launch>>);
+type Reply = oneshot::Sender<Result<(), StaleOrder>>;
+
+struct EventLoop<H> {
+    state: WorkerState,
+    config: WorkerConfig,
+    ledger: Ledger,
+    executor: Arc<H>,
+    tasks: JoinSet<()>,
+    outcomes_in: mpsc::Sender<(FrontendId, Outcome)>,
+    /// Actions that are executed after the state has been written.
+    pending: Vec<(FrontendId, Action)>,
+    /// Orders that are acknowledged after the next attempt to write the state.
+    unacknowledged: Vec<Reply>,
+    publish: watch::Sender<View>,
+    /// The time of the next garbage collection of artefacts.
+    collect_at: Instant,
+    /// Reports the lease renewals that the runtime has accepted.
+    renewed_in: mpsc::Sender<BootTime>,
+}
+
+/// The inputs of the event loop.
+struct Inbox {
+    orders: mpsc::Receiver<(Order, Reply)>,
+    lookups: mpsc::Receiver<Lookup>,
+    outcomes: mpsc::Receiver<(FrontendId, Outcome)>,
+    events: mpsc::Receiver<RuntimeEvent>,
+    confirmations: watch::Receiver<BootTime>,
+    renewed: mpsc::Receiver<BootTime>,
+}
+
+impl<H: Executor> EventLoop<H> {
+    async fn run(mut self, inbox: Inbox) {
+        let Inbox {
+            mut orders,
+            mut lookups,
+            mut outcomes,
+            mut events,
+            mut confirmations,
+            mut renewed,
+        } = inbox;
+        loop {
+            let wake = self.step().await;
+            tokio::select! {
+                order = orders.recv() => match order {
+                    Some((order, answer)) => self.apply(order, answer),
+                    None => return,
+                },
+                Some((id, outcome)) = outcomes.recv() => {
+                    self.state.record_outcome(id, outcome, clock::now());
+                    // Batch all available outcomes into one write.
+                    while let Ok((id, outcome)) = outcomes.try_recv() {
+                        self.state.record_outcome(id, outcome, clock::now());
+                    }
+                }
+                Some((id, reply)) = lookups.recv() => drop(reply.send(self.running(id))),
+                Some(event) = events.recv() => self.handle_event(event),
+                Ok(()) = confirmations.changed() => {
+                    let until = *confirmations.borrow_and_update();
+                    self.renew(until);
+                }
+                Some(until) = renewed.recv() => {
+                    let left = until.0.saturating_sub(BootTime::now().0);
+                    self.state.renew(Instant::now() + Duration::from_millis(left));
+                }
+                Some(_) = self.tasks.join_next() => {}
+                () = sleep_until(wake) => {}
+            }
+        }
+    }
+
+    fn apply(&mut self, order: Order, answer: Reply) {
+        match self.state.apply(order, clock::now()) {
+            Ok(()) => {
+                self.unacknowledged.push(answer);
+                self.collect();
+            }
+            // The session may have ended.
+            Err(refused) => drop(answer.send(Err(refused))),
+        }
+        for orphan in self.state.take_orphans() {
+            tracing::warn!(frontend = %orphan, "stopping a frontend that has no assignment");
+            self.tasks
+                .spawn(remove_orphan(self.executor.clone(), orphan));
+        }
+    }
+
+    /// Renews the lease in the runtime first, because the runtime stops singletons even if the
+    /// agent dies.
+    fn renew(&mut self, until: BootTime) {
+        if !self.state.has_singletons() {
+            return;
+        }
+        let (executor, renewed) = (self.executor.clone(), self.renewed_in.clone());
+        self.tasks.spawn(async move {
+            match executor.renew(until).await {
+                // The event loop may have ended.
+                Ok(()) => drop(renewed.send(until).await),
+                // Control confirms again in a second.
+                Err(reason) => tracing::warn!(reason, "cannot renew the singleton lease"),
+            }
+        });
+    }
+
+    fn handle_event(&mut self, event: RuntimeEvent) {
+        let now = clock::now();
+        match event {
+            RuntimeEvent::Exited(id, exit) => {
+                self.state.record_outcome(id, Outcome::Exited(exit), now)
+            }
+            RuntimeEvent::Inventory { listed_at, found } => {
+                self.state.reconcile(&found, listed_at, now)
+            }
+        }
+    }
+
+    /// Plans actions, writes the ledger, executes the actions and publishes the state. Returns the
+    /// time of the next wake-up.
+    async fn step(&mut self) -> Option<Instant> {
+        let now = clock::now();
+        for (id, action) in self.state.plan(now) {
+            // The init step also gets the port.
+            if matches!(action, Action::Init | Action::Start) {
+                self.choose_port(id);
+            }
+            self.pending.push((id, action));
+        }
+        let written = self.persist().await;
+        for answer in self.unacknowledged.drain(..) {
+            // If the session has ended, the next one repeats the order.
+            let _ = answer.send(Ok(()));
+        }
+        if let Err(error) = written {
+            tracing::error!(%error, "nothing is started until the ledger can be written");
+            self.execute_stops();
+            if error.is_disk_full() {
+                self.continue_on_full_disk(&format!("disk is full: {error}"));
+            }
+            return Some(Instant::now() + WRITE_RETRY);
+        }
+        for (id, action) in std::mem::take(&mut self.pending) {
+            self.execute(id, action);
+        }
+        self.state.next_wake(clock::now())
+    }
+
+    /// Writes the ledger and publishes the state, if the state has changed.
+    async fn persist(&mut self) -> Result<(), LedgerError> {
+        if self.state.is_dirty() {
+            self.write().await?;
+            self.state.written();
+            self.publish.send_replace(View::of(&self.state));
+        }
+        Ok(())
+    }
+
+    async fn write(&self) -> Result<(), LedgerError> {
+        let (applied, frontends) = self.state.to_stored();
+        let stored = WorkerLedger {
+            version: ledger::VERSION,
+            cluster_id: self.config.cluster_id.clone(),
+            node_id: self.config.node_id,
+            boot_id: self.config.boot_id.clone(),
+            applied,
+            frontends,
+        };
+        let ledger = self.ledger.clone();
+        let write = tokio::task::spawn_blocking(move || ledger.write(&stored));
+        match write.await {
+            Ok(written) => written,
+            Err(panic) => std::panic::resume_unwind(panic.into_panic()),
+        }
+    }
+}
+
+async fn remove_orphan<H: Executor>(executor: Arc<H>, id: FrontendId) {
+    loop {
+        let removed = match executor.stop(id, ORPHAN_GRACE, None).await {
+            Ok(_) => executor.clean(id).await,
+            Err(reason) => Err(reason),
+        };
+        match removed {
+            Ok(()) => return,
+            Err(reason) => tracing::warn!(frontend = %id, reason, "retrying"),
+        }
+        tokio::time::sleep(WRITE_RETRY).await;
+    }
+}
+
+async fn sleep_until(wake: Option<Instant>) {
+    match wake {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,61 @@
+//! The actions that the reconciler takes on a frontend.
+
+use fleet_supervisor::ProcessExit;
+use tokio::time::Instant;
+
+use super::end::End;
+
+/// [`begin`](super::next::begin) starts an action. Each action except `End` produces one outcome.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    Fetch,
+    /// Clears the runtime's record of the previous run.
+    Reset,
+    /// Runs the init step, or waits for the one that was already started.
+    Init,
+    Start,
+    /// Runs the postStart hook.
+    PostStart,
+    Probe(ProbeKind),
+    Stop(StopReason),
+    /// Ends a frontend that has no process. It needs no call to the executor.
+    End(End),
+    Clean,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Next {
+    Do(Action),
+    /// Wait until this time or the next event.
+    Until(Instant),
+    /// Wait for the next event.
+    Idle,
+    /// Remove the frontend from the state and the ledger.
+    Forget,
+}
+
+/// Selects one of the checks of a frontend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProbeKind {
+    Startup,
+    Health,
+    Liveness,
+}
+
+/// Why a running frontend was stopped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum StopReason {
+    /// Control requested the stop.
+    Requested,
+    /// It failed, usually by not becoming healthy in time. The text has the last check result.
+    Failed(String),
+}
+
+impl StopReason {
+    pub(super) fn end(self, exit: ProcessExit) -> End {
+        match self {
+            Self::Requested => End::stopped("", Some(exit)),
+            Self::Failed(reason) => End::failed(reason, Some(exit)),
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Executes actions. Each action is one call to the executor and produces one outcome.
+
+use std::{sync::Arc, time::Duration};
+
+use fleet_model::{
+    assignment::{Assignment, HealthCheck, RepeatedCheck},
+    ids::FrontendId,
+};
+use tokio::time::Instant;
+
+use super::{
+    EventLoop,
+    action::{Action, ProbeKind},
+    frontend::Frontend,
+    stage::Outcome,
+};
+use crate::{
+    executor::{Executor, Started},
+    launch::{Launch, Step},
+};
+
+/// The interval of the garbage collection of artefacts.
+const COLLECT_EVERY: Duration = Duration::from_secs(60);
+
+impl<H: Executor> EventLoop<H> {
+    /// Assigns a port that is not used by another frontend or process. The port is chosen before
+    /// the ledger is written, so that the next agent knows the port of an adopted frontend.
+    pub(super) fn choose_port(&mut self, id: FrontendId) {
+        let frontend = self.state.frontend(id);
+        let without_port =
+            frontend.filter(|frontend| frontend.assignment.wants_port && frontend.port.is_none());
+        let Some(assignment) = without_port.map(|frontend| &frontend.assignment) else {
+            return;
+        };
+        let taken = self.state.ports_in_use();
+        let candidates = self
+            .config
+            .ports
+            .from_key(id.0)
+            .filter_map(|port| port.try_into().ok());
+        // A container in the node's network listens on its manifest port there.
+        let manifest_port = assignment
+            .manifest_port
+            .filter(|_| assignment.agent && assignment.image.is_some());
+        let mut free = manifest_port
+            .into_iter()
+            .chain(candidates)
+            .filter(|port| !taken.contains(port));
+        if let Some(port) = free.find(|port| self.executor.port_is_free(*port)) {
+            self.state.set_port(id, port);
+        }
+    }
+
+    pub(super) fn execute(&mut self, id: FrontendId, action: Action) {
+        let Some(frontend) = self.state.frontend(id) else {
+            return;
+        };
+        let assignment = &frontend.assignment;
+        match action {
+            Action::End(_) => {}
+            Action::Fetch => {
+                let assignment = assignment.clone();
+                self.spawn(id, async move |executor| {
+                    match executor.fetch(&assignment).await {
+                        Ok(()) => Outcome::Fetched,
+                        Err(error) => Outcome::FetchFailed {
+                            reason: error.reason,
+                            permanent: error.permanent,
+                        },
+                    }
+                });
+            }
+            Action::Reset => self.spawn(id, async move |executor| match executor.reset(id).await {
+                Ok(()) => Outcome::ResetDone,
+                Err(reason) => Outcome::ResetFailed { reason },
+            }),
+            Action::Init | Action::Start if assignment.wants_port && frontend.port.is_none() => {
+                let reason = format!(
+                    "no port in {} is free on this node; widen its setting frontend_ports",
+                    self.config.ports
+                );
+                self.spawn(id, async move |_| Outcome::StartFailed {
+                    reason,
+                    exit: None,
+                });
+            }
+            Action::Init => {
+                if let Some(launch) = self.step_launch(frontend, Step::Init) {
+                    self.spawn(id, async move |executor| {
+                        Outcome::InitEnded(executor.run_step(launch).await)
+                    });
+                }
+            }
+            Action::PostStart => {
+                if let Some(launch) = self.step_launch(frontend, Step::PostStart) {
+                    self.spawn(id, async move |executor| {
+                        Outcome::PostStarted(executor.run_step(launch).await)
+                    });
+                }
+            }
+            Action::Start => {
+                let launch = self.launch(frontend, None);
+                self.spawn(id, async move |executor| {
+                    match executor.start(launch).await {
+                        Started::Running { pid } => Outcome::Started { pid },
+                        Started::Exited(exit) => Outcome::StartFailed {
+                            reason: exit.to_string(),
+                            exit: Some(exit),
+                        },
+                        Started::Failed(reason) => Outcome::StartFailed { reason, exit: None },
+                    }
+                });
+            }
+            Action::Probe(kind) => {
+                let Some(check) = check(assignment, kind) else {
+                    return;
+                };
+                let address = frontend.status(&self.config.host).address;
+                let host = assignment.check_host.clone();
+                self.spawn(id, async move |executor| {
+                    let result = executor.probe(id, &check, &address, &host).await;
+                    Outcome::Probed(kind, result)
+                });
+            }
+            Action::Stop(_) => {
+                let grace = assignment.termination_grace;
+                // The preStop hook runs only if the main process is running.
+                let running = frontend.status(&self.config.host).pid.is_some();
+                let pre_stop = self
+                    .step_launch(frontend, Step::PreStop)
+                    .filter(|_| running);
+                self.spawn(id, async move |executor| {
+                    match executor.stop(id, grace, pre_stop).await {
+                        Ok(exit) => Outcome::Stopped(exit),
+                        Err(reason) => Outcome::StopFailed { reason },
+                    }
+                });
+            }
+            Action::Clean => self.spawn(id, async move |executor| match executor.clean(id).await {
+                Ok(()) => Outcome::Cleaned,
+                Err(reason) => Outcome::CleanFailed { reason },
+            }),
+        }
+    }
+
+    /// Executes pending stops although they are not in the ledger. This is safe because the runtime
+    /// keeps the exit for the next agent. Drops all other pending actions of these frontends.
+    pub(super) fn execute_stops(&mut self) {
+        let (stops, mut others): (Vec<_>, Vec<_>) = std::mem::take(&mut self.pending)
+            .into_iter()
+            .partition(|(_, action)| matches!(action, Action::Stop(_)));
+        others.retain(|(id, _)| stops.iter().all(|(stopped, _)| stopped != id));
+        self.pending = others;
+        for (id, action) in stops {
+            self.execute(id, action);
+        }
+    }
+
+    /// Fails new frontends, checks running ones and reports both, so that control replaces them.
+    ///
+    /// After a restart, the outdated ledger may start a frontend that was reported as ended. The next
+    /// order stops it, and a singleton does not start before that order.
+    pub(super) fn continue_on_full_disk(&mut self, reason: &str) {
+        for (id, action) in std::mem::take(&mut self.pending) {
+            match action {
+                Action::Fetch => {
+                    let reason = reason.to_owned();
+                    self.spawn(id, async move |_| Outcome::FetchFailed {
+                        reason,
+                        permanent: true,
+                    });
+                }
+                Action::Probe(_) => self.execute(id, action),
+                _ => self.pending.push((id, action)),
+            }
+        }
+        let statuses = self.state.statuses();
+        self.publish.send_modify(|view| view.statuses = statuses);
+    }
+
+    pub(super) fn running(&self, id: FrontendId) -> Option<Launch> {
+        let frontend = self.state.frontend(id)?;
+        let pid = frontend.status(&self.config.host).pid;
+        pid.map(|_| self.launch(frontend, None))
+    }
+
+    fn launch(&self, frontend: &Frontend, step: Option<Step>) -> Launch {
+        Launch {
+            assignment: frontend.assignment.clone(),
+            step,
+            cluster_name: self.config.cluster_name.clone(),
+            host: self.config.host.clone(),
+            port: frontend.port,
+        }
+    }
+
+    /// Returns the launch of a step, if the frontend has that step.
+    fn step_launch(&self, frontend: &Frontend, step: Step) -> Option<Launch> {
+        Some(self.launch(frontend, Some(step))).filter(|launch| launch.command().is_some())
+    }
+
+    fn spawn<F>(&mut self, id: FrontendId, act: impl FnOnce(Arc<H>) -> F)
+    where
+        F: Future<Output = Outcome> + Send + 'static,
+    {
+        let outcomes = self.outcomes_in.clone();
+        let act = act(self.executor.clone());
+        self.tasks.spawn(async move {
+            let outcome = act.await;
+            if let Outcome::StopFailed { reason }
+            | Outcome::FetchFailed {
+                reason,
+                permanent: false,
+            }
+            | Outcome::CleanFailed { reason }
+            | Outcome::ResetFailed { reason } = &outcome
+            {
+                tracing::warn!(frontend = %id, reason, "retrying");
+            }
+            // If the event loop has ended, the next agent recovers from the runtime.
+            let _ = outcomes.send((id, outcome)).await;
+        });
+    }
+
+    /// Removes unused artefacts, at most once per interval. It is called for each order, and
+    /// control sends one each second. Without an order, the state may not include everything that
+    /// runs.
+    pub(super) fn collect(&mut self) {
+        let now = Instant::now();
+        if now < self.collect_at {
+            return;
+        }
+        self.collect_at = now + COLLECT_EVERY;
+        let (executor, in_use) = (self.executor.clone(), self.state.artefacts_in_use());
+        self.tasks
+            .spawn(async move { executor.collect(&in_use).await });
+    }
+}
+
+/// Returns the check to run for `kind`.
+fn check(assignment: &Assignment, kind: ProbeKind) -> Option<HealthCheck> {
+    let repeated = |check: &RepeatedCheck| HealthCheck {
+        kind: check.kind,
+        path: check.path.clone(),
+        timeout: check.timeout,
+        ..HealthCheck::default()
+    };
+    match kind {
+        ProbeKind::Health => Some(assignment.health.clone()),
+        ProbeKind::Startup => assignment.startup.as_ref().map(repeated),
+        ProbeKind::Liveness => assignment.liveness.as_ref().map(repeated),
+    }
+}

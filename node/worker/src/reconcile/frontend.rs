@@ -1,0 +1,246 @@
+//! The desired and the current state of one frontend.
+
+use fleet_local::clock::Now;
+use fleet_model::{
+    assignment::{Assignment, Desired, FrontendStatus},
+    frontend::Phase,
+};
+use tokio::time::Instant;
+
+use super::{
+    action::{Action, Next, StopReason},
+    end::End,
+    next::{Wanted, begin, next, waits_for_lease},
+    stage::{Outcome, Stage, StopAttempt},
+};
+use crate::{probe::Verdict, runtime::Found};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Frontend {
+    pub(crate) assignment: Assignment,
+    /// Moves forward only.
+    wanted: Wanted,
+    stage: Stage,
+    /// Chosen at the start and reserved until the frontend has ended.
+    pub(crate) port: Option<u16>,
+    /// When its phase last changed.
+    since_unix_ms: u64,
+    /// When its process was started, or 0.
+    started_unix_ms: u64,
+    /// The log index of the last order that mentioned it.
+    based_on_index: u64,
+}
+
+impl Frontend {
+    pub(crate) fn accept(assignment: Assignment, index: u64, now: Now) -> Self {
+        // Control allows a start only after this worker has reported the job, so its record is lost.
+        let stage = if assignment.job.is_some_and(|job| job.may_start) {
+            let reason = "may have run, but its worker has lost the record of it";
+            Stage::Ended(End::failed(reason.to_owned(), None))
+        } else {
+            Stage::Accepted
+        };
+        Self {
+            wanted: wanted(&assignment),
+            assignment,
+            stage,
+            port: None,
+            since_unix_ms: now.unix_ms,
+            started_unix_ms: 0,
+            based_on_index: index,
+        }
+    }
+
+    /// Restores the stage that an earlier agent had reached. `previous` is the last recorded phase,
+    /// and `since` the time at which it began.
+    pub(crate) fn resumed(
+        self,
+        stage: Stage,
+        previous: Phase,
+        since: u64,
+        started: u64,
+        now: Now,
+    ) -> Self {
+        let mut frontend = Self {
+            since_unix_ms: since,
+            // A new process will be started.
+            started_unix_ms: match stage {
+                Stage::Interrupted { .. } => 0,
+                _ => started,
+            },
+            stage,
+            ..self
+        };
+        if frontend.phase() != previous {
+            frontend.since_unix_ms = now.unix_ms;
+        }
+        frontend
+    }
+
+    /// Handles a frontend whose process exists but is not in the ledger. Its port is unknown, so it
+    /// cannot be checked or reached, and its id cannot be started again.
+    pub(crate) fn found_unrecorded(self, found: Found, now: Now) -> Self {
+        let reason = "runs, but the ledger of this worker was lost and with it the port".to_owned();
+        let stage = match found {
+            Found::OnlyStep { .. } => Stage::Accepted,
+            Found::Exited(exit) => Stage::Ended(End::failed(exit.to_string(), Some(exit))),
+            Found::Running { pid, .. } => Stage::Stopping {
+                pid: Some(pid),
+                stop_reason: StopReason::Failed(reason),
+                attempt: StopAttempt::RetryAt(now.instant),
+                exited: None,
+            },
+        };
+        Self { stage, ..self }
+    }
+
+    /// Applies a newer assignment. The desired state only moves forward, so a stopped frontend does
+    /// not run again.
+    pub(crate) fn reassign(&mut self, assignment: Assignment, index: u64) {
+        self.wanted = self.wanted.max(wanted(&assignment));
+        self.assignment = assignment;
+        self.based_on_index = index;
+    }
+
+    pub(crate) fn remove(&mut self, index: u64) {
+        self.wanted = Wanted::Gone;
+        self.based_on_index = index;
+    }
+
+    pub(crate) fn wanted(&self) -> Wanted {
+        self.wanted
+    }
+
+    pub(crate) fn stage(&self) -> &Stage {
+        &self.stage
+    }
+
+    pub(crate) fn started_unix_ms(&self) -> u64 {
+        self.started_unix_ms
+    }
+
+    /// Returns the next step. `lease` is the end of the singleton lease.
+    pub(crate) fn next(&self, lease: Option<Instant>, now: Now) -> Next {
+        let Self {
+            wanted,
+            stage,
+            assignment,
+            ..
+        } = self;
+        match waits_for_lease(*wanted, stage, assignment, lease, now.instant) {
+            true => Next::Idle,
+            false => next(*wanted, stage, assignment, now.instant),
+        }
+    }
+
+    pub(crate) fn begin(&mut self, action: &Action, now: Now) {
+        self.change(now, |stage, _| begin(stage, action));
+    }
+
+    /// Ends the wait for control after a node failure, because control has sent an assignment.
+    pub(crate) fn confirm_assignment(&mut self, now: Now) {
+        if let Stage::Interrupted { due } = &mut self.stage {
+            *due = (*due).min(now.instant);
+        }
+    }
+
+    pub(crate) fn record_outcome(&mut self, outcome: Outcome, now: Now) {
+        self.change(now, |stage, assignment| {
+            stage.after(outcome, assignment, now)
+        });
+        if let (Stage::Running(running), 0) = (&self.stage, self.started_unix_ms) {
+            self.started_unix_ms = running.since.unix_ms;
+        }
+    }
+
+    /// Returns the status to report.
+    pub(crate) fn status(&self, host: &str) -> FrontendStatus {
+        FrontendStatus {
+            id: self.assignment.id,
+            incarnation: self.assignment.incarnation,
+            phase: self.phase(),
+            address: self
+                .port
+                .map(|port| address(host, port))
+                .unwrap_or_default(),
+            pid: match &self.stage {
+                Stage::Running(running) => Some(running.pid),
+                Stage::Stopping { pid, .. } => *pid,
+                _ => None,
+            },
+            since_unix_ms: self.since_unix_ms,
+            exit: self.stage.end().and_then(|end| end.exit.clone()),
+            reason: self.reason(),
+            based_on_index: self.based_on_index,
+        }
+    }
+
+    pub(crate) fn phase(&self) -> Phase {
+        match &self.stage {
+            Stage::Accepted => Phase::Assigned,
+            Stage::Fetching { .. } | Stage::FetchFailed { .. } => Phase::Fetching,
+            Stage::Interrupted { .. }
+            | Stage::Resetting
+            | Stage::Fetched
+            | Stage::Initialising { .. }
+            | Stage::Initialised
+            | Stage::Starting { .. } => Phase::Starting,
+            Stage::Running(running) => match running.health.verdict() {
+                Verdict::Starting => Phase::Starting,
+                Verdict::Healthy => Phase::Healthy,
+                Verdict::Unhealthy => Phase::Unhealthy,
+            },
+            Stage::Stopping { .. } => Phase::Stopping,
+            Stage::Ended(end)
+            | Stage::Cleaning(end)
+            | Stage::CleanFailed { end, .. }
+            | Stage::Clean(end) => match end.requested {
+                true => Phase::Stopped,
+                false => Phase::Failed,
+            },
+        }
+    }
+
+    fn reason(&self) -> String {
+        match &self.stage {
+            Stage::FetchFailed { reason, .. } => reason.clone(),
+            Stage::Initialising { .. } => "its init step runs".to_owned(),
+            Stage::Interrupted { .. } | Stage::Resetting => "its node was down".to_owned(),
+            Stage::Running(running) => running.reason().unwrap_or_default().to_owned(),
+            Stage::Stopping {
+                stop_reason: StopReason::Failed(reason),
+                ..
+            } => reason.clone(),
+            _ => self
+                .stage
+                .end()
+                .map(|end| end.reason.clone())
+                .unwrap_or_default(),
+        }
+    }
+
+    fn change(&mut self, now: Now, step: impl FnOnce(Stage, &Assignment) -> Stage) {
+        let before = self.phase();
+        let stage = std::mem::replace(&mut self.stage, Stage::Accepted);
+        self.stage = step(stage, &self.assignment);
+        if self.phase() != before {
+            self.since_unix_ms = now.unix_ms;
+        }
+    }
+}
+
+fn wanted(assignment: &Assignment) -> Wanted {
+    match assignment.desired {
+        Desired::Run => Wanted::Run,
+        Desired::Stop => Wanted::Stop,
+    }
+}
+
+/// Returns `host:port`, with brackets for an IPv6 address.
+pub(crate) fn address(host: &str, port: u16) -> String {
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
+}

@@ -1,0 +1,133 @@
+//! Decides the next action for one frontend, from its desired state, its stage and the time.
+
+use fleet_model::assignment::Assignment;
+use tokio::time::Instant;
+
+use super::{
+    action::{Action, Next, StopReason},
+    end::End,
+    stage::{Stage, StopAttempt},
+};
+
+/// The desired state. It only moves forward, in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Wanted {
+    Run,
+    Stop,
+    /// Control has removed the frontend, so its files are removed too.
+    Gone,
+}
+
+/// Returns whether a singleton must wait for the lease. Without a valid lease, a replacement may be
+/// running on another node.
+pub(crate) fn waits_for_lease(
+    wanted: Wanted,
+    stage: &Stage,
+    assignment: &Assignment,
+    lease: Option<Instant>,
+    now: Instant,
+) -> bool {
+    wanted == Wanted::Run
+        && assignment.singleton
+        && matches!(stage, Stage::Fetched | Stage::Initialised)
+        && lease.is_none_or(|until| until <= now)
+}
+
+pub(crate) fn next(wanted: Wanted, stage: &Stage, assignment: &Assignment, now: Instant) -> Next {
+    let run = wanted == Wanted::Run;
+    match stage {
+        Stage::Accepted
+        | Stage::Fetching { .. }
+        | Stage::FetchFailed { .. }
+        | Stage::Fetched
+        | Stage::Initialised
+            if !run =>
+        {
+            Next::Do(Action::End(End::never_started()))
+        }
+        Stage::Interrupted { .. } if !run => Next::Do(Action::End(End::interrupted())),
+        Stage::Interrupted { due: at } => due(*at, now, Action::Reset),
+        Stage::Accepted => Next::Do(Action::Fetch),
+        Stage::FetchFailed { retry_at, .. } => due(*retry_at, now, Action::Fetch),
+        Stage::Fetched if assignment.job.is_some_and(|job| !job.may_start) => Next::Idle,
+        Stage::Fetched if assignment.init_step.is_some() => Next::Do(Action::Init),
+        Stage::Fetched | Stage::Initialised => Next::Do(Action::Start),
+        Stage::Running(_) | Stage::Initialising { .. } if !run => {
+            Next::Do(Action::Stop(StopReason::Requested))
+        }
+        Stage::Initialising { in_flight: false } => Next::Do(Action::Init),
+        Stage::Running(running) => running.next(assignment, now),
+        Stage::Stopping {
+            stop_reason,
+            attempt: StopAttempt::RetryAt(at),
+            ..
+        } => due(*at, now, Action::Stop(stop_reason.clone())),
+        Stage::Ended(_) if wanted == Wanted::Gone => Next::Do(Action::Clean),
+        Stage::CleanFailed { retry_at, .. } => due(*retry_at, now, Action::Clean),
+        Stage::Clean(_) => Next::Forget,
+        Stage::Fetching { .. }
+        | Stage::Resetting
+        | Stage::Initialising { in_flight: true }
+        | Stage::Starting { .. }
+        | Stage::Stopping {
+            attempt: StopAttempt::InFlight,
+            ..
+        }
+        | Stage::Ended(_)
+        | Stage::Cleaning(_) => Next::Idle,
+    }
+}
+
+/// Returns the stage while `action` is in flight.
+pub(crate) fn begin(stage: Stage, action: &Action) -> Stage {
+    match (stage, action) {
+        (Stage::Interrupted { .. }, Action::Reset) => Stage::Resetting,
+        (Stage::Accepted, Action::Fetch) => Stage::Fetching { attempt: 0 },
+        (Stage::FetchFailed { attempt, .. }, Action::Fetch) => Stage::Fetching {
+            attempt: attempt.saturating_add(1),
+        },
+        (Stage::Fetched | Stage::Initialising { .. }, Action::Init) => {
+            Stage::Initialising { in_flight: true }
+        }
+        (Stage::Fetched | Stage::Initialised, Action::Start) => Stage::Starting { exited: None },
+        (Stage::Running(mut running), Action::PostStart) => {
+            running.post_start_due = false;
+            Stage::Running(running)
+        }
+        (Stage::Running(running), Action::Probe(kind)) => Stage::Running(running.probing(*kind)),
+        (Stage::Running(running), Action::Stop(stop_reason)) => {
+            stopping(Some(running.pid), stop_reason)
+        }
+        (Stage::Initialising { .. }, Action::Stop(stop_reason)) => stopping(None, stop_reason),
+        (Stage::Stopping { pid, .. }, Action::Stop(stop_reason)) => stopping(pid, stop_reason),
+        (
+            Stage::Accepted
+            | Stage::Interrupted { .. }
+            | Stage::Fetching { .. }
+            | Stage::FetchFailed { .. }
+            | Stage::Fetched
+            | Stage::Initialised,
+            Action::End(end),
+        ) => Stage::Ended(end.clone()),
+        (Stage::Ended(end) | Stage::CleanFailed { end, .. }, Action::Clean) => Stage::Cleaning(end),
+        // `next` returns no other combination.
+        (stage, _) => stage,
+    }
+}
+
+fn stopping(pid: Option<u32>, stop_reason: &StopReason) -> Stage {
+    Stage::Stopping {
+        pid,
+        stop_reason: stop_reason.clone(),
+        attempt: StopAttempt::InFlight,
+        exited: None,
+    }
+}
+
+fn due(at: Instant, now: Instant, action: Action) -> Next {
+    if at <= now {
+        Next::Do(action)
+    } else {
+        Next::Until(at)
+    }
+}

@@ -1,0 +1,197 @@
+//! Restores frontends after a restart of the agent, from the ledger and the runtime's inventory.
+//!
+//! Nothing is started or stopped here. A running frontend is adopted, and one that ended with the
+//! node is marked to be started again.
+
+use fleet_local::clock::Now;
+use fleet_model::{
+    assignment::{Assignment, FrontendStatus},
+    frontend::Phase,
+};
+use fleet_supervisor::ProcessExit;
+
+use super::{
+    action::StopReason,
+    end::End,
+    frontend::Frontend,
+    running::Running,
+    stage::{Stage, StopAttempt, WAIT_FOR_CONTROL},
+};
+use crate::{
+    assignment::{Invalid, validate},
+    ledger::LedgerFrontend,
+    probe::Verdict,
+    runtime::Found,
+};
+
+/// Restores the frontend of a ledger entry, at the stage that matches `found`.
+pub(crate) fn resume(
+    stored: LedgerFrontend,
+    found: Option<Found>,
+    same_boot: bool,
+    now: Now,
+) -> Result<Frontend, Invalid> {
+    let (assignment, status) = (validate(stored.assignment)?, stored.status);
+    let index = status.based_on_index;
+    let phase = status.phase;
+    let since = status.since_unix_ms;
+    let started = match &found {
+        Some(Found::Running {
+            started_unix_ms, ..
+        }) => *started_unix_ms,
+        _ => stored.started_unix_ms,
+    };
+    let requested = Requested {
+        init: stored.init_requested,
+        start: stored.start_requested,
+        seen_running: started != 0,
+    };
+    let stage = stage(&status, requested, found, same_boot, &assignment, now);
+    let mut frontend = Frontend::accept(assignment, index, now);
+    if stored.gone {
+        frontend.remove(index);
+    }
+    frontend.port = stored.port;
+    Ok(frontend.resumed(stage, phase, since, started, now))
+}
+
+/// The starts that the previous agent requested, or was about to request.
+#[derive(Clone, Copy)]
+struct Requested {
+    init: bool,
+    start: bool,
+    /// The runtime reported the frontend as running.
+    seen_running: bool,
+}
+
+fn stage(
+    status: &FrontendStatus,
+    requested: Requested,
+    found: Option<Found>,
+    same_boot: bool,
+    assignment: &Assignment,
+    now: Now,
+) -> Stage {
+    let phase = status.phase;
+    if matches!(phase, Phase::Stopped | Phase::Failed) {
+        let exit = status.exit.clone();
+        let requested = phase == Phase::Stopped;
+        return Stage::Ended(End {
+            requested,
+            reason: status.reason.clone(),
+            exit,
+        });
+    }
+    // Whether the whole node went down. A singleton may have been replaced since, so only control
+    // restarts it.
+    let down = match &found {
+        Some(Found::Exited(exit)) => exit.is_unobserved() || !same_boot,
+        Some(Found::OnlyStep { unobserved }) => *unobserved || !same_boot,
+        Some(Found::Running { .. }) => false,
+        None => !same_boot,
+    };
+    let starting_again = down && (requested.init || requested.start) && phase != Phase::Stopping;
+    // A job may have run even if the runtime has no record of it.
+    if starting_again && assignment.job.is_some() {
+        return Stage::Ended(match found {
+            Some(Found::Exited(exit)) if !exit.is_unobserved() => End::unrequested(exit),
+            _ => End::failed("ended when its node went down".to_owned(), None),
+        });
+    }
+    if starting_again && !assignment.singleton {
+        return Stage::Interrupted {
+            due: now.instant + WAIT_FOR_CONTROL,
+        };
+    }
+    // The init step was in progress. After a reboot, its result is lost.
+    if requested.init && !requested.start {
+        return match same_boot {
+            true => Stage::Initialising { in_flight: false },
+            false => Stage::Ended(lost(phase, same_boot)),
+        };
+    }
+    match found {
+        Some(Found::Running {
+            pid,
+            started_unix_ms,
+        }) => running(pid, started_unix_ms, phase, &status.reason, assignment, now),
+        Some(Found::Exited(exit)) => Stage::Ended(ended(phase, &status.reason, exit)),
+        // A frontend that was stopping still has a step to stop.
+        Some(Found::OnlyStep { .. }) if phase == Phase::Stopping => {
+            stopping(None, &status.reason, now)
+        }
+        // The runtime keeps every started process until it is removed, so the start never arrived.
+        // If the request is still in flight, repeating it is harmless.
+        None | Some(Found::OnlyStep { .. })
+            if !requested.seen_running && phase != Phase::Stopping =>
+        {
+            Stage::Accepted
+        }
+        None | Some(Found::OnlyStep { .. }) => Stage::Ended(lost(phase, same_boot)),
+    }
+}
+
+/// Resumes a running process with its last known health, so that a restart of the agent does not
+/// remove it from routing.
+fn running(
+    pid: u32,
+    started_unix_ms: u64,
+    phase: Phase,
+    reason: &str,
+    assignment: &Assignment,
+    now: Now,
+) -> Stage {
+    if phase == Phase::Stopping {
+        return stopping(Some(pid), reason, now);
+    }
+    let verdict = match phase {
+        Phase::Healthy => Verdict::Healthy,
+        Phase::Unhealthy => Verdict::Unhealthy,
+        _ => Verdict::Starting,
+    };
+    let since = Now {
+        instant: now.instant,
+        unix_ms: started_unix_ms,
+    };
+    Stage::Running(Running::resumed(
+        pid,
+        since,
+        verdict,
+        assignment,
+        now.instant,
+    ))
+}
+
+/// Repeats a stop that the previous agent began, because control may not request it again.
+fn stopping(pid: Option<u32>, reason: &str, now: Now) -> Stage {
+    let stop_reason = match reason {
+        "" => StopReason::Requested,
+        reason => StopReason::Failed(reason.to_owned()),
+    };
+    Stage::Stopping {
+        pid,
+        stop_reason,
+        attempt: StopAttempt::RetryAt(now.instant),
+        exited: None,
+    }
+}
+
+fn ended(phase: Phase, reason: &str, exit: ProcessExit) -> End {
+    match (phase, reason) {
+        (Phase::Stopping, "") => End::stopped("", Some(exit)),
+        (Phase::Stopping, reason) => End::failed(reason.to_owned(), Some(exit)),
+        _ => End::unrequested(exit),
+    }
+}
+
+fn lost(phase: Phase, same_boot: bool) -> End {
+    let reason = match same_boot {
+        true => "exited with an unknown status while the agent was down",
+        false => "ended when the machine was restarted",
+    };
+    End {
+        requested: phase == Phase::Stopping,
+        reason: reason.to_owned(),
+        exit: None,
+    }
+}

@@ -1,0 +1,285 @@
+//! Schedules the checks of a running frontend and evaluates their results.
+//!
+//! Up to three checks run independently, each with one call at a time. The startup check runs first
+//! and alone. After it has passed, or if there is none, the health check decides whether the
+//! frontend gets requests, and the liveness check whether it keeps running.
+
+use std::time::Duration;
+
+use fleet_local::clock::Now;
+use fleet_model::assignment::{Assignment, CheckKind, HealthCheck, RepeatedCheck};
+use fleet_supervisor::ProcessExit;
+use tokio::time::Instant;
+
+use super::action::{Action, Next, ProbeKind, StopReason};
+use crate::{
+    launch::Step,
+    probe::{Health, Streak, Threshold, Verdict},
+};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Running {
+    pub(crate) pid: u32,
+    pub(crate) since: Now,
+    pub(crate) health: Health,
+    /// The state of the health check, which waits for the startup check.
+    pub(crate) probe: ProbeState,
+    /// When health checks began.
+    pub(crate) checks_since: Instant,
+    /// `None` once it has passed.
+    pub(crate) startup: Option<Repeated>,
+    pub(crate) liveness: Option<Repeated>,
+    /// The postStart hook has not been started yet.
+    pub(crate) post_start_due: bool,
+    /// Set if the frontend must be stopped, with the reason.
+    pub(crate) failure: Option<String>,
+}
+
+/// The state of a startup or liveness check.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Repeated {
+    pub(crate) streak: Streak,
+    pub(crate) probe: ProbeState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProbeState {
+    InFlight,
+    DueAt(Instant),
+    /// No check will follow.
+    Finished,
+}
+
+impl Running {
+    /// Returns the state of a process that has just started.
+    pub(crate) fn begin(pid: u32, assignment: &Assignment, now: Now) -> Self {
+        let first = now.instant + Health::first_after(&assignment.health);
+        Self::new(pid, now, Health::starting(), first, assignment, now.instant)
+    }
+
+    /// Returns the state of an adopted process with its last known `verdict`. A frontend that was
+    /// already up skips the startup check. The start deadline restarts, because the frontend may
+    /// have become healthy while the agent was down.
+    pub(crate) fn resumed(
+        pid: u32,
+        since: Now,
+        verdict: Verdict,
+        assignment: &Assignment,
+        now: Instant,
+    ) -> Self {
+        let health = Health::resumed(verdict);
+        let mut running = Self::new(pid, since, health, now, assignment, now);
+        if verdict != Verdict::Starting {
+            running.startup = None;
+        }
+        running
+    }
+
+    fn new(
+        pid: u32,
+        since: Now,
+        health: Health,
+        first: Instant,
+        assignment: &Assignment,
+        now: Instant,
+    ) -> Self {
+        let begin = |check: &RepeatedCheck| Repeated::due(now + check.grace);
+        Self {
+            pid,
+            since,
+            health,
+            probe: ProbeState::DueAt(first),
+            checks_since: now,
+            startup: assignment.startup.as_ref().map(begin),
+            liveness: assignment.liveness.as_ref().map(begin),
+            post_start_due: assignment.post_start.is_some(),
+            failure: None,
+        }
+    }
+
+    /// Returns the next step for a frontend that should keep running.
+    pub(super) fn next(&self, assignment: &Assignment, now: Instant) -> Next {
+        if let Some(reason) = &self.failure {
+            return Next::Do(Action::Stop(StopReason::Failed(reason.clone())));
+        }
+        if self.post_start_due {
+            return Next::Do(Action::PostStart);
+        }
+        if let Some(startup) = &self.startup {
+            return earliest([(ProbeKind::Startup, startup.probe)], None, now);
+        }
+        let deadline = self.deadline(&assignment.health);
+        if deadline.is_some_and(|deadline| deadline <= now) {
+            let reason = deadline_message(&self.health, &assignment.health);
+            return Next::Do(Action::Stop(StopReason::Failed(reason)));
+        }
+        let liveness = self.liveness.as_ref();
+        let liveness = liveness.map_or(ProbeState::Finished, |liveness| liveness.probe);
+        let checks = [
+            (ProbeKind::Health, self.probe),
+            (ProbeKind::Liveness, liveness),
+        ];
+        earliest(checks, deadline, now)
+    }
+
+    /// Marks a check as in flight.
+    pub(super) fn probing(mut self, kind: ProbeKind) -> Self {
+        let probe = match kind {
+            ProbeKind::Health => Some(&mut self.probe),
+            ProbeKind::Startup => self.startup.as_mut().map(|startup| &mut startup.probe),
+            ProbeKind::Liveness => self.liveness.as_mut().map(|liveness| &mut liveness.probe),
+        };
+        if let Some(probe) = probe {
+            *probe = ProbeState::InFlight;
+        }
+        self
+    }
+
+    pub(super) fn probed(
+        mut self,
+        kind: ProbeKind,
+        result: Result<(), String>,
+        assignment: &Assignment,
+        now: Now,
+    ) -> Self {
+        match kind {
+            ProbeKind::Health => {
+                self.health.observe(result, &assignment.health);
+                self.probe = match self.health.next_after(&assignment.health) {
+                    Some(pause) => ProbeState::DueAt(
+                        now.instant + self.shortened(pause, assignment, now.instant),
+                    ),
+                    None => ProbeState::Finished,
+                };
+            }
+            ProbeKind::Startup => self.startup_probed(result, assignment, now.instant),
+            ProbeKind::Liveness => self.liveness_probed(result, assignment, now.instant),
+        }
+        self
+    }
+
+    /// A container is still being created at its first check, so the next ones follow sooner.
+    fn shortened(&self, pause: Duration, assignment: &Assignment, now: Instant) -> Duration {
+        match assignment.image.is_some() && self.health.verdict() == Verdict::Starting {
+            true => pause.min(Duration::from_millis(50) + (now - self.checks_since) / 8),
+            false => pause,
+        }
+    }
+
+    fn startup_probed(
+        &mut self,
+        result: Result<(), String>,
+        assignment: &Assignment,
+        now: Instant,
+    ) {
+        let (Some(startup), Some(check)) = (&mut self.startup, &assignment.startup) else {
+            return;
+        };
+        match startup.observe(result, check, now) {
+            Threshold::Pending => {}
+            Threshold::Failed => {
+                let message = startup.streak.message(check);
+                self.failure = Some(format!("did not come up: {message}"));
+            }
+            Threshold::Passed => {
+                self.startup = None;
+                self.checks_since = now;
+                self.probe = ProbeState::DueAt(now);
+                let grace = assignment.liveness.as_ref().map(|check| check.grace);
+                self.liveness = grace.map(|grace| Repeated::due(now + grace));
+            }
+        }
+    }
+
+    fn liveness_probed(
+        &mut self,
+        result: Result<(), String>,
+        assignment: &Assignment,
+        now: Instant,
+    ) {
+        let (Some(liveness), Some(check)) = (&mut self.liveness, &assignment.liveness) else {
+            return;
+        };
+        if liveness.observe(result, check, now) == Threshold::Failed {
+            let message = liveness.streak.message(check);
+            self.failure = Some(format!("is no longer alive: {message}"));
+        }
+    }
+
+    pub(super) fn post_started(mut self, ended: Result<ProcessExit, String>) -> Self {
+        let problem = match ended {
+            Ok(exit) => exit.problem(),
+            Err(reason) => Some(reason),
+        };
+        self.failure = problem.map(|problem| format!("{} {problem}", Step::PostStart));
+        self
+    }
+
+    /// Returns the most relevant failure, if there is one.
+    pub(crate) fn reason(&self) -> Option<&str> {
+        let startup = self.startup.as_ref();
+        let startup = startup.and_then(|startup| startup.streak.last_failure());
+        self.failure
+            .as_deref()
+            .or(startup)
+            .or(self.health.last_failure())
+    }
+
+    /// Returns the deadline for becoming healthy. `None` during the startup check and after the
+    /// first success.
+    fn deadline(&self, check: &HealthCheck) -> Option<Instant> {
+        let starting = self.health.verdict() == Verdict::Starting && self.startup.is_none();
+        starting.then(|| self.checks_since + check.start_deadline)
+    }
+}
+
+impl Repeated {
+    fn due(at: Instant) -> Self {
+        Self {
+            streak: Streak::default(),
+            probe: ProbeState::DueAt(at),
+        }
+    }
+
+    fn observe(
+        &mut self,
+        result: Result<(), String>,
+        check: &RepeatedCheck,
+        now: Instant,
+    ) -> Threshold {
+        self.probe = ProbeState::DueAt(now + check.interval);
+        self.streak.observe(result, check)
+    }
+}
+
+/// Returns the first check that is due, or the time of the next check or deadline.
+fn earliest<const N: usize>(
+    checks: [(ProbeKind, ProbeState); N],
+    deadline: Option<Instant>,
+    now: Instant,
+) -> Next {
+    let mut wake = deadline;
+    for (kind, probe) in checks {
+        match probe {
+            ProbeState::DueAt(at) if at <= now => return Next::Do(Action::Probe(kind)),
+            ProbeState::DueAt(at) => wake = Some(wake.map_or(at, |wake| wake.min(at))),
+            ProbeState::InFlight | ProbeState::Finished => {}
+        }
+    }
+    wake.map_or(Next::Idle, Next::Until)
+}
+
+fn deadline_message(health: &Health, check: &HealthCheck) -> String {
+    let seconds = check.start_deadline.as_secs_f64();
+    let problem = match &check.kind {
+        CheckKind::Http => format!("did not answer GET {}", check.path),
+        CheckKind::Grpc => "did not pass the gRPC health check".to_owned(),
+        CheckKind::Tcp => "did not accept a connection".to_owned(),
+        CheckKind::Command => "did not pass HEALTHCHECK".to_owned(),
+        CheckKind::Settle => "did not settle".to_owned(),
+    };
+    match health.last_failure() {
+        Some(failure) => format!("{problem} within {seconds} s of its start: {failure}"),
+        None => format!("{problem} within {seconds} s of its start"),
+    }
+}

@@ -1,0 +1,365 @@
+//! The state of the worker. It is pure: it takes orders, outcomes and the time, and returns
+//! actions, which the event loop executes after it has written the state to the ledger.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use fleet_local::clock::Now;
+use fleet_model::{
+    assignment::FrontendStatus,
+    frontend::Phase,
+    ids::{Digest, FrontendId},
+};
+use fleet_supervisor::ProcessExit;
+use tokio::time::Instant;
+
+use super::{
+    action::{Action, Next},
+    frontend::Frontend,
+    next::Wanted,
+    resume::resume,
+    stage::{Outcome, Stage},
+};
+use crate::{
+    ledger::{LedgerFrontend, WorkerLedger},
+    order::{Change, Fence, Item, Order},
+    runtime::Found,
+};
+
+/// The reported status of each frontend. Cheap to clone.
+pub(crate) type StatusMap = Arc<BTreeMap<FrontendId, Arc<FrontendStatus>>>;
+
+#[derive(Debug)]
+pub(crate) struct WorkerState {
+    host: String,
+    applied: Fence,
+    frontends: BTreeMap<FrontendId, Frontend>,
+    /// Invalid assignments. They are reported as failed and never executed.
+    invalid: BTreeMap<FrontendId, Arc<FrontendStatus>>,
+    /// Frontends that the runtime has, but that are in neither the ledger nor an order yet.
+    unrecorded: BTreeMap<FrontendId, Found>,
+    /// Unrecorded frontends that the first full order did not list.
+    orphans: Vec<FrontendId>,
+    statuses: BTreeMap<FrontendId, Arc<FrontendStatus>>,
+    /// The end of the singleton lease. `None` until control confirms this node.
+    lease: Option<Instant>,
+    dirty: bool,
+}
+
+/// An order is older than one that was already applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "order of term {} index {} is stale: term {} index {} was already applied",
+    order.term, order.index, applied.term, applied.index
+)]
+pub(crate) struct StaleOrder {
+    pub(crate) order: Fence,
+    pub(crate) applied: Fence,
+}
+
+impl WorkerState {
+    pub(crate) fn new(host: &str) -> Self {
+        Self {
+            host: host.to_owned(),
+            applied: Fence::default(),
+            frontends: BTreeMap::new(),
+            invalid: BTreeMap::new(),
+            unrecorded: BTreeMap::new(),
+            orphans: Vec::new(),
+            statuses: BTreeMap::new(),
+            lease: None,
+            dirty: false,
+        }
+    }
+
+    /// Restores the state from the ledger and the runtime's inventory.
+    pub(crate) fn resume(
+        host: &str,
+        ledger: WorkerLedger,
+        mut found: BTreeMap<FrontendId, Found>,
+        same_boot: bool,
+        now: Now,
+    ) -> Self {
+        let mut state = Self::new(host);
+        state.applied = ledger.applied;
+        for entry in ledger.frontends {
+            let id = entry.assignment.id;
+            let found = found.remove(&id);
+            match resume(entry, found, same_boot, now) {
+                Ok(frontend) => {
+                    state.frontends.insert(frontend.assignment.id, frontend);
+                }
+                Err(error) => {
+                    tracing::error!(%id, %error, "skipping an invalid ledger entry")
+                }
+            }
+        }
+        state.unrecorded = found;
+        for id in state.frontends.keys().copied().collect::<Vec<_>>() {
+            state.refresh(id);
+        }
+        state.dirty = true;
+        state
+    }
+
+    pub(crate) fn applied(&self) -> Fence {
+        self.applied
+    }
+
+    /// Applies an order, unless a later one has been applied.
+    pub(crate) fn apply(&mut self, order: Order, now: Now) -> Result<(), StaleOrder> {
+        if order.fence < self.applied {
+            return Err(StaleOrder {
+                order: order.fence,
+                applied: self.applied,
+            });
+        }
+        self.dirty |= order.fence != self.applied && order.change != Change::None;
+        self.applied = order.fence;
+        let index = order.fence.index;
+        match order.change {
+            Change::None => {}
+            Change::Full(items) => {
+                let listed: BTreeSet<_> = items.iter().map(Item::id).collect();
+                let unlisted = |id: &&FrontendId| !listed.contains(id);
+                let known = self.frontends.keys().chain(self.invalid.keys());
+                let removals: Vec<_> = known.filter(unlisted).copied().collect();
+                self.upsert(items, index, now);
+                self.remove(&removals, index);
+                self.orphans
+                    .extend(std::mem::take(&mut self.unrecorded).into_keys());
+            }
+            Change::Delta { upserts, removals } => {
+                self.upsert(upserts, index, now);
+                self.remove(&removals, index);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns at most one action per frontend, and marks these actions as started.
+    pub(crate) fn plan(&mut self, now: Now) -> Vec<(FrontendId, Action)> {
+        let mut actions = Vec::new();
+        for id in self.frontends.keys().copied().collect::<Vec<_>>() {
+            let Some(frontend) = self.frontends.get_mut(&id) else {
+                continue;
+            };
+            match frontend.next(self.lease, now) {
+                Next::Do(action) => {
+                    frontend.begin(&action, now);
+                    // A start must be on disk before it is executed. Other actions need not be.
+                    self.dirty |= matches!(action, Action::Init | Action::Start);
+                    actions.push((id, action));
+                }
+                Next::Forget => {
+                    self.frontends.remove(&id);
+                    self.dirty = true;
+                }
+                Next::Until(_) | Next::Idle => continue,
+            }
+            self.refresh(id);
+        }
+        actions
+    }
+
+    /// Returns the next time at which [`plan`](Self::plan) has work.
+    pub(crate) fn next_wake(&self, now: Now) -> Option<Instant> {
+        let wake = |frontend: &Frontend| match frontend.next(self.lease, now) {
+            Next::Do(_) | Next::Forget => Some(now.instant),
+            Next::Until(at) => Some(at),
+            Next::Idle => None,
+        };
+        self.frontends.values().filter_map(wake).min()
+    }
+
+    /// Records the outcome of an action, or a spontaneous exit.
+    pub(crate) fn record_outcome(&mut self, id: FrontendId, outcome: Outcome, now: Now) {
+        let Some(frontend) = self.frontends.get_mut(&id) else {
+            return;
+        };
+        frontend.record_outcome(outcome, now);
+        self.refresh(id);
+    }
+
+    /// Compares the state with the runtime's inventory at `listed_at`. A started frontend that is
+    /// missing from it has exited with an unknown status.
+    pub(crate) fn reconcile(
+        &mut self,
+        found: &BTreeMap<FrontendId, Found>,
+        listed_at: Instant,
+        now: Now,
+    ) {
+        let mut ended = Vec::new();
+        for (id, frontend) in &self.frontends {
+            match (frontend.stage(), found.get(id)) {
+                // A pending start gets its own outcome, and may be newer than the inventory.
+                (Stage::Starting { .. } | Stage::Initialising { .. }, _) => {}
+                (_, Some(Found::Running { .. })) => {}
+                (_, Some(Found::Exited(exit))) => ended.push((*id, exit.clone())),
+                // Its step still has to be stopped.
+                (Stage::Stopping { .. }, Some(Found::OnlyStep { .. })) => {}
+                (stage, Some(Found::OnlyStep { .. }) | None) => {
+                    let since = stage.known_since();
+                    if stage.start_requested() && since.is_none_or(|since| since < listed_at) {
+                        ended.push((*id, ProcessExit::default()));
+                    }
+                }
+            }
+        }
+        for (id, exit) in ended {
+            self.record_outcome(id, Outcome::Exited(exit), now);
+        }
+    }
+
+    /// Records a lease that the runtime has accepted.
+    pub(crate) fn renew(&mut self, until: Instant) {
+        self.lease = self.lease.max(Some(until));
+    }
+
+    /// Returns whether any singleton has not ended yet.
+    pub(crate) fn has_singletons(&self) -> bool {
+        let ended = |frontend: &Frontend| frontend.stage().end().is_some();
+        self.frontends
+            .values()
+            .any(|frontend| frontend.assignment.singleton && !ended(frontend))
+    }
+
+    /// Returns the frontends that have a process but no assignment. Each is returned once.
+    pub(crate) fn take_orphans(&mut self) -> Vec<FrontendId> {
+        std::mem::take(&mut self.orphans)
+    }
+
+    pub(crate) fn set_port(&mut self, id: FrontendId, port: u16) {
+        if let Some(frontend) = self.frontends.get_mut(&id) {
+            frontend.port = Some(port);
+            self.dirty = true;
+            self.refresh(id);
+        }
+    }
+
+    /// Ports of frontends that have not ended.
+    pub(crate) fn ports_in_use(&self) -> BTreeSet<u16> {
+        let live = self
+            .frontends
+            .values()
+            .filter(|frontend| frontend.stage().end().is_none());
+        live.filter_map(|frontend| frontend.port).collect()
+    }
+
+    /// Returns the artefacts and layers of frontends that are running or may still start.
+    pub(crate) fn artefacts_in_use(&self) -> BTreeSet<Digest> {
+        let kept = self.frontends.values().filter(|frontend| {
+            frontend.wanted() == Wanted::Run || frontend.stage().may_have_process()
+        });
+        kept.map(|frontend| &frontend.assignment)
+            .flat_map(|assignment| assignment.layers().chain([&assignment.artefact]))
+            .map(|artefact| artefact.digest.clone())
+            .collect()
+    }
+
+    pub(crate) fn frontend(&self, id: FrontendId) -> Option<&Frontend> {
+        self.frontends.get(&id)
+    }
+
+    pub(crate) fn statuses(&self) -> StatusMap {
+        let invalid = self
+            .invalid
+            .iter()
+            .map(|(id, status)| (*id, status.clone()));
+        Arc::new(self.statuses.clone().into_iter().chain(invalid).collect())
+    }
+
+    /// Returns whether the state has changed since [`WorkerState::written`]. If so, it must be
+    /// written before any action is executed or any status is published.
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.dirty
+    }
+
+    pub(crate) fn written(&mut self) {
+        self.dirty = false;
+    }
+
+    pub(crate) fn to_stored(&self) -> (Fence, Vec<LedgerFrontend>) {
+        let entries = self.frontends.values().map(|frontend| LedgerFrontend {
+            assignment: frontend.assignment.clone(),
+            status: frontend.status(&self.host),
+            gone: frontend.wanted() == Wanted::Gone,
+            port: frontend.port,
+            start_requested: frontend.stage().start_requested(),
+            init_requested: frontend.stage().init_requested(),
+            started_unix_ms: frontend.started_unix_ms(),
+        });
+        (self.applied, entries.collect())
+    }
+
+    fn upsert(&mut self, items: Vec<Item>, index: u64, now: Now) {
+        for item in items {
+            let id = item.id();
+            match item {
+                Item::Valid(assignment) => {
+                    self.invalid.remove(&id);
+                    match self.frontends.get_mut(&id) {
+                        Some(frontend) => {
+                            frontend.reassign(*assignment, index);
+                            frontend.confirm_assignment(now);
+                        }
+                        None => {
+                            let frontend = Frontend::accept(*assignment, index, now);
+                            let frontend = match self.unrecorded.remove(&id) {
+                                Some(found) => frontend.found_unrecorded(found, now),
+                                None => frontend,
+                            };
+                            self.frontends.insert(id, frontend);
+                        }
+                    }
+                    self.refresh(id);
+                }
+                // An invalid assignment does not stop an existing frontend.
+                Item::Invalid { .. } if self.frontends.contains_key(&id) => {}
+                Item::Invalid {
+                    incarnation,
+                    reason,
+                    ..
+                } => {
+                    let status = FrontendStatus {
+                        incarnation,
+                        since_unix_ms: now.unix_ms,
+                        reason,
+                        based_on_index: index,
+                        ..FrontendStatus::new(id, Phase::Failed)
+                    };
+                    self.invalid.insert(id, Arc::new(status));
+                }
+            }
+        }
+    }
+
+    fn remove(&mut self, removals: &[FrontendId], index: u64) {
+        for id in removals {
+            self.invalid.remove(id);
+            if let Some(frontend) = self.frontends.get_mut(id) {
+                frontend.remove(index);
+                self.refresh(*id);
+            }
+        }
+    }
+
+    /// Updates the status of one frontend.
+    fn refresh(&mut self, id: FrontendId) {
+        let status = self
+            .frontends
+            .get(&id)
+            .map(|frontend| frontend.status(&self.host));
+        let known = self.statuses.get(&id).map(Arc::as_ref);
+        if status.as_ref() == known {
+            return;
+        }
+        self.dirty = true;
+        match status {
+            Some(status) => self.statuses.insert(id, Arc::new(status)),
+            None => self.statuses.remove(&id),
+        };
+    }
+}

@@ -1,0 +1,9 @@
+#![allow(clippy::unwrap_used)]
+
+pub(crate) mod fake;
+mod jobs;
+mod lifecycle;
+mod property;
+mod restart;
+mod steps;
+mod table;

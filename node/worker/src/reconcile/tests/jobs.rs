@@ -1,0 +1,69 @@
+//! A job starts at most once.
+
+use fleet_model::{
+    assignment::{AssignedJob, Assignment},
+    frontend::Phase,
+    ids::FrontendId,
+};
+
+use super::fake::{Node, entry, full, reach, run};
+use crate::{
+    ledger::LedgerFrontend,
+    reconcile::{resume::resume, stage::Stage},
+};
+
+fn job(may_start: bool) -> Assignment {
+    Assignment {
+        job: Some(AssignedJob {
+            may_start,
+            literal: true,
+            ..AssignedJob::default()
+        }),
+        ..run(1)
+    }
+}
+
+fn starts(node: &Node) -> usize {
+    let starts = node.machine.starts.lock().unwrap();
+    starts.iter().filter(|(id, _)| *id == FrontendId(1)).count()
+}
+
+#[tokio::test]
+async fn a_job_waits_for_permission() {
+    let node = Node::new();
+    let reconciler = node.start().await;
+    reconciler.apply(full(1, vec![job(false)])).await.unwrap();
+    reach(&reconciler, 1, Phase::Starting).await;
+    // A frontend that is assigned later overtakes it.
+    reconciler
+        .apply(full(2, vec![job(false), run(2)]))
+        .await
+        .unwrap();
+    reach(&reconciler, 2, Phase::Healthy).await;
+    assert_eq!(starts(&node), 0);
+    reconciler.apply(full(3, vec![job(true)])).await.unwrap();
+    reach(&reconciler, 1, Phase::Healthy).await;
+    assert_eq!(starts(&node), 1);
+}
+
+#[tokio::test]
+async fn a_job_that_is_missing_from_the_ledger_does_not_start() {
+    let node = Node::new();
+    let reconciler = node.start().await;
+    reconciler.apply(full(1, vec![job(true)])).await.unwrap();
+    reach(&reconciler, 1, Phase::Failed).await;
+    assert_eq!(starts(&node), 0);
+}
+
+#[tokio::test]
+async fn after_a_reboot_a_job_starts_only_if_it_cannot_have_run() {
+    let resumed = |start_requested| {
+        let stored = LedgerFrontend {
+            start_requested,
+            ..entry(job(true), Phase::Assigned)
+        };
+        resume(stored, None, false, fleet_local::clock::now()).unwrap()
+    };
+    assert_eq!(*resumed(false).stage(), Stage::Accepted);
+    assert_eq!(resumed(true).phase(), Phase::Failed);
+}

@@ -1,0 +1,309 @@
+//! A restarted agent adopts running frontends and starts nothing twice.
+
+use fleet_local::clock::BootTime;
+use fleet_model::{
+    assignment::{Assignment, Desired},
+    frontend::Phase,
+    ids::FrontendId,
+    manifest::Run,
+    time::Millis,
+};
+use fleet_supervisor::ProcessExit;
+
+use super::fake::{Node, entry, exit, full, reach, run, vanish};
+use crate::{
+    reconcile::{
+        resume::resume,
+        stage::{Stage, StopAttempt},
+    },
+    runtime::Found,
+};
+
+#[tokio::test]
+async fn a_new_agent_adopts_running_frontends() {
+    let node = Node::new();
+    let reconciler = node.start().await;
+    reconciler
+        .apply(full(10, vec![run(1), run(2)]))
+        .await
+        .unwrap();
+    let before = reach(&reconciler, 1, Phase::Healthy).await;
+    reach(&reconciler, 2, Phase::Healthy).await;
+    drop(reconciler);
+    // One frontend exits while the agent is down.
+    node.machine.running.lock().unwrap().remove(&FrontendId(2));
+    node.machine
+        .ended
+        .lock()
+        .unwrap()
+        .insert(FrontendId(2), exit(3));
+
+    let reconciler = node.start().await;
+    let reported = reconciler.view().borrow().clone();
+    assert_eq!(
+        (reported.statuses.len(), reported.applied.index),
+        (2, 10),
+        "published before the first order"
+    );
+    // This needs no order, because control may be down.
+    let after = reach(&reconciler, 1, Phase::Healthy).await;
+    assert_eq!((after.pid, &after.address), (before.pid, &before.address));
+    assert_eq!(
+        after.since_unix_ms, before.since_unix_ms,
+        "it was healthy all along"
+    );
+    let failed = reach(&reconciler, 2, Phase::Failed).await;
+    assert_eq!(
+        (failed.reason.as_str(), failed.exit.clone()),
+        ("exited with status 3", Some(exit(3).into()))
+    );
+    reconciler
+        .apply(full(11, vec![run(1), run(2)]))
+        .await
+        .unwrap();
+    assert_eq!(
+        node.machine.starts.lock().unwrap().len(),
+        2,
+        "nothing was started again"
+    );
+}
+
+#[tokio::test]
+async fn after_a_power_cut_all_but_singletons_start_again_without_control() {
+    let mut node = Node::new();
+    let reconciler = node.start().await;
+    let orders = full(10, vec![run(1), singleton(2)]);
+    reconciler.apply(orders).await.unwrap();
+    reconciler.confirm(in_a_minute());
+    let before = reach(&reconciler, 1, Phase::Healthy).await;
+    reach(&reconciler, 2, Phase::Healthy).await;
+    drop(reconciler);
+    node.machine.running.lock().unwrap().clear();
+    node.boot_id = "boot-2".to_owned();
+
+    let reconciler = node.start().await;
+    let ended = reach(&reconciler, 2, Phase::Failed).await;
+    assert_eq!(ended.reason, "ended when the machine was restarted");
+    let waits = reach(&reconciler, 1, Phase::Starting).await;
+    assert_eq!(waits.reason, "its node was down");
+    let after = reach(&reconciler, 1, Phase::Healthy).await;
+    assert_eq!(after.address, before.address, "the address is unchanged");
+    let starts = node.machine.starts.lock().unwrap().clone();
+    let started: Vec<_> = starts.iter().map(|(id, _)| id.0).collect();
+    assert_eq!(started, [1, 2, 1]);
+}
+
+#[tokio::test]
+async fn after_a_power_cut_an_order_overrides_the_restart() {
+    let mut node = Node::new();
+    let reconciler = node.start().await;
+    let orders = full(10, vec![run(1), run(2)]);
+    reconciler.apply(orders).await.unwrap();
+    reach(&reconciler, 1, Phase::Healthy).await;
+    reach(&reconciler, 2, Phase::Healthy).await;
+    drop(reconciler);
+    node.machine.running.lock().unwrap().clear();
+    node.boot_id = "boot-2".to_owned();
+
+    let reconciler = node.start().await;
+    // Control has replaced the first frontend meanwhile.
+    let replaced = Assignment {
+        desired: Desired::Stop,
+        ..run(1)
+    };
+    let orders = full(20, vec![replaced, run(2)]);
+    reconciler.apply(orders).await.unwrap();
+    let stopped = reach(&reconciler, 1, Phase::Stopped).await;
+    assert_eq!(stopped.reason, "ended with its node");
+    reach(&reconciler, 2, Phase::Healthy).await;
+    let starts = node.machine.starts.lock().unwrap().clone();
+    let started: Vec<_> = starts.iter().map(|(id, _)| id.0).collect();
+    assert_eq!(started, [1, 2, 2]);
+}
+
+#[tokio::test]
+async fn an_unobserved_exit_restarts_a_frontend_and_a_crash_does_not() {
+    let node = Node::new();
+    let reconciler = node.start().await;
+    let orders = full(10, vec![run(1), run(2)]);
+    reconciler.apply(orders).await.unwrap();
+    reach(&reconciler, 1, Phase::Healthy).await;
+    reach(&reconciler, 2, Phase::Healthy).await;
+    drop(reconciler);
+    node.machine.running.lock().unwrap().clear();
+    let ends = [
+        (FrontendId(1), ProcessExit::default()),
+        (FrontendId(2), exit(3)),
+    ];
+    node.machine.ended.lock().unwrap().extend(ends);
+    let reconciler = node.start().await;
+    reach(&reconciler, 2, Phase::Failed).await;
+    reach(&reconciler, 1, Phase::Healthy).await;
+    assert_eq!(node.machine.starts.lock().unwrap().len(), 3);
+}
+
+#[tokio::test]
+async fn a_pending_start_is_repeated_by_the_next_agent() {
+    let node = Node::new();
+    let machine = &node.machine;
+    machine.lost_starts.send_replace(Some(0));
+    let reconciler = node.start().await;
+    let with_step = Assignment {
+        init_step: Some(Run::Shell("migrate".to_owned())),
+        ..run(2)
+    };
+    let orders = full(10, vec![run(1), with_step]);
+    reconciler.apply(orders).await.unwrap();
+    let mut lost = machine.lost_starts.subscribe();
+    lost.wait_for(|lost| *lost == Some(2)).await.unwrap();
+    drop(reconciler);
+
+    machine.lost_starts.send_replace(None);
+    let reconciler = node.start().await;
+    reach(&reconciler, 1, Phase::Healthy).await;
+    reach(&reconciler, 2, Phase::Healthy).await;
+    assert_eq!(machine.starts.lock().unwrap().len(), 2);
+}
+
+#[test]
+fn the_next_agent_stops_the_step_of_a_stopping_frontend() {
+    let stored = entry(run(1), Phase::Stopping);
+    let now = fleet_local::clock::now();
+    for unobserved in [false, true] {
+        let found = Some(Found::OnlyStep { unobserved });
+        let frontend = resume(stored.clone(), found, true, now).unwrap();
+        let retried = StopAttempt::RetryAt(now.instant);
+        assert!(
+            matches!(frontend.stage(), Stage::Stopping { attempt, .. } if *attempt == retried),
+            "{:?}",
+            frontend.stage()
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_process_without_an_assignment_is_stopped() {
+    let node = Node::new();
+    node.machine
+        .running
+        .lock()
+        .unwrap()
+        .insert(FrontendId(77), 4711);
+    let reconciler = node.start().await;
+    assert_eq!(
+        node.machine.running.lock().unwrap().len(),
+        1,
+        "not before the first order"
+    );
+    reconciler.apply(full(10, vec![run(1)])).await.unwrap();
+    reach(&reconciler, 1, Phase::Healthy).await;
+    let left: Vec<_> = node.machine.inventory().into_keys().collect();
+    assert_eq!(left, [FrontendId(1)]);
+}
+
+#[tokio::test]
+async fn a_damaged_ledger_fails_frontends_but_not_the_worker() {
+    let node = Node::new();
+    let reconciler = node.start().await;
+    reconciler.apply(full(10, vec![run(1)])).await.unwrap();
+    reach(&reconciler, 1, Phase::Healthy).await;
+    drop(reconciler);
+    let path = node.ledger().path().to_owned();
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes.truncate(bytes.len() / 2);
+    std::fs::write(&path, bytes).unwrap();
+
+    let reconciler = node.start().await;
+    reconciler
+        .apply(full(11, vec![run(1), run(2)]))
+        .await
+        .unwrap();
+    let failed = reach(&reconciler, 1, Phase::Failed).await;
+    assert!(
+        failed.reason.contains("ledger of this worker was lost"),
+        "{}",
+        failed.reason
+    );
+    reach(&reconciler, 2, Phase::Healthy).await;
+    let starts = node.machine.starts.lock().unwrap().clone();
+    let started: Vec<_> = starts.iter().map(|(id, _)| id.0).collect();
+    assert_eq!(started, [1, 2]);
+    assert!(path.with_extension("damaged").exists());
+    reconciler.apply(full(12, vec![run(2)])).await.unwrap();
+    vanish(&reconciler, 1).await;
+}
+
+fn singleton(id: u64) -> Assignment {
+    Assignment {
+        singleton: true,
+        ..run(id)
+    }
+}
+
+fn in_a_minute() -> BootTime {
+    BootTime::now().plus(Millis::seconds(60))
+}
+
+#[tokio::test]
+async fn a_singleton_waits_until_control_confirms_this_node() {
+    let node = Node::new();
+    let reconciler = node.start().await;
+    let orders = full(10, vec![singleton(1), run(2)]);
+    reconciler.apply(orders).await.unwrap();
+    reach(&reconciler, 2, Phase::Healthy).await;
+    let waits = reach(&reconciler, 1, Phase::Starting).await;
+    assert_eq!(
+        (waits.pid, node.machine.starts.lock().unwrap().len()),
+        (None, 1)
+    );
+    // An expired lease, as from a heartbeat that was sent before a long suspend.
+    reconciler.confirm(BootTime(1));
+    node.machine
+        .lease
+        .subscribe()
+        .wait_for(|reported| *reported == BootTime(1))
+        .await
+        .unwrap();
+    assert_eq!(node.machine.starts.lock().unwrap().len(), 1);
+    let until = in_a_minute();
+    reconciler.confirm(until);
+    reach(&reconciler, 1, Phase::Healthy).await;
+    assert_eq!(
+        *node.machine.lease.borrow(),
+        until,
+        "the runtime has the lease"
+    );
+}
+
+#[tokio::test]
+async fn a_singleton_whose_lease_expired_is_stopped_and_not_restarted() {
+    let node = Node::new();
+    let reconciler = node.start().await;
+    reconciler
+        .apply(full(10, vec![singleton(1)]))
+        .await
+        .unwrap();
+    reconciler.confirm(in_a_minute());
+    reach(&reconciler, 1, Phase::Healthy).await;
+    let ended = ProcessExit {
+        signal: Some(15),
+        lease_expired: true,
+        ..ProcessExit::default()
+    };
+    node.machine.die(FrontendId(1), ended).await;
+    let stopped = reach(&reconciler, 1, Phase::Stopped).await;
+    assert_eq!(
+        stopped.reason,
+        "no control node confirmed this worker for 10 s"
+    );
+    reconciler
+        .apply(full(11, vec![singleton(1)]))
+        .await
+        .unwrap();
+    reconciler.confirm(in_a_minute());
+    reconciler
+        .apply(full(12, vec![singleton(1)]))
+        .await
+        .unwrap();
+    assert_eq!(node.machine.starts.lock().unwrap().len(), 1);
+}

@@ -1,0 +1,256 @@
+//! Frontends from images. The process that the supervisor runs is the container's keeper.
+//!
+//! `worker/containers/<frontend id>` has a directory for each of its keepers. Only root can enter
+//! it. Its group is the first id of the frontend's range, which is how the next agent learns the range.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    ops::Range,
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown},
+    path::{Path, PathBuf},
+    process::ExitStatus,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use fleet_container::{IDS_PER_CONTAINER, Network, Port, Spec, exec, network};
+
+use fleet_images::ImageConfig;
+use fleet_model::{
+    assignment::{AssignedImage, Assignment},
+    ids::FrontendId,
+};
+use fleet_supervisor::{ProcessId, ProcessSpec};
+
+use super::{
+    PATH, command,
+    directories::{failed, make_dir, remove_tree},
+    isolation::{Owner, Uids},
+    names::process_id,
+};
+use crate::{
+    artefacts::{self, Layers},
+    error::RuntimeError,
+    launch::{Launch, Step},
+};
+
+/// The node's settings for all of its containers.
+#[derive(Clone, Debug)]
+pub struct ContainerSettings {
+    /// User and group ids of the host. Each frontend gets 65,536 of them.
+    pub ids: Range<u32>,
+    pub network: network::Settings,
+    /// The executable that runs as the keeper.
+    pub fleetd: PathBuf,
+}
+
+pub(super) struct Containers {
+    root: PathBuf,
+    layer_store: PathBuf,
+    port_sockets: PathBuf,
+    fleetd: String,
+    network: network::Settings,
+    /// Range N begins at id N × [`IDS_PER_CONTAINER`].
+    ranges: Mutex<Uids>,
+}
+
+impl Containers {
+    pub(super) fn open(data_dir: &Path, settings: ContainerSettings) -> Result<Self, RuntimeError> {
+        let root = data_dir.join("worker/containers");
+        // Range 0 has the users of the host.
+        let first = settings.ids.start.div_ceil(IDS_PER_CONTAINER).max(1);
+        let mut ranges = Uids::new(first..settings.ids.end / IDS_PER_CONTAINER);
+        if root.exists() {
+            recover_ranges(&root, &mut ranges).map_err(failed("read directory", &root))?;
+        }
+        Ok(Self {
+            root,
+            layer_store: data_dir.join("worker").join(artefacts::LAYERS),
+            port_sockets: data_dir.join("run/ports"),
+            fleetd: settings.fleetd.to_string_lossy().into(),
+            network: settings.network,
+            ranges: Mutex::new(ranges),
+        })
+    }
+
+    /// Returns the keeper of the frontend or of its init step, or the process that runs a hook.
+    pub(super) fn process(
+        &self,
+        name: ProcessId,
+        launch: &Launch,
+        image: &AssignedImage,
+    ) -> Result<ProcessSpec, RuntimeError> {
+        let impossible =
+            |error: &dyn std::error::Error| RuntimeError::Impossible(error.to_string());
+        let image = ImageConfig::parse(image.config.as_bytes()).map_err(|e| impossible(&e))?;
+        let mut process = ProcessSpec::new(name, vec![self.fleetd.clone()]);
+        if let Some(Step::PostStart | Step::PreStop) = launch.step {
+            let directory = self
+                .main(launch.assignment.id)
+                .to_string_lossy()
+                .into_owned();
+            let hook = launch.command().ok_or_else(command::empty)?;
+            let words = command::words(hook, launch.is_literal(), &environment(launch, &image))?;
+            process.argv.extend([exec::SUBCOMMAND.into(), directory]);
+            process.argv.extend(words);
+        } else {
+            let spec = self.spec(&process.id, launch, image)?;
+            process.env = spec.to_environment().map_err(|e| impossible(&e))?;
+            process
+                .argv
+                .extend([fleet_container::KEEP.into(), process.id.to_string()]);
+        }
+        Ok(process)
+    }
+
+    /// The directory of the frontend's main keeper.
+    pub(super) fn main(&self, id: FrontendId) -> PathBuf {
+        self.keeper_directory(id, &process_id(id))
+    }
+
+    /// The exit status that the process recorded, if it was a keeper.
+    pub(super) fn recorded_status(&self, id: FrontendId, name: &ProcessId) -> Option<ExitStatus> {
+        fleet_container::recorded_status(&self.keeper_directory(id, name))
+    }
+
+    /// Removes the writable layers of a frontend that has ended, and frees its ids.
+    pub(super) async fn remove(&self, id: FrontendId) -> Result<(), RuntimeError> {
+        remove_tree(&self.directory(id)).await?;
+        self.ranges().release(&Owner::Frontend(id));
+        Ok(())
+    }
+
+    fn spec(
+        &self,
+        name: &ProcessId,
+        launch: &Launch,
+        image: ImageConfig,
+    ) -> Result<Spec, RuntimeError> {
+        let assignment = &launch.assignment;
+        let env = environment(launch, &image);
+        let port = launch
+            .port
+            .filter(|_| launch.step.is_none())
+            .map(|node_port| Port {
+                node_host: launch.host.clone(),
+                node_port,
+                inner_port: assignment.manifest_port.unwrap_or(node_port),
+                socket_dir: self.port_sockets.clone(),
+            });
+        let layer_name = |digest| artefacts::entry::<Layers>(Path::new(""), digest);
+        Ok(Spec {
+            name: name.to_string(),
+            argv: argv(launch, &image, &env)?,
+            env,
+            stop_signal: image.stop_signal.as_deref().map(stop_signal).transpose()?,
+            layer_store: self.layer_store(&image)?,
+            layers: image.layers.iter().map(layer_name).collect(),
+            first_id: self.reserve_ids(assignment.id)?,
+            directory: self.keeper_directory(assignment.id, name),
+            working_dir: image.working_dir,
+            user: image.user,
+            volumes: image.volumes,
+            init: assignment.init,
+            hostname: hostname(assignment),
+            security: assignment.security.clone(),
+            network: (!assignment.agent).then(|| Network {
+                settings: self.network.clone(),
+                port,
+            }),
+        })
+    }
+
+    /// Returns the parent of the layers, closed to other users because layers have set-user-id files.
+    fn layer_store(&self, image: &ImageConfig) -> Result<PathBuf, RuntimeError> {
+        if image.layers.is_empty() {
+            return Err(RuntimeError::Impossible("the image has no files".into()));
+        }
+        fs::set_permissions(&self.layer_store, fs::Permissions::from_mode(0o700))
+            .map_err(failed("restrict access to", &self.layer_store))?;
+        Ok(self.layer_store.clone())
+    }
+
+    fn reserve_ids(&self, id: FrontendId) -> Result<u32, RuntimeError> {
+        let range = self.ranges().take(&Owner::Frontend(id)).ok_or_else(|| {
+            RuntimeError::Impossible(
+                "the node has no free user ids for a container; widen its setting container_ids"
+                    .into(),
+            )
+        })?;
+        let first_id = range * IDS_PER_CONTAINER;
+        let directory = self.directory(id);
+        make_dir(&directory)?;
+        chown(&directory, None, Some(first_id)).map_err(failed("set the group of", &directory))?;
+        Ok(first_id)
+    }
+
+    fn directory(&self, id: FrontendId) -> PathBuf {
+        self.root.join(id.to_string())
+    }
+
+    fn keeper_directory(&self, id: FrontendId, name: &ProcessId) -> PathBuf {
+        self.directory(id).join(name.as_str())
+    }
+
+    fn ranges(&self) -> MutexGuard<'_, Uids> {
+        self.ranges.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn recover_ranges(root: &Path, ranges: &mut Uids) -> io::Result<()> {
+    for entry in fs::read_dir(root)? {
+        let entry = entry?;
+        if let Ok(id) = entry.file_name().to_string_lossy().parse()
+            && let range @ 1.. = entry.metadata()?.gid() / IDS_PER_CONTAINER
+        {
+            ranges.keep(Owner::Frontend(FrontendId(id)), range);
+        }
+    }
+    Ok(())
+}
+
+/// A host name has at most 63 bytes.
+fn hostname(assignment: &Assignment) -> String {
+    format!("{:.42}-{}", assignment.service, assignment.id)
+}
+
+fn environment(launch: &Launch, image: &ImageConfig) -> BTreeMap<String, String> {
+    let mut env = BTreeMap::from([
+        ("PATH".into(), PATH.into()),
+        ("HOSTNAME".into(), hostname(&launch.assignment)),
+    ]);
+    env.extend(image.env.clone());
+    env.extend(launch.environment());
+    env
+}
+
+fn argv(
+    launch: &Launch,
+    image: &ImageConfig,
+    env: &BTreeMap<String, String>,
+) -> Result<Vec<String>, RuntimeError> {
+    let mut argv = image.entrypoint.clone();
+    // `ENTRYPOINT [""]` resets the entrypoint of the base image.
+    if argv == [""] {
+        argv.clear();
+    }
+    argv.extend(match launch.command() {
+        Some(command) => command::words(command, launch.is_literal(), env)?,
+        None => image.cmd.clone(),
+    });
+    if argv.is_empty() {
+        return Err(RuntimeError::Impossible(
+            "the image has neither ENTRYPOINT nor CMD; add one, or set command in the manifest"
+                .into(),
+        ));
+    }
+    Ok(argv)
+}
+
+fn stop_signal(name: &str) -> Result<i32, RuntimeError> {
+    fleet_container::parse_signal(name).ok_or_else(|| {
+        RuntimeError::Impossible(format!(
+            "STOPSIGNAL {name:?} of the image is not a signal; use a name such as SIGQUIT"
+        ))
+    })
+}

@@ -1,0 +1,27 @@
+//! Lists the supervisor's processes when each is either running or has a known exit.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use fleet_supervisor::{Phase, ProcessInfo};
+
+/// Longer than the supervisor waits for the status of an adopted process.
+const CLEARED_WITHIN: Duration = Duration::from_secs(6);
+const POLL: Duration = Duration::from_millis(50);
+
+/// While the supervisor clears the tree of an exited process, that process has neither a pid nor an
+/// exit. Reporting it then would lose its exit status, so this waits for a limited time.
+pub(super) async fn list(
+    supervisor: &fleet_supervisor::Client,
+) -> Result<Vec<ProcessInfo>, fleet_supervisor::Error> {
+    let deadline = Instant::now() + CLEARED_WITHIN;
+    loop {
+        let list = supervisor.list().await?;
+        let clearing = list.iter().any(|process| process.phase == Phase::Clearing);
+        if !clearing || Instant::now() >= deadline {
+            return Ok(list);
+        }
+        sleep(POLL).await;
+    }
+}

@@ -1,0 +1,153 @@
+//! The sandbox and the uid of a plain process.
+
+use std::{collections::BTreeMap, ops::Range, path::Path};
+
+use fleet_model::ids::FrontendId;
+use fleet_supervisor::{Landlock, Sandbox};
+
+use super::directories::PrivateDirs;
+use crate::build_runtime::BuildKey;
+
+/// Programs and libraries of the machine.
+const EXECUTE: &[&str] = &["/usr", "/lib", "/lib64", "/lib32", "/bin", "/sbin", "/opt"];
+
+/// On some machines `/etc/resolv.conf` points into `/run/systemd/resolve` or `/run/resolvconf`. Do
+/// not add `/proc/self`, which would resolve to the supervisor.
+const READ: &[&str] = &[
+    "/etc",
+    "/proc",
+    "/sys",
+    "/run/systemd/resolve",
+    "/run/resolvconf",
+];
+
+/// All users share this directory, and its files outlive their processes.
+pub(super) const SHARED_MEMORY: &str = "/dev/shm";
+
+const WRITE: &[&str] = &[
+    "/dev/null",
+    "/dev/zero",
+    "/dev/full",
+    "/dev/random",
+    "/dev/urandom",
+    SHARED_MEMORY,
+];
+
+/// Returns a sandbox with every restriction that the supervisor offers.
+pub(super) fn sandbox(code: &Path, own: &PrivateDirs, port: Option<u16>) -> Sandbox {
+    let paths = |paths: &[&str]| paths.iter().map(Into::into).collect::<Vec<_>>();
+    let mut landlock = Landlock {
+        read: paths(READ),
+        execute: paths(EXECUTE),
+        write: paths(WRITE),
+        bind_tcp: port.into_iter().collect(),
+    };
+    landlock.execute.push(code.to_owned());
+    landlock.write.extend([own.data.clone(), own.tmp.clone()]);
+    Sandbox {
+        no_new_privs: true,
+        seccomp: true,
+        landlock: Some(landlock),
+    }
+}
+
+/// A frontend or build that has its own uid.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Owner {
+    Frontend(FrontendId),
+    Build(BuildKey),
+}
+
+impl Owner {
+    /// Returns a number that differs between consecutive ids.
+    fn number(&self) -> u64 {
+        match self {
+            Self::Frontend(id) => id.0,
+            Self::Build(key) => {
+                let letters = key.build.as_str().bytes();
+                let build = letters.fold(0_u64, |sum, letter| {
+                    sum.wrapping_mul(26).wrapping_add(letter.into())
+                });
+                build.wrapping_add(key.attempt.into())
+            }
+        }
+    }
+}
+
+/// Allocates uids. No two owners have the same uid at the same time.
+pub(super) struct Uids {
+    range: Range<u32>,
+    taken: BTreeMap<Owner, u32>,
+}
+
+impl Uids {
+    pub(super) fn new(range: Range<u32>) -> Self {
+        Self {
+            range,
+            taken: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn capacity(&self) -> usize {
+        self.range.len()
+    }
+
+    /// Records the uid of an existing process.
+    pub(super) fn keep(&mut self, owner: Owner, uid: u32) {
+        self.taken.insert(owner, uid);
+    }
+
+    /// Returns the uid of `owner`, and allocates one if needed. The search starts at an offset
+    /// derived from the id, so that a released uid is not reused immediately.
+    pub(super) fn take(&mut self, owner: &Owner) -> Option<u32> {
+        if let Some(uid) = self.taken.get(owner) {
+            return Some(*uid);
+        }
+        let size = u64::from(
+            self.range
+                .end
+                .checked_sub(self.range.start)
+                .filter(|size| *size > 0)?,
+        );
+        let first = owner.number() % size;
+        let candidates = (0..size).map(|step| (first + step) % size);
+        let mut uids =
+            candidates.filter_map(|offset| Some(self.range.start + u32::try_from(offset).ok()?));
+        let uid = uids.find(|uid| !self.taken.values().any(|taken| taken == uid))?;
+        self.taken.insert(owner.clone(), uid);
+        Some(uid)
+    }
+
+    /// Returns the uid of `owner` if it is in the managed range.
+    pub(super) fn of(&self, owner: &Owner) -> Option<u32> {
+        let uid = self.taken.get(owner).copied();
+        uid.filter(|uid| self.range.contains(uid))
+    }
+
+    pub(super) fn release(&mut self, owner: &Owner) {
+        self.taken.remove(owner);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uids_are_unique_and_stable() {
+        let mut uids = Uids::new(700_000..700_003);
+        let frontend = |id| Owner::Frontend(FrontendId(id));
+        let take = |uids: &mut Uids, id| uids.take(&frontend(id));
+        assert_eq!(take(&mut uids, 1), Some(700_001));
+        assert_eq!(take(&mut uids, 4), Some(700_002));
+        assert_eq!(take(&mut uids, 1), Some(700_001));
+        uids.keep(frontend(9), 700_000);
+        assert_eq!(take(&mut uids, 5), None);
+        uids.release(&frontend(4));
+        assert_eq!(take(&mut uids, 5), Some(700_002));
+        assert_eq!(Uids::new(5..5).take(&frontend(1)), None);
+        assert_eq!(uids.of(&frontend(9)), Some(700_000));
+        uids.keep(frontend(8), 0);
+        assert_eq!(uids.of(&frontend(8)), None, "outside the range");
+    }
+}

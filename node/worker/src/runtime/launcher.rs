@@ -1,0 +1,86 @@
+//! Starts many frontends and steps at once within the limits of the supervisor.
+
+use std::sync::Arc;
+
+use tokio::sync::{Mutex, Semaphore, broadcast};
+
+use super::UNREAD_EXITS;
+use fleet_supervisor::{Client, Error, EventKind, ProcessInfo, ProcessSpec, Refusal};
+
+/// The supervisor has one thread and handles calls in order. A long queue of starts would delay stops
+/// and the renewal of singleton leases.
+const CONCURRENT_STARTS: usize = 16;
+
+pub(super) struct Launcher {
+    supervisor: Client,
+    starts: Semaphore,
+    /// Shared by all steps: each subscription is a connection, and the supervisor accepts only a few.
+    exits: Mutex<Option<broadcast::WeakSender<Arc<ProcessInfo>>>>,
+}
+
+impl Launcher {
+    pub(super) fn new(supervisor: Client) -> Self {
+        Self {
+            supervisor,
+            starts: Semaphore::new(CONCURRENT_STARTS),
+            exits: Mutex::default(),
+        }
+    }
+
+    pub(super) async fn start(&self, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
+        let _permit = self.starts.acquire().await;
+        self.start_once(spec).await
+    }
+
+    /// An id is used once, so a process with this id and another spec is the result of an earlier call.
+    async fn start_once(&self, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
+        let id = spec.id.clone();
+        match self.supervisor.start(spec).await {
+            Err(error) if error.refusal() == Some(Refusal::Conflict) => {
+                let mut all = self.supervisor.list().await?.into_iter();
+                all.find(|process| process.id == id).ok_or(error)
+            }
+            result => result,
+        }
+    }
+
+    /// Starts a process, unless it was started before, and waits until it has ended.
+    pub(super) async fn run(&self, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
+        loop {
+            // Before the start, so that the exit cannot be missed.
+            let mut exits = self.subscribe().await?;
+            // Not queued: a step can be stopped at any time, and the stop must not overtake its start.
+            let process = self.start_once(spec.clone()).await?;
+            if !process.is_alive() {
+                return Ok(process);
+            }
+            while let Ok(ended) = exits.recv().await {
+                // A frontend that is started again repeats its steps under the same ids.
+                if ended.id == process.id && ended.started_at == process.started_at {
+                    return Ok(Arc::unwrap_or_clone(ended));
+                }
+            }
+            // The supervisor exited, or this receiver fell behind.
+        }
+    }
+
+    async fn subscribe(&self) -> Result<broadcast::Receiver<Arc<ProcessInfo>>, Error> {
+        let mut exits = self.exits.lock().await;
+        if let Some(sender) = exits.as_ref().and_then(broadcast::WeakSender::upgrade) {
+            return Ok(sender.subscribe());
+        }
+        let mut events = self.supervisor.events().await?;
+        let (sender, receiver) = broadcast::channel(UNREAD_EXITS);
+        *exits = Some(sender.downgrade());
+        tokio::spawn(async move {
+            while let Some(event) = events.recv().await {
+                // Ends when no step is waiting; the next one subscribes again.
+                if event.kind == EventKind::Exited && sender.send(Arc::new(event.process)).is_err()
+                {
+                    return;
+                }
+            }
+        });
+        Ok(receiver)
+    }
+}

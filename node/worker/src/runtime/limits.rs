@@ -1,0 +1,35 @@
+//! The default resource limits of processes.
+
+use fleet_model::assignment::Limits;
+
+/// The limit on open files: enough for ten thousand connections and their upstreams.
+const OPEN_FILES: u32 = 65_536;
+
+/// Default limit for the processes and threads of a tree, as for a pod in OpenShift. It keeps a fork bomb from
+/// exhausting the machine.
+const PIDS: u32 = 4096;
+
+pub(super) fn with_defaults(limits: Limits, cpu_weight: Option<u32>) -> Limits {
+    Limits {
+        cpu_weight,
+        pids: limits.pids.or(Some(PIDS)),
+        open_files: Some(OPEN_FILES),
+        ..limits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_processes_is_always_limited() {
+        for (requested, expected) in [(None, 4096), (Some(20), 20), (Some(9999), 9999)] {
+            let limits = Limits {
+                pids: requested,
+                ..Limits::default()
+            };
+            assert_eq!(with_defaults(limits, None).pids, Some(expected));
+        }
+    }
+}

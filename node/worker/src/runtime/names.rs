@@ -1,0 +1,85 @@
+//! The process ids of frontends, their steps and build steps: `f-17`, `f-17.init`, `b-babcdefghij-1.0`.
+
+use fleet_model::ids::FrontendId;
+use fleet_supervisor::ProcessId;
+
+use crate::{build_runtime::BuildKey, launch::Step};
+
+pub(crate) fn process_id(id: FrontendId) -> ProcessId {
+    named(&format!("f-{id}"))
+}
+
+pub(super) fn step_id(id: FrontendId, step: Step) -> ProcessId {
+    let step = match step {
+        Step::Init => "init",
+        Step::PostStart => "post-start",
+        Step::PreStop => "pre-stop",
+    };
+    named(&format!("f-{id}.{step}"))
+}
+
+/// Returns the ids of all steps of a frontend, followed by that of its main process.
+pub(super) fn all(id: FrontendId) -> impl Iterator<Item = ProcessId> {
+    let steps = Step::ALL.map(|step| step_id(id, step));
+    steps.into_iter().chain([process_id(id)])
+}
+
+pub(super) fn build_step_id(key: &BuildKey, number: usize) -> ProcessId {
+    named(&format!("b-{key}.{number}"))
+}
+
+/// Returns the build that a process is a step of.
+pub(super) fn build_key(id: &ProcessId) -> Option<BuildKey> {
+    let (key, _) = id.as_str().strip_prefix("b-")?.split_once('.')?;
+    BuildKey::parse(key)
+}
+
+fn named(name: &str) -> ProcessId {
+    // All callers pass only letters, digits, dashes and a dot.
+    ProcessId::parse(name).unwrap_or_else(|error| unreachable!("{error}"))
+}
+
+/// Returns the frontend if `id` is its main process.
+pub(super) fn frontend_id(id: &ProcessId) -> Option<FrontendId> {
+    let number = id.as_str().strip_prefix("f-")?;
+    number.parse().ok().map(FrontendId)
+}
+
+/// Returns the frontend if `id` is its main process or one of its steps.
+pub(super) fn owner(id: &ProcessId) -> Option<FrontendId> {
+    let number = id.as_str().strip_prefix("f-")?;
+    let number = number.split('.').next()?;
+    number.parse().ok().map(FrontendId)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_have_an_owner_but_are_not_main_processes() {
+        let id = FrontendId(17);
+        assert_eq!(frontend_id(&process_id(id)), Some(id));
+        assert_eq!(owner(&process_id(id)), Some(id));
+        for step in Step::ALL {
+            let name = step_id(id, step);
+            assert_eq!(
+                (frontend_id(&name), owner(&name)),
+                (None, Some(id)),
+                "{name}"
+            );
+        }
+        assert_eq!(owner(&named("ingress-3")), None);
+    }
+
+    #[test]
+    fn steps_of_builds_belong_to_no_frontend() {
+        let key = BuildKey {
+            build: fleet_model::ids::BuildId::from_index(3),
+            attempt: 2,
+        };
+        let name = build_step_id(&key, 11);
+        assert_eq!((build_key(&name), owner(&name)), (Some(key), None));
+        assert_eq!(build_key(&process_id(FrontendId(17))), None);
+    }
+}

@@ -1,0 +1,225 @@
+//! One session, from the first message to its end.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use fleet_proto::internal as wire;
+use fleet_proto::internal::worker_report::Report;
+use fleet_proto::internal::worker_sessions_client::WorkerSessionsClient;
+use fleet_trust::ExpectedPeer;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::{Channel, Endpoint as Transport};
+use tonic::{Code, Status, Streaming};
+
+use super::backoff::Backoff;
+use super::heartbeats::Heartbeats;
+use super::{Session, changes, report};
+use crate::builds::{self, AssignedBuild};
+use crate::error::chain;
+use crate::order::Order;
+use crate::reconcile::{ApplyError, View};
+use fleet_local::clock::BootTime;
+use fleet_local::config::{Endpoint, Peers};
+
+/// The node's lease expires after 15 seconds without a report.
+const HEARTBEAT: Duration = Duration::from_secs(1);
+
+/// The timeouts for the connection and for the response to the hello.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The session ends if the leader accepts no report for this long. By then the leader considers
+/// this node suspect.
+const SEND_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How a session ended.
+#[derive(Debug)]
+pub(crate) enum End {
+    /// Another node is the leader.
+    Redirected(Endpoint),
+    /// No session could be opened.
+    Failed(String),
+    /// The cluster refuses this node, because it was removed or is a duplicate of another node.
+    Refused(String),
+    /// An open session failed.
+    Broken(String),
+}
+
+pub(crate) async fn run_session(
+    session: &Session,
+    target: &Endpoint,
+    backoff: &mut Backoff,
+) -> End {
+    let mut views = session.reconciler.view();
+    let known = views.borrow_and_update().clone();
+    let (reports, stream) = mpsc::channel(16);
+    // The channel is empty, so this cannot fail.
+    let _ = reports.try_send(session.hello(&known));
+    let orders = match open(session, target, ReceiverStream::new(stream)).await {
+        Ok(orders) => orders,
+        Err(end) => return end,
+    };
+    tracing::info!(control = %target, "connected to the control plane");
+    session.refused.send_replace(None);
+    let mut applied_any = false;
+    let beats = Mutex::new(Heartbeats::default());
+    let address = target.to_string();
+    let broken = tokio::select! {
+        reason = receive_orders(session, orders, &beats, &mut applied_any) => reason,
+        reason = send_reports(session, reports.clone(), &beats, (views, known)) => reason,
+        reason = builds::report(session.builds.clone(), &address, &session.trust, reports) => reason,
+    };
+    if applied_any {
+        backoff.reset();
+    }
+    End::Broken(broken)
+}
+
+async fn open(
+    session: &Session,
+    target: &Endpoint,
+    reports: ReceiverStream<wire::WorkerReport>,
+) -> Result<Streaming<wire::WorkerOrder>, End> {
+    let channel = connect(session, target)
+        .await
+        .map_err(|error| End::Failed(chain(&error)))?;
+    // The first order contains every frontend of this node with its variables. Control is
+    // authenticated, and an order that was rejected for its size would be resent indefinitely.
+    let mut client = WorkerSessionsClient::new(channel).max_decoding_message_size(usize::MAX);
+    match timeout(RESPONSE_TIMEOUT, client.session(reports)).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Err(status)) => Err(refused(&status)),
+        Err(_) => Err(End::Failed(
+            "timed out waiting for the leader's response".to_owned(),
+        )),
+    }
+}
+
+/// Pings detect a leader that was frozen or partitioned without closing the connection.
+async fn connect(session: &Session, target: &Endpoint) -> Result<Channel, tonic::transport::Error> {
+    let transport = Transport::from_shared(target.uri())?
+        .connect_timeout(CONNECT_TIMEOUT)
+        .tcp_nodelay(true)
+        .http2_keep_alive_interval(HEARTBEAT)
+        .keep_alive_timeout(SEND_TIMEOUT)
+        .keep_alive_while_idle(true);
+    session
+        .trust
+        .connect(&transport, ExpectedPeer::Control)
+        .await
+}
+
+fn refused(status: &Status) -> End {
+    let leader = status
+        .metadata()
+        .get("fleet-leader")
+        .and_then(|leader| leader.to_str().ok());
+    match (status.code(), leader.map(str::parse)) {
+        (Code::FailedPrecondition, Some(Ok(leader))) => End::Redirected(leader),
+        (Code::PermissionDenied | Code::AlreadyExists, _) => {
+            End::Refused(status.message().to_owned())
+        }
+        _ => End::Failed(status.message().to_owned()),
+    }
+}
+
+/// Applies orders until the stream ends. Returns the reason.
+async fn receive_orders(
+    session: &Session,
+    mut orders: Streaming<wire::WorkerOrder>,
+    beats: &Mutex<Heartbeats>,
+    applied_any: &mut bool,
+) -> String {
+    loop {
+        let mut order = match orders.message().await {
+            Ok(Some(order)) => order,
+            Ok(None) => return "control ended the session".to_owned(),
+            Err(status) => return status.message().to_owned(),
+        };
+        let builds = order.builds.take();
+        let confirmed = order.confirmed;
+        let order = match Order::try_from(order) {
+            Ok(order) => order,
+            Err(error) => return format!("cannot decode an order: {error}"),
+        };
+        Peers::update(&session.paths, &order.control);
+        match session.reconciler.apply(order).await {
+            Ok(()) => *applied_any = true,
+            Err(error @ (ApplyError::StaleOrder(_) | ApplyError::Ended)) => {
+                return error.to_string();
+            }
+        }
+        // Renew only after applying the order, so that a singleton that it stopped is not started.
+        let lease = confirmed.and_then(|sequence| locked(beats).confirmed(sequence));
+        if let Some(until) = lease {
+            session.reconciler.confirm(until);
+        }
+        if let Some(orders) = builds {
+            let orders = orders
+                .builds
+                .iter()
+                .filter_map(|bytes| AssignedBuild::decode(bytes));
+            session.builds.apply(orders.collect());
+        }
+    }
+}
+
+fn locked(beats: &Mutex<Heartbeats>) -> MutexGuard<'_, Heartbeats> {
+    beats.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Sends status changes, usage samples and heartbeats until the stream fails. Returns the reason.
+async fn send_reports(
+    session: &Session,
+    reports: mpsc::Sender<wire::WorkerReport>,
+    beats: &Mutex<Heartbeats>,
+    (mut views, mut sent): (watch::Receiver<View>, View),
+) -> String {
+    let mut usage = session.usage.clone();
+    // Skip the sample from before this session, which may be old.
+    usage.mark_unchanged();
+    let mut capabilities = session.node.capabilities.clone();
+    let mut heartbeat = interval(HEARTBEAT);
+    // After a pause of the process, send one heartbeat instead of a burst.
+    heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let next = tokio::select! {
+            changed = views.changed() => match changed {
+                Ok(()) => {
+                    let view = views.borrow_and_update().clone();
+                    let frontends = changes(&sent, &view);
+                    sent = view;
+                    if frontends.is_empty() {
+                        continue;
+                    }
+                    Report::Observed(wire::FrontendsObserved { frontends })
+                }
+                Err(_) => return "the reconciler has ended".to_owned(),
+            },
+            Ok(()) = usage.changed() => {
+                let latest = usage.borrow_and_update().clone();
+                // Drop the sample if the queue is full. The values are counters, so the next sample
+                // covers it.
+                if let Ok(permit) = reports.try_reserve() {
+                    permit.send(report(Report::Usage(latest)));
+                }
+                continue;
+            }
+            Ok(()) = capabilities.changed() => {
+                let capabilities = capabilities.borrow_and_update().clone();
+                Report::Capabilities(wire::WorkerCapabilities { capabilities })
+            }
+            _ = heartbeat.tick() => {
+                let sequence = locked(beats).next(BootTime::now());
+                Report::Heartbeat(wire::WorkerHeartbeat { sequence })
+            }
+        };
+        match timeout(SEND_TIMEOUT, reports.send(report(next))).await {
+            Ok(Ok(())) => {}
+            Ok(Err(_)) => return "the connection is closed".to_owned(),
+            Err(_) => return "timed out sending a report".to_owned(),
+        }
+    }
+}

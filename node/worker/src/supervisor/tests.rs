@@ -1,9 +1,0 @@
-#![allow(clippy::unwrap_used)]
-
-pub(crate) mod fake;
-mod jobs;
-mod life;
-mod property;
-mod restart;
-mod steps;
-mod table;

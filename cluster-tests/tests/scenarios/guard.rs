@@ -31,7 +31,7 @@ const FAULTS: [(&str, u64, &str, bool); 6] = [
     ("crash", 25, "exited with status 70", false),
     ("errors", 0, "responses were server errors", false),
     ("errors", 8, "responses were server errors", true),
-    ("memory", 8, "ran out of memory", true),
+    ("memory", 8, "ran out of its memory limit", true),
 ];
 
 #[tokio::test(flavor = "multi_thread")]

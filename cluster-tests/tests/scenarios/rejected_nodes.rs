@@ -43,7 +43,7 @@ async fn copy_of_a_live_node(cluster: &Cluster, copy: &mut Node, original: usize
     copy.confirm_move().await?;
     copy.start().await?;
     let original = &cluster.nodes[original];
-    wait_for_refusal(cluster, copy, "another machine speaks as node").await?;
+    wait_for_refusal(cluster, copy, "another machine is connected as node").await?;
     let named = format!("node {}", original.name);
     wait::until("an event about the copy", async || {
         let events = cluster.api(0)?.events().await?;

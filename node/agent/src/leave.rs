@@ -47,7 +47,7 @@ pub(super) async fn leave(
     progress.report("stopping the processes of this node").await;
     // Ends the worker and the task that would restart the stopped processes.
     agent.node.send_replace(None);
-    agent.processes.end().await?;
+    agent.processes.stop_all().await?;
     stop_frontends(agent).await?;
     delete_data(&agent.paths, node.identity.log_epoch)?;
     progress.report("this machine has left the cluster").await;

@@ -35,7 +35,7 @@ use fleet_local::{
 use fleet_model::node::Role;
 use tokio::sync::{Mutex, watch};
 
-use self::{lock::Lock, processes::Tenants};
+use self::{lock::Lock, processes::ManagedProcesses};
 
 pub use self::stop::stop;
 
@@ -44,7 +44,7 @@ struct Agent {
     settings: Settings,
     paths: Paths,
     supervisor: fleet_supervisor::Client,
-    processes: Tenants,
+    processes: ManagedProcesses,
     alarms: Alarms,
     /// `None` while the node is not a cluster member.
     node: watch::Sender<Option<Arc<Node>>>,
@@ -81,7 +81,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
         None => None,
     };
     let agent = Arc::new(Agent {
-        processes: Tenants::new(supervisor.clone(), exe),
+        processes: ManagedProcesses::new(supervisor.clone(), exe),
         settings,
         paths,
         supervisor,
@@ -143,7 +143,7 @@ async fn run_node(agent: &Agent) -> anyhow::Result<()> {
         agent.refused.send_replace(None);
         tokio::select! {
             changed = identity.changed() => changed?,
-            ended = agent.processes.keep(&node, &agent.alarms) => ended?,
+            ended = agent.processes.keep_running(&node, &agent.alarms) => ended?,
             () = status::publish(&node, &agent.alarms) => {}
             () = trust::sync_with_cluster(&node, &agent.refused) => {}
             () = fleet_local::ssh::relay(&node) => {}

@@ -60,7 +60,7 @@ pub(super) async fn recover(agent: &Agent) -> Result<Recovered, MembershipError>
 }
 
 async fn start_new_epoch(agent: &Agent, node: &Arc<Node>) -> Result<Recovered, MembershipError> {
-    agent.processes.end_control().await?;
+    agent.processes.stop_control().await?;
     let log = {
         let node = node.clone();
         blocking(move || {

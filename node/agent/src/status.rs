@@ -22,22 +22,22 @@ pub(super) async fn publish(node: &Node, alarms: &Alarms) {
 /// Raises an alarm when the supervisor restarts the control process or the ingress. It restarts no
 /// other process.
 pub(super) fn record(alarms: &Alarms, event: &ProcessEvent) {
-    let (EventKind::Restarting { pause }, Some(exit)) = (event.kind, &event.process.exit) else {
+    let (EventKind::Restarting, Some(exit)) = (event.kind, &event.process.exit) else {
         return;
     };
     let (kind, name) = match event.process.id.as_str() {
         "control" => (ProblemKind::ControlFailed, "control"),
         _ => (ProblemKind::IngressFailed, "ingress"),
     };
-    let cause = match exit.status {
-        _ if exit.oom_killed => Some("out of memory".to_owned()),
+    let cause = match exit.status() {
+        _ if exit.out_of_memory => None,
         // After SIGKILL, the last lines of output are unrelated to the cause.
         ExitStatus::Signal(libc::SIGKILL) => None,
-        _ => last_error(&exit.last_lines),
+        _ => last_error(&exit.output),
     };
     let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
-    let detail = format!("{name} process {}{cause}", exit.status);
-    alarms.raise_for(kind, detail, pause + STABLE_AFTER);
+    let detail = format!("{name} process {exit}{cause}");
+    alarms.raise_for(kind, detail, event.restart_in + STABLE_AFTER);
 }
 
 /// Returns the last error in a JSON log, or the last line of plain text, such as a panic message.

@@ -3,9 +3,9 @@
 
 use fleet_model::{
     State,
+    assignment::RegistryAccess,
     registry::{Login, Registry},
 };
-use fleet_proto::internal::RegistryAccess;
 
 use crate::context::Context;
 

@@ -5,13 +5,14 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use fleet_model::{
     Command, State,
+    assignment::FrontendStatus,
     command::Report,
     frontend::{Exit, Phase},
-    ids::{FrontendId, NodeId},
+    ids::NodeId,
 };
-use fleet_proto::internal::{FrontendObserved, frontend_observed};
 use fleet_raft::{MAX_PROPOSAL_BYTES, ProposeError};
 use fleet_wire::Wire as _;
 use tokio::sync::mpsc;
@@ -31,13 +32,14 @@ const MAX_TEXT_BYTES: usize = 4096;
 pub(super) async fn record(
     context: &Context,
     node: NodeId,
-    mut observations: mpsc::UnboundedReceiver<Vec<FrontendObserved>>,
+    mut observations: mpsc::UnboundedReceiver<Vec<Bytes>>,
 ) {
     while let Some(mut observed) = observations.recv().await {
         while let Ok(more) = observations.try_recv() {
             observed.extend(more);
         }
-        let mut pending = observed.into_iter().filter_map(report).collect();
+        let statuses = observed.iter().filter_map(|bytes| decode(node, bytes));
+        let mut pending = statuses.map(report).collect();
         while let Some(reports) = next_batch(&context.snapshot(), node, &mut pending) {
             commit(context, node, reports).await;
         }
@@ -84,31 +86,26 @@ fn next_batch(state: &State, node: NodeId, pending: &mut VecDeque<Report>) -> Op
     (!batch.is_empty()).then_some(batch)
 }
 
-fn report(observed: FrontendObserved) -> Option<Report> {
-    let phase = match observed.phase() {
-        frontend_observed::Phase::Unspecified => return None,
-        frontend_observed::Phase::Assigned => Phase::Assigned,
-        frontend_observed::Phase::Fetching => Phase::Fetching,
-        frontend_observed::Phase::Starting => Phase::Starting,
-        frontend_observed::Phase::Healthy => Phase::Healthy,
-        frontend_observed::Phase::Unhealthy => Phase::Unhealthy,
-        frontend_observed::Phase::Stopping => Phase::Stopping,
-        frontend_observed::Phase::Stopped => Phase::Stopped,
-        frontend_observed::Phase::Failed => Phase::Failed,
-    };
-    Some(Report {
-        frontend: FrontendId(observed.frontend_id),
-        phase,
-        address: Some(observed.address).filter(|address| !address.is_empty()),
-        pid: Some(observed.pid).filter(|pid| *pid != 0),
-        reason: truncated(observed.reason),
-        exit: observed.exit.map(|exit| Exit {
-            code: exit.code,
-            signal: exit.signal,
-            out_of_memory: exit.out_of_memory,
-            output: exit.last_lines.into_iter().map(truncated).collect(),
+/// Skips an invalid status, so that it does not affect the other frontends.
+fn decode(node: NodeId, bytes: &[u8]) -> Option<FrontendStatus> {
+    FrontendStatus::decode(bytes)
+        .inspect_err(|error| tracing::warn!(%error, %node, "ignored an invalid frontend status"))
+        .ok()
+        .filter(|status| status.phase != Phase::Lost)
+}
+
+fn report(status: FrontendStatus) -> Report {
+    Report {
+        frontend: status.id,
+        phase: status.phase,
+        address: Some(status.address).filter(|address| !address.is_empty()),
+        pid: status.pid,
+        reason: truncated(status.reason),
+        exit: status.exit.map(|exit| Exit {
+            output: exit.output.into_iter().map(truncated).collect(),
+            ..exit
         }),
-    })
+    }
 }
 
 fn truncated(mut text: String) -> String {
@@ -123,19 +120,21 @@ fn truncated(mut text: String) -> String {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use fleet_proto::internal::FrontendExit;
+    use fleet_model::ids::FrontendId;
 
     use super::*;
     use crate::{assignments::tests::state, codec};
 
     const NODE: NodeId = NodeId(1);
 
-    fn observed(phase: frontend_observed::Phase) -> FrontendObserved {
-        FrontendObserved {
-            frontend_id: 1,
-            phase: phase.into(),
-            ..FrontendObserved::default()
-        }
+    fn status(phase: Phase) -> FrontendStatus {
+        FrontendStatus::new(FrontendId(1), phase)
+    }
+
+    #[test]
+    fn a_worker_cannot_report_a_frontend_as_lost() {
+        assert!(decode(NODE, &status(Phase::Failed).encode()).is_some());
+        assert!(decode(NODE, &status(Phase::Lost).encode()).is_none());
     }
 
     #[test]
@@ -143,16 +142,18 @@ mod tests {
         let state = state("web");
         for (count, characters, lines) in [(100_000, 0, 0), (1000, 400, 20), (10, 200_000, 21)] {
             let text = "€".repeat(characters);
-            let failed = |pid| FrontendObserved {
-                pid,
+            let failed = |pid| FrontendStatus {
+                pid: Some(pid),
                 reason: text.clone(),
-                exit: Some(FrontendExit {
-                    last_lines: vec![text.clone(); lines],
-                    ..FrontendExit::default()
+                exit: Some(Exit {
+                    code: None,
+                    signal: None,
+                    out_of_memory: false,
+                    output: vec![text.clone(); lines],
                 }),
-                ..observed(frontend_observed::Phase::Failed)
+                ..status(Phase::Failed)
             };
-            let mut pending = (1..=count).map(failed).filter_map(report).collect();
+            let mut pending = (1..=count).map(failed).map(report).collect();
             let mut pids = Vec::new();
             while let Some(reports) = next_batch(&state, NODE, &mut pending) {
                 pids.extend(reports.iter().filter_map(|report| report.pid));
@@ -169,13 +170,13 @@ mod tests {
 
     #[test]
     fn a_recovery_in_the_same_batch_as_the_failed_check_is_kept() {
-        use frontend_observed::Phase::{Healthy, Unhealthy};
+        use Phase::{Healthy, Unhealthy};
         let mut state = state("web");
         let mut frontend = state.frontends[&FrontendId(1)].clone();
         frontend.observed.phase = Phase::Healthy;
         frontend.observed.served = true;
         state.put_frontend(frontend);
-        let reports = [Healthy, Unhealthy, Healthy].map(|phase| report(observed(phase)).unwrap());
+        let reports = [Healthy, Unhealthy, Healthy].map(|phase| report(status(phase)));
         let batch = next_batch(&state, NODE, &mut reports.clone().into());
         assert_eq!(batch.unwrap(), reports[1..]);
     }

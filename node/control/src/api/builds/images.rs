@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use fleet_blobs::image;
 use fleet_model::{
     Rejection, State,
     build::Build,
@@ -27,7 +26,7 @@ pub(super) fn options(wire: Option<v1::BuildOptions>) -> Result<BuildOptions, St
             (Some(ImageSource::Registry { reference }), None)
         }
         Some(build_options::Image::Uploaded(v1::UploadedImage { name, config })) => {
-            let image = image::from_config(&config, None)
+            let image = fleet_images::image_from_config(&config, None)
                 .map_err(|error| invalid(format!("{name}: {error}"), "export the image again"))?;
             (Some(ImageSource::Upload { name }), Some(image))
         }

@@ -41,7 +41,7 @@ pub struct Schedule {
     /// The number of backups that each node keeps.
     #[wire(2)]
     pub keep: u32,
-    /// Where the leader writes them; `None`: `backups` in its data directory.
+    /// The directory on the leader. The default is `backups` in its data directory.
     #[wire(3)]
     pub directory: Option<String>,
 }

@@ -141,8 +141,8 @@ impl Issued {
     /// Whether the last ninth of its lifetime has begun (10 days of 90).
     #[must_use]
     pub fn expires_soon(&self, now: Time) -> bool {
-        let life = self.ends().since(self.begins);
-        self.ends().since(now).0 <= life.0 / 9
+        let lifetime = self.ends().since(self.begins);
+        self.ends().since(now).0 <= lifetime.0 / 9
     }
 
     /// Whether it is valid for `host`. A `*` matches one label.

@@ -46,7 +46,7 @@ pub struct JobSpec {
     pub environment: EnvironmentKey,
     #[wire(2)]
     pub service: ServiceName,
-    /// A line is run like the command of a service. For words, see [`JobOptions::expand`].
+    /// A shell line runs like the command of a service. For a list, see [`JobOptions::expand`].
     #[wire(3)]
     pub command: Run,
     #[wire(flatten)]

@@ -236,3 +236,31 @@ impl Node {
         Some(self.returned_at?.plus(Millis(hold).min(MAX_QUARANTINE)))
     }
 }
+
+#[cfg(test)]
+impl Node {
+    /// Returns a ready node `n<id>` with all roles.
+    pub(crate) fn for_test(id: u64, labels: &[(&str, &str)]) -> Self {
+        let label = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+        Self {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            address: format!("n{id}:7400"),
+            roles: Role::ALL.into(),
+            labels: labels.iter().map(label).collect(),
+            architecture: String::new(),
+            joined: Time::default(),
+            lease: Lease::Ready,
+            lease_since: Time::default(),
+            draining: false,
+            drain_until: None,
+            leaving: false,
+            vote: Vote::Automatic,
+            unreachable_since: None,
+            flap_count: 0,
+            returned_at: None,
+            facts: None,
+            revision: 0,
+        }
+    }
+}

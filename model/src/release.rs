@@ -20,7 +20,7 @@ pub fn differing<'a>(a: &'a Variables, b: &'a Variables) -> impl Iterator<Item =
     changed.map(|(name, _)| name).chain(added)
 }
 
-/// A build with the variables of an environment. These two never change.
+/// A build with the variables of an environment. Both are immutable.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Release {
     #[wire(1)]

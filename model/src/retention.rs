@@ -14,7 +14,7 @@ use crate::{
     ids::{AppName, BuildId},
 };
 
-/// The most builds without a release that are kept per app.
+/// The maximum number of builds without a release that are kept per app.
 pub const KEPT_BUILDS: usize = 20;
 
 /// Follows the state to learn which builds have lost their last release.

@@ -51,7 +51,7 @@ fn choose(key: &str, name: &str) -> Change {
     }
 }
 
-fn admitted(checked: &Checked, key: &str) -> Option<Vec<String>> {
+fn allowed(checked: &Checked, key: &str) -> Option<Vec<String>> {
     let routes = route::environment(&checked.state, &environment(key)).unwrap();
     let texts = |networks: Vec<Network>| networks.iter().map(ToString::to_string).collect();
     routes.allowed_networks.map(texts)
@@ -114,8 +114,8 @@ fn whitelist_names_and_rule_counts_are_validated() {
         (one_more.code, &*one_more.message),
         (Code::LimitReached, "whitelist office has 50 rules")
     );
-    let everybody = change(&mut checked, allow(ALLOW_ALL, "192.0.2.7")).unwrap_err();
-    assert_eq!(&*everybody.message, "whitelist allow-all is read-only");
+    let builtin = change(&mut checked, allow(ALLOW_ALL, "192.0.2.7")).unwrap_err();
+    assert_eq!(&*builtin.message, "whitelist allow-all is read-only");
     let unknown = change(&mut checked, allow("ofice", "192.0.2.7")).unwrap_err();
     assert_eq!(
         (unknown.code, &*unknown.candidates),
@@ -130,10 +130,10 @@ fn a_whitelist_change_updates_only_the_routes_of_its_environments() {
         name: "office".into(),
     };
     change(&mut checked, create).unwrap();
-    assert_eq!(admitted(&checked, "shop/prod"), None);
+    assert_eq!(allowed(&checked, "shop/prod"), None);
     change(&mut checked, choose("shop/prod", "office")).unwrap();
     assert_eq!(
-        admitted(&checked, "shop/prod"),
+        allowed(&checked, "shop/prod"),
         Some(Vec::new()),
         "an empty whitelist denies all clients"
     );
@@ -141,13 +141,13 @@ fn a_whitelist_change_updates_only_the_routes_of_its_environments() {
     change(&mut checked, allow("office", "2001:db8::/32")).unwrap();
     change(&mut checked, allow("office", "10.0.0.0/8")).unwrap();
     let expected = ["10.0.0.0/8", "2001:db8::/32"].map(str::to_owned).to_vec();
-    assert_eq!(admitted(&checked, "shop/prod"), Some(expected));
+    assert_eq!(allowed(&checked, "shop/prod"), Some(expected));
     let after = &checked.state.route_changes;
     let (prod, staging) = (environment("shop/prod"), environment("shop/staging"));
     assert!(after[&prod] > before[&prod]);
     assert_eq!(after[&staging], before[&staging]);
     change(&mut checked, choose("shop/prod", ALLOW_ALL)).unwrap();
-    assert_eq!(admitted(&checked, "shop/prod"), None);
+    assert_eq!(allowed(&checked, "shop/prod"), None);
 }
 
 #[test]
@@ -159,21 +159,21 @@ fn limits_change_one_by_one_and_have_bounds() {
         address,
         body: None,
     };
-    let nothing = LimitChange::default();
+    let unchanged = LimitChange::default();
     let rate = |per_second, burst| LimitChange {
         rate: Some(Rate { per_second, burst }),
-        ..nothing
+        ..unchanged
     };
-    let in_flight = |most| LimitChange {
-        in_flight: Some(most),
-        ..nothing
+    let in_flight = |max| LimitChange {
+        in_flight: Some(max),
+        ..unchanged
     };
     let of = |checked: &Checked| {
         let routes = route::environment(&checked.state, &environment("shop/prod"));
         routes.unwrap().requests
     };
     change(&mut checked, limit(in_flight(7), rate(5, 20))).unwrap();
-    change(&mut checked, limit(rate(50, 50), nothing)).unwrap();
+    change(&mut checked, limit(rate(50, 50), unchanged)).unwrap();
     let expected = RequestLimits {
         all: Limit {
             in_flight: Some(7),
@@ -198,12 +198,12 @@ fn limits_change_one_by_one_and_have_bounds() {
         rate(1, MAX_LIMIT + 1),
         rate(1, 0),
     ] {
-        let refused = change(&mut checked, limit(bad, nothing)).unwrap_err();
+        let refused = change(&mut checked, limit(bad, unchanged)).unwrap_err();
         assert_eq!(refused.code, Code::InvalidValue, "{bad:?}");
         assert_eq!(of(&checked), expected);
     }
     change(&mut checked, limit(in_flight(0), rate(0, 0))).unwrap();
-    change(&mut checked, limit(rate(0, 0), nothing)).unwrap();
+    change(&mut checked, limit(rate(0, 0), unchanged)).unwrap();
     assert_eq!(of(&checked), RequestLimits::default());
     let events: Vec<_> = checked.state.events.values().rev().take(3).collect();
     assert_eq!(

@@ -150,8 +150,8 @@ fn the_backoff_increases_with_each_failure() {
         delays.push(fixture.now.since(begun).0);
     }
     for (at, delay) in delays.iter().enumerate() {
-        let least = RETRY_DELAYS[at.min(RETRY_DELAYS.len() - 1)].0;
-        assert!((least..=least * 5 / 4).contains(delay), "{delays:?}");
+        let base = RETRY_DELAYS[at.min(RETRY_DELAYS.len() - 1)].0;
+        assert!((base..=base * 5 / 4).contains(delay), "{delays:?}");
     }
     // A success resets the failures.
     fixture.settle();
@@ -418,15 +418,15 @@ fn the_self_signed_certificate_is_used_until_the_first_issuance() {
     };
     let choose = Command::Certificate(Box::new(choose));
     fixture.checked.commit(fixture.now, choose).unwrap();
-    let shown = |fixture: &Fixture| {
+    let served = |fixture: &Fixture| {
         let routes = route::environment(&fixture.checked.state, &environment("shop/prod"));
         let routes = routes.unwrap();
         (routes.certificate, routes.redirect)
     };
-    assert_eq!(shown(&fixture), (SELF_SIGNED.to_owned(), false));
+    assert_eq!(served(&fixture), (SELF_SIGNED.to_owned(), false));
     fixture.settle();
     fixture.complete("shop", 90);
-    assert_eq!(shown(&fixture), ("shop".to_owned(), true));
+    assert_eq!(served(&fixture), ("shop".to_owned(), true));
 }
 
 #[test]

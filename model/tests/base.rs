@@ -18,7 +18,7 @@ impl Shop {
         Self(Fleet::latest(2, &[("web", web())]))
     }
 
-    fn ask(&mut self, command: Command) -> Result<Detail, Rejection> {
+    fn submit(&mut self, command: Command) -> Result<Detail, Rejection> {
         let outcome = self.0.checked.commit(self.0.now, command)?;
         self.0.now = self.0.now.plus(fleet_model::time::Millis(1));
         Ok(outcome.detail)
@@ -34,7 +34,7 @@ impl Shop {
             Some((name, value)) => drop(variables.set.insert(name.into(), value.into())),
             None => drop(variables.unset.insert(change.into())),
         }
-        match self.ask(Command::SetVariables {
+        match self.submit(Command::SetVariables {
             environment: prod(),
             change: variables,
         })? {
@@ -48,7 +48,7 @@ impl Shop {
     }
 
     fn begin(&mut self, reference: Option<&str>) -> ReleaseId {
-        self.ask(Command::Promote {
+        self.submit(Command::Promote {
             environment: prod(),
             reference: reference.map(str::to_owned),
             force: false,
@@ -75,7 +75,7 @@ impl Shop {
     }
 
     fn rollback(&mut self) -> Result<Detail, Rejection> {
-        let detail = self.ask(Command::Rollback {
+        let detail = self.submit(Command::Rollback {
             environment: prod(),
             reference: None,
         })?;
@@ -215,7 +215,7 @@ fn code_that_was_unloaded_destroyed_or_failed_to_load_is_not_the_base() {
     shop.0.load("bbbb222", &[("web", web())]);
     shop.succeed();
     assert_eq!(shop.next(), "bbbb222 Z=1");
-    shop.ask(unload).unwrap();
+    shop.submit(unload).unwrap();
     assert_eq!(shop.next(), "aaaa111 Z=1");
 
     shop.0.load("cccc333", &[("web", web())]);
@@ -231,12 +231,15 @@ fn code_that_was_unloaded_destroyed_or_failed_to_load_is_not_the_base() {
         app: app("shop"),
         reference: name.to_owned(),
     };
-    shop.ask(destroy("dddd444")).unwrap();
+    shop.submit(destroy("dddd444")).unwrap();
     assert_eq!(shop.next(), "eeee555 A=1 Z=1");
 
     shop.0.build("eeee555", &[("web", web())]);
     assert_eq!(
-        shop.ask(destroy("eeee555")).unwrap_err().candidates.len(),
+        shop.submit(destroy("eeee555"))
+            .unwrap_err()
+            .candidates
+            .len(),
         2
     );
 }

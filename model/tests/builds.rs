@@ -71,12 +71,12 @@ impl Shop {
     /// waiting.
     fn settle(&mut self) -> Vec<String> {
         let nodes = self.checked.state.nodes.keys().copied();
-        let heard = nodes.map(|node| match self.silent.contains(&node) {
+        let heartbeats = nodes.map(|node| match self.silent.contains(&node) {
             true => (node, Time(1_000)),
             false => (node, self.now),
         });
         let observations = Observations {
-            workers: heard.collect(),
+            workers: heartbeats.collect(),
             ..Observations::default()
         };
         let planned = self.checked.settle(&observations, self.now);

@@ -102,7 +102,7 @@ fn a_rollback_waits_for_frontends_that_stop_slowly() {
     while !matches!(fleet.phase(), Phase::Guarding { .. }) {
         fleet.advance(1);
     }
-    go_back_slowly(&mut fleet, "job", 1);
+    roll_back_slowly(&mut fleet, "job", 1);
 
     // Only the old frontends are slow here, and the second one is stopping.
     let full = |service: &mut Service| service.deployment.maximum = 100;
@@ -112,20 +112,20 @@ fn a_rollback_waits_for_frontends_that_stop_slowly() {
     while fleet.healthy("web").iter().all(|f| old.contains(&f.id)) {
         fleet.advance(1);
     }
-    go_back_slowly(&mut fleet, "web", 3);
+    roll_back_slowly(&mut fleet, "web", 3);
 }
 
 /// Cancels the rollout, and checks that there are never more than `count` frontends and finally
 /// exactly that many.
-fn go_back_slowly(fleet: &mut Fleet, service: &str, count: usize) {
+fn roll_back_slowly(fleet: &mut Fleet, service: &str, count: usize) {
     fleet.slow_stops = true;
     fleet.commit(Command::CancelRollout {
         environment: prod(),
     });
     for _ in 0..890 {
         fleet.advance(1);
-        let there = fleet.spread(service);
-        assert!(there.iter().sum::<usize>() <= count, "{there:?}");
+        let counts = fleet.spread(service);
+        assert!(counts.iter().sum::<usize>() <= count, "{counts:?}");
     }
     fleet.slow_stops = false;
     fleet.advance(60);

@@ -22,8 +22,8 @@ fn cluster() -> Checked {
         operator: digest(1),
     };
     change(&mut checked, 1000, found).unwrap();
-    let founder = Command::RegisterNode(registration(1, Some(1)));
-    checked.commit(Time(1000), founder).unwrap();
+    let first_node = Command::RegisterNode(registration(1, Some(1)));
+    checked.commit(Time(1000), first_node).unwrap();
     checked
 }
 
@@ -118,8 +118,8 @@ fn a_token_is_for_its_roles_and_a_refused_join_does_not_spend_it() {
     assert!(refused.message.contains("not for control"), "{refused}");
     change(&mut checked, 1000, token("b", &Role::ALL, 1, 500)).unwrap();
     // The name is taken.
-    let twin = change(&mut checked, 1000, join(1, "b", 7));
-    assert_eq!(code(twin), Some(Code::AlreadyExists));
+    let duplicate = change(&mut checked, 1000, join(1, "b", 7));
+    assert_eq!(code(duplicate), Some(Code::AlreadyExists));
     change(&mut checked, 1000, join(2, "b", 7)).unwrap();
 }
 
@@ -136,9 +136,17 @@ fn a_repeated_request_joins_once_and_keeps_the_first_key() {
     let again = Command::Trust(Box::new(other));
     let repeated = checked.request(Time(1000), Some("join-1"), again).unwrap();
     assert_eq!(answer, repeated);
-    let held: Vec<_> = checked.state.trust.node_certificates.values().collect();
-    assert!(held.iter().any(|held| held.key == digest(2)));
-    assert!(!held.iter().any(|held| held.key == digest(66)));
+    let certificate: Vec<_> = checked.state.trust.node_certificates.values().collect();
+    assert!(
+        certificate
+            .iter()
+            .any(|certificate| certificate.key == digest(2))
+    );
+    assert!(
+        !certificate
+            .iter()
+            .any(|certificate| certificate.key == digest(66))
+    );
 }
 
 #[test]
@@ -157,8 +165,8 @@ fn invalid_tokens_are_rejected_and_expired_ones_are_removed() {
         );
     }
     change(&mut checked, 1000, token("a", &Role::ALL, 1, 500)).unwrap();
-    let twin = change(&mut checked, 1000, token("a", &Role::ALL, 1, 500));
-    assert_eq!(code(twin), Some(Code::AlreadyExists));
+    let duplicate = change(&mut checked, 1000, token("a", &Role::ALL, 1, 500));
+    assert_eq!(code(duplicate), Some(Code::AlreadyExists));
     let later = 1501 + TOKEN_RETENTION.0;
     change(&mut checked, later, token("b", &Role::ALL, 1, 500)).unwrap();
     let listed: Vec<_> = checked.state.trust.tokens.keys().map(|id| &**id).collect();
@@ -191,12 +199,12 @@ fn three() -> (Checked, Vec<NodeId>) {
     for number in [2, 3] {
         change(&mut checked, 1000, join(number, "a", 7)).unwrap();
     }
-    let founder = TrustChange::Issue {
+    let first_node = TrustChange::Issue {
         node: NodeId(1),
         key: digest(1),
         expires: Time(90),
     };
-    change(&mut checked, 1000, founder).unwrap();
+    change(&mut checked, 1000, first_node).unwrap();
     let nodes: Vec<NodeId> = checked.state.nodes.keys().copied().collect();
     for node in &nodes {
         confirm(&mut checked, *node, 1, &[1]);
@@ -204,11 +212,11 @@ fn three() -> (Checked, Vec<NodeId>) {
     (checked, nodes)
 }
 
-fn confirm(checked: &mut Checked, node: NodeId, shown: u64, believes: &[u64]) {
+fn confirm(checked: &mut Checked, node: NodeId, issuer: u64, trusted: &[u64]) {
     let confirm = TrustChange::Confirm {
         node,
-        issuer: shown,
-        trusted_authorities: believes.iter().copied().collect(),
+        issuer,
+        trusted_authorities: trusted.iter().copied().collect(),
     };
     change(checked, 1000, confirm).unwrap();
 }

@@ -35,9 +35,11 @@ impl RenewalWindow {
     /// A time in the window that is the same on every node. A wrong window cannot let the certificate expire.
     pub(super) fn renewal(self, certificate: &Certificate, issued: &Issued) -> Time {
         let offset = jitter_within(&certificate.name, issued.begins, self.end.since(self.start));
-        let life = issued.ends().since(issued.begins);
-        let latest = issued.ends().minus(Millis(life.0 / 9));
-        let earliest = certificate.uploaded.plus(MIN_AGE.min(Millis(life.0 / 24)));
+        let lifetime = issued.ends().since(issued.begins);
+        let latest = issued.ends().minus(Millis(lifetime.0 / 9));
+        let earliest = certificate
+            .uploaded
+            .plus(MIN_AGE.min(Millis(lifetime.0 / 24)));
         self.start.plus(offset).min(latest).max(earliest)
     }
 }

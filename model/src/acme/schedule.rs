@@ -15,9 +15,9 @@ use crate::{
 #[must_use]
 pub fn renewal(name: &str, issued: &Issued, stored: Time) -> Time {
     let ends = issued.ends();
-    let life = ends.since(issued.begins);
-    let two_thirds = Millis(life.0 / 3 * 2);
-    let jitter = jitter_within(name, issued.begins, Millis(life.0 / 24));
+    let lifetime = ends.since(issued.begins);
+    let two_thirds = Millis(lifetime.0 / 3 * 2);
+    let jitter = jitter_within(name, issued.begins, Millis(lifetime.0 / 24));
     let regular = issued.begins.plus(two_thirds).plus(jitter);
     regular.max(stored.plus(Millis(ends.since(stored).0 / 2)))
 }

@@ -64,7 +64,7 @@ fn rebase(state: &mut State, environment: &Environment, old: &Release, new: &Rel
         return;
     };
     let build_index = |release: &Release| release.build.as_ref().map(BuildId::index);
-    // Later changes were made on top of it, and may undo some of its own.
+    // If `newest` descends from `new`, it already includes or overrides the changes of `new`.
     let is_ancestor = (old.id.index()..=newest.id.index()).contains(&new.id.index())
         && build_index(newest) >= build_index(new)
         && new.activated.is_none()
@@ -99,7 +99,7 @@ pub(super) fn discard(state: &mut State, id: &ReleaseId, outcome: Outcome) {
     let Some(environment) = state.environments.get(&bad.environment) else {
         return;
     };
-    // Before the first good release, a fix must apply to the only code there is.
+    // Without a good release, keep the failed code as the base so that a variable can fix it.
     let (Some(good), Some(newest)) = (running(state, environment), newest(state, environment))
     else {
         return;

@@ -124,7 +124,7 @@ fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
     // The node may have been lost since the plan. It would not be marked as lost again, so the slot
     // would be blocked permanently.
     let admits = placement::admits(state, &placement.loaded, &placement.service, placement.node);
-    let held = state
+    let occupied = state
         .group(&placement.loaded, &placement.service)
         .into_iter()
         .flat_map(|group| group.in_slot(placement.slot))
@@ -132,7 +132,7 @@ fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
         .any(|frontend| frontend.holds_slot() && !being_replaced(frontend));
     let blocked =
         placement::singleton_is_live(state, &placement.loaded, &placement.service, placement.slot);
-    if !fresh || !in_range || held || blocked || !admits {
+    if !fresh || !in_range || occupied || blocked || !admits {
         return None;
     }
     let slot = loaded

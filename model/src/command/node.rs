@@ -166,8 +166,8 @@ pub(super) fn mark(
             super::frontend::lose(state, frontend, &name);
         }
     }
-    let held = state.nodes.get(&id).and_then(Node::quarantined_until);
-    let message = match (to, held.filter(|until| *until > now)) {
+    let quarantine = state.nodes.get(&id).and_then(Node::quarantined_until);
+    let message = match (to, quarantine.filter(|until| *until > now)) {
         (Lease::New, _) => format!("node {name} is new"),
         (Lease::Ready, Some(until)) if from == Lease::Lost => format!(
             "node {name} is ready; it was lost again and again, and gets nothing new for {}",

@@ -233,8 +233,8 @@ fn retarget(
                 format!("a {name} target of {value} is not within 1 to {max}"),
             ));
         }
-        let spell = |value: Option<u32>| value.map_or("none".to_owned(), |v| v.to_string());
-        parts.push(format!("{name} {} -> {}", spell(*value), spell(change)));
+        let show = |value: Option<u32>| value.map_or("none".to_owned(), |v| v.to_string());
+        parts.push(format!("{name} {} -> {}", show(*value), show(change)));
         *value = change;
     }
     let left = [

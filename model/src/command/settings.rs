@@ -121,12 +121,12 @@ fn autoscaled_part(
     let of = |counts: &OrdMap<ServiceName, u32>, service: &ServiceName| {
         counts.get(service).copied().unwrap_or(0)
     };
-    let rest = |(service, autoscaled): (&ServiceName, &u32)| {
+    let remaining = |(service, autoscaled): (&ServiceName, &u32)| {
         let began = of(before, service).saturating_sub(*autoscaled);
-        let rest = of(after, service).saturating_sub(began).min(*autoscaled);
-        (service.clone(), rest)
+        let remaining = of(after, service).saturating_sub(began).min(*autoscaled);
+        (service.clone(), remaining)
     };
-    autoscaled.iter().map(rest).collect()
+    autoscaled.iter().map(remaining).collect()
 }
 
 fn clamped(

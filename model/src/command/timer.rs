@@ -211,7 +211,7 @@ fn nodes(
         return Ok((0..count).map(|_| None).collect());
     }
     let service = &timer.spec.service;
-    // Of any release: during a deploy, the active one may have no frontend left.
+    // Use all releases: during a deploy, the active one may have no frontend left.
     let nodes: BTreeSet<NodeId> = state
         .loaded_in(key)
         .flat_map(|(loaded, _)| state.frontends_of(loaded))

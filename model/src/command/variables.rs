@@ -66,7 +66,7 @@ pub(super) fn set(
     let active = &reference::environment(state, key)?.active;
     let forked_inactive = base.filter(|id| active.as_ref() != Some(id));
     let release = release::make(state, key, build, after, description.clone(), actor);
-    // Names only: values are secrets.
+    // The event has only the names, because the values may be secrets.
     state.record(
         Kind::Release,
         actor,

@@ -13,7 +13,7 @@ use crate::{
 /// the error of NTP and the duration of a commit, and well below the leases.
 pub const TOLERANCE: Millis = Millis::seconds(2);
 
-/// What the leader must do before it plans. [`Load::restart`] follows either.
+/// What the leader must do before it plans. [`Observations::restart`] follows either.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Adjustment {
     /// Set its own cluster time forward, without a log entry.

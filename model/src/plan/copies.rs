@@ -96,8 +96,8 @@ impl MissingCopies {
 /// Returns the blobs that the state lists for `node`. Its disk may have lost some.
 #[must_use]
 pub fn stored_on(state: &State, node: NodeId) -> BTreeSet<Digest> {
-    let held = needed(state).filter(|(_, replicas)| replicas.contains(&node));
-    held.map(|(digest, _)| digest.clone()).collect()
+    let stored = needed(state).filter(|(_, replicas)| replicas.contains(&node));
+    stored.map(|(digest, _)| digest.clone()).collect()
 }
 
 /// Returns the builds with a blob whose only replica is `node`.
@@ -139,8 +139,8 @@ pub fn known<'a>(state: &'a State, digest: &Digest) -> Option<(u64, &'a OrdSet<N
 #[must_use]
 pub fn layers(state: &State) -> BTreeMap<&Digest, &Blob> {
     let all = state.builds.values().flat_map(|build| &build.layers);
-    let held = all.filter(|layer| !layer.replicas.is_empty());
-    held.map(|layer| (&layer.digest, layer)).collect()
+    let stored = all.filter(|layer| !layer.replicas.is_empty());
+    stored.map(|layer| (&layer.digest, layer)).collect()
 }
 
 /// The [`layers`] that `node` can obtain: `on_disk` finds them, or another reachable node holds them.

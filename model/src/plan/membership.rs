@@ -97,7 +97,7 @@ pub fn next(state: &State, membership: &Membership) -> Option<Change> {
 /// as reachable again.
 #[must_use]
 pub fn reachability_changes(state: &State, membership: &Membership) -> Vec<Command> {
-    let verdict = |node: &Node| {
+    let change_of = |node: &Node| {
         let silence = membership.silent.get(&node.id)?;
         let unreachable = if node.unreachable_since.is_some() {
             *silence >= RESPONSE_TIMEOUT
@@ -111,7 +111,10 @@ pub fn reachability_changes(state: &State, membership: &Membership) -> Vec<Comma
     };
     let voting =
         |node: &&Node| membership.voters.contains(&node.id) || node.unreachable_since.is_some();
-    members(state).filter(voting).filter_map(verdict).collect()
+    members(state)
+        .filter(voting)
+        .filter_map(change_of)
+        .collect()
 }
 
 /// The command that records the address that a node reports, if it has changed.

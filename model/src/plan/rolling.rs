@@ -110,12 +110,12 @@ pub fn capacity(state: &State, rollout: &Rollout, service: &ServiceName) -> u32 
         return u32::MAX;
     };
     let live = |side: &Side<'_>| side.tally(state, service).live;
-    let most = match direction.to.target(service) {
+    let maximum = match direction.to.target(service) {
         // The service exists only in the old release, so no maximum applies.
         0 => return u32::MAX,
         _ => direction.maximum(service),
     };
-    most.saturating_sub(live(&direction.from) + live(&direction.to))
+    maximum.saturating_sub(live(&direction.from) + live(&direction.to))
 }
 
 /// Returns the healthy and desired counts of the release that is taking over.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::{BATCH, Draft, Observations, ingress::Ingresses};
 #[cfg(doc)]
-use crate::scaling::Past;
+use crate::scaling::ScalingHistory;
 use crate::{
     State,
     command::{Command, Rescale},

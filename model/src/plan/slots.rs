@@ -59,11 +59,11 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
                 reconciler.reconcile(service, draft)
             };
             if let Some(rollout) = rollout {
-                let begun = draft.placements.iter().filter(|placement| {
+                let planned = draft.placements.iter().filter(|placement| {
                     placement.loaded.environment == key.environment && placement.service == *service
                 });
                 let capacity = rolling::capacity(state, rollout, service) as usize;
-                missing.truncate(capacity.saturating_sub(begun.count()));
+                missing.truncate(capacity.saturating_sub(planned.count()));
             }
             if let Some(throttle) = &mut throttle {
                 throttle.limit(&mut missing);
@@ -110,7 +110,7 @@ impl Reconciler<'_> {
     }
 
     /// Returns the frontends in a slot that should run.
-    fn held(&self, group: &Group, slot: u32) -> Vec<&Frontend> {
+    fn occupants(&self, group: &Group, slot: u32) -> Vec<&Frontend> {
         self.state.frontends_in(group, slot).collect()
     }
 
@@ -118,8 +118,8 @@ impl Reconciler<'_> {
     fn moving(&self, service: &ServiceName) -> Option<u32> {
         let moving = self.state.balance.moving?;
         let frontend = self.state.frontends.get(&moving)?;
-        let ours = frontend.loaded == *self.key && frontend.service == *service;
-        (ours && self.state.is_moving(frontend)).then_some(frontend.slot)
+        let of_service = frontend.loaded == *self.key && frontend.service == *service;
+        (of_service && self.state.is_moving(frontend)).then_some(frontend.slot)
     }
 
     /// Returns the slots with a frontend on a draining node.
@@ -150,21 +150,22 @@ impl Reconciler<'_> {
         let kind = self.loaded.manifest.services.get(service);
         let (singleton, agent) = kind.map_or((false, false), |s| (s.singleton, s.agent));
         if agent {
-            let being_replaced = draining::agents(self, service, draft);
-            surplus = Surplus::of(group, wanted + being_replaced);
+            let on_draining_nodes = draining::agents(self, service, draft);
+            surplus = Surplus::of(group, wanted + on_draining_nodes);
         } else {
             slots.extend(self.on_drained_nodes(service));
         }
         for slot in slots.into_iter().filter(|slot| *slot <= wanted) {
-            let held = self.held(group, slot);
+            let occupants = self.occupants(group, slot);
             let restarting = turn.filter(|turn| turn.slot == slot);
             if let Some(turn) = restarting.filter(|turn| turn.stop_first) {
-                turn.dismiss(&held, draft);
+                turn.dismiss(&occupants, draft);
                 continue;
             }
-            let alone = singleton && draining::one_at_a_time(self, service, slot, &held, draft);
-            if reconcile_slot(self, &held, restarting, &mut surplus, draft)
-                && !alone
+            let must_wait =
+                singleton && draining::one_at_a_time(self, service, slot, &occupants, draft);
+            if reconcile_slot(self, &occupants, restarting, &mut surplus, draft)
+                && !must_wait
                 && backoff_ended(self.key, self.loaded, service, slot, draft)
             {
                 missing.push(slot);
@@ -174,7 +175,7 @@ impl Reconciler<'_> {
         // substitutes for an empty slot, which then gets no new frontend.
         let mut substitutes = 0;
         for slot in group.beyond(wanted).rev() {
-            for frontend in self.held(group, slot).into_iter().rev() {
+            for frontend in self.occupants(group, slot).into_iter().rev() {
                 if surplus.allows(frontend, || 0) {
                     leave(frontend, "the count shrank", draft);
                 } else if self.may_stay(service, frontend) {
@@ -203,9 +204,9 @@ impl Reconciler<'_> {
             let history = self.loaded.slots.get(&(service.clone(), slot));
             history.is_some_and(|history| history.failures >= START_ATTEMPTS)
         };
-        let stuck_slots = |slot: &u32| {
+        let is_stuck = |slot: &u32| {
             let best = self
-                .held(group, *slot)
+                .occupants(group, *slot)
                 .iter()
                 .map(|f| f.observed.phase)
                 .min();
@@ -219,7 +220,7 @@ impl Reconciler<'_> {
             .unsettled()
             .take_while(|slot| *slot <= self.wanted(service));
         let slots = unsettled.chain(group.vacant(self.wanted(service)));
-        slots.filter(stuck_slots).count() as u32
+        slots.filter(is_stuck).count() as u32
     }
 
     fn may_stay(&self, service: &ServiceName, frontend: &Frontend) -> bool {
@@ -270,7 +271,7 @@ impl Surplus {
 /// Reconciles one slot and returns whether it needs a new frontend.
 fn reconcile_slot(
     reconciler: &Reconciler<'_>,
-    held: &[&Frontend],
+    occupants: &[&Frontend],
     restarting: Option<restart::Turn>,
     surplus: &mut Surplus,
     draft: &mut Draft,
@@ -297,7 +298,7 @@ fn reconcile_slot(
     };
     // Keep the best frontend. In order of priority: healthy, not being replaced, not unhealthy,
     // newest.
-    let best = held
+    let best = occupants
         .iter()
         .filter(|f| f.holds_slot())
         .max_by_key(|f| {
@@ -309,7 +310,7 @@ fn reconcile_slot(
             )
         })
         .copied();
-    for frontend in held.iter().copied() {
+    for frontend in occupants.iter().copied() {
         match frontend.observed.phase {
             phase if phase.has_ended() => forget(frontend, draft),
             Phase::Unhealthy if recycling => {
@@ -326,7 +327,12 @@ fn reconcile_slot(
     match best {
         None => true,
         Some(b) if b.observed.phase == Phase::Unhealthy && recycling => true,
-        Some(b) => being_replaced(b) && !held.iter().any(|f| f.holds_slot() && !being_replaced(f)),
+        Some(b) => {
+            being_replaced(b)
+                && !occupants
+                    .iter()
+                    .any(|f| f.holds_slot() && !being_replaced(f))
+        }
     }
 }
 

@@ -28,13 +28,14 @@ pub(crate) fn services(
         .collect()
 }
 
-/// The counts that the outgoing release keeps if there is room.
+/// The counts that the outgoing release keeps if the bounds allow it.
 pub(super) fn counts(roll: &Roll) -> OrdMap<ServiceName, u32> {
     let count = |name: &ServiceName| Some((name.clone(), *roll.outgoing.get(name)?));
     roll.standby.keys().filter_map(count).collect()
 }
 
-/// How many frontends of the incoming release wait for CPU or memory. As many on standby must stop.
+/// How many frontends of the incoming release wait for CPU or memory. The same number
+/// on standby must stop.
 pub(super) fn displaced(state: &State, rollout: &Rollout) -> u32 {
     let Some((key, loaded)) = loaded(state, rollout.incoming_key()) else {
         return 0;

@@ -1,4 +1,4 @@
-//! Which timers are due.
+//! Fires the timers that are due.
 
 use super::{Draft, Observations};
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
 };
 
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
-    // Until then, a job may have ended without a new leader knowing it.
+    // Until then, a new leader may lack the report that a job has ended.
     let informed = observations.since.plus(LOST_AFTER);
     for key in state.timers.keys() {
         for timer in timer::active(state, key) {

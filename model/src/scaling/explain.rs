@@ -125,8 +125,8 @@ pub fn explain(
 
 fn measures(signals: &ServiceSignals, size: Size, ready: u32, now: Time) -> Vec<Measure> {
     let of = |window: Millis| {
-        let flow = signals.over(window, now);
-        move |signal: Signal| mean(signal, &flow, size, window, ready)
+        let totals = signals.over(window, now);
+        move |signal: Signal| mean(signal, &totals, size, window, ready)
     };
     let (fast, slow) = (of(Target::FAST_WINDOW), of(Target::SLOW_WINDOW));
     Signal::ALL
@@ -143,34 +143,34 @@ fn measures(signals: &ServiceSignals, size: Size, ready: u32, now: Time) -> Vec<
 
 /// Returns the mean per ready frontend, in thousandths of the signal's unit; `None` if the signal
 /// does not apply.
-fn mean(signal: Signal, flow: &Totals, size: Size, window: Millis, ready: u32) -> Option<u64> {
+fn mean(signal: Signal, totals: &Totals, size: Size, window: Millis, ready: u32) -> Option<u64> {
     let (amount, times, divided) = match signal {
         Signal::Cpu => (
-            flow.cpu_usec,
+            totals.cpu_usec,
             100_000,
             u128::from(size.cpu_millicores.max(1)),
         ),
         Signal::Memory => {
             let request = size.memory_bytes?.div_ceil(1024).max(1);
-            (flow.memory_kib_ms, 100_000, u128::from(request))
+            (totals.memory_kib_ms, 100_000, u128::from(request))
         }
-        Signal::Requests => (flow.requests, 1_000_000, 1),
-        Signal::InFlight => (flow.in_flight_ms, 1000, 1),
+        Signal::Requests => (totals.requests, 1_000_000, 1),
+        Signal::InFlight => (totals.in_flight_ms, 1000, 1),
     };
     let time = u128::from(window.0.max(1)) * u128::from(ready.max(1));
     let value = u128::from(amount) * times / (divided * time);
     Some(u64::try_from(value).unwrap_or(u64::MAX))
 }
 
-fn point((at, flow): (Time, Totals)) -> Point {
+fn point((at, totals): (Time, Totals)) -> Point {
     const LENGTH_MS: u64 = 10_000;
     let second = |amount: u64| amount.saturating_mul(1000) / (LENGTH_MS / 1000);
     Point {
         at,
-        cpu_millicores: flow.cpu_usec / LENGTH_MS,
-        requests: second(flow.requests),
-        errors: second(flow.errors),
-        in_flight: flow.in_flight_ms.saturating_mul(1000) / LENGTH_MS,
-        frontends: flow.reported_ms.saturating_mul(1000) / LENGTH_MS,
+        cpu_millicores: totals.cpu_usec / LENGTH_MS,
+        requests: second(totals.requests),
+        errors: second(totals.errors),
+        in_flight: totals.in_flight_ms.saturating_mul(1000) / LENGTH_MS,
+        frontends: totals.reported_ms.saturating_mul(1000) / LENGTH_MS,
     }
 }

@@ -200,9 +200,9 @@ impl Signals {
             Some(before) => match between(&before, &sample) {
                 // CPU use during startup is not load. Counting it would start even more frontends.
                 Some((from, _)) if !before.ready => signals.mark_usage_reported(from),
-                Some((from, flow)) => {
+                Some((from, totals)) => {
                     signals.mark_usage_reported(from);
-                    signals.add(from, at, &flow);
+                    signals.add(from, at, &totals);
                 }
                 None => {
                     signals.mark_usage_missing(at);
@@ -250,7 +250,7 @@ impl Signals {
                 continue;
             };
             let signals = Arc::make_mut(&mut known.signals);
-            let flow = Totals {
+            let totals = Totals {
                 requests: report.requests,
                 errors: report
                     .server_errors
@@ -258,7 +258,7 @@ impl Signals {
                 in_flight_ms: report.in_flight.saturating_mul(elapsed),
                 ..Totals::default()
             };
-            signals.add(from, at, &flow);
+            signals.add(from, at, &totals);
             signals.add_latency(at, &report.latency);
             self.updated.insert(service);
         }
@@ -471,11 +471,11 @@ fn between(before: &Sample, after: &Sample) -> Option<(Time, Totals)> {
         return None;
     }
     let memory_kib = after.memory_bytes / 1024;
-    let flow = Totals {
+    let totals = Totals {
         reported_ms: elapsed.0,
         cpu_usec,
         memory_kib_ms: memory_kib.saturating_mul(elapsed.0),
         ..Totals::default()
     };
-    Some((Time(after.at.0.saturating_sub(elapsed.0)), flow))
+    Some((Time(after.at.0.saturating_sub(elapsed.0)), totals))
 }

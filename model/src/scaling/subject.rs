@@ -234,7 +234,7 @@ fn frontends(
     }
     let since = signals.usage_since();
     coverage.first = since.map(|(first, _)| first);
-    coverage.complete_since = since.map(|(_, whole)| whole);
+    coverage.complete_since = since.map(|(_, complete)| complete);
     coverage
 }
 
@@ -252,7 +252,7 @@ fn ingresses(observations: &Observations, ingresses: &Ingresses<'_>, now: Time) 
         fresh: count(fresh),
         expected: count(expected.len()),
         first: since.map(|(first, _)| first),
-        complete_since: since.map(|(_, whole)| whole),
+        complete_since: since.map(|(_, complete)| complete),
     }
 }
 

@@ -97,24 +97,24 @@ impl ServiceSignals {
 
     /// Adds totals, spread evenly from `from` to `to`. A time long before the newest bucket means
     /// that the clock was set back, and clears all data.
-    pub fn add(&mut self, from: Time, to: Time, flow: &Totals) {
+    pub fn add(&mut self, from: Time, to: Time, totals: &Totals) {
         if self.seconds.is_long_before(to) {
             *self = Self::default();
         }
         let from = Time(from.0.min(to.0));
         let length = to.since(from).0;
-        let mut remainder = *flow;
+        let mut remainder = *totals;
         let mut done = 0;
         // Skip the part that is older than the windows.
         let mut start = from.0.max(to.0.saturating_sub(Self::RETENTION.0));
         let skipped = start - from.0;
         if skipped > 0 {
-            remainder.take(&flow.share(skipped, length));
+            remainder.take(&totals.share(skipped, length));
             done = skipped;
         }
         while length > 0 && start / SECOND < to.0 / SECOND {
             let end = (start / SECOND + 1) * SECOND;
-            let part = flow.share(end - start, length);
+            let part = totals.share(end - start, length);
             self.put(Time(start), &part);
             remainder.take(&part);
             done += end - start;
@@ -131,9 +131,9 @@ impl ServiceSignals {
         );
     }
 
-    fn put(&mut self, at: Time, flow: &Totals) {
-        self.seconds.put(at, flow);
-        self.tens.put(at, flow);
+    fn put(&mut self, at: Time, totals: &Totals) {
+        self.seconds.put(at, totals);
+        self.tens.put(at, totals);
     }
 
     /// Starts the windows at `at` if this is the first sample.
@@ -260,7 +260,7 @@ impl Ring {
         at.0 / self.width + STALE_BUCKETS < self.newest
     }
 
-    fn put(&mut self, at: Time, flow: &Totals) {
+    fn put(&mut self, at: Time, totals: &Totals) {
         let number = at.0 / self.width;
         if number > self.newest {
             let passed = (number - self.newest).min(self.buckets.len() as u64);
@@ -272,7 +272,7 @@ impl Ring {
         }
         if self.newest - number < self.buckets.len() as u64 {
             let slot = self.slot(number);
-            self.buckets[slot].add(flow);
+            self.buckets[slot].add(totals);
         }
     }
 

@@ -54,9 +54,9 @@ impl State {
         let Some(issued) = own.and_then(|own| own.issued.as_deref()) else {
             return true;
         };
-        let life = issued.expires.since(issued.begins);
+        let lifetime = issued.expires.since(issued.begins);
         let fits = issued.names.contains(&self.cluster.domain);
-        !fits || now >= issued.begins.plus(Millis(life.0 / 3 * 2))
+        !fits || now >= issued.begins.plus(Millis(lifetime.0 / 3 * 2))
     }
 
     /// Returns the environments that are configured to use a certificate.

@@ -54,9 +54,9 @@ impl Group {
             return;
         }
         self.kept -= u32::from(frontend.is_live());
-        if let Some(held) = self.slots.get_mut(&frontend.slot) {
-            held.remove(&frontend.id);
-            if held.is_empty() {
+        if let Some(occupants) = self.slots.get_mut(&frontend.slot) {
+            occupants.remove(&frontend.id);
+            if occupants.is_empty() {
                 self.slots.remove(&frontend.slot);
             }
         }
@@ -65,9 +65,9 @@ impl Group {
     }
 
     fn update_unsettled(&mut self, slot: u32) {
-        let settled = self.slots.get(&slot).is_none_or(|held| {
+        let settled = self.slots.get(&slot).is_none_or(|occupants| {
             let ok = |id: &FrontendId| self.not_healthy.get(id).is_none_or(|starting| *starting);
-            held.len() == 1 && held.iter().all(ok)
+            occupants.len() == 1 && occupants.iter().all(ok)
         });
         if settled {
             self.unsettled.remove(&slot);
@@ -130,14 +130,14 @@ impl Group {
     #[must_use]
     pub fn vacant(&self, wanted: u32) -> Vec<u32> {
         let beyond = self.beyond(wanted).count();
-        let held = (self.slots.len() - beyond) as u32;
-        if held == wanted {
+        let occupied = (self.slots.len() - beyond) as u32;
+        if occupied == wanted {
             return Vec::new();
         }
         let last = self.slots.range(..=wanted).next_back();
         let last = last.map_or(0, |(slot, _)| *slot);
-        if last == held {
-            return (held + 1..=wanted).collect();
+        if last == occupied {
+            return (occupied + 1..=wanted).collect();
         }
         (1..=wanted)
             .filter(|slot| !self.slots.contains_key(slot))

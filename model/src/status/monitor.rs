@@ -108,7 +108,7 @@ impl Monitor {
         clocks
     }
 
-    /// The current problems, by node and kind. Ages are as exact as calls are frequent.
+    /// The current problems, by node and kind. The call interval limits the precision of ages.
     pub fn problems(&mut self, state: &State, view: &View, now: Millis) -> Vec<Problem> {
         let mut found = self.reported(state, view, now);
         if view.leader.is_none() {
@@ -142,7 +142,7 @@ impl Monitor {
         }
         let offsets = self.clock_offsets(state, view, now).into_iter();
         found.extend(offsets.filter_map(|(node, offset)| wrong_clock(node, offset)));
-        self.lasting(found, now)
+        self.past_grace(found, now)
     }
 
     /// Only the leader may report problems of other nodes.
@@ -203,7 +203,7 @@ impl Monitor {
     }
 
     /// Updates the ages, and keeps the conditions that have outlasted their grace period.
-    fn lasting(&mut self, mut found: Vec<Problem>, now: Millis) -> Vec<Problem> {
+    fn past_grace(&mut self, mut found: Vec<Problem>, now: Millis) -> Vec<Problem> {
         found.sort_by_key(|problem| (problem.node, problem.kind));
         found.dedup_by_key(|problem| (problem.node, problem.kind));
         let mut previous = std::mem::take(&mut self.ages);

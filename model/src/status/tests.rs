@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use super::{ProblemKind::*, *};
 use crate::{
     State,
-    node::{Lease, Node, Role, Vote},
+    node::{Lease, Node, Role},
 };
 
 const EPOCH: u64 = 1_800_000_000_000;
@@ -16,29 +16,6 @@ struct Cluster {
     reports: BTreeMap<(u64, Source), Report>,
     monitor: Monitor,
     now: Millis,
-}
-
-fn node(id: NodeId) -> Node {
-    Node {
-        id,
-        name: format!("n{id}"),
-        address: format!("n{id}:7400"),
-        roles: Role::ALL.into(),
-        labels: BTreeMap::new(),
-        architecture: String::new(),
-        joined: Time(0),
-        lease: Lease::Ready,
-        lease_since: Time(0),
-        draining: false,
-        drain_until: None,
-        leaving: false,
-        vote: Vote::Automatic,
-        unreachable_since: None,
-        flap_count: 0,
-        returned_at: None,
-        facts: None,
-        revision: 0,
-    }
 }
 
 impl Cluster {
@@ -55,7 +32,9 @@ impl Cluster {
         };
         let senders = ids().flat_map(|id| [(id.0, Source::Agent), (id.0, Source::Control)]);
         let mut state = State::default();
-        state.nodes.extend(ids().map(|id| (id, node(id))));
+        state
+            .nodes
+            .extend(ids().map(|id| (id, Node::for_test(id.0, &[]))));
         Self {
             state,
             view: View {

@@ -398,11 +398,11 @@ fn only_replaced(before: &State, after: &State, key: &LoadedKey, service: &Servi
     let has_place = !rolling.is_some_and(|rollout| rollout.concerns(&key.release))
         && placement::refusals(before, key, service).is_empty();
     let viable = |slot: &u32| {
-        let held = || was.iter().filter(|f| f.slot == *slot && f.is_live());
+        let occupants = || was.iter().filter(|f| f.slot == *slot && f.is_live());
         let failures = loaded.slots.get(&(service.clone(), *slot));
         let fails = failures.is_some_and(|slot| slot.failures >= START_ATTEMPTS);
-        held().any(|f| f.observed.phase <= Phase::Healthy)
-            || held().next().is_none() && has_place && !fails
+        occupants().any(|f| f.observed.phase <= Phase::Healthy)
+            || occupants().next().is_none() && has_place && !fails
     };
     let viable = (1..=loaded.desired[service]).filter(viable).count();
     gone.all(succeeded) && is.iter().filter(|f| f.healthy()).count() >= viable

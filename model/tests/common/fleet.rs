@@ -233,7 +233,7 @@ impl Fleet {
 
     fn reports(&self) -> Vec<Command> {
         let frontends = self.checked.state.frontends.values();
-        let heard = frontends.filter(|f| !self.silent.contains(&f.node));
+        let reporting = frontends.filter(|f| !self.silent.contains(&f.node));
         let next = |frontend: &Frontend| match (frontend.desired, frontend.observed.phase) {
             (_, phase) if phase.has_ended() => None,
             (Desired::Stop, _) => (!self.slow_stops).then_some(Phase::Stopped),
@@ -249,7 +249,9 @@ impl Fleet {
                 (was != is).then_some(is)
             }
         };
-        heard.filter_map(|f| Some(report(f, next(f)?))).collect()
+        reporting
+            .filter_map(|f| Some(report(f, next(f)?)))
+            .collect()
     }
 
     pub fn silence(&mut self, number: usize) {

@@ -14,12 +14,12 @@ use crate::common::{digest, registration};
 pub fn command() -> impl Strategy<Value = Command> {
     let schedule = (50_000..70_000_u64, 0..3_u32, option::of("/?backups"));
     prop_oneof![
-        (0..4_u64, 1..5_u64).prop_map(|(log_epoch, held)| Command::RestoreCluster(Restored {
+        (0..4_u64, 1..5_u64).prop_map(|(log_epoch, number)| Command::RestoreCluster(Restored {
             id: format!("c{log_epoch}"),
             log_epoch,
             taken: Time(5),
-            first_node: registration(held, Some(1)),
-            artefacts: [digest(held)].into(),
+            first_node: registration(number, Some(1)),
+            artefacts: [digest(number)].into(),
         })),
         (0..4_u64, 1..6_u64).prop_map(|(log_epoch, node)| Command::RecoverCluster(Recovered {
             log_epoch,

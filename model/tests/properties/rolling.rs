@@ -50,11 +50,11 @@ proptest! {
 
 /// Each case is slow, so run a quarter of `PROPTEST_CASES`.
 fn config() -> ProptestConfig {
-    let usual = ProptestConfig::default();
+    let default = ProptestConfig::default();
     ProptestConfig {
-        cases: usual.cases.div_ceil(4),
+        cases: default.cases.div_ceil(4),
         failure_persistence: None,
-        ..usual
+        ..default
     }
 }
 

@@ -114,11 +114,11 @@ fn a_placement_on_a_node_that_was_lost_since_the_plan_is_stale() {
     checked.commit(Time(2), command).unwrap();
     let ready = checked.mark(NodeId(1), Lease::New, Lease::Ready);
     checked.commit(Time(3), ready).unwrap();
-    let heard = fleet_model::plan::Observations {
+    let observations = fleet_model::plan::Observations {
         workers: [(NodeId(1), Time(3))].into(),
         ..fleet_model::plan::Observations::default()
     };
-    let planned = fleet_model::plan::plan(&checked.state, &heard, Time(3)).commands;
+    let planned = fleet_model::plan::plan(&checked.state, &observations, Time(3)).commands;
     assert!(
         matches!(planned.as_slice(), [Command::Place(_)]),
         "{planned:?}"

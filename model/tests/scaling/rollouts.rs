@@ -61,8 +61,8 @@ fn a_promotion_that_is_cancelled_goes_back_to_what_the_load_needs() {
         )
     };
     cluster.until(60, |cluster| targets(cluster).0 > 2);
-    let (there, back) = targets(&cluster);
-    assert_eq!(there, back);
+    let (target, back) = targets(&cluster);
+    assert_eq!(target, back);
     cluster.commit(Command::CancelRollout {
         environment: prod(),
     });
@@ -157,7 +157,7 @@ fn a_release_that_was_displaced_stays_warm_and_then_shrinks() {
         environment: prod(),
         reference: "bbbb222".to_owned(),
     });
-    let standing = |cluster: &Cluster, name: &str| {
+    let status_of = |cluster: &Cluster, name: &str| {
         let loaded = cluster.checked.state.loaded.values();
         let loaded = loaded
             .filter(|l| l.name == name)
@@ -165,7 +165,7 @@ fn a_release_that_was_displaced_stays_warm_and_then_shrinks() {
         loaded.max_by_key(|(_, count)| *count)
     };
     cluster.until(60, |cluster| {
-        standing(cluster, "bbbb222").unwrap().0 == LoadedStatus::Running
+        status_of(cluster, "bbbb222").unwrap().0 == LoadedStatus::Running
     });
     cluster.commit(Command::Activate {
         environment: prod(),
@@ -175,13 +175,15 @@ fn a_release_that_was_displaced_stays_warm_and_then_shrinks() {
     cluster.until(60, |cluster| cluster.active().1.name == "bbbb222");
     assert_eq!(cluster.count(), 4, "warmed up to the count of the other");
     cluster.until(60, |cluster| !cluster.checked.state.is_rolling(&prod()));
-    let took = cluster.until(2_000, |cluster| standing(cluster, "aaaa111").unwrap().1 < 4);
+    let took = cluster.until(2_000, |cluster| {
+        status_of(cluster, "aaaa111").unwrap().1 < 4
+    });
     assert!(
         took >= 890,
         "the rollback window is fifteen minutes: {took} s"
     );
     cluster.until(120, |cluster| {
-        standing(cluster, "aaaa111") == Some((LoadedStatus::Running, 2))
+        status_of(cluster, "aaaa111") == Some((LoadedStatus::Running, 2))
     });
 }
 

@@ -72,7 +72,7 @@ impl Runner {
                 self.work(Some((name, &last.join(" "))));
                 show::waiting(&self.plan())
             }
-            words => show::answer(&self.ask(words)),
+            words => show::answer(&self.submit(words)),
         };
         let state = &self.checked.state;
         let events = state.events.range(self.next_event..);
@@ -81,7 +81,7 @@ impl Runner {
         lines
     }
 
-    fn ask(&mut self, words: &[&str]) -> Result<Outcome, Rejection> {
+    fn submit(&mut self, words: &[&str]) -> Result<Outcome, Rejection> {
         let command = match words {
             ["nodes", count] => return self.nodes(count.parse().unwrap()),
             ["build", name, message @ ..] => self.build(web(), name, &message.join(" ")),

@@ -55,13 +55,13 @@ pub fn describe(state: &State, key: &EnvironmentKey) -> Vec<String> {
     let active = environment.active.as_ref().map_or("none".to_owned(), name);
     let mut lines = vec![format!("active {active}, previous {previous}")];
     for (key, loaded) in state.loaded_in(key) {
-        let warmth = warm_up::of(state, key);
+        let progress = warm_up::of(state, key);
         lines.push(format!(
             "{:<10} {:<12} {} of {} healthy",
             loaded.name,
             loaded.status.as_str(),
-            warmth.healthy,
-            warmth.wanted
+            progress.healthy,
+            progress.wanted
         ));
     }
     lines

@@ -116,8 +116,8 @@ impl World {
                 self.check_switch_confirmed(&command);
             }
         }
-        let rest = plan(&self.checked.state, &self.leader.observations, now);
-        panic!("the plan does not become empty: {:#?}", rest.commands);
+        let planned = plan(&self.checked.state, &self.leader.observations, now);
+        panic!("the plan does not become empty: {:#?}", planned.commands);
     }
 
     /// Checks that an idle planner does not wake continuously.

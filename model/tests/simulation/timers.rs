@@ -42,7 +42,7 @@ struct Simulation {
     state: State,
     now: Time,
     random: Random,
-    /// There is no leader before `load.since`.
+    /// There is no leader before `observations.since`.
     observations: Observations,
     workers: BTreeMap<NodeId, Worker>,
     /// Proposals of the previous leader, which may still be committed.

@@ -123,7 +123,7 @@ impl World {
                 memory_bytes: None,
             }),
         };
-        self.ask(command);
+        self.submit(command);
     }
 
     fn some_loaded(&mut self, key: &EnvironmentKey) -> String {
@@ -136,7 +136,7 @@ impl World {
         self.random.pick(&names).cloned().unwrap_or_default()
     }
 
-    fn ask(&mut self, command: Command) {
+    fn submit(&mut self, command: Command) {
         let warm = match &command {
             Command::Activate {
                 environment,

@@ -29,17 +29,17 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
     }
     // Remove the nodes from all replica sets.
     let index = state.index;
-    let holding: Vec<_> = state
+    let affected: Vec<_> = state
         .builds
         .values()
         .filter(|build| {
             build
                 .blobs()
-                .any(|(.., held)| held.iter().any(|id| nodes.contains(id)))
+                .any(|(.., replicas)| replicas.iter().any(|id| nodes.contains(id)))
         })
         .map(|build| build.id.clone())
         .collect();
-    for id in holding {
+    for id in affected {
         if let Some(build) = state.builds.get_mut(&id) {
             for (_, replicas) in build.replicas_mut() {
                 *replicas = without(replicas, nodes);

@@ -53,7 +53,7 @@ pub(in crate::command) fn rollback(
     })
 }
 
-/// The promotion in progress and its outgoing release, if reversing it is the rollback that is asked for.
+/// The promotion in progress and its outgoing release, if the requested rollback is to revert it.
 fn reversible(
     state: &State,
     environment: &Environment,

@@ -3,31 +3,12 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::{Time, node::Lease};
+use crate::Time;
 
 fn node(id: u64, zone: &str) -> Node {
-    Node {
-        id: NodeId(id),
-        name: format!("n{id}"),
-        address: format!("10.0.0.{id}:7400"),
-        roles: Role::ALL.into(),
-        labels: match zone {
-            "" => BTreeMap::new(),
-            zone => [("zone".to_owned(), zone.to_owned())].into(),
-        },
-        architecture: String::new(),
-        joined: Time::default(),
-        lease: Lease::Ready,
-        lease_since: Time::default(),
-        draining: false,
-        drain_until: None,
-        leaving: false,
-        vote: Vote::Automatic,
-        unreachable_since: None,
-        flap_count: 0,
-        returned_at: None,
-        facts: None,
-        revision: 0,
+    match zone {
+        "" => Node::for_test(id, &[]),
+        zone => Node::for_test(id, &[("zone", zone)]),
     }
 }
 
@@ -126,13 +107,13 @@ fn zones_come_before_ids() {
 
 #[test]
 fn a_departing_leader_transfers_leadership_first() {
-    for go in [
+    for depart in [
         (|node: &mut Node| node.draining = true) as fn(&mut Node),
         |node| node.leaving = true,
         |node| node.vote = Vote::Never,
     ] {
         let mut cluster = Cluster::of(&[""; 4]);
-        let changes = cluster.change(1, go).settle();
+        let changes = cluster.change(1, depart).settle();
         assert_eq!(changes[0], "TransferLeadership(NodeId(2))");
         assert_eq!(cluster.membership.leader, Some(NodeId(2)));
     }

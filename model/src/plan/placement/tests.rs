@@ -11,7 +11,6 @@ use crate::{
     frontend::{Observed, Phase},
     ids::{AppName, BuildId, EnvironmentKey, EnvironmentName, FrontendId, ReleaseId},
     manifest::{Affinity, Manifest, Run},
-    node::Vote,
     release::Variables,
 };
 
@@ -27,32 +26,6 @@ fn key() -> LoadedKey {
 
 fn web() -> ServiceName {
     ServiceName::parse("web").unwrap()
-}
-
-fn node(id: u64, labels: &[(&str, &str)]) -> Node {
-    let labels = labels.iter();
-    Node {
-        id: NodeId(id),
-        name: format!("n{id}"),
-        address: String::new(),
-        roles: Role::ALL.into(),
-        labels: labels
-            .map(|(label, value)| ((*label).to_owned(), (*value).to_owned()))
-            .collect(),
-        architecture: String::new(),
-        joined: Time::default(),
-        lease: Lease::Ready,
-        lease_since: Time::default(),
-        draining: false,
-        drain_until: None,
-        leaving: false,
-        vote: Vote::Automatic,
-        unreachable_since: None,
-        flap_count: 0,
-        returned_at: None,
-        facts: None,
-        revision: 0,
-    }
 }
 
 /// Three nodes, of which the first two have an `ssd` and the last two are in `zone` b.
@@ -81,9 +54,9 @@ fn state(change: impl FnOnce(&mut Service)) -> State {
         revision: 0,
     };
     let nodes = [
-        node(1, &[("disk", "ssd"), ("zone", "a")]),
-        node(2, &[("disk", "ssd"), ("zone", "b")]),
-        node(3, &[("disk", "hdd"), ("zone", "b")]),
+        Node::for_test(1, &[("disk", "ssd"), ("zone", "a")]),
+        Node::for_test(2, &[("disk", "ssd"), ("zone", "b")]),
+        Node::for_test(3, &[("disk", "hdd"), ("zone", "b")]),
     ];
     State {
         nodes: nodes.into_iter().map(|node| (node.id, node)).collect(),

@@ -48,10 +48,10 @@ pub(super) fn agents(reconciler: &Reconciler<'_>, service: &ServiceName, draft: 
             .frontends_on(node.id)
             .any(|f| f.is_live() && !is_agent(f))
             || state.jobs.active_on(node.id).next().is_some();
-        let ours = state.frontends_on(node.id).filter(|f| {
+        let of_service = state.frontends_on(node.id).filter(|f| {
             f.loaded == *reconciler.key && f.service == *service && f.desired == Desired::Run
         });
-        for frontend in ours {
+        for frontend in of_service {
             healthy += u32::from(frontend.healthy());
             if !needed && !frontend.observed.phase.has_ended() {
                 leave(frontend, "its node is drained", draft);
@@ -67,7 +67,7 @@ pub(super) fn one_at_a_time(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,
     slot: u32,
-    held: &[&Frontend],
+    occupants: &[&Frontend],
     draft: &mut Draft,
 ) -> bool {
     let state = reconciler.state;
@@ -75,7 +75,7 @@ pub(super) fn one_at_a_time(
         let node = state.nodes.get(&frontend.node);
         node.is_some_and(|node| node.draining) && frontend.is_live()
     };
-    for frontend in held.iter().filter(drained) {
+    for frontend in occupants.iter().filter(drained) {
         let left = drain::of(state, frontend);
         if let WaitReason::Stuck { .. } = left.reason {
             draft.waiting.push(Waiting {

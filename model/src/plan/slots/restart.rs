@@ -29,8 +29,8 @@ pub(super) fn turn(
 ) -> Option<Turn> {
     let since = *reconciler.loaded.restarts.get(service)?;
     let outdated = |slot: &u32| {
-        let mut held = reconciler.held(group, *slot).into_iter();
-        held.any(|f| f.placed < since && f.holds_slot())
+        let mut occupants = reconciler.occupants(group, *slot).into_iter();
+        occupants.any(|f| f.placed < since && f.holds_slot())
     };
     let mut slots = group
         .slots()
@@ -64,12 +64,12 @@ fn next_to_stop(
         return None;
     }
     let refusals = |slot: u32| {
-        let held = reconciler.held(group, slot);
-        refusals_without(reconciler, service, &held, draft.now)
+        let occupants = reconciler.occupants(group, slot);
+        refusals_without(reconciler, service, &occupants, draft.now)
     };
     let next = slots.iter().find(|slot| refusals(**slot).is_empty());
     if next.is_none()
-        && let Some(frontend) = reconciler.held(group, *first).first()
+        && let Some(frontend) = reconciler.occupants(group, *first).first()
     {
         let why = refusals(*first);
         let why: Vec<String> = why
@@ -140,8 +140,8 @@ impl Turn {
         frontend.placed < self.since
     }
 
-    pub(super) fn dismiss(&self, held: &[&Frontend], draft: &mut Draft) {
-        for frontend in held.iter().filter(|frontend| self.outdated(frontend)) {
+    pub(super) fn dismiss(&self, occupants: &[&Frontend], draft: &mut Draft) {
+        for frontend in occupants.iter().filter(|frontend| self.outdated(frontend)) {
             leave(frontend, "it is restarted", draft);
         }
     }

@@ -1,7 +1,7 @@
 //! The `target` policy: runs as many frontends as keep each one at its target.
 //!
-//! For each signal, `desired = ceil(observations / target)`, where the load is the total of all frontends
-//! and the target is per frontend. The highest result wins.
+//! For each signal, `desired = ceil(load / target)`, where the load is the total of all
+//! frontends and the target is per frontend. The highest result wins.
 //!
 //! To scale up, the load is the mean of the slow window, or of the fast window during a burst. A
 //! burst begins when the fast window needs twice the ready frontends or they are saturated. It ends
@@ -19,17 +19,17 @@ use crate::{
 };
 
 pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
-    let targets: Vec<SignalTarget> = Signal::ALL
+    let signals: Vec<SignalTarget> = Signal::ALL
         .into_iter()
         .filter_map(|signal| SignalTarget::of(input, target, signal))
         .collect();
-    if targets.is_empty() {
+    if signals.is_empty() {
         return input.hold(Hold::NoTarget, Vec::new());
     }
     let desired = input.desired;
-    let now: Vec<(Reading, bool)> = targets
+    let now: Vec<(Reading, bool)> = signals
         .iter()
-        .filter_map(|target| target.now(input))
+        .filter_map(|signal| signal.now(input))
         .collect();
     let highest = now
         .iter()
@@ -42,14 +42,14 @@ pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
         return input.grow(highest, readings(now));
     }
     let lookback = target.lookback();
-    let incomplete_hold = targets
+    let incomplete = signals
         .iter()
-        .find_map(|target| target.incomplete_hold(input, lookback));
-    let peaks: Vec<Reading> = targets
+        .find_map(|signal| signal.incomplete_hold(input, lookback));
+    let peaks: Vec<Reading> = signals
         .iter()
-        .map(|target| target.peak(input, lookback))
+        .map(|signal| signal.peak(input, lookback))
         .collect();
-    let lowest = peaks
+    let needed = peaks
         .iter()
         .map(|reading| reading.desired)
         .max()
@@ -58,7 +58,7 @@ pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
     let below_tolerance = peaks
         .iter()
         .all(|peak| percent(peak.value, peak.limit, desired) < u128::from(100 - TOLERANCE_PERCENT));
-    if lowest < desired && below_tolerance && desired > input.lowest() {
+    if needed < desired && below_tolerance && desired > input.lowest() {
         // Keep an increase for the cooldown, whichever window caused it.
         let increased = input.history.set.max(input.history.grew);
         let waited = input.waiting_for(increased, target.cooldown).or_else(|| {
@@ -66,12 +66,12 @@ pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
             let since = input.history.changed().filter(|_| long);
             input.waiting_for(since, target.cooldown)
         });
-        return match incomplete_hold.or(waited) {
+        return match incomplete.or(waited) {
             Some(hold) => input.hold(hold, peaks),
-            None => input.shrink(lowest, peaks),
+            None => input.shrink(needed, peaks),
         };
     }
-    match incomplete_hold {
+    match incomplete {
         // The count is at its minimum, so an unfilled window is not an obstacle.
         Some(Hold::Filling { .. }) if desired <= input.lowest() && !now.is_empty() => {
             input.hold(Hold::Steady, readings(now))
@@ -155,13 +155,13 @@ impl SignalTarget {
 
     /// Returns the total in `window`, extrapolated to the frontends without reports.
     fn load(&self, input: &DecisionInput<'_>, window: Millis) -> u64 {
-        let flow = input.signals.over(window, input.now);
-        let amount = self.amount(&flow);
+        let totals = input.signals.over(window, input.now);
+        let amount = self.amount(&totals);
         match self.signal {
             Signal::Cpu | Signal::Memory => {
-                let coverage = u128::from(flow.reported_ms);
-                let all = coverage + u128::from(unreported_ms(input, window, flow.reported_ms));
-                let amount = u128::from(amount) * all / coverage.max(1);
+                let reported = u128::from(totals.reported_ms);
+                let all = reported + u128::from(unreported_ms(input, window, totals.reported_ms));
+                let amount = u128::from(amount) * all / reported.max(1);
                 u64::try_from(amount).unwrap_or(u64::MAX)
             }
             Signal::Requests | Signal::InFlight => amount,
@@ -180,8 +180,8 @@ impl SignalTarget {
         let recent = over(SATURATION_WINDOW, input.now);
         // usec / ms gives millicores.
         let all = u128::from(recent.reported_ms) * u128::from(input.size.cpu_millicores);
-        let highest = u128::from(Target::SATURATED_PERCENT);
-        let saturated = all > 0 && u128::from(recent.cpu_usec) * 100 >= all * highest;
+        let threshold = u128::from(Target::SATURATED_PERCENT);
+        let saturated = all > 0 && u128::from(recent.cpu_usec) * 100 >= all * threshold;
         if self.signal != Signal::Cpu || !saturated {
             return None;
         }
@@ -212,7 +212,7 @@ impl SignalTarget {
         let windows = (Target::SLOW_WINDOW, Target::FAST_WINDOW);
         let (slow, fast) = input
             .signals
-            .peaks(windows, lookback, input.now, |flow| self.amount(flow));
+            .peaks(windows, lookback, input.now, |totals| self.amount(totals));
         let slow = self.reading(Target::SLOW_WINDOW, slow);
         let fast = self.reading(Target::FAST_WINDOW, fast);
         if fast.value > slow.value { fast } else { slow }
@@ -232,12 +232,12 @@ impl SignalTarget {
         }
     }
 
-    fn amount(&self, flow: &Totals) -> u64 {
+    fn amount(&self, totals: &Totals) -> u64 {
         match self.signal {
-            Signal::Cpu => flow.cpu_usec,
-            Signal::Memory => flow.memory_kib_ms,
-            Signal::Requests => flow.requests,
-            Signal::InFlight => flow.in_flight_ms,
+            Signal::Cpu => totals.cpu_usec,
+            Signal::Memory => totals.memory_kib_ms,
+            Signal::Requests => totals.requests,
+            Signal::InFlight => totals.in_flight_ms,
         }
     }
 

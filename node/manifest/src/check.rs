@@ -101,14 +101,11 @@ fn each(node: &Node, plural: &str, known: &[Key]) -> Vec<ManifestError> {
         Ok(entries) => entries,
         Err(error) => return vec![error],
     };
-    let singular = plural.strip_suffix('s').unwrap_or(plural);
     entries
         .iter()
         // An empty entry uses all defaults.
         .filter(|(_, value)| !matches!(value.value, Value::Null))
-        .flat_map(|(name, value)| {
-            section(value, &format!("{singular} {}", name.name), known, name.at)
-        })
+        .flat_map(|(name, value)| section(value, &named(plural, &name.name), known, name.at))
         .collect()
 }
 
@@ -121,14 +118,20 @@ fn check_of<'a>(name: &'a str, what: &'a str) -> &'a str {
     }
 }
 
-fn inside(name: &str, what: &str) -> String {
+/// Returns the name of an entry in errors, such as `service www`.
+pub(super) fn named(plural: &str, name: &str) -> String {
+    format!("{} {name}", plural.strip_suffix('s').unwrap_or(plural))
+}
+
+/// Returns the name of a nested mapping in errors.
+pub(super) fn inside(name: &str, what: &str) -> String {
     match what {
         "the manifest" => name.to_owned(),
         _ => format!("{name} of {what}"),
     }
 }
 
-fn unknown(key: &node::Key, what: &str, known: &[Key]) -> ManifestError {
+pub(super) fn unknown(key: &node::Key, what: &str, known: &[Key]) -> ManifestError {
     let name = &key.name;
     let advice = match keys::nearest(name, known) {
         Some(nearest) => format!("did you mean {nearest}?"),

@@ -16,7 +16,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// One error. The caller prefixes it with the file name.
+/// One error or warning. The caller prefixes it with the file name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{at}: {problem}")]
 pub struct ManifestError {

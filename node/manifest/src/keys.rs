@@ -23,6 +23,8 @@ pub(super) struct Key {
     /// The default, for the documentation. Empty if there is none.
     pub(super) default: &'static str,
     pub(super) required: bool,
+    /// Whether 0 is the same as leaving the key out, as in Convox.
+    pub(super) zero_is_default: bool,
     /// An example value on one line.
     pub(super) example: &'static str,
     /// One sentence without a full stop.
@@ -90,6 +92,7 @@ const fn key(
         kind,
         default: "",
         required: false,
+        zero_is_default: false,
         example,
         description,
         effect: Effect::Supported,
@@ -104,6 +107,13 @@ impl Key {
     const fn required(self) -> Self {
         Self {
             required: true,
+            ..self
+        }
+    }
+
+    const fn or_zero(self) -> Self {
+        Self {
+            zero_is_default: true,
             ..self
         }
     }

@@ -1,9 +1,9 @@
 //! Parses `fleet.yml` into the model's manifest, or into errors with line and column.
 //!
-//! `convox.yml` is accepted unchanged, and its keys have the same meaning. All keys are in one
-//! table ([`keys`]), against which the whole text is validated before any value is read. An unknown
-//! key is an error that suggests the nearest known key, because a misspelt `health` would otherwise
-//! only be noticed in production.
+//! `convox.yml` is accepted unchanged. All keys are in one table ([`keys`]), against which the whole
+//! text is validated before any value is read. An unknown key is reported with the nearest known
+//! key, because a misspelt `health` would otherwise only be noticed in production. It is an error
+//! in `fleet.yml`, and a warning in `convox.yml`, because Convox ignores it.
 //!
 //! The text is untrusted. It is parsed within limits ([`MAX_BYTES`], [`MAX_DEPTH`],
 //! [`MAX_ALIAS_NODES`]) and with the booleans of YAML 1.2, so `no` is a string.
@@ -16,7 +16,9 @@ mod crontab;
 mod error;
 mod fields;
 mod keys;
+mod merge;
 mod node;
+mod normalise;
 mod prune;
 mod read;
 mod reference;
@@ -33,6 +35,17 @@ pub const MAX_BYTES: usize = 1 << 20;
 pub const MAX_DEPTH: usize = 64;
 pub const MAX_ALIAS_NODES: usize = 1000;
 
+/// The most warnings that a report lists. A manifest can have more than fit in a response.
+const MAX_WARNINGS: usize = 50;
+
+/// The rules for reading a manifest, which its file name selects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Dialect {
+    Fleet,
+    /// Unknown keys are warnings, and `health.grace` extends the start deadline.
+    Convox,
+}
+
 /// The valid parts of a manifest, and the errors in the rest.
 #[derive(Debug, Default)]
 pub struct Report {
@@ -40,6 +53,8 @@ pub struct Report {
     pub manifest: Manifest,
     /// Unknown keys and invalid values in the order of the text, then conflicts between values.
     pub errors: Vec<ManifestError>,
+    /// Keys that are ignored although the app may depend on them.
+    pub warnings: Vec<ManifestError>,
     removed: prune::Removed,
 }
 
@@ -55,6 +70,15 @@ impl Report {
         result.map_err(|error| self.errors.push(error)).ok()
     }
 
+    fn warn(&mut self, warning: impl FnOnce() -> ManifestError) {
+        if self.warnings.len() < MAX_WARNINGS {
+            self.warnings.push(warning());
+        } else if self.warnings.len() == MAX_WARNINGS {
+            let more = ManifestError::at(warning().at, "further warnings are not shown");
+            self.warnings.push(more);
+        }
+    }
+
     fn failed(error: ManifestError) -> Self {
         Self {
             errors: vec![error],
@@ -63,25 +87,30 @@ impl Report {
     }
 }
 
-/// Reads a manifest.
+/// Reads a `fleet.yml`.
 ///
 /// # Errors
 /// The first of [`Report::errors`].
 pub fn parse(text: &str) -> Result<Manifest, ManifestError> {
-    let report = report(text);
+    let report = report("fleet.yml", text);
     let first = report.errors.into_iter().next();
     first.map_or(Ok(report.manifest), Err)
 }
 
-/// Reads as much of a manifest as possible. Only a YAML syntax error stops it.
+/// Reads as much as possible of the manifest at `path`. Only a YAML syntax error stops it.
 #[must_use]
-pub fn report(text: &str) -> Report {
+pub fn report(path: &str, text: &str) -> Report {
+    // A manifest at any other path becomes `fleet.yml` in the artefact.
+    let dialect = match path {
+        "convox.yml" => Dialect::Convox,
+        _ => Dialect::Fleet,
+    };
     // The YAML parser is recursive, and one level uses tens of kilobytes in an unoptimised build. A
     // separate thread ensures that the maximum depth does not overflow the caller's stack.
     std::thread::scope(|scope| {
         let reader = std::thread::Builder::new()
             .stack_size(STACK)
-            .spawn_scoped(scope, || report_here(text));
+            .spawn_scoped(scope, || report_here(text, dialect));
         let refused = |what| Report::failed(ManifestError::at(error::Position::default(), what));
         match reader.map(std::thread::ScopedJoinHandle::join) {
             Ok(Ok(report)) => report,
@@ -94,19 +123,21 @@ pub fn report(text: &str) -> Report {
 /// The stack size of the parser's thread. Only the pages in use cost memory.
 const STACK: usize = 32 << 20;
 
-fn report_here(text: &str) -> Report {
+fn report_here(text: &str, dialect: Dialect) -> Report {
     let mut root = match Node::parse(text) {
         Ok(root) => root,
         Err(error) => return Report::failed(error),
     };
-    let mut report = Report {
-        errors: check::check(&root),
-        ..Report::default()
-    };
+    if let Err(error) = merge::expand(&mut root) {
+        return Report::failed(error);
+    }
+    let mut report = Report::default();
+    normalise::normalise(&mut root, dialect, &mut report);
+    report.errors = check::check(&root);
     if !report.errors.is_empty() {
         report.removed = prune::prune(&mut root);
     }
-    report.manifest = read::manifest(text, &root, &mut report);
+    report.manifest = read::manifest(text, &root, dialect, &mut report);
     report
 }
 

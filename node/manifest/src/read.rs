@@ -14,17 +14,17 @@ use fleet_model::{
     manifest::{Declared, Manifest},
 };
 
-use super::{ManifestError, Report, fields::Fields, node::Node, values};
+use super::{Dialect, ManifestError, Report, fields::Fields, node::Node, values};
 
 /// Leaves out what is invalid, and adds the errors to the report.
-pub(super) fn manifest(text: &str, root: &Node, report: &mut Report) -> Manifest {
+pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut Report) -> Manifest {
     let top = Fields::of(root);
     let mut services = BTreeMap::new();
     for (key, node) in top.within("services").entries() {
         let name = ServiceName::parse(&key.name)
             .map_err(|error| ManifestError::at(key.at, error.to_string()));
         let name = report.keep(name);
-        let service = service::read(key, node, report);
+        let service = service::read(key, node, dialect, report);
         services.extend(name.zip(report.keep(service)));
     }
     let names =

@@ -49,9 +49,13 @@ fn rows(text: &mut String, keys: &[Key], within: &str) {
             Effect::Ignored => "; *no effect yet*",
             Effect::Refused => "; *not supported yet: loading the release fails*",
         };
+        let zero = match key.zero_is_default {
+            true => ", or 0 for the default",
+            false => "",
+        };
         let _ = writeln!(
             text,
-            "| `{name}` | {} | {default} | `{}` | {}{effect} |",
+            "| `{name}` | {}{zero} | {default} | `{}` | {}{effect} |",
             value(&key.kind),
             key.example,
             key.description.replace('|', "\\|"),

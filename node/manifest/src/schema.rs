@@ -30,6 +30,7 @@ fn mapping(keys: &[Key]) -> Value {
     let mut schema = json!({
         "type": "object",
         "properties": properties,
+        "patternProperties": {"^(x-|<<$)": {}},
         "additionalProperties": false,
     });
     if !required.is_empty() {
@@ -40,6 +41,9 @@ fn mapping(keys: &[Key]) -> Value {
 
 fn property(key: &Key) -> Value {
     let mut schema = value(&key.kind);
+    if key.zero_is_default {
+        schema = json!({"anyOf": [schema, {"const": 0}]});
+    }
     let effect = match key.effect {
         Effect::Supported => "",
         Effect::Ignored => " (no effect yet)",
@@ -77,7 +81,7 @@ fn value(kind: &Kind) -> Value {
         Kind::Domains | Kind::Networks => json!({"anyOf": [text(), texts()]}),
         Kind::Environment => json!({
             "type": "array",
-            "items": {"type": "string", "pattern": "^(\\*|[A-Za-z_][A-Za-z0-9_]*(=[\\s\\S]*)?)$"},
+            "items": {"type": ["string", "array"], "pattern": "^(\\*|[A-Za-z_][A-Za-z0-9_]*(=[\\s\\S]*)?)$"},
         }),
         Kind::Texts => texts(),
         Kind::Labels => json!({"type": "object", "additionalProperties": text()}),

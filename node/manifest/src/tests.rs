@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod containers;
+mod convox;
 mod examples;
 mod generated;
 mod malformed;
@@ -336,8 +337,8 @@ fn errors_name_the_position_and_suggest_a_key() {
             "line 1, column 12: service www has both internal and internalRouter; choose one",
         ),
         (
-            "services: {www: {command: a, health: {interval: 0}}}",
-            "line 1, column 49: interval must be a whole number from 1 to 3600, not the number 0",
+            "services: {www: {command: a, health: {interval: -1}}}",
+            "line 1, column 49: interval must be a whole number from 1 to 3600, not the number -1",
         ),
         (
             "services: {www: {command: a, health: {timeout: 5s}}}",

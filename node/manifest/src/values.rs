@@ -249,7 +249,8 @@ pub(super) fn labels(node: &Node, name: &str) -> Result<Vec<(String, String)>, M
         .collect()
 }
 
-/// A list of `NAME`, `NAME=default` or `*`.
+/// A list of `NAME`, `NAME=default` or `*`. It may contain further lists, because an alias cannot
+/// be spliced into a list.
 pub(super) fn environment(node: &Node, name: &str) -> Result<Declared, ManifestError> {
     let Value::List(nodes) = &node.value else {
         return Err(node.error(format!(
@@ -259,6 +260,12 @@ pub(super) fn environment(node: &Node, name: &str) -> Result<Declared, ManifestE
     };
     let mut declared = Declared::default();
     for node in nodes {
+        if let Value::List(_) = node.value {
+            let nested = environment(node, name)?;
+            declared.everything |= nested.everything;
+            declared.variables.extend(nested.variables);
+            continue;
+        }
         let text = text(node, &format!("an entry of {name}"))?;
         if text == "*" {
             declared.everything = true;

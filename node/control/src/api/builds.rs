@@ -230,12 +230,13 @@ fn inspect(store: &fleet_blobs::Store, digest: &Digest, requested: &str) -> Resu
         let hint = "it is fleet.yml at the top of the archive, or convox.yml where there is none";
         return Err(invalid(text, hint));
     }
-    let report = fleet_manifest::report(&inspection.manifest);
+    let report = fleet_manifest::report(&name, &inspection.manifest);
     if let Some(problem) = combine(&check::manifest_problems(&name, &report)) {
         return Err(invalid(problem.message, &problem.hint.unwrap_or_default()));
     }
     let mut manifest = report.manifest;
-    let mut warnings = Vec::new();
+    let warnings = report.warnings.iter();
+    let mut warnings: Vec<_> = warnings.map(|one| format!("{name}: {one}")).collect();
     for (file, bytes) in &inspection.crontabs {
         match bytes {
             Some(bytes) => warnings.extend(fleet_manifest::add_crontab(&mut manifest, file, bytes)),

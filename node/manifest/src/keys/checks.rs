@@ -17,10 +17,14 @@ pub(super) const HEALTH: &[Key] = &[
         "grace",
         SECONDS,
         "20",
-        "seconds in which a new frontend must become healthy; otherwise it counts as failed",
+        "seconds in which a new frontend must become healthy; otherwise it counts as failed; \
+         in `convox.yml`, they are added to the default",
     )
+    .or_zero()
     .defaults_to("60"),
-    key("interval", SECONDS, "2", "seconds between checks").defaults_to("5"),
+    key("interval", SECONDS, "2", "seconds between checks")
+        .or_zero()
+        .defaults_to("5"),
     key(
         "path",
         Kind::Path,
@@ -36,6 +40,7 @@ pub(super) const HEALTH: &[Key] = &[
     )
     .defaults_to("the service's port"),
     key("timeout", SECONDS, "1", "seconds to wait for a response")
+        .or_zero()
         .defaults_to("interval − 1, at least 1"),
 ];
 

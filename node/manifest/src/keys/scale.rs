@@ -16,7 +16,7 @@ pub(super) const SCALE: &[Key] = &[
     ),
     key(
         "count",
-        Kind::Count,
+        Kind::Or(&Kind::Count, BOUNDS),
         "2-5",
         "the initial number of frontends, or a range for their number",
     )
@@ -26,7 +26,8 @@ pub(super) const SCALE: &[Key] = &[
         MILLICORES,
         "250",
         "the CPU request of a frontend in millicores; it is not a limit",
-    ),
+    )
+    .or_zero(),
     key("gpu", Kind::Anything, "1", "the GPUs of a frontend").refused(),
     key(
         "keda",
@@ -47,7 +48,8 @@ pub(super) const SCALE: &[Key] = &[
         MEBIBYTES,
         "512",
         "the memory request of a frontend in MiB; also its limit unless `limit.memory` is set",
-    ),
+    )
+    .or_zero(),
     key("min", FRONTENDS, "2", "the minimum number of frontends").defaults_to("`count`"),
     key(
         "targets",
@@ -64,14 +66,22 @@ pub(super) const SCALE: &[Key] = &[
     .ignored(),
 ];
 
+const BOUNDS: &[Key] = &[
+    key("max", FRONTENDS, "5", "the upper end of the range").defaults_to("`min`, at least 1"),
+    key("min", FRONTENDS, "2", "the lower end of the range").defaults_to("1"),
+];
+
 const LIMIT: &[Key] = &[
-    key("cpu", MILLICORES, "500", "the CPU limit in millicores").defaults_to("unlimited"),
+    key("cpu", MILLICORES, "500", "the CPU limit in millicores")
+        .or_zero()
+        .defaults_to("unlimited"),
     key(
         "memory",
         MEBIBYTES,
         "1024",
         "the memory limit in MiB; a frontend that exceeds it is killed",
     )
+    .or_zero()
     .defaults_to("`scale.memory`"),
 ];
 
@@ -89,7 +99,8 @@ const TARGETS: &[Key] = &[
         PERCENT,
         "70",
         "percent of `scale.cpu`, or of one core",
-    ),
+    )
+    .or_zero(),
     key("custom", Kind::Anything, "[]", "metrics of a provider").refused(),
     key("external", Kind::Anything, "[]", "external metrics").refused(),
     key(
@@ -97,13 +108,15 @@ const TARGETS: &[Key] = &[
         PERCENT,
         "80",
         "percent of `scale.memory`, or of `scale.limit.memory`",
-    ),
+    )
+    .or_zero(),
     key(
         "requests",
         Kind::Integer(60, 60_000_000),
         "3000",
         "requests per minute; an alternative to `rps`",
-    ),
+    )
+    .or_zero(),
     key(
         "rps",
         Kind::Integer(1, 1_000_000),

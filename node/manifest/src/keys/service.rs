@@ -115,12 +115,14 @@ pub(super) const SERVICE: &[Key] = &[
         "{preStop: ./deregister}",
         "hooks that run when a frontend starts and stops",
     ),
+    key("links", Kind::Texts, "[api]", "services whose addresses Convox passes as `NAME_URL`; each link causes a warning").ignored(),
     key(
         "liveness",
         Kind::Section(LIVENESS),
         "{path: /alive}",
         "the check that decides whether a frontend is stopped and replaced",
     ),
+    key("nlb", Kind::Anything, "[{port: 8443}]", "ports on a network load balancer").refused(),
     key(
         "nodeAffinityLabels",
         Kind::Items(AFFINITY),

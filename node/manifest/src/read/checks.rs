@@ -6,13 +6,13 @@ use fleet_model::{
 };
 
 use super::super::{
-    ManifestError,
+    Dialect, ManifestError,
     fields::Fields,
     node::{Node, Value},
     values,
 };
 
-pub(super) fn health(node: &Node) -> Result<Health, ManifestError> {
+pub(super) fn health(node: &Node, dialect: Dialect) -> Result<Health, ManifestError> {
     let mut health = Health::default();
     if let Value::Text(_) = node.value {
         health.path = Some(values::path(node, "a health path")?);
@@ -29,7 +29,11 @@ pub(super) fn health(node: &Node) -> Result<Health, ManifestError> {
         health.timeout = timeout;
     }
     if let Some(grace) = fields.seconds("grace") {
-        health.start_deadline = grace;
+        health.start_deadline = match dialect {
+            Dialect::Fleet => grace,
+            // Convox begins to check after the grace, so an app may need longer than that.
+            Dialect::Convox => Millis(grace.0 + health.start_deadline.0),
+        };
     }
     health.path = match fields.text("path") {
         _ if fields.flag("disable") == Some(true) => None,

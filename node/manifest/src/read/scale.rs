@@ -20,12 +20,17 @@ pub(super) fn counts(node: &Node, of: &str) -> Result<Option<Scale>, ManifestErr
         }));
     }
     let fields = Fields::of(node);
-    let range = fields
-        .get("count")
-        .map(|node| values::count(node, "count"))
-        .transpose()?;
-    let min = fields.number("min").or(range.map(|(min, _)| min));
-    let max = fields.number("max").or(range.map(|(_, max)| max));
+    let (low, high) = match fields.get("count") {
+        Some(node) if !matches!(node.value, Value::Mapping(_)) => {
+            Some(values::count(node, "count")?).unzip()
+        }
+        _ => {
+            let bounds = fields.within("count");
+            (bounds.number("min"), bounds.number("max"))
+        }
+    };
+    let min = fields.number("min").or(low);
+    let max = fields.number("max").or(high);
     let (min, max) = match (min, max) {
         (None, None) => return Ok(None),
         (Some(min), Some(max)) => (min, max),
@@ -33,7 +38,7 @@ pub(super) fn counts(node: &Node, of: &str) -> Result<Option<Scale>, ManifestErr
         (Some(min), None) => (min, min.max(1)),
         (None, Some(max)) => (max.min(1), max),
     };
-    let count = range.map_or(min, |(count, _)| count);
+    let count = low.unwrap_or(min);
     if !(min..=max).contains(&count) {
         let problem = format!("scale of {of} has count {count} outside of {min} to {max}");
         return Err(node.error(problem));

@@ -9,7 +9,7 @@ use fleet_model::manifest::{
 
 use super::{
     super::{
-        ManifestError, Report,
+        Dialect, ManifestError, Report,
         fields::Fields,
         node::{Key, Node, Value},
         values,
@@ -18,7 +18,12 @@ use super::{
 };
 
 /// Conflicts between values go to the report, and reading continues with the defaults.
-pub(super) fn read(key: &Key, node: &Node, report: &mut Report) -> Result<Service, ManifestError> {
+pub(super) fn read(
+    key: &Key,
+    node: &Node,
+    dialect: Dialect,
+    report: &mut Report,
+) -> Result<Service, ManifestError> {
     let what = format!("service {}", key.name);
     let fields = Fields::of(node);
     let internal = fields.flag("internal").unwrap_or(false);
@@ -36,7 +41,11 @@ pub(super) fn read(key: &Key, node: &Node, report: &mut Report) -> Result<Servic
     if build.is_err() {
         report.removed.insert((key.name.clone(), "build"));
     }
-    let health = fields.get("health").map(checks::health).transpose()?;
+    let health = fields.get("health");
+    let health = health
+        .map(|node| checks::health(node, dialect))
+        .transpose()?;
+    warn_about_links(&fields, &what, report)?;
     let scale = fields.get("scale");
     Ok(Service {
         command: run(&fields, "command")?,
@@ -83,6 +92,27 @@ pub(super) fn read(key: &Key, node: &Node, report: &mut Report) -> Result<Servic
         unsupported_keys: unsupported::keys(node, port.as_ref()),
         port,
     })
+}
+
+/// The address of a service depends on the environment, so it cannot become a default here.
+fn warn_about_links(
+    fields: &Fields<'_>,
+    what: &str,
+    report: &mut Report,
+) -> Result<(), ManifestError> {
+    let Some(node) = fields.get("links") else {
+        return Ok(());
+    };
+    for link in values::texts(node, "links")? {
+        let variable = link.to_ascii_uppercase().replace('-', "_");
+        report.warn(|| {
+            node.error(format!(
+                "the link from {what} to {link} has no effect; if the service needs \
+                 {variable}_URL, declare it in environment and set it with fleet env set"
+            ))
+        });
+    }
+    Ok(())
 }
 
 fn node_selector(fields: &Fields<'_>) -> Result<BTreeMap<String, String>, ManifestError> {

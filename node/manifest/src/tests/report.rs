@@ -5,7 +5,11 @@ use fleet_model::ids::ServiceName;
 use super::super::report;
 
 fn lines(text: &str) -> Vec<u64> {
-    let mut lines: Vec<_> = report(text).errors.iter().map(|e| e.at.line).collect();
+    let mut lines: Vec<_> = report("fleet.yml", text)
+        .errors
+        .iter()
+        .map(|e| e.at.line)
+        .collect();
     lines.sort_unstable();
     lines
 }
@@ -30,7 +34,7 @@ timers:
   three: {command: x, schedule: '* * * * *', service: web}
 ";
     assert_eq!(lines(text), [1, 4, 5, 6, 6, 10, 11, 13, 14, 14]);
-    let report = report(text);
+    let report = report("fleet.yml", text);
     let [web, worker] = ["web", "worker"].map(|name| ServiceName::parse(name).unwrap());
     assert!(report.lost(&web, "command") && report.lost(&worker, "build"));
     assert!(!report.lost(&web, "build"));

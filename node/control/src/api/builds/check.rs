@@ -35,7 +35,7 @@ pub(super) fn check(
     for directory in &request.directories {
         listing.add_directory(directory.as_bytes());
     }
-    let report = fleet_manifest::report(&request.manifest);
+    let report = fleet_manifest::report(&request.manifest_path, &request.manifest);
     let mut problems = manifest_problems(&request.manifest_path, &report);
     // Skips services whose source is not known: they would get misleading errors.
     let mut manifest = report.manifest.clone();

@@ -1,0 +1,74 @@
+//! Prepares a manifest for validation: converts quoted integers, and removes extension keys, zeros
+//! that select the default, and the unknown keys of a `convox.yml`.
+
+use super::{
+    Dialect, Report, check,
+    keys::{self, Key, Kind},
+    node::{Node, Value},
+};
+
+/// Adds a warning to the report for each unknown key that it removes.
+pub(super) fn normalise(root: &mut Node, dialect: Dialect, report: &mut Report) {
+    section(root, "the manifest", keys::TOP, dialect, report);
+}
+
+fn section(node: &mut Node, what: &str, known: &[Key], dialect: Dialect, report: &mut Report) {
+    let Value::Mapping(entries) = &mut node.value else {
+        return;
+    };
+    let missing: Vec<_> = known
+        .iter()
+        .filter(|key| key.required && !entries.iter().any(|(name, _)| name.name == key.name))
+        .map(|key| key.name)
+        .collect();
+    entries.retain_mut(|(name, node)| {
+        if let Some(key) = known.iter().find(|key| key.name == name.name) {
+            value(node, key, what, dialect, report);
+            return !(key.zero_is_default && matches!(node.value, Value::Integer(0)));
+        }
+        if name.name.starts_with("x-") {
+            return false;
+        }
+        // A misspelt required key stays, so that the error suggests the right spelling.
+        let is_error = dialect == Dialect::Fleet
+            || keys::nearest(&name.name, known).is_some_and(|nearest| missing.contains(&nearest));
+        if !is_error {
+            report.warn(|| check::unknown(name, what, known));
+        }
+        is_error
+    });
+}
+
+fn value(node: &mut Node, key: &Key, what: &str, dialect: Dialect, report: &mut Report) {
+    let what = check::inside(key.name, what);
+    match (key.kind, &mut node.value) {
+        (Kind::Integer(..) | Kind::Or(Kind::Integer(..), _), Value::Text(text)) => {
+            // `010` stays a string: it is octal in YAML 1.1 and decimal in YAML 1.2.
+            let number = text.parse::<i128>().ok();
+            if let Some(number) = number.filter(|number| number.to_string() == *text) {
+                node.value = Value::Integer(number);
+            }
+        }
+        (Kind::Section(known) | Kind::Or(_, known), _) => {
+            section(node, &what, known, dialect, report);
+        }
+        // These keys are names, so `x-ray` is a service and not an extension.
+        (Kind::Each(known), Value::Mapping(entries)) => {
+            for (name, node) in entries {
+                let what = check::named(key.name, &name.name);
+                section(node, &what, known, dialect, report);
+            }
+        }
+        (Kind::Items(known), Value::List(items)) => {
+            let what = format!("an entry of {what}");
+            for item in items {
+                section(item, &what, known, dialect, report);
+            }
+        }
+        // A container must not run without a restriction that fleet does not know.
+        _ if key.name == "securityContext" => {
+            section(node, &what, keys::SECURITY, Dialect::Fleet, report);
+        }
+        _ => {}
+    }
+}

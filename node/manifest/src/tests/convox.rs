@@ -1,0 +1,138 @@
+//! The forms that Convox accepts, and the differences between the two file names.
+
+use fleet_model::time::Millis;
+
+use super::{ManifestError, parse, refused, report, with, www};
+
+fn messages(errors: &[ManifestError]) -> Vec<String> {
+    errors.iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn alternative_forms_equal_the_plain_ones() {
+    for (form, plain) in [
+        ("scale: {count: {min: 2, max: 5}}", "scale: 2-5"),
+        ("scale: {count: {min: '2', max: \"5\"}}", "scale: 2-5"),
+        ("scale: {count: {min: 2}}", "scale: 2"),
+        ("scale: {count: {max: 3}}", "scale: 1-3"),
+        ("scale: {count: 0, cpu: 0, memory: '0'}", "scale: 0"),
+        ("scale: {limit: {cpu: 0}, targets: {cpu: 0}}", ""),
+        (
+            "scale: {memory: 64, limit: {memory: 0}}",
+            "scale: {memory: 64}",
+        ),
+        ("health: {grace: 0, interval: 0, timeout: 0}", "health: /"),
+        (
+            "environment: [[A, [B=1, '*']], C]",
+            "environment: [A, B=1, '*', C]",
+        ),
+        ("x-note: {any: [thing]}", ""),
+        ("scale: {x-a: 1, count: {x-b: 1, min: 2}}", "scale: 2"),
+        (
+            "securityContext: {x-a: 1, runAsUser: 7}",
+            "securityContext: {runAsUser: 7}",
+        ),
+        ("'<<': {port: 1, command: other}", "port: 1"),
+        (
+            "\"<<\": [{port: 1}, {port: 2, '<<': {drain: 3}}]",
+            "port: 1\n    drain: 3",
+        ),
+    ] {
+        assert_eq!(with(form), with(plain), "{form}");
+    }
+}
+
+#[test]
+fn invalid_alternative_forms_are_refused() {
+    for (form, expected) in [
+        ("scale: {count: {min: 3, max: 2}}", "outside of 3 to 2"),
+        ("scale: {count: {mim: 3}}", "unknown key \"mim\" in count"),
+        ("scale: {cpu: '010'}", "must be a whole number"),
+        ("environment: [[1A]]", "not a valid variable name"),
+        ("'<<': base", "<< can only merge mappings"),
+        ("'<<': {prot: 1}", "did you mean port?"),
+        ("initContainer: {x-command: a}", "has no command"),
+    ] {
+        let message = refused(&format!("services: {{www: {{{form}}}}}"));
+        assert!(message.contains(expected), "{form}: {message}");
+    }
+}
+
+#[test]
+fn extension_keys_hold_anchors_in_files_from_any_editor() {
+    let text = "\
+x-env: &env
+  - A=1
+x-base: &base
+  command: run
+  port: 80
+services:
+  www:
+    \"<<\": *base
+    environment:
+      - *env
+      - B
+";
+    let expected = with("port: 80\n    environment: [A=1, B]");
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    for text in [text, &windows, &text.replace('"', "")] {
+        assert_eq!(www(text), expected, "{text:?}");
+    }
+}
+
+#[test]
+fn a_service_name_may_begin_like_an_extension_key() {
+    let manifest = parse("services: {x-ray: {command: run}}").unwrap();
+    assert_eq!(manifest.services.len(), 1);
+}
+
+#[test]
+fn unknown_keys_are_warnings_only_in_convox_yml() {
+    let text = "timer: {}\nservices:\n  www:\n    health: {path: /up, intervall: 2}\n";
+    let expected = [
+        r#"line 1, column 1: unknown key "timer" in the manifest; did you mean timers?"#,
+        r#"line 4, column 25: unknown key "intervall" in health of service www; did you mean interval?"#,
+    ];
+    assert_eq!(messages(&report("fleet.yml", text).errors), expected);
+    let convox = report("convox.yml", text);
+    assert_eq!(messages(&convox.warnings), expected);
+    assert_eq!(convox.errors, []);
+    let www = convox.manifest.services.values().next().unwrap();
+    assert_eq!(www.health.path.as_deref(), Some("/up"));
+}
+
+#[test]
+fn a_misspelt_required_key_is_an_error_in_convox_yml() {
+    let errors = messages(&report("convox.yml", "servces: {www: {}}").errors);
+    assert!(matches!(&errors[..], [error] if error.ends_with("did you mean services?")));
+}
+
+#[test]
+fn the_number_of_warnings_is_limited() {
+    let keys: Vec<_> = (0..200).map(|number| format!("k{number}: 1\n")).collect();
+    let text = keys.concat() + "services: {www: {}}";
+    let warnings = report("convox.yml", &text).warnings;
+    assert_eq!(warnings.len(), 51);
+    assert_eq!(warnings[50].problem, "further warnings are not shown");
+}
+
+#[test]
+fn a_link_warns_about_its_variable() {
+    let report = report("fleet.yml", "services: {www: {links: [my-api]}}");
+    assert_eq!(report.errors, []);
+    assert!(report.warnings[0].problem.contains("MY_API_URL"));
+}
+
+#[test]
+fn a_network_load_balancer_is_unsupported() {
+    assert!(with("nlb: [{port: 1}]").unsupported_keys.contains("nlb"));
+}
+
+#[test]
+fn health_grace_extends_the_deadline_in_convox_yml() {
+    for (path, seconds) in [("fleet.yml", 5), ("convox.yml", 65)] {
+        let manifest = report(path, "services: {www: {health: {grace: 5}}}").manifest;
+        let www = manifest.services.values().next().unwrap();
+        assert_eq!(www.health.start_deadline, Millis::seconds(seconds));
+    }
+}

@@ -1,26 +1,20 @@
 //! Serves the worker's gRPC services through a tunnel to each control node.
 
-use std::{collections::BTreeMap, io, time::Duration};
+use std::{io, time::Duration};
 
+use fleet_local::{
+    config::Node,
+    streams::{Connection, ControlStreams},
+    tunnel,
+};
 use fleet_proto::internal::tunnels_client::TunnelsClient;
-use fleet_trust::ExpectedPeer;
 use tokio::{io::DuplexStream, sync::mpsc, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::task::AbortOnDropHandle;
 use tonic::{
-    Code, Status,
+    Status,
     service::Routes,
     transport::{self, Server},
 };
-
-use fleet_local::{
-    config::{Endpoint, Node},
-    trust::Trust,
-    tunnel,
-};
-
-/// For a connection, and for the response to a ping.
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often the list of control nodes is read.
 const REFRESH: Duration = Duration::from_secs(1);
@@ -45,38 +39,18 @@ pub(super) async fn serve(node: &Node, routes: Routes) -> Result<(), transport::
 }
 
 async fn follow_control_nodes(node: &Node, connections: Connections) {
-    let mut tunnels = BTreeMap::new();
+    let mut tunnels = ControlStreams::default();
     loop {
-        let targets = node.control_addresses();
-        tunnels.retain(|target, _| targets.contains(target));
-        for target in targets {
-            tunnels.entry(target.clone()).or_insert_with(|| {
-                let task = keep_open(node.trust.clone(), target, connections.clone());
-                AbortOnDropHandle::new(tokio::spawn(task))
-            });
-        }
+        let run = |control| keep_open(control, connections.clone());
+        tunnels.update(&node.trust, node.control_addresses(), run);
         sleep(REFRESH).await;
     }
 }
 
-async fn keep_open(trust: Trust, target: Endpoint, connections: Connections) {
-    let Ok(endpoint) = transport::Endpoint::from_shared(target.uri()) else {
-        return;
-    };
-    let endpoint = endpoint
-        .connect_timeout(TIMEOUT)
-        .http2_keep_alive_interval(TIMEOUT)
-        .keep_alive_timeout(TIMEOUT);
-    let mut channel = trust.connect_lazy(&endpoint, ExpectedPeer::Control);
+async fn keep_open(mut control: Connection, connections: Connections) {
     loop {
-        // Version 0.1.0 lacks the service. After any other error, a new connection presents the
-        // certificate that may have been renewed since.
-        if let Err(status) = open(channel.clone(), &connections).await
-            && status.code() != Code::Unimplemented
-        {
-            tracing::debug!(%target, %status, "the tunnel is closed");
-            channel = trust.connect_lazy(&endpoint, ExpectedPeer::Control);
-        }
+        let result = open(control.channel(), &connections).await;
+        control.call_ended("tunnel", result);
         sleep(RETRY).await;
     }
 }

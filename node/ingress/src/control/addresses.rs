@@ -1,91 +1,55 @@
-//! Decides which control node to contact next, and how long to back off.
+//! Paces the ingress's search for the leader.
 
 use std::time::Duration;
 
-/// The known addresses of control nodes, which are tried in turn.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+use fleet_local::leader::{Backoff, LeaderSearch};
+
+/// The search for the leader. It backs off only after each round of all addresses, because a
+/// starting ingress waits for its result.
+#[derive(Debug)]
 pub(crate) struct ControlAddresses {
-    known: Vec<String>,
-    /// The leader according to a follower's hint. It is tried next, once.
-    leader: Option<String>,
-    next: usize,
+    pub(super) search: LeaderSearch<String>,
+    backoff: Backoff,
     /// Failures since the last success.
     failures: usize,
 }
 
-/// The wait after the first round in which all addresses failed.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
-
 impl ControlAddresses {
     pub(crate) fn new(known: Vec<String>) -> Self {
         Self {
-            known,
-            ..Self::default()
+            search: LeaderSearch::new(known),
+            backoff: Backoff::default(),
+            failures: 0,
         }
-    }
-
-    pub(crate) fn known(&self) -> &[String] {
-        &self.known
-    }
-
-    /// Replaces the addresses with those from the control plane. Returns whether they changed.
-    pub(crate) fn update(&mut self, addresses: Vec<String>) -> bool {
-        let changed = !addresses.is_empty() && addresses != self.known;
-        if changed {
-            self.known = addresses;
-            self.next = 0;
-        }
-        changed
-    }
-
-    pub(crate) fn add(&mut self, address: &str) {
-        if !self.known.iter().any(|known| known == address) {
-            self.known.push(address.to_owned());
-        }
-    }
-
-    /// Returns the address to try next, or `None` if none is known.
-    pub(crate) fn next(&mut self) -> Option<String> {
-        if let Some(leader) = self.leader.take() {
-            return Some(leader);
-        }
-        let address = self.known.get(self.next % self.known.len().max(1))?.clone();
-        self.next = (self.next + 1) % self.known.len();
-        Some(address)
     }
 
     /// Records that `address` is the leader. It is tried first when the session breaks.
-    pub(crate) fn succeeded(&mut self, address: &str) {
+    pub(super) fn succeeded(&mut self, address: &str) {
         self.failures = 0;
-        if let Some(index) = self.known.iter().position(|known| known == address) {
-            self.next = index;
-        }
+        self.backoff.reset();
+        self.search.continue_at(&address.to_owned());
     }
 
-    /// Records a failure, possibly with a hint at the leader. Returns how long to wait.
+    /// Records a failure, possibly with a redirect to the leader. Returns how long to wait.
     ///
-    /// A hint is followed immediately. It still counts as a failure, so two nodes that point at
-    /// each other cannot cause a busy loop. The hinted address is remembered, because all known
-    /// nodes may have been replaced.
-    pub(crate) fn failed(&mut self, leader: Option<String>) -> Duration {
+    /// A redirect counts as a failure, so two nodes that point at each other cannot cause a busy
+    /// loop. Its address is remembered, because all known nodes may have been replaced.
+    pub(super) fn failed(&mut self, leader: Option<String>) -> Duration {
         self.failures += 1;
-        if let Some(leader) = &leader {
-            self.add(leader);
+        if let Some(leader) = leader {
+            self.search.add(leader.clone());
+            self.search.follow(leader);
         }
-        let round = self.known.len().max(1) + 1;
-        let rounds = self.failures / round;
-        self.leader = leader.filter(|_| rounds < 3);
-        if !self.failures.is_multiple_of(round) {
-            return Duration::ZERO;
+        let round = self.search.known().len().max(1) + 1;
+        match self.failures.is_multiple_of(round) {
+            true => self.backoff.delay(),
+            false => Duration::ZERO,
         }
-        let doubled = INITIAL_BACKOFF.saturating_mul(1 << (rounds - 1).min(16));
-        doubled.min(MAX_BACKOFF)
     }
 
     /// Returns whether all known addresses have failed.
-    pub(crate) fn exhausted(&self) -> bool {
-        self.failures > self.known.len()
+    pub(super) fn exhausted(&self) -> bool {
+        self.failures > self.search.known().len()
     }
 }
 
@@ -103,25 +67,29 @@ mod tests {
         let mut waits = Vec::new();
         let mut tried = Vec::new();
         for _ in 0..24 {
-            tried.extend(addresses.next());
+            tried.extend(addresses.search.next_address());
             waits.push(addresses.failed(None).as_millis());
         }
         assert_eq!(tried.concat(), "ab".repeat(12));
         waits.retain(|wait| *wait > 0);
-        assert_eq!(waits, [100, 200, 400, 800, 1600, 2000, 2000, 2000]);
+        let limits = [100, 200, 400, 800, 1600, 2000, 2000, 2000];
+        assert_eq!(waits.len(), limits.len());
+        for (wait, limit) in waits.into_iter().zip(limits) {
+            assert!((limit / 2..=limit).contains(&wait), "{wait} of {limit}");
+        }
         assert!(addresses.exhausted());
     }
 
     #[test]
     fn a_hint_is_followed_immediately_and_the_leader_is_tried_first() {
         let mut addresses = addresses(&["a", "b", "c"]);
-        assert_eq!(addresses.next().as_deref(), Some("a"));
+        assert_eq!(addresses.search.next_address().as_deref(), Some("a"));
         assert_eq!(addresses.failed(Some("c".to_owned())), Duration::ZERO);
-        assert_eq!(addresses.next().as_deref(), Some("c"));
+        assert_eq!(addresses.search.next_address().as_deref(), Some("c"));
         addresses.succeeded("c");
-        assert_eq!(addresses.next().as_deref(), Some("c"));
+        assert_eq!(addresses.search.next_address().as_deref(), Some("c"));
         addresses.failed(None);
-        assert_eq!(addresses.next().as_deref(), Some("a"));
+        assert_eq!(addresses.search.next_address().as_deref(), Some("a"));
     }
 
     #[test]
@@ -130,7 +98,8 @@ mod tests {
         let total: Duration = (0..100)
             .map(|_| {
                 addresses
-                    .next()
+                    .search
+                    .next_address()
                     .map_or(Duration::ZERO, |_| addresses.failed(Some("a".to_owned())))
             })
             .sum();
@@ -141,21 +110,23 @@ mod tests {
     fn a_hinted_address_is_remembered_after_many_failures() {
         let mut addresses = addresses(&["a", "b"]);
         for _ in 0..20 {
-            addresses.next();
+            addresses.search.next_address();
             addresses.failed(None);
         }
-        addresses.next();
+        addresses.search.next_address();
         addresses.failed(Some("d".to_owned()));
-        let tried: Vec<_> = (0..3).filter_map(|_| addresses.next()).collect();
+        let tried: Vec<_> = (0..3)
+            .filter_map(|_| addresses.search.next_address())
+            .collect();
         assert!(tried.contains(&"d".to_owned()), "{tried:?}");
     }
 
     #[test]
     fn next_returns_none_without_addresses() {
         let mut addresses = addresses(&[]);
-        assert_eq!(addresses.next(), None);
-        assert!(!addresses.update(Vec::new()));
-        assert!(addresses.update(vec!["a".to_owned()]));
-        assert_eq!(addresses.next().as_deref(), Some("a"));
+        assert_eq!(addresses.search.next_address(), None);
+        assert!(!addresses.search.replace(Vec::new()));
+        assert!(addresses.search.replace(vec!["a".to_owned()]));
+        assert_eq!(addresses.search.next_address().as_deref(), Some("a"));
     }
 }

@@ -6,17 +6,16 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use fleet_local::leader;
 use fleet_proto::internal as wire;
 use fleet_proto::internal::ingress_order::Routes as RouteUpdate;
 use fleet_proto::internal::ingress_report::Report;
 use fleet_proto::internal::ingress_sessions_client::IngressSessionsClient;
-use fleet_trust::ExpectedPeer;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::TaskTracker;
-use tonic::transport::Endpoint;
 
 use super::addresses::ControlAddresses;
 use super::error_chain;
@@ -34,8 +33,6 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Enough for a full table with several hundred thousand upstreams.
 const MAX_ORDER_BYTES: usize = 64 << 20;
-/// The gRPC metadata key in which a follower returns the leader's address.
-const LEADER_METADATA: &str = "fleet-leader";
 
 /// Whether the control plane is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,9 +108,9 @@ impl Session {
         loop {
             // The agent may have stored new addresses.
             for address in self.node.iter().flat_map(Node::control_addresses) {
-                self.addresses.add(&address.to_string());
+                self.addresses.search.add(address.to_string());
             }
-            let Some(address) = self.addresses.next() else {
+            let Some(address) = self.addresses.search.next_address() else {
                 self.control_status.send_replace(ControlStatus::Unreachable);
                 tokio::time::sleep(HEARTBEAT).await;
                 continue;
@@ -128,19 +125,13 @@ impl Session {
             if self.addresses.exhausted() {
                 self.control_status.send_replace(ControlStatus::Unreachable);
             }
-            tokio::time::sleep(wait.mul_f64(rand::random_range(0.75..1.25))).await;
+            tokio::time::sleep(wait).await;
         }
     }
 
     /// Runs one session until it ends.
     async fn run_session(&mut self, address: &str) -> Result<std::convert::Infallible, SessionEnd> {
-        let endpoint = Endpoint::from_shared(format!("https://{address}"))?
-            .connect_timeout(TIMEOUT)
-            .tcp_nodelay(true)
-            .http2_keep_alive_interval(HEARTBEAT)
-            .keep_alive_timeout(TIMEOUT)
-            .keep_alive_while_idle(true);
-        let channel = self.trust.connect(&endpoint, ExpectedPeer::Control).await?;
+        let channel = leader::connect(&self.trust, address, TIMEOUT).await?;
         let mut client =
             IngressSessionsClient::new(channel).max_decoding_message_size(MAX_ORDER_BYTES);
         let (reports_sender, reports) = mpsc::channel(4);
@@ -203,7 +194,7 @@ impl Session {
         if (order_fence.term, order_fence.index) < (self.fence.term, self.fence.index) {
             return Err(SessionEnd::Superseded);
         }
-        let addresses_changed = self.addresses.update(order.control_addresses);
+        let addresses_changed = self.addresses.search.replace(order.control_addresses);
         let new_term = order_fence.term != self.fence.term;
         self.fence = order_fence;
         let applied = order.routes.map(|update| match update {
@@ -246,7 +237,7 @@ impl Session {
             cluster_id: self.cluster_id.clone(),
             node_id: self.node_id,
             obeyed: Some(self.fence),
-            control_addresses: self.addresses.known().to_vec(),
+            control_addresses: self.addresses.search.known().to_vec(),
             table: self.router.to_message(),
         };
         let store = self.store.clone();
@@ -310,7 +301,6 @@ impl SessionEnd {
         let Self::Refused(status) = self else {
             return None;
         };
-        let leader = status.metadata().get(LEADER_METADATA)?.to_str().ok()?;
-        (status.code() == tonic::Code::FailedPrecondition).then(|| leader.to_owned())
+        leader::redirect(status).map(str::to_owned)
     }
 }

@@ -5,10 +5,8 @@
 //! frontends do not depend on it. Heartbeats are sent independently of orders, so a worker with a
 //! slow disk is not declared lost.
 
-mod backoff;
 mod connection;
 mod heartbeats;
-mod leader;
 
 #[cfg(test)]
 mod tests;
@@ -21,12 +19,11 @@ use fleet_proto::internal as wire;
 use fleet_wire::Wire as _;
 use tokio::sync::watch;
 
-use self::backoff::Backoff;
 use self::connection::{End, run_session};
-use self::leader::LeaderSearch;
 use super::builds::Builds;
 use super::reconcile::{Reconciler, View};
 use fleet_local::config::{Endpoint, Paths, Peers};
+use fleet_local::leader::{Backoff, LeaderSearch};
 use fleet_local::trust::Trust;
 
 /// The facts that a worker sends when it opens a session.
@@ -65,29 +62,33 @@ impl Session {
         let mut search = LeaderSearch::new(self.known());
         let mut backoff = Backoff::default();
         loop {
-            let target = search.next();
+            let target = search.next_address();
             let end = match &target {
                 Some(target) => run_session(&self, target, &mut backoff).await,
                 None => End::Failed("no control node is known".to_owned()),
             };
-            search.set_nodes(self.known());
-            match (end, target) {
-                (End::Redirected(leader), Some(target)) => {
-                    tracing::debug!(%target, %leader, "redirected to the leader");
-                    if search.redirected(leader) {
+            search.replace(self.known());
+            match (&end, &target) {
+                (End::Refused(reason), _) => drop(self.refused.send_replace(Some(reason.clone()))),
+                // The leader has probably failed, and waiting for it would use up the lease.
+                (End::Broken(_), Some(leader)) => search.continue_after(leader),
+                _ => {}
+            }
+            let control = target.map(|target| target.to_string());
+            match end {
+                End::Redirected(leader) => {
+                    tracing::debug!(control, %leader, "redirected to the leader");
+                    if search.follow(leader) {
                         continue;
                     }
                 }
-                (End::Redirected(_), None) => {}
-                (End::Refused(reason), target) => {
-                    self.refused.send_replace(Some(reason.clone()));
-                    failed(&mut search, target, &reason);
-                }
-                (End::Failed(reason) | End::Broken(reason), target) => {
-                    failed(&mut search, target, &reason);
-                }
+                End::Refused(reason) | End::Failed(reason) | End::Broken(reason) => tracing::warn!(
+                    control,
+                    reason,
+                    "not connected to the control plane; frontends keep running"
+                ),
             }
-            tokio::time::sleep(backoff.pause(rand::random())).await;
+            tokio::time::sleep(backoff.delay()).await;
         }
     }
 
@@ -121,16 +122,6 @@ impl Session {
             version: fleet_local::version::get().to_owned(),
         }))
     }
-}
-
-fn failed(search: &mut LeaderSearch, target: Option<Endpoint>, reason: &str) {
-    let control = target.map(|target| target.to_string());
-    tracing::warn!(
-        control,
-        reason,
-        "not connected to the control plane; frontends keep running"
-    );
-    search.failed();
 }
 
 fn report(report: wire::worker_report::Report) -> wire::WorkerReport {

@@ -13,7 +13,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint as Transport};
 use tonic::{Code, Status, Streaming};
 
-use super::backoff::Backoff;
 use super::heartbeats::Heartbeats;
 use super::{Session, changes, report};
 use crate::builds::{self, AssignedBuild};
@@ -22,6 +21,7 @@ use crate::order::Order;
 use crate::reconcile::{ApplyError, View};
 use fleet_local::clock::BootTime;
 use fleet_local::config::{Endpoint, Peers};
+use fleet_local::leader::Backoff;
 
 /// The node's lease expires after 15 seconds without a report.
 const HEARTBEAT: Duration = Duration::from_secs(1);

@@ -28,7 +28,7 @@ pub struct Api {
 
 impl Api {
     /// Connects on first use, so the node does not have to be running yet.
-    pub fn of(address: SocketAddr, keys: &Credentials) -> Result<Api> {
+    pub fn new(address: SocketAddr, keys: &Credentials) -> Result<Api> {
         let bearer = Bearer(
             format!("Bearer {}", keys.operator_token)
                 .parse()
@@ -158,18 +158,18 @@ impl Api {
         Ok(client.list(request).await?.into_inner().events)
     }
 
-    /// Waits until the target of a receipt is reached. On failure, the error contains the last
-    /// progress line.
+    /// Waits until an operation has finished; `target` comes from the response that started it. On
+    /// failure, the error contains the last progress line.
     pub async fn wait(&self, target: Option<v1::WaitTarget>) -> Result<()> {
         self.follow(target, |_| {}).await
     }
 
-    /// Like [`Api::wait`], and calls `each` for every line. Reconnects after a leader change, as
+    /// Like [`Api::wait`], and calls `on_line` for every line. Reconnects after a leader change, as
     /// the command line does.
     async fn follow(
         &self,
         target: Option<v1::WaitTarget>,
-        mut each: impl FnMut(&v1::ProgressLine),
+        mut on_line: impl FnMut(&v1::ProgressLine),
     ) -> Result<()> {
         let mut last = v1::ProgressLine::default();
         loop {
@@ -180,24 +180,24 @@ impl Api {
                 client.wait(v1::WaitRequest { target }).await
             });
             let mut lines = lines.await?.into_inner();
-            let ended = loop {
+            let stream_result = loop {
                 match lines.message().await {
                     Ok(Some(line)) => {
-                        each(&line);
+                        on_line(&line);
                         last = line;
                     }
                     Ok(None) => break Ok(()),
                     Err(status) => break Err(status),
                 }
             };
-            match ended {
+            match stream_result {
                 Err(status) if status.code() == Code::Unavailable => {}
-                ended => break ended?,
+                stream_result => break stream_result?,
             }
         }
-        let done = last.outcome() == v1::ProgressOutcome::Ok;
+        let succeeded = last.outcome() == v1::ProgressOutcome::Ok;
         ensure!(
-            done,
+            succeeded,
             "the operation ended with {:?}: {}",
             last.outcome(),
             last.text
@@ -225,14 +225,14 @@ impl Api {
             retry_until_leader(async || self.environments().activate(request.clone()).await);
         let target = response.await?.into_inner().receipt;
         let target = target.and_then(|receipt| receipt.wait);
-        let mut confirmed = None;
-        let followed = self.follow(target, |line| {
+        let mut confirmed_after = None;
+        let progress = self.follow(target, |line| {
             if !matches!(line.phase.as_str(), "" | "warming" | "switching") {
-                confirmed.get_or_insert_with(|| began.elapsed());
+                confirmed_after.get_or_insert_with(|| began.elapsed());
             }
         });
-        followed.await?;
-        Ok(confirmed.unwrap_or_else(|| began.elapsed()))
+        progress.await?;
+        Ok(confirmed_after.unwrap_or_else(|| began.elapsed()))
     }
 
     pub fn variables(

@@ -29,7 +29,7 @@ pub struct Shop {
 }
 
 impl Shop {
-    /// Creates the repository and the app, and makes version `label` [live](go_live).
+    /// Creates the repository and the app, and deploys and activates version `label`.
     pub async fn deploy(cluster: &Cluster, label: &str) -> Result<Shop> {
         let mut shop = Shop::create(cluster.path())?;
         go_live(&cluster.cli, &mut shop, label).await?;

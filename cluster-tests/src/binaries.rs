@@ -15,8 +15,8 @@ pub struct Binaries {
 
 /// Builds the programs once per process, unless `FLEET_BIN_DIR` names a directory with them.
 pub fn binaries() -> Result<Binaries> {
-    static FOUND: OnceLock<Result<Binaries, String>> = OnceLock::new();
-    FOUND
+    static CACHE: OnceLock<Result<Binaries, String>> = OnceLock::new();
+    CACHE
         .get_or_init(|| find().map_err(|e| format!("{e:#}")))
         .clone()
         .map_err(|e| anyhow!(e))
@@ -37,21 +37,22 @@ fn find() -> Result<Binaries> {
         Some(dir) => PathBuf::from(dir),
         None => build()?,
     };
-    let found = Binaries {
+    let paths = Binaries {
         fleetd: dir.join("fleetd"),
         fleet: dir.join("fleet"),
     };
-    for program in [&found.fleetd, &found.fleet] {
+    for program in [&paths.fleetd, &paths.fleet] {
         ensure!(program.is_file(), "{} does not exist", program.display());
     }
-    Ok(found)
+    Ok(paths)
 }
 
 /// Selects the same packages as `./dev build`. Another selection would compile RocksDB again with
 /// other features.
 fn build() -> Result<PathBuf> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // `cargo test` sets these. ring's build script watches them, so most crates would be compiled again.
+    // `cargo test` sets these variables. The build script of ring watches them, so passing them on
+    // would recompile most crates.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -69,8 +70,8 @@ fn build() -> Result<PathBuf> {
 
 /// The test runs from `<target>/debug/deps/<name>`, the demo from `<target>/debug/<name>`.
 fn profile_dir() -> Result<PathBuf> {
-    let own = std::env::current_exe().context("finding the running program")?;
-    let dir = own
+    let current_exe = std::env::current_exe().context("finding the running program")?;
+    let dir = current_exe
         .parent()
         .context("the program has no parent directory")?;
     if dir.ends_with("deps") {

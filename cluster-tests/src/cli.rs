@@ -72,9 +72,11 @@ impl Cli {
 
     /// Returns a copy with one more environment variable.
     #[must_use]
-    pub fn with(&self, name: &str, value: &str) -> Cli {
+    pub fn with_env(&self, name: &str, value: &str) -> Cli {
         let mut other = self.clone();
-        other.variables.retain(|(known, _)| known != name);
+        other
+            .variables
+            .retain(|(existing_name, _)| existing_name != name);
         other.variables.push((name.to_owned(), value.to_owned()));
         other
     }
@@ -132,11 +134,16 @@ impl Cli {
         wait::until("the cluster to be unreachable", refused).await
     }
 
-    /// Runs a command that must exit with `code` and print every text in `why` on standard error.
-    pub async fn refused(&self, code: i32, why: &[&str], arguments: &[&str]) -> Result<Output> {
+    /// Runs a command that must exit with `code` and print every text in `expected_messages` on standard error.
+    pub async fn refused(
+        &self,
+        code: i32,
+        expected_messages: &[&str],
+        arguments: &[&str],
+    ) -> Result<Output> {
         let output = self.run(arguments).await?;
         ensure!(output.code == code, "exit code {code} expected: {output}");
-        for words in why {
+        for words in expected_messages {
             ensure!(
                 output.stderr.contains(words),
                 "no {words:?} on standard error: {output}"

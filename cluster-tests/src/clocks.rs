@@ -1,4 +1,4 @@
-//! A wall clock per node, which a test can step while the node runs.
+//! A wall clock per node, which a test can move forwards or backwards while the node runs.
 //!
 //! The processes of a node do not inherit the agent's environment, so `LD_PRELOAD` does not reach
 //! them. Instead, a copy of `fleetd` is linked with `clocks/offset.c`. Monotonic clocks, file times,

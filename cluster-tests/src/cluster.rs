@@ -225,14 +225,14 @@ impl Cluster {
         // `cp` fails if the running node replaces a file meanwhile.
         let copied = wait::blocking(wait::DEFAULT_DEADLINE, || {
             drop(std::fs::remove_dir_all(&copy.dir));
-            let mut copying = std::process::Command::new("cp");
-            copying.args(["--archive", "--no-target-directory"]);
-            let status = copying.args([&original.dir, &copy.dir]).status();
+            let mut cp = std::process::Command::new("cp");
+            cp.args(["--archive", "--no-target-directory"]);
+            let status = cp.args([&original.dir, &copy.dir]).status();
             status.is_ok_and(|status| status.success())
         });
         ensure!(copied, "{} cannot be copied", original.dir.display());
-        // The process records are valid for one machine only. The copy runs on the same machine and
-        // would adopt the processes of the original.
+        // `run` holds the records of the node's processes, which are valid for one machine only.
+        // The copy runs on the same machine and would adopt the processes of the original.
         std::fs::remove_dir_all(copy.dir.join("run"))?;
         Ok(copy)
     }
@@ -248,8 +248,12 @@ impl Cluster {
     pub async fn retire(&mut self, index: usize) -> Result<()> {
         let mut node = self.nodes.remove(index);
         node.stop().await?;
-        let left = node.processes();
-        ensure!(left.is_empty(), "left behind by {}: {left:?}", node.name);
+        let remaining = node.processes();
+        ensure!(
+            remaining.is_empty(),
+            "left behind by {}: {remaining:?}",
+            node.name
+        );
         self.update_cli_addresses();
         node.end()
     }
@@ -276,7 +280,7 @@ impl Cluster {
     /// Returns a command line that runs on the machine of `node`.
     pub fn local(&self, node: &Node) -> Cli {
         self.cli
-            .with("FLEET_SOCKET", &node.socket().to_string_lossy())
+            .with_env("FLEET_SOCKET", &node.socket().to_string_lossy())
     }
 
     /// Gives the command line the current addresses of the nodes.
@@ -284,9 +288,9 @@ impl Cluster {
         let addresses: Vec<String> = self.nodes.iter().map(|n| n.api().to_string()).collect();
         self.cli = self
             .cli
-            .with("FLEET_ADDRESSES", &addresses.join(","))
-            .with("FLEET_CA_FINGERPRINT", &self.keys.ca_fingerprint)
-            .with("FLEET_TOKEN", &self.keys.operator_token);
+            .with_env("FLEET_ADDRESSES", &addresses.join(","))
+            .with_env("FLEET_CA_FINGERPRINT", &self.keys.ca_fingerprint)
+            .with_env("FLEET_TOKEN", &self.keys.operator_token);
     }
 
     /// Returns a command line that has the addresses of only these nodes.
@@ -295,12 +299,12 @@ impl Cluster {
             .iter()
             .map(|index| self.nodes[*index].api().to_string())
             .collect();
-        self.cli.with("FLEET_ADDRESSES", &addresses.join(","))
+        self.cli.with_env("FLEET_ADDRESSES", &addresses.join(","))
     }
 
     /// Returns a client of one node.
     pub fn api(&self, index: usize) -> Result<Api> {
-        Api::of(self.nodes[index].api(), &self.keys)
+        Api::new(self.nodes[index].api(), &self.keys)
     }
 
     /// Returns a client of each node.
@@ -316,16 +320,16 @@ impl Cluster {
 
     /// Returns the processes with these roles on all nodes.
     pub fn processes(&self, roles: &[Role]) -> BTreeSet<Process> {
-        let mut found = BTreeSet::new();
+        let mut matching = BTreeSet::new();
         for node in &self.nodes {
             let all = node.processes();
-            found.extend(
+            matching.extend(
                 roles
                     .iter()
                     .flat_map(|role| process::with_role(&all, *role)),
             );
         }
-        found
+        matching
     }
 
     /// Returns the processes of the frontends on all nodes.

@@ -30,17 +30,17 @@ const ETCD_DEFAULTS: etcd::Timers = etcd::Timers {
     election_ms: 1_000,
 };
 
-/// Prints the rows whose name, such as "leader 16", ends with `only`.
-pub async fn measure(etcd: &Path, only: &str, mut print: impl FnMut(&str)) -> Result<()> {
+/// Measures and prints the rows whose name, such as "leader 16", ends with `filter`.
+pub async fn measure(etcd: &Path, filter: &str, mut print: impl FnMut(&str)) -> Result<()> {
     let rows = [("leader", 0), ("follower", 1)]
         .into_iter()
         .flat_map(|(through, offset)| {
             IN_FLIGHT.map(|calls| (format!("{through} {calls}"), offset, calls))
         });
-    let rows: Vec<_> = rows.filter(|(name, ..)| name.ends_with(only)).collect();
+    let rows: Vec<_> = rows.filter(|(name, ..)| name.ends_with(filter)).collect();
     ensure!(
         !rows.is_empty(),
-        "no row matches {only:?}; try 16 or 'leader 16'"
+        "no row matches {filter:?}; try 16 or 'leader 16'"
     );
 
     let cluster = Cluster::start(3).await?;
@@ -48,9 +48,9 @@ pub async fn measure(etcd: &Path, only: &str, mut print: impl FnMut(&str)) -> Re
     let etcd = Etcd::start(etcd, &cluster.path().join("etcd"), ETCD_DEFAULTS).await?;
     let controls = cluster.nodes.iter().map(|node| node.process(Role::Control));
     let (controls, members) = (controls.collect::<Result<Vec<_>>>()?, etcd.processes()?);
-    let (own, other) = tokio::try_join!(idle(&controls), idle(&members))?;
+    let (fleet_result, etcd_result) = tokio::try_join!(idle(&controls), idle(&members))?;
     print(&format!(
-        "idle, % of a core: fleet {own:.1}, etcd {other:.1}"
+        "idle, % of a core: fleet {fleet_result:.1}, etcd {etcd_result:.1}"
     ));
 
     let api = cluster.api(cluster.leader().await?)?;
@@ -60,19 +60,20 @@ pub async fn measure(etcd: &Path, only: &str, mut print: impl FnMut(&str)) -> Re
     }
     print("through, calls   fleet us   etcd us   ratio   fleet /s   etcd /s");
     for (name, offset, calls) in rows {
-        let (mut own, mut other) = (Vec::new(), Vec::new());
+        let (mut fleet_result, mut etcd_result) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
             let api = cluster.api((cluster.leader().await? + offset) % 3)?;
-            own.push(run(&controls, calls, || set_limits(&api)).await?);
+            fleet_result.push(run(&controls, calls, || set_limits(&api)).await?);
             let address = etcd.addresses()[(etcd.ready().await? + offset) % 3];
             let channel = Endpoint::from_shared(format!("http://{address}"))?.connect_lazy();
             let put = || etcd::put_grpc(channel.clone(), random_id().into(), vec![0; 32]);
-            other.push(run(&members, calls, put).await?);
+            etcd_result.push(run(&members, calls, put).await?);
         }
-        let ((own_cpu, own_rate), (cpu, rate)) = (medians(&own), medians(&other));
+        let ((fleet_cpu, fleet_rate), (cpu, rate)) =
+            (medians(&fleet_result), medians(&etcd_result));
         print(&format!(
-            "{name:<14} {own_cpu:>10.0} {cpu:>9.0} {:>7.2} {own_rate:>10.0} {rate:>9.0}",
-            own_cpu / cpu
+            "{name:<14} {fleet_cpu:>10.0} {cpu:>9.0} {:>7.2} {fleet_rate:>10.0} {rate:>9.0}",
+            fleet_cpu / cpu
         ));
     }
     drop(etcd);
@@ -109,10 +110,11 @@ async fn run<F: Future<Output = Result<()>>>(
 
 /// Returns the CPU microseconds per commit and the commits per second.
 fn medians(runs: &[Run]) -> (f64, f64) {
-    let of = |value: fn(&Run) -> f64| median(runs.iter().map(value).collect()).unwrap_or(f64::NAN);
+    let median_of =
+        |value: fn(&Run) -> f64| median(runs.iter().map(value).collect()).unwrap_or(f64::NAN);
     (
-        of(|run| 1e6 * run.cpu.as_secs_f64() / f64::from(run.commits)),
-        of(|run| f64::from(run.commits) / run.elapsed.as_secs_f64()),
+        median_of(|run| 1e6 * run.cpu.as_secs_f64() / f64::from(run.commits)),
+        median_of(|run| f64::from(run.commits) / run.elapsed.as_secs_f64()),
     )
 }
 

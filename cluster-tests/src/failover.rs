@@ -19,7 +19,7 @@ use crate::process::Role;
 use crate::wait;
 
 /// The interval between writes to one node.
-const PACE: Duration = Duration::from_millis(20);
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The failover times of one system.
 #[derive(Debug)]
@@ -103,15 +103,15 @@ async fn first_acknowledged<F: Future<Output = Result<()>>>(
     addresses: usize,
     write: impl Fn(usize, u64) -> F,
 ) -> Result<()> {
-    let mut pace = tokio::time::interval(PACE);
+    let mut ticks = tokio::time::interval(WRITE_INTERVAL);
     let mut attempts = FuturesUnordered::new();
-    let mut turn = 0;
+    let mut attempt_number = 0;
     let acknowledged = async {
         loop {
             tokio::select! {
-                _ = pace.tick() => {
-                    turn += 1;
-                    attempts.extend((0..addresses).map(|index| write(index, turn)));
+                _ = ticks.tick() => {
+                    attempt_number += 1;
+                    attempts.extend((0..addresses).map(|index| write(index, attempt_number)));
                 }
                 Some(Ok(())) = attempts.next() => return,
             }
@@ -148,15 +148,15 @@ pub async fn trials(
             peers.push((peer, FailoverTimes::new(name, timers)));
         }
     }
-    let mut own = FailoverTimes::new("fleet", "defaults: 100, 500-1000 ms");
+    let mut fleet_times = FailoverTimes::new("fleet", "defaults: 100, 500-1000 ms");
     for trial in 0..trials {
-        own.times.push(fleet(&cluster, trial).await?);
+        fleet_times.times.push(fleet(&cluster, trial).await?);
         for (peer, result) in &mut peers {
             result.times.push(etcd(peer).await?);
         }
         progress(trial + 1);
     }
-    let mut results = vec![own];
+    let mut results = vec![fleet_times];
     results.extend(peers.into_iter().map(|(_, result)| result));
     cluster.end()?;
     Ok(results)

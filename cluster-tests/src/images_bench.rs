@@ -14,18 +14,18 @@ pub const BASE: &str = "nginx:stable";
 
 const NAMES: [&str; 3] = ["deploy", "requests", "density"];
 
-/// Runs the measurements whose name contains `only`, each in a new cluster.
-pub async fn measure(only: &str, mut print: impl FnMut(&str)) -> Result<()> {
-    let chosen: Vec<_> = NAMES
+/// Runs the measurements whose name contains `filter`, each in a new cluster.
+pub async fn measure(filter: &str, mut print: impl FnMut(&str)) -> Result<()> {
+    let selected_names: Vec<_> = NAMES
         .into_iter()
-        .filter(|name| name.contains(only))
+        .filter(|name| name.contains(filter))
         .collect();
     ensure!(
-        !chosen.is_empty(),
-        "no measurement matches {only:?}; choose from: {}",
+        !selected_names.is_empty(),
+        "no measurement matches {filter:?}; choose from: {}",
         NAMES.join(", ")
     );
-    for name in chosen {
+    for name in selected_names {
         let mut cluster = Cluster::start(1).await?;
         let registry = Registry::start_mirror(&cluster, BASE).await?;
         let app = Project::example(&cluster, "nginx").await?;

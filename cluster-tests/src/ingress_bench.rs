@@ -49,8 +49,8 @@ pub struct Row {
     pub medians: Vec<Option<f64>>,
 }
 
-/// Measures the rows whose name contains `only`.
-pub async fn measure(only: &str, mut print: impl FnMut(&Row, &[&'static str])) -> Result<()> {
+/// Measures the rows whose name contains `filter`.
+pub async fn measure(filter: &str, mut print: impl FnMut(&Row, &[&'static str])) -> Result<()> {
     let backend = Backend::start().await?;
     let certificate = Certificate::new()?;
     let mut cluster = Cluster::start(1).await?;
@@ -59,7 +59,7 @@ pub async fn measure(only: &str, mut print: impl FnMut(&Row, &[&'static str])) -
         let names: Vec<_> = contenders.iter().map(|contender| contender.name).collect();
         for kind in kinds(routes) {
             let what = format!("{}, {routes} routes", kind.name());
-            if !what.contains(only) {
+            if !what.contains(filter) {
                 continue;
             }
             let row = Row {
@@ -76,6 +76,7 @@ pub async fn measure(only: &str, mut print: impl FnMut(&Row, &[&'static str])) -
 /// The workload of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
+    /// No load: measures the memory after the start.
     Fresh,
     Get,
     Post,

@@ -1,6 +1,6 @@
-//! Records the lifetimes of the processes of a service, to check that a singleton never runs twice.
-//! A lifetime begins at the start time that the kernel reports, and ends at the last sample that
-//! saw the process.
+//! Records the lifetimes of the processes of a service, to check that a singleton service never has
+//! two processes at once. A lifetime begins at the start time that the kernel reports, and ends at
+//! the last sample that saw the process.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -39,15 +39,15 @@ impl LifetimeWatcher {
     pub fn watch(dirs: Vec<PathBuf>, service: &str) -> LifetimeWatcher {
         let stop = Arc::new(AtomicBool::new(false));
         let samples = Arc::new(AtomicUsize::new(0));
-        let (stopped, sampled) = (Arc::clone(&stop), Arc::clone(&samples));
+        let (stop_flag, sample_count) = (Arc::clone(&stop), Arc::clone(&samples));
         let service = service.to_owned();
         let thread = std::thread::spawn(move || {
-            let mut seen = BTreeMap::new();
+            let mut by_process = BTreeMap::new();
             loop {
-                sample(&dirs, &service, &mut seen);
-                sampled.fetch_add(1, Ordering::Relaxed);
-                if wait::blocking(INTERVAL, || stopped.load(Ordering::Relaxed)) {
-                    return seen;
+                sample(&dirs, &service, &mut by_process);
+                sample_count.fetch_add(1, Ordering::Relaxed);
+                if wait::blocking(INTERVAL, || stop_flag.load(Ordering::Relaxed)) {
+                    return by_process;
                 }
             }
         });
@@ -66,11 +66,11 @@ impl LifetimeWatcher {
     /// Returns all lifetimes, sorted by start time.
     pub fn stop(self) -> Result<Vec<Lifetime>> {
         self.stop.store(true, Ordering::Relaxed);
-        let seen = self
+        let by_process = self
             .thread
             .join()
             .map_err(|_| anyhow!("the sampling thread panicked"))?;
-        let mut lifetimes: Vec<Lifetime> = seen.into_values().collect();
+        let mut lifetimes: Vec<Lifetime> = by_process.into_values().collect();
         lifetimes.sort_by_key(|lifetime| lifetime.began);
         Ok(lifetimes)
     }
@@ -92,7 +92,7 @@ pub fn shortest_gap(lifetimes: &[Lifetime]) -> Result<Option<Duration>> {
     Ok(shortest)
 }
 
-fn sample(dirs: &[PathBuf], service: &str, seen: &mut BTreeMap<(i32, u64), Lifetime>) {
+fn sample(dirs: &[PathBuf], service: &str, by_process: &mut BTreeMap<(i32, u64), Lifetime>) {
     for dir in dirs {
         let all = process::with_role(&process::of_node(dir), Role::Frontend);
         let matching = all
@@ -108,10 +108,10 @@ fn sample(dirs: &[PathBuf], service: &str, seen: &mut BTreeMap<(i32, u64), Lifet
                     began: process.started * 10,
                     last_seen: now,
                 };
-                let known = seen
+                let recorded = by_process
                     .entry((process.pid, process.started))
                     .or_insert(lifetime);
-                known.last_seen = now;
+                recorded.last_seen = now;
             }
         }
     }
@@ -173,8 +173,8 @@ mod tests {
             >= before + 2));
         child.kill().unwrap();
         child.wait().unwrap();
-        let seen = lifetimes.stop().unwrap();
-        assert_eq!(seen.len(), 1, "{seen:?}");
-        assert!(seen[0].last_seen >= seen[0].began, "{seen:?}");
+        let recorded = lifetimes.stop().unwrap();
+        assert_eq!(recorded.len(), 1, "{recorded:?}");
+        assert!(recorded[0].last_seen >= recorded[0].began, "{recorded:?}");
     }
 }

@@ -18,7 +18,12 @@ pub struct LoadChart {
 impl LoadChart {
     /// Covers the whole seconds from `began` to `ended`. A partial second would show too few
     /// requests.
-    pub fn between(began: Instant, ended: Instant, history: &History, seen: &[Count]) -> LoadChart {
+    pub fn between(
+        began: Instant,
+        ended: Instant,
+        history: &History,
+        samples: &[Count],
+    ) -> LoadChart {
         let seconds = ended.duration_since(began).as_secs();
         let mut chart = LoadChart::default();
         for second in 0..seconds {
@@ -28,7 +33,9 @@ impl LoadChart {
             let load = scheduled
                 .filter(|scheduled| (from..to).contains(scheduled))
                 .count();
-            let healthy = seen.iter().filter(|count| (from..to).contains(&count.at));
+            let healthy = samples
+                .iter()
+                .filter(|count| (from..to).contains(&count.at));
             chart.load.push(load);
             chart.count.push(healthy.map(|count| count.healthy).max());
         }
@@ -40,10 +47,10 @@ impl LoadChart {
         let load = self.load.iter().map(|load| Some(to_f64(*load)));
         let count = self.count.iter().map(|count| count.map(f64::from));
         let line = |name: &str, values: Vec<Option<f64>>, unit: &str| {
-            let most = values.iter().flatten().copied().fold(0.0, f64::max);
+            let maximum = values.iter().flatten().copied().fold(0.0, f64::max);
             format!(
-                "{name:<5}  {}  0 to {most} {unit}",
-                sparkline(&values, most)
+                "{name:<5}  {}  0 to {maximum} {unit}",
+                sparkline(&values, maximum)
             )
         };
         [
@@ -85,8 +92,8 @@ mod tests {
             healthy,
             rolling: false,
         };
-        let seen = [count(100, 2), count(1100, 2), count(1900, 4)];
-        let chart = LoadChart::between(began, at(3400), &history, &seen);
+        let samples = [count(100, 2), count(1100, 2), count(1900, 4)];
+        let chart = LoadChart::between(began, at(3400), &history, &samples);
         assert_eq!(chart.load, [2, 4, 0]);
         assert_eq!(chart.count, [Some(2), Some(4), None]);
         assert_eq!(

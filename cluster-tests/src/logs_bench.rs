@@ -20,7 +20,8 @@ use crate::{programs, wait};
 const PYTHON: &str = "/usr/bin/python3";
 const PROGRAM: &str = include_str!("../fixtures/log_lines.py");
 const JOURNALD: &str = "/usr/lib/systemd/systemd-journald";
-/// Runs in new mount and network namespaces, so it does not touch the machine's journal.
+/// A script that starts journald. It runs in new mount and network namespaces, so it does not touch
+/// the machine's journal.
 const PRIVATE_JOURNALD: &str = r#"
     mount -t tmpfs tmpfs /run
     mount --bind "$1" /var/log
@@ -37,7 +38,7 @@ pub struct Cost {
     pub disk_bytes: u64,
 }
 
-/// Reports `None` for a collector that cannot run here.
+/// Measures each log collector and passes its cost to `report`, or `None` if it cannot run here.
 pub async fn run(lines: u32, report: impl Fn(&str, Option<Cost>)) -> Result<()> {
     report("fleet", Some(fleet(lines).await?));
     report("JSON file", Some(json_file(lines).await?));
@@ -58,7 +59,7 @@ async fn fleet(lines: u32) -> Result<Cost> {
     let node = &cluster.nodes[0];
     let app = print_lines(&node.process(Role::Frontend)?).await?;
     let dir = node.dir.join("logs/apps");
-    all_stored(lines, "zstd -dcf */*", &dir).await?;
+    wait_until_stored(lines, "zstd -dcf */*", &dir).await?;
     let cost = Cost {
         collector: node.process(Role::Supervisor)?.cpu_time()?
             + node.process(Role::LogWriter)?.cpu_time()?,
@@ -77,7 +78,7 @@ async fn json_file(lines: u32) -> Result<Cost> {
     let mut writer = KillOnDrop(writer.spawn()?);
     let mut app = Command::new(PYTHON);
     app.stdout(writer.0.stdin.take().context("no pipe")?);
-    peer(lines, app, &writer.0, dir.path(), "cat log").await
+    measure_collector(lines, app, &writer.0, dir.path(), "cat log").await
 }
 
 async fn journald(lines: u32) -> Result<Option<Cost>> {
@@ -106,12 +107,12 @@ async fn journald(lines: u32) -> Result<Option<Cost>> {
         inside(&["systemd-cat", PYTHON]),
         "journalctl -D journal -o cat",
     );
-    peer(lines, app, &daemon.0, dir.path(), dump)
+    measure_collector(lines, app, &daemon.0, dir.path(), dump)
         .await
         .map(Some)
 }
 
-async fn peer(
+async fn measure_collector(
     lines: u32,
     mut python: Command,
     collector: &Child,
@@ -120,7 +121,7 @@ async fn peer(
 ) -> Result<Cost> {
     let app = KillOnDrop(python.args(["-c", PROGRAM, &lines.to_string()]).spawn()?);
     let app = print_lines(&process::of_child(&app.0)?).await?;
-    all_stored(lines, dump, dir).await?;
+    wait_until_stored(lines, dump, dir).await?;
     Ok(Cost {
         collector: process::of_child(collector)?.cpu_time()?,
         app,
@@ -128,20 +129,21 @@ async fn peer(
     })
 }
 
-/// Lets the app run, and returns its CPU time.
+/// Lets the app print its lines, and returns the CPU time for that. The app stops itself with
+/// SIGSTOP before and after printing.
 async fn print_lines(app: &Process) -> Result<Duration> {
-    let stopped = async || {
+    let cpu_time_if_stopped = async || {
         let status = fs::read_to_string(format!("/proc/{}/status", app.pid))?;
         ensure!(status.contains("(stopped)"), "it is running");
         app.cpu_time()
     };
-    let before = wait::until("the app to start", stopped).await?;
+    let before = wait::until("the app to start", cpu_time_if_stopped).await?;
     app.signal(Signal::CONT)?;
-    Ok(wait::until_within("the app to finish", DEADLINE, stopped).await? - before)
+    Ok(wait::until_within("the app to finish", DEADLINE, cpu_time_if_stopped).await? - before)
 }
 
 /// Waits until the shell command `dump` prints all lines of the app.
-async fn all_stored(lines: u32, dump: &str, dir: &Path) -> Result<()> {
+async fn wait_until_stored(lines: u32, dump: &str, dir: &Path) -> Result<()> {
     let mut count = Command::new("sh");
     count
         .arg("-c")

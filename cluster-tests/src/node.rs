@@ -91,13 +91,13 @@ impl Node {
 
     /// Returns the address of the API.
     pub fn api(&self) -> SocketAddr {
-        let default = self.at(self.ports.api());
+        let default = self.in_namespace(self.ports.api());
         SocketAddr::new(self.api_ip.unwrap_or(default.ip()), default.port())
     }
 
     /// Returns the HTTP address of the ingress.
     pub fn http(&self) -> SocketAddr {
-        self.at(match self.ports_moved {
+        self.in_namespace(match self.ports_moved {
             true => self.ports.spare(),
             false => self.ports.http(),
         })
@@ -105,19 +105,19 @@ impl Node {
 
     /// Returns the HTTPS address of the ingress.
     pub fn https(&self) -> SocketAddr {
-        self.at(self.ports.https())
+        self.in_namespace(self.ports.https())
     }
 
     /// Returns the metrics address of the ingress.
     pub fn metrics(&self) -> SocketAddr {
-        self.at(self.ports.metrics())
+        self.in_namespace(self.ports.metrics())
     }
 
     pub fn ssh(&self) -> SocketAddr {
-        self.at(self.ports.ssh())
+        self.in_namespace(self.ports.ssh())
     }
 
-    fn at(&self, local: SocketAddr) -> SocketAddr {
+    fn in_namespace(&self, local: SocketAddr) -> SocketAddr {
         match &self.lan_host {
             Some(lan_host) => SocketAddr::from((lan_host.address, local.port())),
             None => local,
@@ -183,7 +183,8 @@ impl Node {
             .args(["--metrics-listen", &self.metrics().to_string()])
             .args(["--frontend-ports", &range(&self.frontend_ports)])
             .args(["--frontend-uids", &range(&self.frontend_uids)])
-            // A variable instead of a flag, because the released version rejects the flag.
+            // This is a variable instead of a flag, because the upgrade tests also start the last
+            // released `fleetd`, which rejects the flag.
             .env("FLEETD_SSH_LISTEN", self.ssh().to_string())
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
@@ -226,8 +227,11 @@ impl Node {
 
     /// Returns the top cgroup of this node in each hierarchy.
     pub fn cgroups(&self) -> Result<BTreeSet<PathBuf>> {
-        let of_ingress = self.process(Role::Ingress)?.cgroups();
-        Ok(of_ingress.iter().filter_map(|dir| own_group(dir)).collect())
+        let ingress_cgroups = self.process(Role::Ingress)?.cgroups();
+        Ok(ingress_cgroups
+            .iter()
+            .filter_map(|dir| node_cgroup(dir))
+            .collect())
     }
 
     /// Returns the last log lines of the agent, as context for errors.
@@ -273,7 +277,7 @@ impl Node {
         let ended = wait::blocking(wait::DEFAULT_DEADLINE, || {
             let running = self.processes();
             for process in &running {
-                groups.extend(process.cgroups().iter().filter_map(|dir| own_group(dir)));
+                groups.extend(process.cgroups().iter().filter_map(|dir| node_cgroup(dir)));
                 // It may have exited since it was listed.
                 drop(process.kill());
             }
@@ -290,7 +294,8 @@ impl Node {
         for group in &groups {
             // A cgroup cannot be removed until its last process is reaped.
             let removed = wait::blocking(wait::DEFAULT_DEADLINE, || {
-                // Processes in containers do not name the data directory.
+                // Processes in containers do not refer to the data directory, so only their cgroup
+                // finds them.
                 for process in process::in_cgroup(group) {
                     drop(process.kill());
                 }
@@ -331,7 +336,7 @@ fn top_groups(name: &str) -> Vec<PathBuf> {
 }
 
 /// Returns the node's top cgroup above `dir`. Its name is `fleet-` and a hash.
-fn own_group(dir: &Path) -> Option<PathBuf> {
+fn node_cgroup(dir: &Path) -> Option<PathBuf> {
     let is_fleet_group = |dir: &&Path| {
         let name = dir.file_name().and_then(OsStr::to_str);
         name.is_some_and(|name| name.starts_with("fleet-"))

@@ -1,5 +1,6 @@
-//! Measures the cost of planning in instructions, which do not depend on other load on the machine,
-//! and in CPU time. Counting instructions needs valgrind.
+//! Measures the cost of planning: one pass in which the leader decides which frontends to start and
+//! stop. The cost is given in instructions, which do not depend on other load on the machine, and
+//! in CPU time. Counting instructions needs valgrind.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +11,8 @@ use anyhow::{Context as _, Result, ensure};
 /// The numbers of frontends of the service in the rolling update.
 pub const SIZES: [u32; 4] = [10, 100, 1_000, 10_000];
 
-/// The numbers of services whose signals changed, out of [`SERVICES`] with ten frontends each.
+/// The numbers of services whose load measurements changed, out of [`SERVICES`] with ten frontends
+/// each.
 pub const CHANGED: [u32; 4] = [0, 100, 1_000, 10_000];
 pub const SERVICES: u32 = 10_000;
 
@@ -38,11 +40,11 @@ fn count(program: &Path, sizes: &[u32], rounds: u32) -> Result<u64> {
         .output()
         .context("running valgrind")?;
     let stderr = String::from_utf8_lossy(&output.stderr);
-    let counted = stderr.lines().find_map(|line| {
+    let instruction_count = stderr.lines().find_map(|line| {
         let (_, number) = line.split_once("Collected :")?;
         number.trim().parse().ok()
     });
-    counted.with_context(|| format!("no count in the output of valgrind:\n{stderr}"))
+    instruction_count.with_context(|| format!("no count in the output of valgrind:\n{stderr}"))
 }
 
 /// Returns the CPU time of one plan.

@@ -20,11 +20,13 @@ const HIGH_PRIORITY: i32 = -11;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     Agent,
+    /// `fleetd hold`, the parent of the node's long-running processes.
     Supervisor,
     Control,
     Ingress,
     LogWriter,
-    /// Any other process that refers to the node's directory. For a container, this is the keeper.
+    /// Any other process that refers to the node's directory. For a container, this is `fleetd
+    /// keep`, which runs the container.
     Frontend,
 }
 
@@ -139,7 +141,7 @@ impl Process {
         let text = String::from_utf8_lossy(&bytes);
         let mut pairs = text.split('\0').filter_map(|pair| pair.split_once('='));
         pairs
-            .find(|(known, _)| *known == name)
+            .find(|(key, _)| *key == name)
             .map(|(_, value)| value.to_owned())
     }
 
@@ -187,14 +189,14 @@ pub fn own() -> Result<Process> {
 /// Returns every process whose command line, working directory, program or environment refers to
 /// the data directory `dir`.
 pub fn of_node(dir: &Path) -> Vec<Process> {
-    let own = i32::try_from(std::process::id()).unwrap_or_default();
+    let own_pid = i32::try_from(std::process::id()).unwrap_or_default();
     let Ok(entries) = fs::read_dir("/proc") else {
         return Vec::new();
     };
     let mut found: Vec<Process> = entries
         .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
-        .filter(|pid| *pid != own && belongs(*pid, dir))
+        .filter(|pid| *pid != own_pid && refers_to_dir(*pid, dir))
         .filter_map(read_process)
         .collect();
     found.sort();
@@ -204,24 +206,26 @@ pub fn of_node(dir: &Path) -> Vec<Process> {
 /// Returns the processes in a cgroup and its descendants.
 pub fn in_cgroup(cgroup: &Path) -> Vec<Process> {
     let pids = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
-    let own = pids
+    let members = pids
         .lines()
         .filter_map(|pid| read_process(pid.parse().ok()?));
     let entries = fs::read_dir(cgroup).into_iter().flatten().flatten();
-    let below = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    own.chain(below.flat_map(|entry| in_cgroup(&entry.path())))
+    let child_cgroups = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    members
+        .chain(child_cgroups.flat_map(|entry| in_cgroup(&entry.path())))
         .collect()
 }
 
-/// Returns the processes with this role, without their children. The agent's probes of the machine
-/// do not count as frontends.
+/// Returns the processes with this role, without their children. The short-lived processes with
+/// which the agent tests the machine's capabilities do not count as frontends.
 pub fn with_role(all: &[Process], role: Role) -> Vec<Process> {
     let is_helper = |process: &Process| {
         let parent = all.iter().find(|other| other.pid == process.parent);
         let parent = parent.map(|parent| parent.role);
         parent == Some(role)
             || (role, parent) == (Role::Frontend, Some(Role::Agent))
-            // It can outlive an agent that was killed.
+            // `fleetd keep-probe` tests whether containers work. It is matched by name, because it
+            // has another parent after its agent was killed.
             || process.argv.get(1).is_some_and(|word| word == "keep-probe")
     };
     all.iter()
@@ -280,7 +284,7 @@ fn role_of(argv: &[String]) -> Role {
     })
 }
 
-fn belongs(pid: i32, dir: &Path) -> bool {
+fn refers_to_dir(pid: i32, dir: &Path) -> bool {
     let needle = dir.as_os_str().as_bytes();
     let contains_dir = |file: &str| {
         fs::read(format!("/proc/{pid}/{file}"))
@@ -345,7 +349,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_found_by_its_working_directory_and_killed_only_once() {
+    fn a_process_is_found_by_its_working_directory_and_a_second_kill_fails() {
         let dir = tempfile::tempdir().unwrap();
         let mut child = std::process::Command::new("sleep")
             .arg("600")

@@ -9,11 +9,11 @@ pub fn ensure_unchanged(
     before: &BTreeSet<Process>,
     after: &BTreeSet<Process>,
 ) -> anyhow::Result<()> {
-    let ended: Vec<_> = before.difference(after).collect();
-    let began: Vec<_> = after.difference(before).collect();
+    let exited_processes: Vec<_> = before.difference(after).collect();
+    let started_processes: Vec<_> = after.difference(before).collect();
     anyhow::ensure!(
-        ended.is_empty() && began.is_empty(),
-        "exited: {ended:?}; started: {began:?}"
+        exited_processes.is_empty() && started_processes.is_empty(),
+        "exited: {exited_processes:?}; started: {started_processes:?}"
     );
     Ok(())
 }
@@ -21,7 +21,7 @@ pub fn ensure_unchanged(
 /// Records every sampled process by pid and start time.
 #[derive(Debug, Default)]
 pub struct ProcessTracker {
-    seen: BTreeMap<(i32, u64), Process>,
+    processes: BTreeMap<(i32, u64), Process>,
     first: Option<BTreeSet<(i32, u64)>>,
 }
 
@@ -30,14 +30,14 @@ impl ProcessTracker {
     pub fn record(&mut self, alive: &BTreeSet<Process>) {
         let keys: BTreeSet<(i32, u64)> = alive.iter().map(|p| (p.pid, p.started)).collect();
         self.first.get_or_insert(keys);
-        self.seen
+        self.processes
             .extend(alive.iter().map(|p| ((p.pid, p.started), p.clone())));
     }
 
     /// Returns the processes that were not in the first sample.
     pub fn started(&self) -> Vec<&Process> {
         let first = self.first.as_ref();
-        self.seen
+        self.processes
             .iter()
             .filter(|(key, _)| first.is_some_and(|first| !first.contains(key)))
             .map(|(_, process)| process)

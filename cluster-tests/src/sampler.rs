@@ -31,7 +31,7 @@ pub struct Sampler {
 impl Sampler {
     /// Takes each sample from the first node in `apis` that responds, and skips it if none does.
     pub fn start(apis: Vec<Api>, app: &str, service: &str) -> Sampler {
-        let (stop, mut stopped) = watch::channel(false);
+        let (stop, mut stop_receiver) = watch::channel(false);
         let (app, service) = (app.to_owned(), service.to_owned());
         let task = tokio::spawn(async move {
             let mut samples = Vec::new();
@@ -40,7 +40,7 @@ impl Sampler {
             loop {
                 tokio::select! {
                     _ = ticks.tick() => samples.extend(sample(&apis, &app, &service).await),
-                    _ = stopped.changed() => return samples,
+                    _ = stop_receiver.changed() => return samples,
                 }
             }
         });

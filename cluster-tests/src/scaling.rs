@@ -28,8 +28,8 @@ pub const RPS: u32 = 50;
 /// CPU time. An overload shows as queueing, which ends when the service has scaled up.
 pub const PAGE: &str = "/till?ms=6";
 
-/// The shop, scaled by request rate. CPU is a signal too, so that the autoscaler needs the reports
-/// of workers, but its target is too high to affect the count.
+/// The manifest of `examples/shop`, scaled by request rate. It also has a CPU target, so that the
+/// autoscaler needs the reports of workers, but that target is too high to affect the count.
 pub const MANIFEST: &str = "\
 services:
   www:
@@ -72,12 +72,12 @@ pub async fn wait_for_desired(
     passes: impl Fn(u32) -> bool,
 ) -> Result<()> {
     wait::until_within(what, within, async || {
-        let now = autoscaling_state(api).await?;
+        let state = autoscaling_state(api).await?;
         ensure!(
-            passes(now.desired),
+            passes(state.desired),
             "the desired count is {}: {}",
-            now.desired,
-            now.next
+            state.desired,
+            state.next
         );
         Ok(())
     })
@@ -109,7 +109,7 @@ impl Count {
 /// Takes samples until [`CountSampler::stop`] is called.
 #[derive(Debug)]
 pub struct CountSampler {
-    seen: Arc<Mutex<Vec<Count>>>,
+    samples: Arc<Mutex<Vec<Count>>>,
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
@@ -120,62 +120,69 @@ const INTERVAL: Duration = Duration::from_millis(100);
 impl CountSampler {
     /// Takes each sample from the first node in `apis` that responds, and skips it if none does.
     pub fn watch(apis: Vec<Api>) -> CountSampler {
-        let seen = Arc::<Mutex<Vec<Count>>>::default();
-        let (stop, mut stopped) = watch::channel(false);
-        let found = Arc::clone(&seen);
+        let samples = Arc::<Mutex<Vec<Count>>>::default();
+        let (stop, mut stop_receiver) = watch::channel(false);
+        let shared = Arc::clone(&samples);
         let task = tokio::spawn(async move {
             let mut ticks = tokio::time::interval(INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             loop {
                 let sample = tokio::select! {
                     _ = ticks.tick() => sample(&apis).await,
-                    _ = stopped.changed() => return,
+                    _ = stop_receiver.changed() => return,
                 };
-                let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
-                found.extend(sample);
+                let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
+                shared.extend(sample);
             }
         });
-        CountSampler { seen, stop, task }
+        CountSampler {
+            samples,
+            stop,
+            task,
+        }
     }
 
     /// Returns the samples so far.
     pub fn so_far(&self) -> Vec<Count> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.clone()
+        let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        samples.clone()
     }
 
     /// Returns all samples. Fails if there are none, or if a count was out of bounds.
     pub async fn stop(self) -> Result<Vec<Count>> {
         self.stop.send_replace(true);
         self.task.await?;
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        ensure!(!seen.is_empty(), "no node responded to the sampler");
-        for count in seen.iter() {
+        let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        ensure!(!samples.is_empty(), "no node responded to the sampler");
+        for count in samples.iter() {
             ensure!(count.within_bounds(), "out of bounds: {count:?}");
         }
-        Ok(seen.clone())
+        Ok(samples.clone())
     }
 }
 
 /// Returns the sequence of desired counts without consecutive duplicates.
-pub fn steps(seen: &[Count]) -> Vec<u32> {
-    let mut steps: Vec<u32> = seen.iter().map(|count| count.desired).collect();
+pub fn steps(samples: &[Count]) -> Vec<u32> {
+    let mut steps: Vec<u32> = samples.iter().map(|count| count.desired).collect();
     steps.dedup();
     steps
 }
 
 async fn sample(apis: &[Api]) -> Option<Count> {
     for api in apis {
-        let Ok(found) = api.environment(app::APP, "prod").await else {
+        let Ok(environment) = api.environment(app::APP, "prod").await else {
             continue;
         };
-        let services = found.releases.iter().flat_map(|release| &release.services);
+        let services = environment
+            .releases
+            .iter()
+            .flat_map(|release| &release.services);
         let services: Vec<_> = services.filter(|s| s.name == SERVICE).collect();
         return Some(Count {
             at: Instant::now(),
             desired: services.iter().map(|service| service.desired).sum(),
             healthy: services.iter().map(|service| service.healthy).sum(),
-            rolling: found.rollout.is_some(),
+            rolling: environment.rollout.is_some(),
         });
     }
     None

@@ -16,17 +16,17 @@ scp() { command scp -F config "$@"; }
 sftp() { command sftp -F config "$@"; }
 "#;
 
-/// Its configuration names the nodes `node0`, `node1` and so on, and accepts only the key from
-/// `fleet key host`.
+/// An OpenSSH client. Its configuration names the nodes `node0`, `node1` and so on, and accepts
+/// only the host key that `fleet key host` prints.
 pub struct SshClient {
     /// Contains `config`, `key` and `key.pub`.
     pub dir: PathBuf,
-    /// Has the public key as standard input.
+    /// A `fleet` command line that has the public key as standard input.
     pub cli: Cli,
 }
 
 impl SshClient {
-    /// Prints SKIPPED if OpenSSH is missing.
+    /// Returns whether OpenSSH is installed. Prints SKIPPED if not.
     #[allow(clippy::print_stderr)]
     pub fn available() -> bool {
         let installed = programs::installed("sftp").is_some();

@@ -48,9 +48,12 @@ impl Switches {
         received: Instant,
     ) -> Option<(&Switch, Option<&Switch>)> {
         let allowed = self.allowed(sent, received);
-        let by = allowed.iter().rfind(|switch| switch.release == release)?;
-        let end = self.0.iter().find(|switch| switch.requested > by.requested);
-        Some((by, end))
+        let activation = allowed.iter().rfind(|switch| switch.release == release)?;
+        let end = self
+            .0
+            .iter()
+            .find(|switch| switch.requested > activation.requested);
+        Some((activation, end))
     }
 
     /// Checks responses, each given as the time of the request, the time of the response and the
@@ -83,10 +86,10 @@ mod tests {
 
     /// Returns switches that are requested every 100 ms and acknowledged 10 ms later.
     fn history(began: Instant) -> Switches {
-        let switch = |(turn, release): (u64, &str)| Switch {
+        let switch = |(index, release): (u64, &str)| Switch {
             release: release.to_owned(),
-            requested: began + Duration::from_millis(100 * turn),
-            acknowledged: began + Duration::from_millis(100 * turn + 10),
+            requested: began + Duration::from_millis(100 * index),
+            acknowledged: began + Duration::from_millis(100 * index + 10),
         };
         let releases = ["one", "two", "three", "one"];
         Switches((0..).zip(releases).map(switch).collect())

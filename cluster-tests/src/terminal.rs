@@ -55,17 +55,17 @@ impl Terminal {
 
     pub fn resize(&self, rows: u16, columns: u16) -> Result<()> {
         tcsetwinsize(&self.master, size(rows, columns))?;
-        // The kernel sends it only for a controlling terminal.
+        // The kernel sends SIGWINCH only for a controlling terminal, and this terminal is not one.
         signal(&self.child, Signal::WINCH)
     }
 
     /// Waits for `text`, and discards the output up to its end.
     pub async fn expect(&mut self, text: &str) -> Result<()> {
         wait::until(&format!("{text:?}"), async || {
-            let shown = self.read();
-            let (_, rest) = shown
+            let screen_text = self.read();
+            let (_, rest) = screen_text
                 .split_once(text)
-                .with_context(|| format!("the output is {shown:?}"))?;
+                .with_context(|| format!("the output is {screen_text:?}"))?;
             self.output = rest.into();
             Ok(())
         })
@@ -74,17 +74,18 @@ impl Terminal {
 
     pub async fn exit_code(&mut self) -> Result<Option<i32>> {
         wait::until("the exit of the program", async || {
-            let shown = self.read();
+            let screen_text = self.read();
             let status = self.child.try_wait()?;
             Ok(status
-                .with_context(|| format!("the output is {shown:?}"))?
+                .with_context(|| format!("the output is {screen_text:?}"))?
                 .code())
         })
         .await
     }
 
     fn read(&mut self) -> String {
-        // Ends with `WouldBlock`.
+        // The terminal is non-blocking, so the read ends with `WouldBlock` when no more output is
+        // available.
         drop(self.master.read_to_end(&mut self.output));
         String::from_utf8_lossy(&self.output).into_owned()
     }

@@ -96,17 +96,17 @@ pub async fn retry_if_paused(mut attempt: impl AsyncFnMut() -> Result<()>) -> Re
                 before = Instant::now();
             }
         };
-        let ended = tokio::select! {
-            ended = attempt() => ended,
+        let result = tokio::select! {
+            result = attempt() => result,
             () = measure_pauses => Ok(()),
         };
-        match ended {
+        match result {
             Err(error) if longest_pause > PAUSE_THRESHOLD => {
                 eprintln!(
                     "retrying, because the machine was paused for {longest_pause:?}: {error:#}"
                 );
             }
-            ended => return ended,
+            result => return result,
         }
     }
     attempt().await

@@ -12,7 +12,7 @@ use crate::wait;
 use crate::websocket::{Message, WebSocket};
 
 /// The interval between messages on each WebSocket.
-const PACE: Duration = Duration::from_millis(100);
+const MESSAGE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The history of one WebSocket.
 #[derive(Clone, Debug)]
@@ -39,20 +39,25 @@ pub struct WebSocketLoad {
 }
 
 impl WebSocketLoad {
-    /// Keeps `each` WebSockets open at every ingress.
-    pub fn start(ingresses: &[SocketAddr], each: usize, host: &str, path: &str) -> WebSocketLoad {
+    /// Keeps `sockets_per_ingress` WebSockets open at every ingress.
+    pub fn start(
+        ingresses: &[SocketAddr],
+        sockets_per_ingress: usize,
+        host: &str,
+        path: &str,
+    ) -> WebSocketLoad {
         let records = Arc::new(Mutex::new(Vec::new()));
         let stop = watch::Sender::new(false);
         let mut clients = JoinSet::new();
         for ingress in ingresses
             .iter()
-            .flat_map(|ingress| std::iter::repeat_n(*ingress, each))
+            .flat_map(|ingress| std::iter::repeat_n(*ingress, sockets_per_ingress))
         {
             let (host, path) = (host.to_owned(), path.to_owned());
-            let (records, mut stopped) = (Arc::clone(&records), stop.subscribe());
+            let (records, mut stop_receiver) = (Arc::clone(&records), stop.subscribe());
             clients.spawn(async move {
-                while !*stopped.borrow() {
-                    run_socket(ingress, (&host, &path), &records, &mut stopped)
+                while !*stop_receiver.borrow() {
+                    run_socket(ingress, (&host, &path), &records, &mut stop_receiver)
                         .await
                         .with_context(|| format!("a WebSocket at {ingress}"))?;
                 }
@@ -90,21 +95,21 @@ async fn run_socket(
     ingress: SocketAddr,
     (host, path): (&str, &str),
     records: &Mutex<Vec<SocketRecord>>,
-    stopped: &mut watch::Receiver<bool>,
+    stop_receiver: &mut watch::Receiver<bool>,
 ) -> Result<()> {
     let connecting = Instant::now();
     let mut socket = WebSocket::open(ingress, host, path).await?;
-    let mut pace = tokio::time::interval(PACE);
+    let mut ticks = tokio::time::interval(MESSAGE_INTERVAL);
     let mut index = None;
     loop {
         let message = tokio::select! {
             message = socket.receive() => message?,
-            _ = pace.tick() => {
+            _ = ticks.tick() => {
                 // Sending can fail if the server is closing. The next read reports that.
                 drop(socket.send_text("version").await);
                 continue;
             }
-            _ = stopped.changed() => return Ok(()),
+            _ = stop_receiver.changed() => return Ok(()),
         };
         let mut records = records.lock().unwrap_or_else(PoisonError::into_inner);
         match (message, index) {

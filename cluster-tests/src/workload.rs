@@ -76,12 +76,12 @@ impl Load {
     /// Starts the load with the given kind of connections.
     pub fn start_with(self, mode: ConnectionMode) -> RunningLoad {
         let history = Arc::new(Mutex::new(History::default()));
-        let (stop, stopped) = watch::channel(false);
+        let (stop, stop_receiver) = watch::channel(false);
         let (rate, rates) = watch::channel(self.rate);
         let clients = self.ingresses.iter();
-        let clients = clients.map(|address| Arc::new(IngressClient::to(*address, mode.clone())));
+        let clients = clients.map(|address| Arc::new(IngressClient::new(*address, mode.clone())));
         let clients = clients.collect();
-        let generator = generate(self, clients, Arc::clone(&history), rates, stopped);
+        let generator = generate(self, clients, Arc::clone(&history), rates, stop_receiver);
         // Each pending request needs a connection. If the limit cannot be raised, requests fail
         // with that reason.
         drop(process::raise_file_limit());
@@ -169,20 +169,20 @@ async fn generate(
     clients: Vec<Arc<IngressClient>>,
     history: Arc<Mutex<History>>,
     mut rates: watch::Receiver<u32>,
-    mut stopped: watch::Receiver<bool>,
+    mut stop_receiver: watch::Receiver<bool>,
 ) {
     let mut clock = ticks(load.rate);
     let mut in_flight = tokio::task::JoinSet::new();
-    for turn in 0_usize.. {
+    for request_number in 0_usize.. {
         let scheduled = tokio::select! {
             scheduled = clock.tick() => scheduled.into_std(),
             Ok(()) = rates.changed() => {
                 clock = ticks(*rates.borrow_and_update());
                 continue;
             }
-            _ = stopped.changed() => break,
+            _ = stop_receiver.changed() => break,
         };
-        let client = Arc::clone(&clients[turn % clients.len()]);
+        let client = Arc::clone(&clients[request_number % clients.len()]);
         let (host, path) = (load.host.clone(), load.path.clone());
         let history = Arc::clone(&history);
         in_flight.spawn(async move {
@@ -214,16 +214,16 @@ pub async fn burst(
     connections: usize,
     requests: usize,
 ) -> History {
-    let client = Arc::new(IngressClient::to(ingress, ConnectionMode::KeepAlive));
-    let left = Arc::new(AtomicUsize::new(requests));
+    let client = Arc::new(IngressClient::new(ingress, ConnectionMode::KeepAlive));
+    let remaining = Arc::new(AtomicUsize::new(requests));
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..connections {
-        let (client, left) = (Arc::clone(&client), Arc::clone(&left));
+        let (client, remaining) = (Arc::clone(&client), Arc::clone(&remaining));
         let (host, path) = (host.to_owned(), path.to_owned());
         tasks.spawn(async move {
             let mut exchanges = Vec::new();
             let take = |n: usize| n.checked_sub(1);
-            while left
+            while remaining
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
                 .is_ok()
             {
@@ -238,7 +238,7 @@ pub async fn burst(
 
 /// Sends one request on a new connection.
 pub async fn get(ingress: SocketAddr, host: &str, path: &str) -> Exchange {
-    IngressClient::to(ingress, ConnectionMode::New)
+    IngressClient::new(ingress, ConnectionMode::New)
         .exchange(Instant::now(), host, path)
         .await
 }
@@ -265,7 +265,7 @@ struct IngressClient {
 type Connection = SendRequest<Empty<Bytes>>;
 
 impl IngressClient {
-    fn to(address: SocketAddr, mode: ConnectionMode) -> IngressClient {
+    fn new(address: SocketAddr, mode: ConnectionMode) -> IngressClient {
         IngressClient {
             address,
             mode,

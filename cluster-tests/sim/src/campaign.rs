@@ -1,4 +1,4 @@
-//! Runs every combination of trace, autoscaler and seed.
+//! A campaign runs every combination of load trace, autoscaler and random seed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,16 +9,17 @@ use crate::load::{self, Trace};
 use crate::score::{Run, Score};
 use crate::world;
 
-/// The first seed of the table in docs/autoscaling.md. The parameters of `target` were tuned on the
-/// seeds 1 to 3.
+/// The first seed of the table in docs/autoscaling.md. It differs from the seeds 1 to 3, on which
+/// the parameters of fleet's `target` policy were tuned.
 pub const SEED: u64 = 101;
 
 /// Ten times as many other seeds, to show how much the results vary.
 pub const VARIANCE_SEEDS: std::ops::RangeInclusive<u64> = 401..=430;
 
-/// Returns the three seeds of a campaign. The result of a single run varies by one or two minutes.
+/// Returns the three seeds of a campaign. One seed is not enough, because the number of minutes
+/// that miss the latency goal varies by one or two between runs.
 pub fn seeds(seed: u64) -> [u64; 3] {
-    [0, 1, 2].map(|more| seed.wrapping_add(more))
+    [0, 1, 2].map(|offset| seed.wrapping_add(offset))
 }
 
 /// The result of one autoscaler on one trace with one seed.
@@ -41,7 +42,7 @@ pub struct Campaign {
 }
 
 impl Campaign {
-    /// Runs the campaign on all cores. The results do not depend on their number.
+    /// Runs the campaign on all cores. The results do not depend on the number of cores.
     pub fn run(seeds: &[u64], contenders: &[Contender]) -> Campaign {
         let traces: Vec<Trace> = seeds.iter().copied().flat_map(load::traces).collect();
         let tasks: Vec<(&Trace, Contender)> = traces
@@ -49,7 +50,7 @@ impl Campaign {
             .flat_map(|trace| contenders.iter().map(move |contender| (trace, *contender)))
             .collect();
         let next = AtomicUsize::new(0);
-        let done = Mutex::new(BTreeMap::new());
+        let finished_runs = Mutex::new(BTreeMap::new());
         let workers = std::thread::available_parallelism().map_or(1, usize::from);
         std::thread::scope(|scope| {
             for _ in 0..workers.min(tasks.len()) {
@@ -60,22 +61,22 @@ impl Campaign {
                             return;
                         };
                         let result = run_one(trace, *contender);
-                        lock(&done).insert(index, result);
+                        lock(&finished_runs).insert(index, result);
                     }
                 });
             }
         });
-        let done = std::mem::take(&mut *lock(&done));
+        let finished_runs = std::mem::take(&mut *lock(&finished_runs));
         Campaign {
             seeds: seeds.to_vec(),
             contenders: contenders.to_vec(),
-            results: done.into_values().collect(),
+            results: finished_runs.into_values().collect(),
         }
     }
 
     /// Returns the results for a subset of the seeds.
     #[must_use]
-    pub fn of(&self, seeds: &[u64]) -> Campaign {
+    pub fn subset(&self, seeds: &[u64]) -> Campaign {
         let results = self.results.iter();
         let results = results.filter(|result| seeds.contains(&result.seed));
         Campaign {
@@ -107,8 +108,8 @@ impl Campaign {
     /// scaled up.
     pub fn reaction(&self, contender: Contender) -> Option<u32> {
         let results = self.results.iter();
-        let of_steps = results.filter(|r| r.contender == contender && r.trace == "step");
-        of_steps
+        let step_results = results.filter(|r| r.contender == contender && r.trace == "step");
+        step_results
             .map(|result| result.reaction)
             .max_by_key(|r| r.unwrap_or(u32::MAX))?
     }

@@ -1,4 +1,5 @@
-//! The compared autoscalers and their set points.
+//! The compared autoscalers and their set points, the values at which they try to keep their
+//! metric. HPA is the Horizontal Pod Autoscaler of Kubernetes, and KPA the Knative Pod Autoscaler.
 //!
 //! All of them target the same CPU utilisation, [`SAFE_PERCENT`], so that none wins because of its
 //! set point. The KPA counts requests in flight, so it targets the concurrency at that utilisation.
@@ -23,6 +24,7 @@ pub const SAFE_PERCENT: u32 = (SAFE * 100.0) as u32;
 pub enum Contender {
     /// A fixed count that is enough for the peak load.
     Peak,
+    /// Knows the future load.
     Oracle,
     /// The target in percent of a pod's CPU request.
     Hpa(u32),
@@ -53,10 +55,12 @@ impl Contender {
     /// Returns the autoscalers that have a set point, each with set points around the common one.
     pub fn set_points() -> Vec<Contender> {
         let percents = [40, 50, 60, 70, 80];
-        let of = |make: fn(u32) -> Contender| percents.into_iter().map(make);
-        of(Contender::Hpa)
-            .chain(of(|percent| Contender::Kpa(in_flight_at(percent))))
-            .chain(of(Contender::Target))
+        let at_each_percent = |make: fn(u32) -> Contender| percents.into_iter().map(make);
+        at_each_percent(Contender::Hpa)
+            .chain(at_each_percent(|percent| {
+                Contender::Kpa(in_flight_at(percent))
+            }))
+            .chain(at_each_percent(Contender::Target))
             .collect()
     }
 
@@ -80,7 +84,7 @@ impl Contender {
     pub fn scaler(self, trace: &Trace) -> Box<dyn Autoscaler> {
         match self {
             Contender::Peak => Box::new(Fixed::at_peak_of(trace)),
-            Contender::Oracle => Box::new(Oracle::of(trace)),
+            Contender::Oracle => Box::new(Oracle::new(trace)),
             Contender::Hpa(percent) => Box::new(Hpa::new(percent)),
             Contender::Kpa(hundredths) => Box::new(Kpa::new(hundredths)),
             Contender::Step => fleet(Policy::Step(Step::default())),
@@ -127,7 +131,7 @@ mod tests {
     struct Recorder(f64);
 
     impl Autoscaler for Recorder {
-        fn wanted(&mut self, view: &View<'_>) -> u32 {
+        fn desired_count(&mut self, view: &View<'_>) -> u32 {
             let request_seconds = view.samples.iter().map(|sample| sample.request_seconds);
             self.0 = request_seconds.sum::<f64>() / 4.0 / f64::from(view.now);
             4
@@ -153,8 +157,8 @@ mod tests {
         for (percent, hundredths) in IN_FLIGHT {
             let mut recorder = Recorder::default();
             world::run(&steady(percent), &mut recorder);
-            let found = recorder.0 * 100.0 / f64::from(hundredths);
-            assert!((0.95..1.05).contains(&found), "{percent} %: {}", recorder.0);
+            let ratio = recorder.0 * 100.0 / f64::from(hundredths);
+            assert!((0.95..1.05).contains(&ratio), "{percent} %: {}", recorder.0);
         }
     }
 

@@ -33,7 +33,7 @@ pub struct Queue {
     /// The time that the queue has been advanced to, in seconds.
     now: f64,
     /// The virtual clock: the work done per request, in core-seconds.
-    done: f64,
+    virtual_time: f64,
     requests: BinaryHeap<Request>,
     /// The core-seconds used so far.
     used: f64,
@@ -48,7 +48,7 @@ impl Queue {
             backlog,
             speed: 1.0,
             now,
-            done: 0.0,
+            virtual_time: 0.0,
             requests: BinaryHeap::new(),
             used: 0.0,
             request_seconds: 0.0,
@@ -75,17 +75,17 @@ impl Queue {
         while let Some(next) = self.requests.peek() {
             let count = self.requests.len() as f64;
             let rate = self.speed * (self.cores / count).min(1.0);
-            let end = self.now + (next.ends - self.done) / rate;
+            let end = self.now + (next.virtual_end - self.virtual_time) / rate;
             let stop = end.min(until);
-            let passed = stop - self.now;
-            self.used += passed * count.min(self.cores);
-            self.request_seconds += passed * count;
+            let elapsed = stop - self.now;
+            self.used += elapsed * count.min(self.cores);
+            self.request_seconds += elapsed * count;
             if end > until {
-                self.done += passed * rate;
+                self.virtual_time += elapsed * rate;
                 break;
             }
             self.now = end;
-            self.done = next.ends;
+            self.virtual_time = next.virtual_end;
             if let Some(request) = self.requests.pop() {
                 ended(Completion {
                     arrived: request.arrived,
@@ -97,7 +97,7 @@ impl Queue {
         self.now = until;
         if self.requests.is_empty() {
             // Resetting the virtual clock preserves floating-point precision.
-            self.done = 0.0;
+            self.virtual_time = 0.0;
         }
     }
 
@@ -109,7 +109,7 @@ impl Queue {
             return false;
         }
         self.requests.push(Request {
-            ends: self.done + work,
+            virtual_end: self.virtual_time + work,
             arrived: self.now,
             ingress,
         });
@@ -125,7 +125,7 @@ impl Queue {
 #[derive(Clone, Copy, Debug)]
 struct Request {
     /// The virtual time at which it completes.
-    ends: f64,
+    virtual_end: f64,
     arrived: f64,
     ingress: u8,
 }
@@ -133,7 +133,7 @@ struct Request {
 /// The request that completes next is the greatest, because `BinaryHeap` is a max-heap.
 impl Ord for Request {
     fn cmp(&self, other: &Request) -> Ordering {
-        let by_end = other.ends.total_cmp(&self.ends);
+        let by_end = other.virtual_end.total_cmp(&self.virtual_end);
         by_end.then(other.arrived.total_cmp(&self.arrived))
     }
 }
@@ -181,8 +181,11 @@ mod tests {
         let expected = 0.04 / (1.0 - 0.7);
         let exponential = mean_time(1.0, 17.5, |random| 0.04 * random.exponential());
         let constant = mean_time(1.0, 17.5, |_| 0.04);
-        for found in [exponential, constant] {
-            assert!((found / expected - 1.0).abs() < 0.05, "{found} {expected}");
+        for actual in [exponential, constant] {
+            assert!(
+                (actual / expected - 1.0).abs() < 0.05,
+                "{actual} {expected}"
+            );
         }
     }
 
@@ -191,8 +194,11 @@ mod tests {
     #[test]
     fn two_cores_match_the_formula() {
         let expected = 0.04 / (1.0 - 0.7 * 0.7);
-        let found = mean_time(2.0, 35.0, |random| 0.04 * random.exponential());
-        assert!((found / expected - 1.0).abs() < 0.05, "{found} {expected}");
+        let actual = mean_time(2.0, 35.0, |random| 0.04 * random.exponential());
+        assert!(
+            (actual / expected - 1.0).abs() < 0.05,
+            "{actual} {expected}"
+        );
     }
 
     #[test]
@@ -201,15 +207,15 @@ mod tests {
         for _ in 0..4 {
             assert!(queue.accept(1.0, 0));
         }
-        let mut ends = Vec::new();
-        queue.advance(10.0, |end| ends.push(end.ended));
+        let mut end_times = Vec::new();
+        queue.advance(10.0, |end| end_times.push(end.ended));
         // Four requests of one core-second share two cores, so each gets half a core.
-        assert_eq!(ends, [2.0; 4]);
+        assert_eq!(end_times, [2.0; 4]);
         assert_eq!((queue.used(), queue.request_seconds()), (4.0, 8.0));
     }
 
     #[test]
-    fn a_full_backlog_refuses() {
+    fn a_request_is_refused_when_the_backlog_is_full() {
         let mut queue = Queue::new(1.0, 2, 0.0);
         assert!(queue.accept(1.0, 0) && queue.accept(1.0, 0));
         assert!(!queue.accept(1.0, 0));
@@ -222,8 +228,8 @@ mod tests {
         let mut queue = Queue::new(1.0, 2, 0.0);
         queue.speed = 0.5;
         assert!(queue.accept(1.0, 0));
-        let mut ends = Vec::new();
-        queue.advance(3.0, |end| ends.push(end.ended));
-        assert_eq!((ends, queue.used()), (vec![2.0], 2.0));
+        let mut end_times = Vec::new();
+        queue.advance(3.0, |end| end_times.push(end.ended));
+        assert_eq!((end_times, queue.used()), (vec![2.0], 2.0));
     }
 }

@@ -88,19 +88,19 @@ impl Trace {
     /// Returns whether all reports are lost in this second, including those of the ingresses.
     pub fn is_silent(&self, second: u32) -> bool {
         let mut faults = self.faults.iter();
-        faults.any(|time| time.percent == 100 && (time.from..time.until).contains(&second))
+        faults.any(|period| period.percent == 100 && (period.from..period.until).contains(&second))
     }
 
     /// Returns the fault in a frontend's sample for this second, if there is one. A fault lasts ten
     /// seconds, because an outage of an agent lasts longer than one sample.
     pub fn fault(&self, second: u32, frontend: u32) -> Option<Fault> {
-        let time = self
+        let period = self
             .faults
             .iter()
-            .find(|time| (time.from..time.until).contains(&second))?;
+            .find(|period| (period.from..period.until).contains(&second))?;
         let part = u64::from(second / 10) << 32 | u64::from(frontend);
-        let drawn = Random::new(self.seed, Stream::Faults, part).below(100);
-        (drawn < time.percent as usize).then_some(time.fault)
+        let roll = Random::new(self.seed, Stream::Faults, part).below(100);
+        (roll < period.percent as usize).then_some(period.fault)
     }
 }
 
@@ -159,11 +159,19 @@ mod tests {
     #[test]
     fn faults_affect_their_period_and_share() {
         let faulty_samples = traces(5).pop().expect("the last trace has faults");
-        let time = faulty_samples.faults.iter().find(|time| time.percent < 100);
-        let time = time.expect("a period with partial faults");
-        let faults = (0..1_000).filter(|f| faulty_samples.fault(time.from, *f) == Some(time.fault));
+        let period = faulty_samples
+            .faults
+            .iter()
+            .find(|period| period.percent < 100);
+        let period = period.expect("a period with partial faults");
+        let faults =
+            (0..1_000).filter(|f| faulty_samples.fault(period.from, *f) == Some(period.fault));
         let share = faults.count() as u32 / 10;
-        assert!(share.abs_diff(time.percent) < 6, "{share} {}", time.percent);
+        assert!(
+            share.abs_diff(period.percent) < 6,
+            "{share} {}",
+            period.percent
+        );
         assert_eq!(faulty_samples.fault(0, 1), None);
     }
 }

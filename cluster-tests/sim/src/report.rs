@@ -44,8 +44,8 @@ pub fn totals(campaign: &Campaign) -> String {
     text
 }
 
-/// Returns the cost and the missed minutes of each autoscaler at other set points, and marks the
-/// Pareto front.
+/// Returns the cost and the minutes over the latency goal of each autoscaler at several target
+/// utilisations (set points), and marks the Pareto front.
 pub fn set_points(campaign: &Campaign) -> String {
     let mut text = String::new();
     let scores: Vec<Score> = campaign

@@ -1,5 +1,5 @@
-//! The autoscalers. Fleet's uses the code that the leader runs. The others are reimplemented from
-//! their published descriptions.
+//! The autoscalers. Fleet's autoscaler runs the same code as the leader of a real cluster. The
+//! others are reimplemented from their published descriptions.
 
 pub mod fixed;
 pub mod fleet;
@@ -12,7 +12,7 @@ use crate::metrics::{Report, Sample};
 /// Decides the number of frontends.
 pub trait Autoscaler {
     /// Returns the desired count. Called once per second, after the samples have arrived.
-    fn wanted(&mut self, view: &View<'_>) -> u32;
+    fn desired_count(&mut self, view: &View<'_>) -> u32;
 }
 
 /// The input of an autoscaler.

@@ -1,5 +1,5 @@
-//! The measures of a run: minutes in which the goal was missed, instance-hours, and changes of the
-//! count.
+//! The measures of a simulation run: minutes in which the latency goal was missed, instance-hours,
+//! and changes of the number of frontends.
 
 /// The statistics of the requests that arrived in one minute.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,10 +74,10 @@ impl Run {
 
     /// Returns the seconds from `moment` until the next scale-up.
     pub fn reaction(&self, moment: u32) -> Option<u32> {
-        let grew = |change: &&Change| change.at >= moment && change.to > change.from;
+        let is_scale_up = |change: &&Change| change.at >= moment && change.to > change.from;
         self.changes
             .iter()
-            .find(grew)
+            .find(is_scale_up)
             .map(|change| change.at - moment)
     }
 

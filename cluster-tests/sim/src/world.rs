@@ -26,7 +26,7 @@ use sampling::Sampler;
 pub const INGRESSES: usize = 3;
 /// The number of cores of a frontend.
 pub const CORES: f64 = 2.0;
-/// The maximum number of requests in a frontend. They are 1.5 s of work at full speed.
+/// The maximum number of requests in a frontend. A full backlog is 1.5 s of work at full speed.
 pub const BACKLOG: usize = 64;
 /// The mean work of a request in core-seconds. Nine in ten requests are light, and one is heavy.
 pub const WORK: f64 = 0.9 * LIGHT + 0.1 * HEAVY;
@@ -45,8 +45,8 @@ pub const SAFE: f64 = 0.60;
 
 /// Returns the number of frontends that serve `rate` requests per second safely.
 pub fn needed(rate: f64) -> u32 {
-    let each = SAFE * CORES / WORK;
-    ((rate / each).ceil() as u32).clamp(MIN, MAX)
+    let rate_per_frontend = SAFE * CORES / WORK;
+    ((rate / rate_per_frontend).ceil() as u32).clamp(MIN, MAX)
 }
 
 /// Runs the trace from its first second to its last.
@@ -190,7 +190,7 @@ impl<'a> World<'a> {
             samples: &samples,
             reports: &reports,
         };
-        let wanted = scaler.wanted(&view).clamp(MIN, MAX);
+        let wanted = scaler.desired_count(&view).clamp(MIN, MAX);
         if wanted != self.desired {
             self.run.changed(now, self.desired, wanted);
             self.desired = wanted;
@@ -201,14 +201,15 @@ impl<'a> World<'a> {
     /// Starts or stops frontends to reach `wanted`. Starting frontends are stopped first, then the
     /// newest.
     fn resize(&mut self, wanted: u32, now: u32) {
-        let staying = |m: &&mut Member| !m.is_stopping();
-        let present = self.members.iter_mut().filter(staying).count();
+        let is_active = |m: &&mut Member| !m.is_stopping();
+        let present = self.members.iter_mut().filter(is_active).count();
         for _ in present..wanted as usize {
             let part = u64::from(self.next_id);
             let mut random = Random::new(self.trace.seed, Stream::Starts, part);
             let start = self.trace.start;
-            let takes = random.between(start.from, start.to);
-            self.members.push(Member::new(self.next_id, now, takes));
+            let startup_seconds = random.between(start.from, start.to);
+            self.members
+                .push(Member::new(self.next_id, now, startup_seconds));
             self.next_id += 1;
         }
         for starting in [true, false] {

@@ -1,4 +1,6 @@
-//! Checks the results in docs/autoscaling.md and the goals for the `target` policy.
+//! Checks the results in docs/autoscaling.md and the goals for fleet's `target` autoscaling policy.
+//! It is compared with the Kubernetes HPA and the Knative KPA by instance-hours (cost) and by the
+//! minutes in which the latency goal was missed.
 //!
 //! The parameters of `target` were tuned on the seeds 1, 2 and 3; these tests use other seeds.
 //! `UPDATE_DOCS=1` rewrites the table in the document.
@@ -44,13 +46,13 @@ fn every_trace_has_a_plot_with_four_autoscalers() {
 }
 
 #[test]
-fn target_is_not_worse_than_the_hpa_in_both_on_any_trace() {
+fn the_target_policy_never_loses_to_the_hpa_in_both_cost_and_latency() {
     let worse = worse_in_both(&CAMPAIGN, Contender::TARGET, Contender::HPA);
     assert!(worse.is_empty(), "{worse:?}");
 }
 
 #[test]
-fn target_is_not_worse_than_the_kpa_in_both_on_any_trace() {
+fn the_target_policy_never_loses_to_the_kpa_in_both_cost_and_latency() {
     let worse = worse_in_both(&CAMPAIGN, Contender::TARGET, Contender::KPA);
     assert!(worse.is_empty(), "{worse:?}");
 }
@@ -82,7 +84,8 @@ fn target_does_not_flap() {
     assert!(kpa > 100 * seeds, "{kpa}");
 }
 
-/// If the oracle missed many minutes, the simulation itself would be at fault.
+/// The oracle knows the future load, and `Peak` always has enough frontends for the highest load.
+/// If they missed many minutes, the simulation itself would be at fault.
 #[test]
 fn the_oracle_rarely_misses_and_the_peak_never_does() {
     let minutes: u64 = load::traces(0)

@@ -23,10 +23,10 @@ fn main() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let ended = runtime.block_on(run_until_eof(attack, address, host));
+    let result = runtime.block_on(run_until_eof(attack, address, host));
     // A normal shutdown would wait for the read of standard input, which may never end.
     runtime.shutdown_background();
-    ended
+    result
 }
 
 async fn run_until_eof(attack: Attack, address: SocketAddr, host: &str) -> Result<()> {

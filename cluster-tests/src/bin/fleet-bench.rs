@@ -1,5 +1,6 @@
 //! `./dev bench` measures the CPU time per request of the ingress and of the installed proxies, the
-//! latency of commands, and the cost of planning. Subcommands:
+//! latency of commands, and the cost of planning (one pass in which the leader decides which
+//! frontends to start and stop). Subcommands:
 //!
 //! - `planning`: only the cost of planning.
 //! - `failover [TRIALS]`: the time to recover from the loss of the leader, compared with etcd.
@@ -45,7 +46,7 @@ const CONNECTIONS: usize = 32;
 /// The number of A B B A rounds.
 const ROUNDS: usize = 2;
 const COMMANDS: u32 = 200;
-/// The last row of `ingress`.
+/// The name of the last row that the `ingress` subcommand prints.
 const SWITCHING: &str = "1,000 route switches per minute";
 /// The default number of trials of `failover`.
 const TRIALS: usize = 30;
@@ -95,8 +96,11 @@ async fn logs() -> Result<()> {
 
 /// Prints how the instruction count of a plan grows with the number of frontends.
 fn planning_cost() -> Result<()> {
-    let found = binaries::binaries()?;
-    let program = found.fleetd.with_file_name("examples").join("plan_cost");
+    let built_binaries = binaries::binaries()?;
+    let program = built_binaries
+        .fleetd
+        .with_file_name("examples")
+        .join("plan_cost");
     println!("planning: instructions of one plan in the middle of a rolling update");
     let mut before = None;
     for frontends in planning::SIZES {
@@ -125,13 +129,15 @@ fn autoscaling_cost(program: &Path) -> Result<()> {
         let cpu = planning::cpu(program, &sizes)?;
         let count = planning::instructions(program, &sizes)?;
         let above_idle = |count: u64| count.saturating_sub(*idle.get_or_insert(count));
-        let each = count.map(above_idle).filter(|_| changed > 0);
-        let each = each.map(|more| format!("{:>9} each", more / u64::from(changed)));
+        let per_service = count.map(above_idle).filter(|_| changed > 0);
+        let per_service = per_service.map(|extra_instructions| {
+            format!("{:>9} each", extra_instructions / u64::from(changed))
+        });
         println!(
             "  {changed:>6} changed {:>13} {:>7.1} ms {}",
             count.unwrap_or_default(),
             cpu.as_secs_f64() * 1000.0,
-            each.unwrap_or_default()
+            per_service.unwrap_or_default()
         );
     }
     Ok(())
@@ -185,17 +191,17 @@ async fn failovers() -> Result<()> {
     println!(
         "  three nodes on one disk; each row shows the heartbeat and the range of the election timeout"
     );
-    let spreads = failover::trials(trials, etcd.as_deref(), |trial| {
+    let results = failover::trials(trials, etcd.as_deref(), |trial| {
         eprint!("\r  trial {trial} of {trials}");
     });
-    let spreads = spreads.await?;
+    let results = results.await?;
     eprintln!();
     println!(
         "  {:<49} {:>9} {:>9} {:>9} {:>9}",
         "", "min", "p50", "p90", "max"
     );
-    for spread in &spreads {
-        println!("{spread}");
+    for times_row in &results {
+        println!("{times_row}");
     }
     if etcd.is_none() {
         println!("  (etcd is not installed)");
@@ -206,33 +212,33 @@ async fn failovers() -> Result<()> {
 
 /// Prints medians and, in parentheses, the ratio of fleet to the best other proxy.
 async fn ingress() -> Result<()> {
-    let only = std::env::args().nth(2).unwrap_or_default();
-    println!("ingress: ./dev bench ingress {only}");
+    let filter = std::env::args().nth(2).unwrap_or_default();
+    println!("ingress: ./dev bench ingress {filter}");
     println!("  one worker thread each; fleet as built by ./dev build");
     let mut has_header = false;
-    ingress_bench::measure(&only, |row, names| {
+    ingress_bench::measure(&filter, |row, names| {
         if !std::mem::replace(&mut has_header, true) {
             let names: String = names.iter().map(|name| format!("{name:>10}")).collect();
             println!("  {:<52} {:<18}{names}", "", "");
         }
-        let figure = |median: &Option<f64>| match median {
+        let format_median = |median: &Option<f64>| match median {
             Some(median) => format!("{median:>10.2}"),
             None => format!("{:>10}", "-"),
         };
-        let figures: String = row.medians.iter().map(figure).collect();
+        let columns: String = row.medians.iter().map(format_median).collect();
         let peers = row.medians.iter().skip(1).flatten().copied();
         let best = peers.min_by(f64::total_cmp);
         let ratio = row.medians.first().copied().flatten().zip(best);
         let ratio = ratio.map(|(own, best)| format!("  ({:.2} x)", own / best));
         println!(
-            "  {:<52} {:<18}{figures}{}",
+            "  {:<52} {:<18}{columns}{}",
             row.what,
             row.unit,
             ratio.unwrap_or_default()
         );
     })
     .await?;
-    if SWITCHING.contains(&*only) {
+    if SWITCHING.contains(&*filter) {
         let result = ingress_bench::switching::measure().await?;
         println!(
             "  {SWITCHING:<52} {:<18}{:>10.2}  ({} at {:.0} per minute, 0 of {} requests failed)",
@@ -248,10 +254,10 @@ async fn ingress() -> Result<()> {
 }
 
 async fn commits() -> Result<()> {
-    let only = std::env::args().nth(2).unwrap_or_default();
+    let filter = std::env::args().nth(2).unwrap_or_default();
     let etcd = installed("etcd").context("etcd is not installed; run ./dev bench commits")?;
     println!("commits: CPU time of three servers per commit; fleet with TLS, etcd without");
-    commits_bench::measure(&etcd, &only, |line| println!("  {line}")).await?;
+    commits_bench::measure(&etcd, &filter, |line| println!("  {line}")).await?;
     print_load();
     Ok(())
 }
@@ -262,13 +268,13 @@ fn print_load() {
 }
 
 async fn container_images() -> Result<()> {
-    let only = std::env::args().nth(2).unwrap_or_default();
+    let filter = std::env::args().nth(2).unwrap_or_default();
     images::check_machine()?;
     images::base_image(images_bench::BASE)?;
-    if netns::rerun_isolated(&["images", &only])? {
+    if netns::rerun_isolated(&["images", &filter])? {
         return Ok(());
     }
-    images_bench::measure(&only, |line| println!("{line}")).await?;
+    images_bench::measure(&filter, |line| println!("{line}")).await?;
     print_load();
     Ok(())
 }
@@ -279,10 +285,13 @@ async fn proxies(cluster: &Cluster) -> Result<()> {
         name: "fleet",
         address: cluster.nodes[0].http(),
         processes: vec![cluster.nodes[0].process(Role::Ingress)?],
-        started: None,
+        child_process: None,
     };
     let mut peers = Vec::new();
-    for (index, start) in [nginx as Start, haproxy as Start].into_iter().enumerate() {
+    for (index, start) in [nginx as StartFn, haproxy as StartFn]
+        .into_iter()
+        .enumerate()
+    {
         let listen = cluster.nodes[index + 1].ports.spare();
         peers.extend(start(cluster.path(), listen, &addresses).await?);
     }
@@ -316,13 +325,13 @@ async fn proxies(cluster: &Cluster) -> Result<()> {
 async fn commands(cluster: &Cluster) -> Result<()> {
     let api = cluster.api(cluster.leader().await?)?;
     let mut times = Vec::new();
-    for turn in 0..COMMANDS {
+    for index in 0..COMMANDS {
         let request = v1::SetAutoscalingLimitsRequest {
-            request_id: format!("bench-{turn}"),
+            request_id: format!("bench-{index}"),
             app: app::APP.to_owned(),
             environment: "prod".to_owned(),
             min: 2,
-            max: 10 + turn % 2,
+            max: 10 + index % 2,
         };
         let began = Instant::now();
         api.environments().set_autoscaling_limits(request).await?;
@@ -341,12 +350,12 @@ struct Proxy {
     name: &'static str,
     address: SocketAddr,
     processes: Vec<Process>,
-    started: Option<Child>,
+    child_process: Option<Child>,
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        if let Some(child) = &mut self.started {
+        if let Some(child) = &mut self.child_process {
             for process in &self.processes {
                 // A worker may have exited with its master.
                 drop(process.kill());
@@ -357,10 +366,10 @@ impl Drop for Proxy {
     }
 }
 
-type Started<'a> = std::pin::Pin<Box<dyn Future<Output = Result<Option<Proxy>>> + 'a>>;
-type Start = for<'a> fn(&'a Path, SocketAddr, &'a [SocketAddr]) -> Started<'a>;
+type StartFuture<'a> = std::pin::Pin<Box<dyn Future<Output = Result<Option<Proxy>>> + 'a>>;
+type StartFn = for<'a> fn(&'a Path, SocketAddr, &'a [SocketAddr]) -> StartFuture<'a>;
 
-fn nginx<'a>(dir: &'a Path, listen: SocketAddr, frontends: &'a [SocketAddr]) -> Started<'a> {
+fn nginx<'a>(dir: &'a Path, listen: SocketAddr, frontends: &'a [SocketAddr]) -> StartFuture<'a> {
     Box::pin(async move {
         let servers: String = frontends.iter().map(|f| format!("server {f};\n")).collect();
         let config = format!(
@@ -378,7 +387,7 @@ fn nginx<'a>(dir: &'a Path, listen: SocketAddr, frontends: &'a [SocketAddr]) -> 
     })
 }
 
-fn haproxy<'a>(dir: &'a Path, listen: SocketAddr, frontends: &'a [SocketAddr]) -> Started<'a> {
+fn haproxy<'a>(dir: &'a Path, listen: SocketAddr, frontends: &'a [SocketAddr]) -> StartFuture<'a> {
     Box::pin(async move {
         let servers: String = frontends
             .iter()
@@ -420,7 +429,7 @@ async fn start(
         name,
         address: listen,
         processes: Vec::new(),
-        started: Some(child),
+        child_process: Some(child),
     };
     workload::wait_until_served(listen, &app::host("www"), app::VERSION_PAGE).await?;
     proxy.processes = process::of_node(&dir);

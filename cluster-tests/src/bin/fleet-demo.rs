@@ -31,6 +31,7 @@ const RATE: u32 = 200;
 /// The minimum number of requests that the demo sends.
 const REQUESTS: usize = 10_000;
 
+/// The processes that must keep running when the agent of their node is killed.
 const SURVIVORS: [Role; 4] = [
     Role::Supervisor,
     Role::Control,
@@ -267,14 +268,15 @@ async fn replace_ingress(
     Ok(())
 }
 
-/// Replaces the active release with a third one in a rolling update.
+/// Replaces the active release with a third one in a rolling update. The update ends with a guard
+/// period, in which a failure would roll it back.
 async fn promote(cluster: &Cluster, shop: &mut Shop, idle: &str, table: &mut Table) -> Result<()> {
     let name = shop.version("3")?;
     let cli = cluster.cli.in_dir(&shop.repository.dir);
     cli.ok(&["env", "prod", "unload", idle, "-a", app::APP, "--wait"])
         .await?;
     table.row("unload the first", "only the active release is left");
-    scale(cluster, PROMOTED).await?;
+    scale(cluster, PROMOTED_FRONTENDS).await?;
     table.row("scale the active release to six", "healthy");
     cli.ok(&["build", "-a", app::APP]).await?;
     table.row("build a third", &name);
@@ -297,7 +299,7 @@ async fn promote(cluster: &Cluster, shop: &mut Shop, idle: &str, table: &mut Tab
 }
 
 /// The number of frontends that the promotion replaces.
-const PROMOTED: u32 = 6;
+const PROMOTED_FRONTENDS: u32 = 6;
 
 /// The target of requests per second per frontend: the normal load needs four frontends, the
 /// doubled load eight. With more frontends, the need for the last one would be within the
@@ -306,9 +308,9 @@ const TARGET_RPS: u32 = 50;
 
 /// Doubles the load and waits until the autoscaler has followed.
 async fn surge(cluster: &Cluster, load: &RunningLoad, table: &mut Table) -> Result<()> {
-    let each = TARGET_RPS.to_string();
+    let target_rps = TARGET_RPS.to_string();
     let settings: [&[&str]; 2] = [
-        &["targets", "prod", "--cpu", "none", "--rps", &each],
+        &["targets", "prod", "--cpu", "none", "--rps", &target_rps],
         &["policy", "prod", "target"],
     ];
     for setting in settings {
@@ -324,16 +326,19 @@ async fn surge(cluster: &Cluster, load: &RunningLoad, table: &mut Table) -> Resu
     load.wait_for_requests(STEADY_SECONDS * RATE as usize)
         .await?;
     load.change_rate(2 * RATE);
-    let doubled = Instant::now();
-    let grown = 2 * RATE / TARGET_RPS;
+    let doubled_at = Instant::now();
+    let expected_count = 2 * RATE / TARGET_RPS;
     wait::until("enough frontends for the doubled load", async || {
         let last = counts.so_far().last().copied();
         let healthy = last.map_or(0, |count| count.healthy);
-        ensure!(healthy >= grown, "{healthy} of {grown} are healthy");
+        ensure!(
+            healthy >= expected_count,
+            "{healthy} of {expected_count} are healthy"
+        );
         Ok(())
     })
     .await?;
-    let took = doubled.elapsed();
+    let took = doubled_at.elapsed();
     load.wait_for_requests(2 * STEADY_SECONDS * RATE as usize)
         .await?;
     load.change_rate(RATE);
@@ -377,7 +382,8 @@ async fn container(cluster: &Cluster, table: &mut Table) -> Result<()> {
     }
     let registry = Registry::start().await?;
     let hello = Project::example(cluster, "hello").await?;
-    // A mirror could fall back to Docker Hub, and the demo stays on this machine.
+    // The Dockerfile names the local registry directly. A mirror could fall back to Docker Hub, and
+    // the demo must not use the network.
     hello.replace("Dockerfile", "busybox", &registry.add_base("busybox")?)?;
     hello.deploy().await?;
     table.row(STEP, &format!("GET /: {}", hello.get("web", "/").await?));
@@ -436,8 +442,8 @@ fn check_history(history: &History) -> Result<()> {
 }
 
 fn print_usage(cluster: &Cluster, shop: &Shop) -> Result<()> {
-    let found = binaries::binaries()?;
-    let bin = found
+    let built_binaries = binaries::binaries()?;
+    let bin = built_binaries
         .fleet
         .parent()
         .context("the binary has no parent directory")?;

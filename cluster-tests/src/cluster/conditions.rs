@@ -24,7 +24,7 @@ impl Cluster {
                     "{} nodes are registered",
                     nodes.len()
                 );
-                let wanted = match nodes.len() {
+                let expected_voters = match nodes.len() {
                     0..3 => 1,
                     3..5 => 3,
                     _ => 5,
@@ -32,7 +32,10 @@ impl Cluster {
                 let role = |node: &v1::Node| node.raft_role();
                 let votes = |role| matches!(role, v1::RaftRole::Voter | v1::RaftRole::Leader);
                 let voters = nodes.iter().map(role).filter(|role| votes(*role)).count();
-                ensure!(voters == wanted, "{voters} of {wanted} nodes vote");
+                ensure!(
+                    voters == expected_voters,
+                    "{voters} of {expected_voters} nodes vote"
+                );
                 for node in nodes {
                     ensure!(
                         node.state() == v1::NodeState::Ready,
@@ -93,15 +96,19 @@ impl Cluster {
     /// returns the hash. At least `minimum` of them must respond.
     pub async fn wait_for_equal_states(&self, minimum: usize) -> Result<String> {
         wait::until("equal states on all nodes", async || {
-            let mut seen = Vec::new();
+            let mut states = Vec::new();
             for index in 0..self.nodes.len() {
                 if let Ok(status) = self.api(index)?.status().await {
-                    seen.push((status.applied_index, status.state_hash));
+                    states.push((status.applied_index, status.state_hash));
                 }
             }
-            ensure!(seen.len() >= minimum, "only {} nodes respond", seen.len());
-            seen.dedup();
-            match seen.as_slice() {
+            ensure!(
+                states.len() >= minimum,
+                "only {} nodes respond",
+                states.len()
+            );
+            states.dedup();
+            match states.as_slice() {
                 [(_, hash)] if !hash.is_empty() => Ok(hash.clone()),
                 other => Err(anyhow!("applied index and hash differ: {other:?}")),
             }
@@ -118,13 +125,13 @@ impl Cluster {
     ) -> Result<()> {
         wait::until(&format!("{release} to be active"), async || {
             let leader = self.leader_now().await?;
-            let now = self.api(leader)?.environment(app, environment).await?;
-            let active = now
+            let description = self.api(leader)?.environment(app, environment).await?;
+            let active = description
                 .environment
                 .map(|e| e.active_release)
                 .unwrap_or_default();
             ensure!(active == release, "{active:?} is active");
-            let phase = now.rollout.map(|rollout| rollout.phase());
+            let phase = description.rollout.map(|rollout| rollout.phase());
             ensure!(phase.is_none(), "the rollout is in {phase:?}");
             Ok(())
         })

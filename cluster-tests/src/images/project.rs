@@ -15,11 +15,11 @@ use crate::repository::copy_tree;
 use crate::wait;
 use crate::workload::{self, Load, RunningLoad};
 
-/// Methods that take no service use `web`.
+/// An app under test. Methods without a `service` argument use the service `web`.
 #[derive(Debug)]
 pub struct Project {
     pub dir: PathBuf,
-    /// Runs in `dir`.
+    /// A command line that runs in `dir`.
     pub cli: Cli,
     name: String,
     api: Api,
@@ -34,7 +34,8 @@ impl Project {
         Ok(project)
     }
 
-    /// Creates an app with an empty directory. Its deploys have no guard period.
+    /// Creates an app with an empty directory. To save time, it turns off the guard period, in
+    /// which a new release is watched for failures after a deploy.
     pub async fn create(cluster: &Cluster, name: &str) -> Result<Project> {
         let project = Self::open(cluster, name)?;
         project.cli.ok(&["apps", "create"]).await?;
@@ -42,7 +43,7 @@ impl Project {
         Ok(project)
     }
 
-    /// An app that exists already.
+    /// Opens an app that exists already.
     pub fn open(cluster: &Cluster, name: &str) -> Result<Project> {
         let dir = cluster.path().join(name);
         std::fs::create_dir_all(&dir)?;

@@ -48,16 +48,17 @@ pub(super) async fn measure(
     rustix::fs::sync();
 
     let before = layer_blobs(&cluster.nodes)?;
-    let (mut own, mut other, mut builds) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut fleet_samples, mut baseline_samples, mut builds) =
+        (Vec::new(), Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let page = format!("version {round}");
         app.write("public/index.html", &page)?;
         let finish = start_sample()?;
         let served = async { app.expect_page(&page).await.and_then(|()| finish()) };
-        own.push(tokio::try_join!(served, app.deploy())?.0);
+        fleet_samples.push(tokio::try_join!(served, app.deploy())?.0);
         app.running(1).await?;
         let (sample, build) = baseline.deploy(app, &page).await?;
-        other.push(sample);
+        baseline_samples.push(sample);
         builds.push(build.as_secs_f64());
     }
     let mut new = layer_blobs(&cluster.nodes)?;
@@ -75,10 +76,13 @@ pub(super) async fn measure(
         format!(
             "a one-line change in a 500 MB image until a second node serves it, median of {ROUNDS}"
         ),
-        row("fleet deploy", &own),
-        row("buildah build, push, pull, run", &other),
+        row("fleet deploy", &fleet_samples),
+        row("buildah build, push, pull, run", &baseline_samples),
         format!("{:<32} {:.2} s", "buildah build alone", median(builds)),
-        format!("ratio {:.2}", seconds(&own) / seconds(&other)),
+        format!(
+            "ratio {:.2}",
+            seconds(&fleet_samples) / seconds(&baseline_samples)
+        ),
         format!(
             "{ROUNDS} deploys stored {} layers, {} bytes in total",
             new.len(),
@@ -96,7 +100,8 @@ struct Baseline {
 }
 
 impl Baseline {
-    /// Also returns the time of the build alone.
+    /// Builds, pushes, pulls and runs the image until it serves `page`. Returns the measurement,
+    /// and the time of the build alone.
     async fn deploy(&self, app: &Project, page: &str) -> Result<(Sample, Duration)> {
         let finish = start_sample()?;
         let destination = format!("docker://{}", self.reference);
@@ -121,7 +126,7 @@ impl Baseline {
     }
 }
 
-/// Returns the function that ends the measurement.
+/// Starts a measurement, and returns the function that ends it.
 fn start_sample() -> Result<impl Fn() -> Result<Sample>> {
     let (began, before) = (Instant::now(), loopback_bytes()?);
     Ok(move || {

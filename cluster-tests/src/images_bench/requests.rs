@@ -68,7 +68,8 @@ pub(super) async fn measure(cluster: &mut Cluster, app: &Project) -> Result<Vec<
     Ok(lines)
 }
 
-/// The base image is made of this distribution's packages, so its binary also runs outside a container.
+/// Copies the nginx binary from the base image into the app. The image is made of this
+/// distribution's packages, so the binary also runs outside a container.
 fn extract_nginx(app: &Project) -> Result<()> {
     let image = base_image(BASE)?;
     let manifest: serde_json::Value =
@@ -87,12 +88,13 @@ fn extract_nginx(app: &Project) -> Result<()> {
 
 /// Returns the CPU microseconds per request.
 async fn cost(app: &Project, service: &str, ingress: &Node, worker: &Node) -> Result<f64> {
-    // The frontend of the other service is idle.
-    let used = || anyhow::Ok(cpu_time(ingress, "ingress")? + cpu_time(worker, "f-")?);
-    let (host, before) = (app.host(service), used()?);
+    // `f-` selects the cgroups of all frontends, including `fleetd keep` (the keeper), which runs a
+    // container. The frontend of the other service is idle and adds nothing.
+    let cpu_used = || anyhow::Ok(cpu_time(ingress, "ingress")? + cpu_time(worker, "f-")?);
+    let (host, before) = (app.host(service), cpu_used()?);
     let history = workload::burst(ingress.http(), &host, "/", CONNECTIONS, REQUESTS).await;
     ensure!(history.failed() == 0, "{history}");
-    Ok((used()? - before) / REQUESTS as f64)
+    Ok((cpu_used()? - before) / REQUESTS as f64)
 }
 
 /// Returns the CPU microseconds used by the node's cgroups whose name starts with `prefix`.

@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 
 pub(super) struct Backend {
     pub(super) address: SocketAddr,
-    accepting: JoinHandle<()>,
+    accept_task: JoinHandle<()>,
 }
 
 pub(super) const BODY_BYTES: usize = 1 << 10;
@@ -18,18 +18,21 @@ impl Backend {
     pub(super) async fn start() -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
-        let accepting = tokio::spawn(async move {
+        let accept_task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(async move { drop(serve(stream).await) });
             }
         });
-        Ok(Self { address, accepting })
+        Ok(Self {
+            address,
+            accept_task,
+        })
     }
 }
 
 impl Drop for Backend {
     fn drop(&mut self) {
-        self.accepting.abort();
+        self.accept_task.abort();
     }
 }
 

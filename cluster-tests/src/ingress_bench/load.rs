@@ -30,12 +30,12 @@ pub(super) fn host(number: usize) -> String {
 impl Request {
     /// Cycles through the hosts with a large stride, so that consecutive requests use distant
     /// routes.
-    fn host(self, turn: usize) -> String {
-        host(turn.wrapping_mul(7_919) % self.routes)
+    fn host(self, request_number: usize) -> String {
+        host(request_number.wrapping_mul(7_919) % self.routes)
     }
 
-    fn bytes(self, turn: usize) -> Vec<u8> {
-        let host = self.host(turn);
+    fn bytes(self, request_number: usize) -> Vec<u8> {
+        let host = self.host(request_number);
         let mut bytes = match self.body {
             0 => format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n").into_bytes(),
             length => {
@@ -60,8 +60,8 @@ pub(super) async fn keep_alive(
         async move {
             let mut stream = connector.open(&host(0), true).await?;
             let mut read = Vec::new();
-            while let Some(turn) = counter.next() {
-                stream.write_all(&request.bytes(turn)).await?;
+            while let Some(request_number) = counter.next() {
+                stream.write_all(&request.bytes(request_number)).await?;
                 stream.flush().await?;
                 read_response(&mut stream, &mut read).await?;
             }
@@ -81,9 +81,9 @@ pub(super) async fn connection_per_request(
     run_clients(at_once, requests, move |counter| {
         let connector = connector.clone();
         async move {
-            while let Some(turn) = counter.next() {
-                let mut stream = connector.open(&request.host(turn), false).await?;
-                stream.write_all(&request.bytes(turn)).await?;
+            while let Some(request_number) = counter.next() {
+                let mut stream = connector.open(&request.host(request_number), false).await?;
+                stream.write_all(&request.bytes(request_number)).await?;
                 stream.flush().await?;
                 read_response(&mut stream, &mut Vec::new()).await?;
             }
@@ -104,12 +104,12 @@ pub(super) async fn multiplexed(
     let (sender, connection) = builder
         .handshake::<_, Empty<Bytes>>(TokioIo::new(connect(to).await?))
         .await?;
-    let driver = tokio::spawn(connection);
-    let done = run_clients(streams, requests, move |counter| {
+    let connection_task = tokio::spawn(connection);
+    let result = run_clients(streams, requests, move |counter| {
         let mut sender = sender.clone();
         async move {
-            while let Some(turn) = counter.next() {
-                let uri = format!("http://{}/", request.host(turn));
+            while let Some(request_number) = counter.next() {
+                let uri = format!("http://{}/", request.host(request_number));
                 let outgoing = hyper::Request::get(uri).body(Empty::new())?;
                 let response = sender.send_request(outgoing).await?;
                 ensure!(response.status() == 200, "status {}", response.status());
@@ -120,17 +120,17 @@ pub(super) async fn multiplexed(
         }
     })
     .await;
-    driver.abort();
-    done
+    connection_task.abort();
+    result
 }
 
 /// Opens connections and sends one request on each. The caller keeps them idle.
 pub(super) async fn open_idle(to: SocketAddr, connections: usize) -> Result<Vec<TcpStream>> {
     let request = Request { routes: 1, body: 0 };
     let mut idle = Vec::with_capacity(connections);
-    for turn in 0..connections {
+    for request_number in 0..connections {
         let mut stream = connect(to).await?;
-        stream.write_all(&request.bytes(turn)).await?;
+        stream.write_all(&request.bytes(request_number)).await?;
         read_response(&mut stream, &mut Vec::new()).await?;
         idle.push(stream);
     }
@@ -143,8 +143,8 @@ struct RequestCounter(Arc<AtomicUsize>, usize);
 
 impl RequestCounter {
     fn next(&self) -> Option<usize> {
-        let turn = self.0.fetch_add(1, Ordering::Relaxed);
-        (turn < self.1).then_some(turn)
+        let request_number = self.0.fetch_add(1, Ordering::Relaxed);
+        (request_number < self.1).then_some(request_number)
     }
 }
 
@@ -161,8 +161,8 @@ where
     for _ in 0..count {
         clients.spawn(client(counter.clone()));
     }
-    while let Some(ended) = clients.join_next().await {
-        ended.context("a client task panicked")??;
+    while let Some(client_result) = clients.join_next().await {
+        client_result.context("a client task panicked")??;
     }
     Ok(())
 }

@@ -17,7 +17,8 @@ use crate::binaries;
 use crate::cluster::Cluster;
 use crate::workload;
 
-/// "FLIT" and the format version. The checksum of the rest follows.
+/// The start of the table file: "FLIT" and the format version. A checksum of the encoded table
+/// follows.
 const MAGIC: &[u8; 5] = b"FLIT\x01";
 
 const CERTIFICATE: &str = "bench";
@@ -67,7 +68,7 @@ fn rewrite(
         .context("the stored table is too short")?;
     let mut table = wire::DurableTable::decode(body)?;
     // Keeps the cluster's session ticket keys.
-    let tls = table.table.take().and_then(|known| known.tls);
+    let tls = table.table.take().and_then(|stored| stored.tls);
     let tls = wire::ServedTls {
         certificates: vec![wire::ServedCertificate {
             name: CERTIFICATE.to_owned(),

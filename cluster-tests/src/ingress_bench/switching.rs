@@ -15,7 +15,7 @@ const PERIODS: usize = 3;
 const RATE: u32 = 100;
 const REQUESTS: usize = 1_000;
 /// 1,000 switches per minute.
-const PACE: Duration = Duration::from_millis(60);
+const SWITCH_INTERVAL: Duration = Duration::from_millis(60);
 
 /// The result of the measurement.
 #[derive(Debug)]
@@ -47,25 +47,25 @@ pub async fn measure() -> Result<Switching> {
             .await?;
         let requests_done = Cell::new(false);
         let period = async {
-            let more = load.wait_for_requests(REQUESTS).await;
+            let wait_result = load.wait_for_requests(REQUESTS).await;
             requests_done.set(true);
-            more
+            wait_result
         };
-        let turns = alternate(&cluster, &mut next, &requests_done);
-        let both = async { tokio::try_join!(period, turns) };
-        let ((), turns) = busy.during(&cluster, both).await?;
-        switches += turns;
+        let activations = alternate(&cluster, &mut next, &requests_done);
+        let both = async { tokio::try_join!(period, activations) };
+        let ((), activations) = busy.during(&cluster, both).await?;
+        switches += activations;
     }
     let history = load.stop_without_failures().await?;
     ensure!(switches > 0, "no release was activated");
     cluster.end()?;
     let (idle, elapsed) = (idle.share(), busy.elapsed.as_secs_f64());
-    let each = (busy.share() - idle) * elapsed / f64::from(switches);
+    let cpu_per_switch = (busy.share() - idle) * elapsed / f64::from(switches);
     Ok(Switching {
         requests: history.exchanges.len(),
         switches,
         per_minute: f64::from(switches) / elapsed * 60.0,
-        share: each / PACE.as_secs_f64(),
+        share: cpu_per_switch / SWITCH_INTERVAL.as_secs_f64(),
     })
 }
 
@@ -84,10 +84,10 @@ impl CpuUsage {
     ) -> Result<T> {
         let ingress = cluster.nodes[0].process(Role::Ingress)?;
         let (began, before) = (Instant::now(), ingress.cpu_time()?);
-        let done = period.await?;
+        let output = period.await?;
         self.used += ingress.cpu_time()?.saturating_sub(before);
         self.elapsed += began.elapsed();
-        Ok(done)
+        Ok(output)
     }
 
     fn share(&self) -> f64 {
@@ -95,21 +95,21 @@ impl CpuUsage {
     }
 }
 
-/// Activates the releases in turn until `done` is set. Returns the number of activations.
+/// Activates the releases in turn until `requests_done` is set. Returns the number of activations.
 async fn alternate(
     cluster: &Cluster,
     next: &mut impl Iterator<Item = &String>,
     requests_done: &Cell<bool>,
 ) -> Result<u32> {
     let api = cluster.api(0)?;
-    let mut pace = tokio::time::interval(PACE);
-    let mut turns = 0;
+    let mut ticks = tokio::time::interval(SWITCH_INTERVAL);
+    let mut activations = 0;
     while !requests_done.get() {
-        pace.tick().await;
+        ticks.tick().await;
         let release = next.next().context("no release to activate")?;
         let activated = api.activate_until_confirmed(app::APP, "prod", release);
         activated.await?;
-        turns += 1;
+        activations += 1;
     }
-    Ok(turns)
+    Ok(activations)
 }

@@ -28,9 +28,10 @@ impl Cut {
         lan.cuts.set(number);
         let (from_host, to_host) = (lan.lan_host(from)?, lan.lan_host(to)?);
         let cut = Cut {
-            lan: lan.of("lan"),
+            lan: lan.namespace_name("lan"),
             device: format!("sink{number}"),
-            // The number is used as table and priority. It precedes the kernel's default rules.
+            // The number is both the routing table and the priority of the rule. It precedes the
+            // kernel's default rules.
             table: (1_000 + number).to_string(),
             rule: ["iif", &from_host.port, "to", &to_host.address.to_string()]
                 .map(str::to_owned)
@@ -39,7 +40,7 @@ impl Cut {
         };
         let inside = ["-n", cut.lan.as_str()];
         let (device, table) = (cut.device.as_str(), cut.table.as_str());
-        let sink = lan.of("sink");
+        let sink = lan.namespace_name("sink");
         let peer = ["type", "veth", "peer", "name", device, "netns", &sink];
         ip_in(inside, &[&["link", "add", device][..], &peer].concat())?;
         // Without ARP, packets are sent to the sink immediately.
@@ -82,7 +83,7 @@ impl Cut {
 
 impl Drop for Cut {
     fn drop(&mut self) {
-        // If this fails, both are removed with the namespace.
+        // If these commands fail, the rule and the device are removed later with the namespace.
         let inside = ["-n", self.lan.as_str()];
         drop(ip_in(inside, &self.rule_command("del")));
         drop(ip_in(inside, &["link", "del", "dev", &self.device]));
@@ -132,13 +133,13 @@ impl Fault {
         let count = nodes.len();
         let distance = |a: usize, b: usize| (a + count - b) % count;
         let all = (0..count).flat_map(|a| (0..count).map(move |b| (a, b)));
-        let far = all.filter(|(a, b)| ![0, 1, count - 1].contains(&distance(*a, *b)));
-        Fault::cut(lan, nodes, "a ring", far)
+        let non_neighbours = all.filter(|(a, b)| ![0, 1, count - 1].contains(&distance(*a, *b)));
+        Fault::cut(lan, nodes, "a ring", non_neighbours)
     }
 
     fn probe_all(&self, lan: &Lan) -> Result<Vec<(&Cut, bool)>> {
         std::thread::scope(|scope| {
-            let tries: Vec<_> = self
+            let attempts: Vec<_> = self
                 .cuts
                 .iter()
                 .map(|(cut, from, to)| {
@@ -147,12 +148,12 @@ impl Fault {
                     (cut, attempt)
                 })
                 .collect();
-            let ended = tries.into_iter().map(|(cut, attempt)| {
+            let results = attempts.into_iter().map(|(cut, attempt)| {
                 let reached = attempt.join();
                 let reached = reached.map_err(|_| anyhow::anyhow!("an attempt panicked"))?;
                 Ok((cut, reached?))
             });
-            ended.collect()
+            results.collect()
         })
     }
 
@@ -170,12 +171,12 @@ impl Fault {
             );
             lost += dropped_packets;
         }
-        let reaches: Vec<_> = self
+        let links: Vec<_> = self
             .cuts
             .into_iter()
             .map(|(_, from, to)| (from, to))
             .collect();
-        for (from, to) in reaches {
+        for (from, to) in links {
             let lan_host = lan.lan_host(from)?.clone();
             wait::until_within("a healed network", Duration::from_secs(10), async || {
                 let (lan_host, to) = (lan_host.clone(), to);

@@ -8,9 +8,9 @@ use anyhow::{Context as _, Result, ensure};
 /// Set in the environment of the process inside the namespace.
 const INSIDE_NAMESPACE: &str = "FLEET_TEST_ALONE";
 
-/// Every kernel has reno and allows it in every namespace; cubic is allowed only if it is the
-/// machine's default. Algorithms that pace their packets can mistake the loopback device of a busy
-/// machine for a slow link.
+/// The TCP congestion control in the namespace. Every kernel has reno and allows it in every
+/// namespace; cubic is allowed only if it is the machine's default. Algorithms that pace their
+/// packets can mistake the loopback device of a busy machine for a slow link.
 const CONGESTION_CONTROL: &str = "reno";
 
 /// Runs `test` of this binary again in a namespace that has only a loopback device. Returns `true`
@@ -19,8 +19,9 @@ pub fn run_test_isolated(test: &str) -> Result<bool> {
     rerun_isolated(&["--exact", test, "--nocapture", "--test-threads=1"])
 }
 
-/// Like [`run_test_isolated`], for any arguments of this program. Its mounts are not visible outside, but propagate
-/// between the processes it starts, as on a machine with systemd.
+/// Like [`run_test_isolated`], for any arguments of this program. The mounts of the new process are
+/// not visible outside, but propagate between the processes that it starts, as on a machine with
+/// systemd.
 pub fn rerun_isolated(arguments: &[&str]) -> Result<bool> {
     if std::env::var_os(INSIDE_NAMESPACE).is_some() {
         return Ok(false);

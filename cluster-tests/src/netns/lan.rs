@@ -11,7 +11,7 @@ use super::thread;
 use crate::programs::run;
 
 /// The number of networks that this process has created.
-static CREATED: AtomicU32 = AtomicU32::new(0);
+static NETWORK_COUNT: AtomicU32 = AtomicU32::new(0);
 
 /// The maximum number of nodes in a /24 network. Each node uses four addresses, and so does the
 /// test.
@@ -57,33 +57,33 @@ impl Lan {
     /// Returns whether this process can create networks. Prints the reason if not.
     #[allow(clippy::print_stderr, reason = "a skipped test reports why")]
     pub fn possible() -> bool {
-        let tried = Lan::create(1);
-        if let Err(why) = &tried {
+        let result = Lan::create(1);
+        if let Err(why) = &result {
             eprintln!("SKIPPED: network namespaces cannot be created: {why:#}");
         }
-        tried.is_ok()
+        result.is_ok()
     }
 
     /// Creates a network for `count` nodes.
     pub fn create(count: usize) -> Result<Lan> {
         ensure!(count <= MAX_NODES, "{count} nodes are too many");
         let pid = std::process::id();
-        let created = CREATED.fetch_add(1, Ordering::Relaxed);
+        let network_number = NETWORK_COUNT.fetch_add(1, Ordering::Relaxed);
         let mut lan = Lan {
-            name: format!("fleet-{pid}-{created}"),
+            name: format!("fleet-{pid}-{network_number}"),
             hosts: Vec::new(),
             cuts: Cell::new(0),
         };
         let net = [
             10,
             64 + (pid % 128) as u8,
-            ((pid / 128 + created) % 256) as u8,
+            ((pid / 128 + network_number) % 256) as u8,
         ];
-        for what in ["lan", "sink"] {
-            ip(&["netns", "add", &lan.of(what)])?;
+        for suffix in ["lan", "sink"] {
+            ip(&["netns", "add", &lan.namespace_name(suffix)])?;
         }
         // The test stays in its original namespace.
-        let tester = format!("fl{pid}x{created}");
+        let tester = format!("fl{pid}x{network_number}");
         lan.add_veth_pair("tester", &tester, None, host(net, 0, 1))?;
         ip(&[
             "addr",
@@ -100,7 +100,7 @@ impl Lan {
             lan.add_node(net, number)?;
         }
         run(Command::new("nsenter")
-            .arg(format!("--net=/run/netns/{}", lan.of("lan")))
+            .arg(format!("--net=/run/netns/{}", lan.namespace_name("lan")))
             .args([
                 "--",
                 "/bin/sh",
@@ -111,7 +111,7 @@ impl Lan {
     }
 
     fn add_node(&mut self, net: [u8; 3], number: usize) -> Result<()> {
-        let namespace = self.of(&format!("n{number}"));
+        let namespace = self.namespace_name(&format!("n{number}"));
         ip(&["netns", "add", &namespace])?;
         let (router, address) = (host(net, number, 1), host(net, number, 2));
         let port = format!("port{number}");
@@ -143,12 +143,12 @@ impl Lan {
         to: Option<&str>,
         address: Ipv4Addr,
     ) -> Result<()> {
-        let lan = self.of("lan");
+        let lan = self.namespace_name("lan");
         let inside = ["-n", lan.as_str()];
         let mut add = vec!["link", "add", port, "type", "veth", "peer", "name", device];
         // A pid selects the namespace of that process.
-        let own = std::process::id().to_string();
-        add.extend(["netns", to.unwrap_or(&own)]);
+        let own_pid = std::process::id().to_string();
+        add.extend(["netns", to.unwrap_or(&own_pid)]);
         ip_in(inside, &add)?;
         ip_in(
             inside,
@@ -163,8 +163,8 @@ impl Lan {
         lan_host.with_context(|| format!("no host {index} in a network of {}", self.hosts.len()))
     }
 
-    pub(super) fn of(&self, what: &str) -> String {
-        format!("{}-{what}", self.name)
+    pub(super) fn namespace_name(&self, suffix: &str) -> String {
+        format!("{}-{suffix}", self.name)
     }
 }
 
@@ -174,7 +174,7 @@ impl Drop for Lan {
     #[expect(clippy::print_stderr, reason = "drop cannot return an error")]
     fn drop(&mut self) {
         let hosts = self.hosts.iter().map(|lan_host| lan_host.namespace.clone());
-        for namespace in hosts.chain(["lan", "sink"].map(|what| self.of(what))) {
+        for namespace in hosts.chain(["lan", "sink"].map(|suffix| self.namespace_name(suffix))) {
             if std::path::Path::new("/run/netns").join(&namespace).exists()
                 && let Err(error) = ip(&["netns", "del", &namespace])
             {

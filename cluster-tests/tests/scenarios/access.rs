@@ -19,9 +19,9 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The number of times that access is revoked and allowed again.
-const TURNS: usize = 15;
+const TOGGLE_COUNT: usize = 15;
 /// The interval between requests on one connection.
-const PACE: Duration = Duration::from_millis(4);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(4);
 const LOOPBACK: &str = "127.0.0.0/8";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,19 +47,19 @@ async fn create_and_assign(cli: &Cli) -> Result<()> {
     cli.ok(&assign).await?;
     let stdout = cli.ok(&["whitelist", "describe", "office"]).await?.stdout;
     ensure!(stdout == " - 127.0.0.0/8\n - 2001:db8::7/128\n", "{stdout}");
-    let listed = cli.ok(&["whitelist", "list"]).await?.stdout;
+    let list_output = cli.ok(&["whitelist", "list"]).await?.stdout;
     ensure!(
-        listed.contains("office     2/50     yes       no"),
-        "{listed}"
+        list_output.contains("office     2/50     yes       no"),
+        "{list_output}"
     );
-    let described = ["env", "describe", "prod", "-a", "shop"];
-    let described = cli.ok(&described).await?.stdout;
+    let describe_command = ["env", "describe", "prod", "-a", "shop"];
+    let description = cli.ok(&describe_command).await?.stdout;
     ensure!(
-        described.contains("whitelist         office"),
-        "{described}"
+        description.contains("whitelist         office"),
+        "{description}"
     );
-    let destroyed = ["whitelist", "destroy", "office"];
-    cli.refused(3, &["shop/prod"], &destroyed).await?;
+    let destroy_command = ["whitelist", "destroy", "office"];
+    cli.refused(3, &["shop/prod"], &destroy_command).await?;
     Ok(())
 }
 
@@ -86,7 +86,7 @@ async fn toggle_under_load(cluster: &Cluster) -> Result<()> {
         .map(|ingress| request_continuously(ingress, Arc::clone(&stop)))
         .unzip();
     let mut periods = Vec::new();
-    for _ in 0..TURNS {
+    for _ in 0..TOGGLE_COUNT {
         for (verb, status) in [("revoke", 403), ("allow", 200)] {
             let change = ["whitelist", verb, "office", LOOPBACK, "--wait"];
             cluster.cli.ok(&change).await?;
@@ -94,10 +94,17 @@ async fn toggle_under_load(cluster: &Cluster) -> Result<()> {
             // The change also applies to new connections.
             for ingress in cluster.ingresses() {
                 let response = app::get_version(ingress).await;
-                let Outcome::Response { status: got, .. } = response.outcome else {
+                let Outcome::Response {
+                    status: actual_status,
+                    ..
+                } = response.outcome
+                else {
                     bail!("{response:?} after {verb}");
                 };
-                ensure!(got == status, "{got} instead of {status} after {verb}");
+                ensure!(
+                    actual_status == status,
+                    "{actual_status} instead of {status} after {verb}"
+                );
             }
             for responses in &mut counts {
                 wait_for_fresh_response(responses).await?;
@@ -107,7 +114,7 @@ async fn toggle_under_load(cluster: &Cluster) -> Result<()> {
         }
     }
     stop.store(true, Ordering::SeqCst);
-    let mut checked = 0;
+    let mut checked_count = 0;
     for task in tasks {
         for response in task.await?? {
             ensure!(
@@ -119,7 +126,7 @@ async fn toggle_under_load(cluster: &Cluster) -> Result<()> {
                 .iter()
                 .find(|period| period.from <= response.sent && response.ended <= period.to);
             if let Some(period) = within {
-                checked += 1;
+                checked_count += 1;
                 ensure!(
                     response.status == period.status,
                     "{} instead of {} on an open connection",
@@ -131,8 +138,8 @@ async fn toggle_under_load(cluster: &Cluster) -> Result<()> {
     }
     let minimum = periods.len() * counts.len();
     ensure!(
-        checked >= minimum,
-        "only {checked} of {minimum} responses were checked"
+        checked_count >= minimum,
+        "only {checked_count} of {minimum} responses were checked"
     );
     Ok(())
 }
@@ -141,8 +148,8 @@ async fn toggle_under_load(cluster: &Cluster) -> Result<()> {
 /// a request that was already in flight.
 async fn wait_for_fresh_response(responses: &mut watch::Receiver<usize>) -> Result<()> {
     let before = *responses.borrow();
-    let another = responses.wait_for(|now| *now >= before + 2);
-    tokio::time::timeout(wait::DEFAULT_DEADLINE, another).await??;
+    let fresh_response = responses.wait_for(|now| *now >= before + 2);
+    tokio::time::timeout(wait::DEFAULT_DEADLINE, fresh_response).await??;
     Ok(())
 }
 
@@ -151,15 +158,15 @@ fn request_continuously(
     ingress: SocketAddr,
     stop: Arc<AtomicBool>,
 ) -> (watch::Receiver<usize>, JoinHandle<Result<Vec<Response>>>) {
-    let (count, counted) = watch::channel(0);
+    let (count, count_receiver) = watch::channel(0);
     let task = tokio::spawn(async move {
         let mut stream = BufStream::new(TcpStream::connect(ingress).await?);
         let host = app::host("www");
         let request = format!("GET {} HTTP/1.1\r\nHost: {host}\r\n\r\n", app::VERSION_PAGE);
         let mut responses = Vec::new();
-        let mut pace = tokio::time::interval(PACE);
+        let mut ticks = tokio::time::interval(REQUEST_INTERVAL);
         while !stop.load(Ordering::SeqCst) {
-            pace.tick().await;
+            ticks.tick().await;
             let sent = Instant::now();
             stream.write_all(request.as_bytes()).await?;
             stream.flush().await?;
@@ -174,7 +181,7 @@ fn request_continuously(
         }
         Ok(responses)
     });
-    (counted, task)
+    (count_receiver, task)
 }
 
 /// Reads the next response and returns its status.
@@ -216,8 +223,8 @@ async fn rate_limit(cluster: &Cluster) -> Result<()> {
         ]
     };
     cluster.cli.ok(&limits("1,2")).await?;
-    let described = ["env", "describe", "prod", "-a", "shop"];
-    let stdout = cluster.cli.ok(&described).await?.stdout;
+    let describe_command = ["env", "describe", "prod", "-a", "shop"];
+    let stdout = cluster.cli.ok(&describe_command).await?.stdout;
     ensure!(
         stdout.contains("limits by address  1 a second (2 at once)"),
         "{stdout}"
@@ -245,8 +252,8 @@ async fn rate_limit(cluster: &Cluster) -> Result<()> {
 
 /// Without a control plane, a new ingress process refuses the same clients as the old one.
 async fn restart_without_control(cluster: &Cluster) -> Result<()> {
-    let closed = ["whitelist", "revoke", "office", LOOPBACK, "--wait"];
-    cluster.cli.ok(&closed).await?;
+    let revoke_command = ["whitelist", "revoke", "office", LOOPBACK, "--wait"];
+    cluster.cli.ok(&revoke_command).await?;
     let frozen: Vec<_> = cluster
         .nodes
         .iter()
@@ -262,8 +269,8 @@ async fn restart_without_control(cluster: &Cluster) -> Result<()> {
     faults::wait_for_replacement(node, &killed).await?;
     drop(frozen);
     cluster.cli.retry(&["whitelist", "list"]).await?;
-    let opened = ["whitelist", "allow", "office", LOOPBACK, "--wait"];
-    cluster.cli.ok(&opened).await?;
+    let allow_command = ["whitelist", "allow", "office", LOOPBACK, "--wait"];
+    cluster.cli.ok(&allow_command).await?;
     // `--wait` does not wait for an ingress that has been silent for a long time.
     workload::wait_until_served(node.http(), &app::host("www"), app::VERSION_PAGE).await
 }

@@ -15,11 +15,12 @@ use serde_json::Value;
 use self::pebble::{BLOCKED, Pebble};
 use crate::certificates::client::{Client, plain_head};
 
-/// The domain of prod. Its certificate is ordered without naming it.
+/// The custom domain of the environment prod. `cert add` orders its certificate without a
+/// `--domain` flag.
 const DOMAIN: &str = "shop.example.org";
-const OTHER: &str = "other.example.org";
+const OTHER_DOMAIN: &str = "other.example.org";
 
-/// The certificates that use HTTP-01 and TLS-ALPN-01.
+/// The names of the two certificates: one uses HTTP-01, the other TLS-ALPN-01.
 const NAMES: [&str; 2] = ["http", "alpn"];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -80,8 +81,10 @@ async fn deploy_with_domain(cluster: &Cluster) -> Result<()> {
     let manifest = std::fs::read_to_string(&path)?;
     let port = "    port: 8000\n";
     ensure!(manifest.contains(port), "unexpected manifest: {manifest}");
-    let with = manifest.replace(port, &format!("{port}    domain: {DOMAIN}\n"));
-    sources.repository.write("fleet.yml", &with)?;
+    let manifest_with_domain = manifest.replace(port, &format!("{port}    domain: {DOMAIN}\n"));
+    sources
+        .repository
+        .write("fleet.yml", &manifest_with_domain)?;
     app::go_live(&cluster.cli, &mut sources, "one").await?;
     Ok(())
 }
@@ -92,8 +95,8 @@ async fn order_certificates(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
     let [http, alpn] = NAMES;
     let directory = pebble.directory();
     let ca = pebble.server_ca.display().to_string();
-    let from = ["--acme", "--directory", &directory, "--directory-ca", &ca];
-    let add = |name| [&["cert", "add", name], &from[..]].concat();
+    let directory_flags = ["--acme", "--directory", &directory, "--directory-ca", &ca];
+    let add = |name| [&["cert", "add", name], &directory_flags[..]].concat();
     let mail = ["--email", "ops@example.org"];
     let output = cluster.cli.ok(&[&add(http)[..], &mail].concat()).await?;
     ensure!(
@@ -102,8 +105,11 @@ async fn order_certificates(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
             .contains("waits for an environment with a domain"),
         "{output}"
     );
-    let named = ["--challenge", "tls-alpn-01", "--domain", OTHER];
-    cluster.cli.ok(&[&add(alpn)[..], &named].concat()).await?;
+    let alpn_flags = ["--challenge", "tls-alpn-01", "--domain", OTHER_DOMAIN];
+    cluster
+        .cli
+        .ok(&[&add(alpn)[..], &alpn_flags].concat())
+        .await?;
     cluster
         .cli
         .ok(&["env", "prod", "cert", http, "-a", APP])
@@ -184,10 +190,10 @@ async fn check_rejected_order(cluster: &Cluster, pebble: &Pebble) -> Result<()> 
         .unwrap_or_default();
     ensure!(error.starts_with("rejectedIdentifier: "), "{certificate}");
     ensure!(certificate["acme"]["state"] == "due", "{certificate}");
-    let listed = cluster.cli.ok(&["cert", "list"]).await?.stdout;
+    let list_output = cluster.cli.ok(&["cert", "list"]).await?.stdout;
     ensure!(
-        listed.contains("next attempt") && listed.contains("rejectedIdentifier"),
-        "{listed}"
+        list_output.contains("next attempt") && list_output.contains("rejectedIdentifier"),
+        "{list_output}"
     );
     Ok(())
 }

@@ -1,6 +1,7 @@
-//! Repeated activations under load from keep-alive connections, new connections, HTTP/2 with and
-//! without TLS, and WebSockets. No request fails, and each response comes from a release that was
-//! active. WebSockets stay open for the drain time and then receive a close frame.
+//! Repeated activations of releases under load from keep-alive connections, new connections, HTTP/2
+//! with and without TLS, and WebSockets. No request fails, and each response comes from a release
+//! that was active. WebSockets stay open for the drain time, which a replaced release gets to
+//! finish its connections, and then receive a close frame.
 //!
 //! There are 12 activations, or 100 with `FLEET_LONG=1`.
 
@@ -26,13 +27,14 @@ const DRAIN: Duration = Duration::from_secs(1);
 /// The close code "going away" of RFC 6455.
 const GOING_AWAY: Message = Message::Closed(Some(1001));
 /// The number of WebSockets at each ingress.
-const SOCKETS: usize = 4;
+const SOCKETS_PER_INGRESS: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails_and_websockets_stay_open_for_the_drain_time() -> Result<()> {
-    let turns = if long_run() { 100 } else { 12 };
+    let activation_count = if long_run() { 100 } else { 12 };
     let cluster = Cluster::start(3).await?;
-    // With three releases, a response from the second-to-last one is detected even during a switch.
+    // The test cycles through three releases. During a switch both the old and the new release are
+    // valid, so only a third one can reveal a stale route.
     let releases = version_app::deploy(&cluster, &["one", "two", "three"]).await?;
     let now = Instant::now();
     let mut switches = vec![Switch {
@@ -44,8 +46,8 @@ async fn no_request_fails_and_websockets_stay_open_for_the_drain_time() -> Resul
     clients.wait_for_requests(50).await?;
 
     let api = cluster.api(0)?;
-    for turn in 1..=turns {
-        let (label, release) = &releases[turn % releases.len()];
+    for activation in 1..=activation_count {
+        let (label, release) = &releases[activation % releases.len()];
         let requested = Instant::now();
         let took = api.activate_until_confirmed(APP, "prod", release).await?;
         switches.push(Switch {
@@ -54,15 +56,15 @@ async fn no_request_fails_and_websockets_stay_open_for_the_drain_time() -> Resul
             acknowledged: requested + took,
         });
         // Open WebSockets delay the end of the rollout by the drain time, and no longer.
-        let drained = requested.elapsed();
+        let rollout_duration = requested.elapsed();
         ensure!(
-            drained >= DRAIN && drained < DRAIN + wait::DEFAULT_DEADLINE / 3,
-            "the rollout was complete after {drained:?}"
+            rollout_duration >= DRAIN && rollout_duration < DRAIN + wait::DEFAULT_DEADLINE / 3,
+            "the rollout was complete after {rollout_duration:?}"
         );
         clients.wait_for_requests(20).await?;
     }
     let (histories, records) = clients.stop().await?;
-    check(&Switches(switches), &histories, &records, turns)?;
+    check(&Switches(switches), &histories, &records, activation_count)?;
     cluster.end()
 }
 
@@ -71,7 +73,7 @@ fn check(
     switches: &Switches,
     histories: &[(&str, History)],
     records: &[SocketRecord],
-    turns: usize,
+    activation_count: usize,
 ) -> Result<()> {
     for (name, history) in histories {
         println!("{name:<16} {history}");
@@ -96,12 +98,12 @@ fn check(
         .map(|record| (record.connecting, record.opened, &*record.version));
     let result = switches.check(opened);
     ensure!(result.wrong.is_empty(), "{:#?}", result.wrong);
-    let ended = records
+    let closed_count = records
         .iter()
         .filter(|record| record.ended.is_some())
         .count();
     println!(
-        "{} WebSockets, {ended} closed with 1001 at the drain time, {} replies",
+        "{} WebSockets, {closed_count} closed with 1001 at the drain time, {} replies",
         records.len(),
         records.iter().map(|record| record.replies).sum::<usize>()
     );
@@ -109,30 +111,34 @@ fn check(
         check_lifetime(switches, record)?;
     }
     // Each switch closes all WebSockets that are open at that moment.
-    ensure!(ended >= turns * SOCKETS, "only {ended} were closed");
+    ensure!(
+        closed_count >= activation_count * SOCKETS_PER_INGRESS,
+        "only {closed_count} were closed"
+    );
     Ok(())
 }
 
 /// A WebSocket stays open for at least the drain time after its release was replaced, and not much
 /// longer.
 fn check_lifetime(switches: &Switches, record: &SocketRecord) -> Result<()> {
-    let (_, end) = switches
+    let (_, next_switch) = switches
         .active_period(&record.version, record.connecting, record.opened)
         .context("the WebSocket was served by an invalid release")?;
-    let Some((at, message)) = &record.ended else {
+    let Some((closed_at, message)) = &record.ended else {
         return Ok(());
     };
-    let end = end.with_context(|| format!("closed although its release was active: {record:?}"))?;
+    let next_switch = next_switch
+        .with_context(|| format!("closed although its release was active: {record:?}"))?;
     ensure!(*message == GOING_AWAY, "it ended with {message:?}");
     ensure!(
-        *at >= end.requested + DRAIN,
+        *closed_at >= next_switch.requested + DRAIN,
         "it was closed {:?} after the switch was requested",
-        at.duration_since(end.requested)
+        closed_at.duration_since(next_switch.requested)
     );
     ensure!(
-        *at < end.acknowledged + DRAIN + wait::DEFAULT_DEADLINE / 3,
+        *closed_at < next_switch.acknowledged + DRAIN + wait::DEFAULT_DEADLINE / 3,
         "it stayed open for {:?} after the switch",
-        at.duration_since(end.acknowledged)
+        closed_at.duration_since(next_switch.acknowledged)
     );
     Ok(())
 }
@@ -169,8 +175,8 @@ impl Clients {
             // These requests are in flight when the routes change.
             ("slow", load("/slow", &plain, 10).start()),
         ];
-        let sockets = WebSocketLoad::start(&plain, SOCKETS, &host(), "/");
-        let socket_count = plain.len() * SOCKETS;
+        let sockets = WebSocketLoad::start(&plain, SOCKETS_PER_INGRESS, &host(), "/");
+        let socket_count = plain.len() * SOCKETS_PER_INGRESS;
         websocket_load::wait_until_open(&sockets, socket_count).await?;
         Ok(Self {
             loads,

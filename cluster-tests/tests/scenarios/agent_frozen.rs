@@ -1,6 +1,6 @@
-//! An agent is frozen, which stops the heartbeats of its worker. The supervisor stops the singleton
-//! on that node before a replacement starts elsewhere. The agent does not start it again when it
-//! resumes.
+//! An agent is frozen with SIGSTOP, which stops the heartbeats of its worker. The node runs
+//! `clock`, a singleton: a service that must never run twice. The supervisor stops it before a
+//! replacement starts elsewhere, and the agent does not start it again when it resumes.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::Shop;
@@ -34,10 +34,13 @@ async fn the_supervisor_stops_the_singleton() -> Result<()> {
     frozen.thaw();
 
     cluster.ready().await?;
-    let now = wait_for_healthy(&cluster, "clock", 1, wait::DEFAULT_DEADLINE)
+    let replacement = wait_for_healthy(&cluster, "clock", 1, wait::DEFAULT_DEADLINE)
         .await?
         .remove(0);
-    ensure!(now.node != clock.node && now.id != clock.id, "{now:?}");
+    ensure!(
+        replacement.node != clock.node && replacement.id != clock.id,
+        "{replacement:?}"
+    );
     ensure!(
         processes_on(&cluster, node, "clock").is_empty(),
         "the singleton restarted on the old node"

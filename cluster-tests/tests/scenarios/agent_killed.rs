@@ -15,7 +15,7 @@ const SURVIVORS: [Role; 4] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_else_survives_and_is_adopted() -> Result<()> {
+async fn other_processes_keep_running_and_the_next_agent_adopts_them() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;
     let load = app::traffic(cluster.ingresses(), 100).start();

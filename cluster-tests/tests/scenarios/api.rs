@@ -8,7 +8,7 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::programs::run;
 use fleet_cluster_tests::python::API_CLIENT;
 
-/// Makes protoc read the API of 0.1.0.
+/// A protoc flag that selects the API of the released version 0.1.0 instead of the current one.
 const RELEASED_API: &str = "--descriptor_set_in=compat/v1/fleet-v1.pb";
 
 const EXAMPLE_OUTPUT: &str = "created blog
@@ -72,9 +72,9 @@ async fn python_runs_the_example_and_reads_errors() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn go_runs_the_example_and_reads_errors() -> Result<()> {
-    let built = tempfile::tempdir()?;
+    let build_dir = tempfile::tempdir()?;
     let build = |name: &str, options: &[&str]| -> Result<Command> {
-        let dir = built.path().join(name);
+        let dir = build_dir.path().join(name);
         run(Command::new("../examples/api/build-go.sh")
             .arg(&dir)
             .args(options))?;

@@ -1,5 +1,5 @@
-//! The load grows twentyfold and falls again. The count follows within its bounds, no request
-//! fails, and the latency returns to its earlier level.
+//! The load grows twentyfold and falls again. The number of frontends (the count) follows within
+//! its bounds, no request fails, and the latency returns to its earlier level.
 
 use std::time::{Duration, Instant};
 
@@ -28,25 +28,25 @@ async fn the_count_follows_the_load() -> Result<()> {
     load.wait_for_requests(2 * LOW_RATE as usize).await?;
     let baseline = load.so_far().percentile(0.95);
 
-    let grew = Instant::now();
+    let load_raised_at = Instant::now();
     load.change_rate(HIGH_RATE);
-    let wanted = HIGH_RATE.div_ceil(RPS);
+    let expected_count = HIGH_RATE.div_ceil(RPS);
     let api = cluster.api(0)?;
     let ready = wait::until("the count to follow", async || {
-        let now = autoscaling_state(&api).await?;
+        let state = autoscaling_state(&api).await?;
         // The autoscaler tolerates 10 % more load than the target, so one frontend fewer is enough.
         ensure!(
-            now.ready + 1 >= wanted,
+            state.ready + 1 >= expected_count,
             "{} are ready: {}",
-            now.ready,
-            now.next
+            state.ready,
+            state.next
         );
-        Ok(now.ready)
+        Ok(state.ready)
     })
     .await?;
-    let took = grew.elapsed();
+    let took = load_raised_at.elapsed();
     // The requests that queued before the scale-up are served first.
-    let recovered = wait::until("low latency", async || {
+    let recovered_p95 = wait::until("low latency", async || {
         let mark = Instant::now();
         load.wait_for_requests(HIGH_RATE as usize).await?;
         let p95 = load.since(mark).percentile(0.95);
@@ -60,14 +60,14 @@ async fn the_count_follows_the_load() -> Result<()> {
     .await?;
     if long_run() {
         // The count does not drop while the high load lasts.
-        let stay = Duration::from_secs(180);
-        wait::holds_for("the count", stay, async || {
-            let now = autoscaling_state(&api).await?;
+        let hold_time = Duration::from_secs(180);
+        wait::holds_for("the count", hold_time, async || {
+            let state = autoscaling_state(&api).await?;
             ensure!(
-                now.desired + 1 >= wanted,
+                state.desired + 1 >= expected_count,
                 "the desired count is {}: {}",
-                now.desired,
-                now.next
+                state.desired,
+                state.next
             );
             Ok(())
         })
@@ -79,14 +79,14 @@ async fn the_count_follows_the_load() -> Result<()> {
         "the count to return to the minimum",
         SCALE_DOWN_DEADLINE,
         async || {
-            let now = autoscaling_state(&api).await?;
+            let state = autoscaling_state(&api).await?;
             ensure!(
-                now.desired == MIN,
+                state.desired == MIN,
                 "the desired count is {}: {}",
-                now.desired,
-                now.next
+                state.desired,
+                state.next
             );
-            ensure!(now.ready == MIN, "{} are ready", now.ready);
+            ensure!(state.ready == MIN, "{} are ready", state.ready);
             Ok(())
         },
     )
@@ -94,35 +94,39 @@ async fn the_count_follows_the_load() -> Result<()> {
     load.wait_for_requests(LOW_RATE as usize).await?;
     let history = load.stop().await?;
     let samples = counts.stop().await?;
-    let more = samples
+    let first_scale_up = samples
         .iter()
-        .find(|count| count.at > grew && count.desired > MIN);
-    let reaction = more.context("no sample shows a scale-up")?.at - grew;
+        .find(|count| count.at > load_raised_at && count.desired > MIN);
+    let reaction = first_scale_up.context("no sample shows a scale-up")?.at - load_raised_at;
     let steps = scaling::steps(&samples);
     eprintln!(
         "{steps:?}; scaled up after {reaction:.1?}, {ready} ready after {took:.1?}, then 95 % \
-         within {recovered:.1?}\n{history}"
+         within {recovered_p95:.1?}\n{history}"
     );
     ensure!(history.failed() == 0, "{history}");
-    let top = steps.iter().copied().max().unwrap_or_default();
-    ensure!((wanted - 1..=MAX).contains(&top), "{steps:?}");
+    let peak_count = steps.iter().copied().max().unwrap_or_default();
+    ensure!(
+        (expected_count - 1..=MAX).contains(&peak_count),
+        "{steps:?}"
+    );
     // The count rises once and falls once. An oscillating count would change direction more often.
-    let turns = steps.windows(3).filter(|three| {
+    let direction_changes = steps.windows(3).filter(|three| {
         let (before, after) = (three[0].cmp(&three[1]), three[1].cmp(&three[2]));
         before != after
     });
-    ensure!(turns.count() == 1, "{steps:?}");
-    check_decision_log(&cluster, top).await?;
+    ensure!(direction_changes.count() == 1, "{steps:?}");
+    check_decision_log(&cluster, peak_count).await?;
     cluster.end()
 }
 
-/// Every change appears with its figures in the log of the release and in the events.
-async fn check_decision_log(cluster: &Cluster, top: u32) -> Result<()> {
+/// Every change of the count appears with its measurements in the log of the release and in the
+/// events.
+async fn check_decision_log(cluster: &Cluster, peak_count: u32) -> Result<()> {
     // A follower must be able to serve this too.
     let api = cluster.api((cluster.leader().await? + 1) % 3)?;
-    let now = autoscaling_state(&api).await?;
-    let changes: Vec<_> = now.decisions.iter().filter(|d| d.to != d.from).collect();
-    ensure!(changes.iter().any(|d| d.to == top), "{changes:?}");
+    let state = autoscaling_state(&api).await?;
+    let changes: Vec<_> = state.decisions.iter().filter(|d| d.to != d.from).collect();
+    ensure!(changes.iter().any(|d| d.to == peak_count), "{changes:?}");
     ensure!(changes.first().is_some_and(|d| d.to == MIN), "{changes:?}");
     let log = api.log(app::APP, "prod", "autoscaling-logs").await?;
     let events = api.events().await?;

@@ -1,5 +1,6 @@
-//! The reports of a node stop, or the leader is killed. The autoscaler holds the count and shows
-//! the reason. When the reports resume, the count follows the load again.
+//! A node stops sending its load reports, or the leader is killed. The autoscaler keeps the number
+//! of frontends (the count) and shows the reason. When the reports resume, the count follows the
+//! load again.
 
 use std::time::{Duration, Instant};
 
@@ -24,13 +25,14 @@ const HIGH_RATE: u32 = 400;
 /// time after which a worker is lost and an ingress is ignored (15 s).
 const REPORT_GAP: Duration = Duration::from_secs(12);
 
-/// The length of the fast window. After the load drops, a scale-down is first possible when the
-/// slow window no longer contains a fast window with high load.
+/// The autoscaler averages the load over a fast window of this length, and over a longer scale-down
+/// window. After the load drops, a scale-down is first possible when the scale-down window no
+/// longer contains a fast window with high load.
 const FAST_WINDOW: Duration = Duration::from_secs(6);
 
-/// The missing data of an ingress blocks a scale-down until it has left the window. So the count is
-/// still held this long after the high load has left the window, which would not happen without the
-/// gap.
+/// A gap in the reports of an ingress blocks a scale-down until the gap has left the scale-down
+/// window. The test checks that the count stays for this long after the high load has left the
+/// window, which would not happen without the gap.
 const EXTRA_HOLD: Duration = Duration::from_secs(8);
 
 /// Includes a margin for a busy machine.
@@ -58,16 +60,16 @@ async fn missing_reports_never_lower_the_count() -> Result<()> {
         ],
     };
     for frozen_roles in rounds {
-        let wanted = HIGH_RATE.div_ceil(RPS);
+        let expected_count = HIGH_RATE.div_ceil(RPS);
         load.change_rate(HIGH_RATE);
-        let scaled_up = wait_until_ready(&api, wanted - 1).await?;
+        let scaled_up = wait_until_ready(&api, expected_count - 1).await?;
         load.change_rate(LOW_RATE);
         let load_dropped = Instant::now();
-        // CPU time is a counter, so the next report of an agent covers the gap. The agent is
-        // therefore frozen when the count would drop. The requests that an ingress reports late
-        // cannot be assigned to a time.
-        let lossy = frozen_roles.contains(&Role::Ingress);
-        if !lossy {
+        // CPU time is a counter, so the next report of an agent covers the gap. To have an effect,
+        // the agent must be frozen just when the count would drop. The gap of an ingress does lose
+        // data, because requests that are reported late cannot be assigned to a time.
+        let loses_data = frozen_roles.contains(&Role::Ingress);
+        if !loses_data {
             let until_scale_down = window(&scaled_up)?.saturating_sub(FAST_WINDOW);
             count_stays_at_least(
                 &api,
@@ -82,26 +84,30 @@ async fn missing_reports_never_lower_the_count() -> Result<()> {
             .iter()
             .map(|role| faults::freeze(node, *role))
             .collect::<Result<_>>()?;
-        let held = wait_for_missing_reports(&api).await?;
+        let state_during_gap = wait_for_missing_reports(&api).await?;
         let rest = REPORT_GAP.saturating_sub(began.elapsed());
-        count_stays_at_least(&api, held.desired, rest).await?;
+        count_stays_at_least(&api, state_during_gap.desired, rest).await?;
         drop(frozen);
-        if lossy {
-            let hold = window(&held)? + EXTRA_HOLD;
+        if loses_data {
+            let hold = window(&state_during_gap)? + EXTRA_HOLD;
             count_stays_at_least(
                 &api,
-                held.desired,
+                state_during_gap.desired,
                 hold.saturating_sub(load_dropped.elapsed()),
             )
             .await?;
-            let now = autoscaling_state(&api).await?;
+            let state = autoscaling_state(&api).await?;
             eprintln!(
                 "{frozen_roles:?} frozen: {}\nlater: {}",
-                held.next, now.next
+                state_during_gap.next, state.next
             );
             // If a stall caused an election, the new leader has not filled its windows yet.
-            let why = ["missing in the window", "the windows are not filled yet"];
-            ensure!(why.iter().any(|why| now.next.contains(why)), "{}", now.next);
+            let reasons = ["missing in the window", "the windows are not filled yet"];
+            ensure!(
+                reasons.iter().any(|reason| state.next.contains(reason)),
+                "{}",
+                state.next
+            );
         }
         scaling::wait_for_desired(
             &api,
@@ -118,21 +124,22 @@ async fn missing_reports_never_lower_the_count() -> Result<()> {
 /// Waits until the leader reports that data is missing.
 async fn wait_for_missing_reports(api: &Api) -> Result<v1::ScaledService> {
     wait::until("missing reports to be detected", async || {
-        let now = autoscaling_state(api).await?;
-        let mut signals = now.signals.iter();
+        let state = autoscaling_state(api).await?;
+        let mut signals = state.signals.iter();
         let incomplete = signals.any(|signal| signal.heard < signal.expected);
         ensure!(
-            incomplete && now.next.contains("heard of lately"),
+            incomplete && state.next.contains("heard of lately"),
             "{}: {:?}",
-            now.next,
-            now.signals
+            state.next,
+            state.signals
         );
-        Ok(now)
+        Ok(state)
     })
     .await
 }
 
-/// Returns the scale-down window. The informational latency signal uses the same window.
+/// Returns the length of the scale-down window. The API shows it as the window of the latency
+/// measurement.
 fn window(service: &v1::ScaledService) -> Result<Duration> {
     let mut signals = service.signals.iter();
     let latency = signals.find(|signal| signal.name == "latency");
@@ -143,10 +150,10 @@ fn window(service: &v1::ScaledService) -> Result<Duration> {
 async fn count_stays_at_least(api: &Api, count: u32, span: Duration) -> Result<()> {
     wait::holds_for(&format!("a desired count of {count}"), span, async || {
         // During an election there is no response, and no scale-down either.
-        let Ok(now) = autoscaling_state(api).await else {
+        let Ok(state) = autoscaling_state(api).await else {
             return Ok(());
         };
-        ensure!(now.desired >= count, "{}: {}", now.desired, now.next);
+        ensure!(state.desired >= count, "{}: {}", state.desired, state.next);
         Ok(())
     })
     .await
@@ -188,40 +195,45 @@ async fn kill_leader_during_scale_up() -> Result<()> {
     .await?;
     load.change_rate(HIGH_RATE);
     let api = cluster.api(next)?;
-    let wanted = HIGH_RATE.div_ceil(RPS);
-    wait_until_ready(&api, wanted - 1).await?;
+    let expected_count = HIGH_RATE.div_ceil(RPS);
+    wait_until_ready(&api, expected_count - 1).await?;
     faults::wait_for_replacement(&cluster.nodes[leader], &killed).await?;
     cluster.ready().await?;
 
-    let now = autoscaling_state(&api).await?;
+    let state = autoscaling_state(&api).await?;
     let history = load.stop().await?;
     let steps = scaling::steps(&counts.stop().await?);
-    eprintln!("{steps:?}\n{}\n{history}", lines(&now));
+    eprintln!("{steps:?}\n{}\n{history}", lines(&state));
     ensure!(history.failed() == 0, "{history}");
     ensure!(steps.is_sorted(), "the count decreased: {steps:?}");
-    let top = steps.last().context("there are no samples")?;
+    let peak_count = steps.last().context("there are no samples")?;
     // One extra frontend is within the tolerance. A repeated step would exceed it.
-    ensure!(*top <= (wanted + 1).min(MAX), "{steps:?}");
-    let mut changes: Vec<_> = now.decisions.iter().filter(|d| d.from != d.to).collect();
+    ensure!(*peak_count <= (expected_count + 1).min(MAX), "{steps:?}");
+    let mut changes: Vec<_> = state.decisions.iter().filter(|d| d.from != d.to).collect();
     changes.reverse();
-    for two in changes.windows(2) {
-        ensure!(two[0].to == two[1].from, "{}", lines(&now));
+    for pair in changes.windows(2) {
+        ensure!(pair[0].to == pair[1].from, "{}", lines(&state));
     }
     cluster.end()
 }
 
 async fn wait_until_ready(api: &Api, count: u32) -> Result<v1::ScaledService> {
     wait::until(&format!("{count} frontends"), async || {
-        let now = autoscaling_state(api).await?;
-        ensure!(now.ready >= count, "{} are ready: {}", now.ready, now.next);
-        Ok(now)
+        let state = autoscaling_state(api).await?;
+        ensure!(
+            state.ready >= count,
+            "{} are ready: {}",
+            state.ready,
+            state.next
+        );
+        Ok(state)
     })
     .await
 }
 
 fn control_was_restarted(cluster: &Cluster, node: usize, pid: i32) -> bool {
-    let now = cluster.nodes[node].process(Role::Control);
-    now.is_ok_and(|process| process.pid != pid)
+    let control = cluster.nodes[node].process(Role::Control);
+    control.is_ok_and(|process| process.pid != pid)
 }
 
 fn lines(service: &v1::ScaledService) -> String {

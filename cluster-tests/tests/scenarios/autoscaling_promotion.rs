@@ -1,5 +1,6 @@
-//! A release is promoted while the load grows. The rollout and the autoscaler do not interfere,
-//! every count stays within its bounds, and no request fails.
+//! A release is promoted (deployed with a rolling update) while the load grows. The rollout and the
+//! autoscaler do not interfere, the number of frontends stays within its bounds, and no request
+//! fails.
 
 use std::time::Instant;
 
@@ -19,6 +20,7 @@ async fn a_release_goes_live_while_the_count_grows() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let sources = Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
     let cli = cluster.cli.in_dir(&sources.repository.dir);
+    // Shortens the time for which the new release is watched for failures to 3 s.
     let guard = ["env", "guard", "prod", "3", "-a", app::APP];
     cli.ok(&guard).await?;
     cli.ok(&["env", "set", "TURN=two", "-a", app::APP]).await?;
@@ -41,10 +43,15 @@ async fn a_release_goes_live_while_the_count_grows() -> Result<()> {
     let output = cli.ok(&promote).await?;
     let finished = Instant::now();
 
-    let wanted = HIGH_RATE.div_ceil(RPS);
+    let expected_count = HIGH_RATE.div_ceil(RPS);
     wait::until("the count to follow", async || {
         let now = autoscaling_state(&api).await?;
-        ensure!(now.ready >= wanted, "{} are ready: {}", now.ready, now.next);
+        ensure!(
+            now.ready >= expected_count,
+            "{} are ready: {}",
+            now.ready,
+            now.next
+        );
         Ok(())
     })
     .await?;

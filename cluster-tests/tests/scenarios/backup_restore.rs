@@ -1,6 +1,7 @@
 //! A running cluster with 1,000 releases is backed up and restored in a new data directory. The
-//! state has the same hash, the frontends start from the included artefacts, and a damaged or
-//! truncated file is refused. After a restore without artefacts, no build is shown as available.
+//! state has the same hash, the frontends start from the artefacts (build outputs) in the backup,
+//! and a damaged or truncated file is refused. After a restore without artefacts, no build is shown
+//! as available.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -40,12 +41,12 @@ async fn a_restore_has_the_same_state() -> Result<()> {
     let old_id = cluster.api(0)?.status().await?.cluster_id;
     cluster.end()?;
 
-    without_artefacts(&state_only, &old_id).await?;
-    with_artefacts(&complete, &releases, &old_keys).await
+    check_restore_without_artefacts(&state_only, &old_id).await?;
+    check_restore_with_artefacts(&complete, &releases, &old_keys).await
 }
 
 /// The restored cluster has all data and serves requests.
-async fn with_artefacts(
+async fn check_restore_with_artefacts(
     backup: &Backup,
     releases: &[String],
     old_keys: &Credentials,
@@ -61,14 +62,14 @@ async fn with_artefacts(
         "{report}"
     );
     let api = restored.api(0)?;
-    let now = self::releases(&api).await?;
-    ensure!(now == releases, "the releases differ");
+    let restored_releases = self::releases(&api).await?;
+    ensure!(restored_releases == releases, "the releases differ");
     let status = api.status().await?;
     ensure!(status.generation == 1, "{status:?}");
     ensure!(status.snapshot_index >= backup.index, "{status:?}");
     ensure!(status.node_id == backup.index + 1, "{status:?}");
     ensure!(
-        Api::of(api.address, old_keys)?.status().await.is_err(),
+        Api::new(api.address, old_keys)?.status().await.is_err(),
         "the old credentials still work"
     );
     let load = app::traffic(restored.ingresses(), 50);
@@ -101,8 +102,8 @@ async fn with_artefacts(
 }
 
 /// The state is the same, and the restore reports the builds that have lost their artefacts.
-async fn without_artefacts(backup: &Backup, old_id: &str) -> Result<()> {
-    refuse_damage(backup).await?;
+async fn check_restore_without_artefacts(backup: &Backup, old_id: &str) -> Result<()> {
+    check_damaged_files_are_refused(backup).await?;
     let (restored, report) = Cluster::restore(&backup.path).await?;
     let report = report.json()?;
     ensure!(
@@ -119,20 +120,20 @@ async fn without_artefacts(backup: &Backup, old_id: &str) -> Result<()> {
             .is_some_and(|lost| !lost.is_empty()),
         "{report}"
     );
-    let listed = restored
+    let release_list = restored
         .cli
         .ok(&["release", "list", "-a", app::APP])
         .await?;
-    ensure!(!listed.stdout.contains("AVAILABLE"), "{listed}");
+    ensure!(!release_list.stdout.contains("AVAILABLE"), "{release_list}");
     restored.end()
 }
 
 /// A file that is truncated or has a flipped bit is refused.
-async fn refuse_damage(backup: &Backup) -> Result<()> {
+async fn check_damaged_files_are_refused(backup: &Backup) -> Result<()> {
     let bytes = std::fs::read(&backup.path)?;
     let mut flipped = bytes.clone();
     flipped[bytes.len() / 2] ^= 1;
-    for (name, bytes, why) in [
+    for (name, bytes, expected_message) in [
         (
             "short",
             &bytes[..bytes.len() - 40],
@@ -146,7 +147,7 @@ async fn refuse_damage(backup: &Backup) -> Result<()> {
         let refused = Cluster::restore(&path).await.err();
         let text = format!("{:#}", refused.context("the damaged backup was accepted")?);
         ensure!(
-            text.contains(why) && text.contains(&format!("ended with {REFUSED}")),
+            text.contains(expected_message) && text.contains(&format!("ended with {REFUSED}")),
             "{name}: {text}"
         );
     }
@@ -188,7 +189,7 @@ async fn create_backup(
 /// Each change of a variable creates a release.
 async fn create_releases(cluster: &Cluster) -> Result<()> {
     let api = cluster.api(0)?;
-    let created = futures::stream::iter(0..ENVIRONMENTS).map(|number| {
+    let environment_calls = futures::stream::iter(0..ENVIRONMENTS).map(|number| {
         let mut environments = api.environments();
         async move {
             let request = v1::CreateEnvironmentRequest {
@@ -200,21 +201,27 @@ async fn create_releases(cluster: &Cluster) -> Result<()> {
             environments.create(request).await.map(drop)
         }
     });
-    created.buffer_unordered(8).try_collect::<()>().await?;
-    let made = futures::stream::iter(0..RELEASES).map(|turn| {
+    environment_calls
+        .buffer_unordered(8)
+        .try_collect::<()>()
+        .await?;
+    let release_calls = futures::stream::iter(0..RELEASES).map(|index| {
         let mut variables = api.variables();
         async move {
             let request = v1::SetVariablesRequest {
-                request_id: format!("release-{turn}"),
+                request_id: format!("release-{index}"),
                 app: app::APP.to_owned(),
-                environment: format!("qa{}", turn % ENVIRONMENTS),
-                variables: BTreeMap::from([(format!("KEY_{turn}"), turn.to_string())]),
+                environment: format!("qa{}", index % ENVIRONMENTS),
+                variables: BTreeMap::from([(format!("KEY_{index}"), index.to_string())]),
                 ..Default::default()
             };
             variables.set(request).await.map(drop)
         }
     });
-    made.buffer_unordered(16).try_collect::<()>().await?;
+    release_calls
+        .buffer_unordered(16)
+        .try_collect::<()>()
+        .await?;
     Ok(())
 }
 
@@ -234,13 +241,13 @@ async fn releases(api: &Api) -> Result<Vec<String>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_are_taken_by_schedule() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let listed = async || cluster.cli.json(&["cluster", "backup", "list"]).await;
+    let list_backups = async || cluster.cli.json(&["cluster", "backup", "list"]).await;
     let schedule = ["cluster", "backup", "schedule", "60s", "--keep", "2"];
-    // Not even root can create a file there.
+    // Not even root can create a file in /proc.
     let unwritable = [&schedule[..], &["--dir", "/proc/backups"]].concat();
     cluster.cli.ok(&unwritable).await?;
     wait::until("a failure to be reported", async || {
-        let list = listed().await?;
+        let list = list_backups().await?;
         ensure!(
             list["failure"].is_string() && list["backups"] == serde_json::json!([]),
             "{list}"
@@ -256,23 +263,23 @@ async fn backups_are_taken_by_schedule() -> Result<()> {
     ensure!(reported, "no event of the failure: {events:?}");
 
     cluster.cli.ok(&schedule).await?;
-    let taken = wait::until("a backup to be taken", async || {
-        let list = listed().await?;
-        let taken = list["backups"]
+    let first_backup = wait::until("a backup to be taken", async || {
+        let list = list_backups().await?;
+        let first_backup = list["backups"]
             .as_array()
             .and_then(|backups| backups.first());
-        taken.cloned().with_context(|| list.to_string())
+        first_backup.cloned().with_context(|| list.to_string())
     })
     .await?;
-    let path = PathBuf::from(taken["path"].as_str().context("path")?);
+    let path = PathBuf::from(first_backup["path"].as_str().context("path")?);
     ensure!(
         path.starts_with(cluster.nodes[0].dir.join("backups")),
-        "{taken}"
+        "{first_backup}"
     );
     let metadata = std::fs::metadata(&path)?;
     ensure!(
-        Some(metadata.len()) == taken["bytes"].as_u64(),
-        "{taken}, {} bytes",
+        Some(metadata.len()) == first_backup["bytes"].as_u64(),
+        "{first_backup}, {} bytes",
         metadata.len()
     );
     ensure!(
@@ -289,8 +296,8 @@ async fn backups_are_taken_by_schedule() -> Result<()> {
     cluster.end()?;
     let (restored, report) = Cluster::restore(&copy).await?;
     ensure!(
-        report.json()?["state_hash"] == taken["state_hash"],
-        "{report} is not {taken}"
+        report.json()?["state_hash"] == first_backup["state_hash"],
+        "{report} is not {first_backup}"
     );
     restored.end()
 }

@@ -1,4 +1,5 @@
-//! nginx and haproxy in front of two ingresses, with TLS to the ingresses, while two environments are deployed.
+//! nginx and haproxy run in front of two ingresses, with TLS to the ingresses, while two
+//! environments are deployed. No request fails.
 
 use std::net::SocketAddr;
 use std::process::Stdio;
@@ -31,7 +32,8 @@ async fn no_request_fails_during_deploys() -> Result<()> {
         .ok(&["env", "create", "staging", "-a", APP])
         .await?;
     for environment in ENVIRONMENTS {
-        // Otherwise most of the time would pass between two switches.
+        // Turns off the guard period, in which a new release is watched for failures. Otherwise the
+        // test would spend most of its time waiting instead of switching releases.
         cluster
             .cli
             .ok(&["env", "guard", environment, "0", "-a", APP])
@@ -65,10 +67,10 @@ async fn no_request_fails_during_deploys() -> Result<()> {
         balancer.kill().await?;
     }
     let log = std::fs::read_to_string(cluster.path().join("haproxy.log"))?;
-    let passed = log
+    let passed_checks = log
         .matches("succeeded, reason: Layer7 check passed")
         .count();
-    ensure!(passed >= 2 && !log.contains("is DOWN"), "{log}");
+    ensure!(passed_checks >= 2 && !log.contains("is DOWN"), "{log}");
     the_app_gets_a_request_before_its_body(cluster.nodes[0].http()).await?;
     cluster.end()
 }
@@ -94,7 +96,8 @@ async fn load(balancer: SocketAddr, environment: &str) -> Result<RunningLoad> {
     Ok(load.start())
 }
 
-/// Shows that `bufferRequests: false` has reached the ingress: the shop refuses this length at once.
+/// Checks that `bufferRequests: false` has reached the ingress: the app rejects this
+/// `Content-Length` although no body was sent.
 async fn the_app_gets_a_request_before_its_body(ingress: SocketAddr) -> Result<()> {
     let host = app::host("www");
     let head = format!("POST / HTTP/1.1\r\nHost: {host}\r\nContent-Length: 500000000\r\n\r\n");

@@ -1,5 +1,6 @@
-//! Releases that are broken in eight ways. Each is refused or rolled back with a specific error, no
-//! request fails, and the environment returns to its previous state.
+//! Promotions (rolling updates) to releases that are broken in eight ways. Each is refused or
+//! rolled back with a specific error, no request fails, and the environment returns to its previous
+//! state.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -7,7 +8,7 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
 use fleet_proto::v1::EnvironmentDescription;
 
-/// The shop with fast health checks, so that faults are detected quickly.
+/// The manifest of `examples/shop` with fast health checks, so that faults are detected quickly.
 const MANIFEST: &str = "\
 services:
   www:
@@ -80,17 +81,24 @@ async fn each_fault_is_rolled_back_with_a_specific_error() -> Result<()> {
         .repository
         .write("fleet.yml", &with_required_variable)?;
     sources.version("variable")?;
-    let refused = [
+    let expected_messages = [
         "needs variables that are not set: SECRET_KEY",
         "fleet env set SECRET_KEY=",
     ];
-    let early = shop
-        .refused(3, &refused, &["deploy", "-a", app::APP])
+    let deploy_output = shop
+        .refused(3, &expected_messages, &["deploy", "-a", app::APP])
         .await?;
-    ensure!(!early.stdout.contains("Uploading"), "{early}");
+    ensure!(
+        !deploy_output.stdout.contains("Uploading"),
+        "{deploy_output}"
+    );
     shop.ok(&["build", "-a", app::APP]).await?;
-    shop.refused(3, &refused, &["releases", "promote", "-a", app::APP])
-        .await?;
+    shop.refused(
+        3,
+        &expected_messages,
+        &["releases", "promote", "-a", app::APP],
+    )
+    .await?;
     wait_for_previous_state(&cluster, &before).await?;
 
     load.stop_without_failures().await?;
@@ -138,8 +146,9 @@ async fn wait_for_previous_state(cluster: &Cluster, before: &EnvironmentDescript
     wait::until("the previous state of the environment", async || {
         let now = api.environment(app::APP, "prod").await?;
         let releases = |description: &EnvironmentDescription| {
-            let each = description.releases.iter();
-            each.map(|r| (r.name.clone(), r.active, r.frontends))
+            let loaded_releases = description.releases.iter();
+            loaded_releases
+                .map(|r| (r.name.clone(), r.active, r.frontends))
                 .collect::<Vec<_>>()
         };
         ensure!(

@@ -8,8 +8,8 @@ use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::{faults, wait, workload};
 
-/// An app that serves its directory.
-const APP: &str = "services:
+/// The manifest of an app that serves its directory.
+const MANIFEST: &str = "services:
   web:
     build: {path: ., command: \"python3 make.py\", args: [COLOUR=green]}
     command: [/usr/bin/python3, -m, http.server, \"${PORT}\"]
@@ -17,18 +17,18 @@ const APP: &str = "services:
     health: /fleet.yml
 ";
 
-const MAKE: &str = "import os
+const BUILD_SCRIPT: &str = "import os
 print('making', os.environ['COLOUR'], 'for', os.environ['APP'], flush=True)
 open('generated.txt', 'w').write(os.environ['COLOUR'])
 assert 'SECRET' not in os.environ
 ";
 
-const BROKEN: &str = "import sys
+const FAILING_SCRIPT: &str = "import sys
 print('looking for a header', flush=True)
 sys.exit('no such header')
 ";
 
-const SLOW: &str = "import os, time
+const WAITING_SCRIPT: &str = "import os, time
 print('begun', flush=True)
 while not os.path.exists(os.environ['GATE']): time.sleep(0.1)
 open('generated.txt', 'w').write('slow')
@@ -41,41 +41,44 @@ async fn the_output_of_a_build_command_is_served() -> Result<()> {
     let sources = cluster.path().join("maker");
     std::fs::create_dir(&sources)?;
     let write = |name: &str, text: &str| std::fs::write(sources.join(name), text);
-    write("fleet.yml", APP)?;
-    write("make.py", MAKE)?;
+    write("fleet.yml", MANIFEST)?;
+    write("make.py", BUILD_SCRIPT)?;
     let cli = cluster.cli.in_dir(&sources);
     cli.ok(&["apps", "create", "maker"]).await?;
     cli.ok(&["env", "set", "SECRET=hush"]).await?;
 
     // The output is streamed during the build, and every node returns it afterwards.
-    let built = cli.ok(&["build"]).await?;
-    ensure!(built.stdout.contains("making green for maker"), "{built}");
-    let build = id(&built.stdout, "Build: ")?;
+    let build_output = cli.ok(&["build"]).await?;
+    ensure!(
+        build_output.stdout.contains("making green for maker"),
+        "{build_output}"
+    );
+    let build = id(&build_output.stdout, "Build: ")?;
     for node in 0..cluster.nodes.len() {
         let logs = cluster.cli_to(&[node]);
         let logs = logs.ok(&["builds", "logs", &build, "-a", "maker"]).await?;
         ensure!(logs.stdout.contains("making green for maker"), "{logs}");
     }
-    let release = id(&built.stdout, "Release: ")?;
+    let release = id(&build_output.stdout, "Release: ")?;
     cli.ok(&["releases", "promote", &release]).await?;
     ensure!(
-        generated(&cluster).await? == "green",
+        get_generated_file(&cluster).await? == "green",
         "the generated file is not served"
     );
 
-    // A failing command.
-    write("make.py", BROKEN)?;
+    // A failing command fails the build and leaves the served release unchanged.
+    write("make.py", FAILING_SCRIPT)?;
     let failed = cli.refused(1, &["exited with status 1", "no such header"], &["build"]);
     let failed = failed.await?;
     ensure!(failed.stdout.contains("looking for a header"), "{failed}");
-    let listed = cli.ok(&["builds"]).await?;
-    let newest = listed.stdout.lines().nth(1).context("no build")?;
-    ensure!(newest.contains("failed"), "{listed}");
-    let broken = newest.split_whitespace().next().context("no id")?;
-    let logs = cli.ok(&["builds", "logs", broken]).await?;
+    let build_list = cli.ok(&["builds"]).await?;
+    let newest = build_list.stdout.lines().nth(1).context("no build")?;
+    ensure!(newest.contains("failed"), "{build_list}");
+    let failed_build_id = newest.split_whitespace().next().context("no id")?;
+    let logs = cli.ok(&["builds", "logs", failed_build_id]).await?;
     ensure!(logs.stdout.ends_with("no such header\n"), "{logs}");
     ensure!(
-        generated(&cluster).await? == "green",
+        get_generated_file(&cluster).await? == "green",
         "the failed build changed the served file"
     );
 
@@ -85,17 +88,18 @@ async fn the_output_of_a_build_command_is_served() -> Result<()> {
 
 /// Every agent is killed while the command runs. The command is neither lost nor started again.
 async fn kill_agents_during_build(cluster: &mut Cluster, sources: &std::path::Path) -> Result<()> {
-    // /dev/shm is the only directory that both the test and a build command can see.
+    // The build waits until the test creates this file. /dev/shm is the only directory that both
+    // the test and a build command can see.
     let gate = PathBuf::from(format!("/dev/shm/fleet-gate-{}", std::process::id()));
-    let manifest = APP.replace("COLOUR=green", &format!("GATE={}", gate.display()));
+    let manifest = MANIFEST.replace("COLOUR=green", &format!("GATE={}", gate.display()));
     std::fs::write(sources.join("fleet.yml"), manifest)?;
-    std::fs::write(sources.join("make.py"), SLOW)?;
+    std::fs::write(sources.join("make.py"), WAITING_SCRIPT)?;
     let cli = cluster.cli.in_dir(sources);
-    let building = cli.spawn(&["build"])?;
+    let build_command = cli.spawn(&["build"])?;
     let running = || async {
-        let listed = cli.ok(&["builds"]).await?;
-        let newest = listed.stdout.lines().nth(1).context("no build")?;
-        ensure!(newest.contains("running"), "{listed}");
+        let build_list = cli.ok(&["builds"]).await?;
+        let newest = build_list.stdout.lines().nth(1).context("no build")?;
+        ensure!(newest.contains("running"), "{build_list}");
         let id = newest.split_whitespace().next().context("no id")?;
         Ok(id.to_owned())
     };
@@ -103,10 +107,10 @@ async fn kill_agents_during_build(cluster: &mut Cluster, sources: &std::path::Pa
     let step = format!("logs/b-{}-1.0/current", build.to_lowercase());
     wait::until("the step to begin", async || {
         let logs = cluster.dirs().into_iter().map(|dir| dir.join(&step));
-        let begun = logs
+        let has_begun = logs
             .filter_map(|log| std::fs::read_to_string(log).ok())
             .any(|log| log.contains("begun"));
-        ensure!(begun, "{step} has no output yet");
+        ensure!(has_begun, "{step} has no output yet");
         Ok(())
     })
     .await?;
@@ -117,18 +121,18 @@ async fn kill_agents_during_build(cluster: &mut Cluster, sources: &std::path::Pa
     for node in &mut cluster.nodes {
         node.start().await?;
     }
-    let built = building.wait_with_output().await;
+    let build_output = build_command.wait_with_output().await;
     std::fs::remove_file(&gate)?;
-    let built = built?;
-    let stdout = String::from_utf8_lossy(&built.stdout).into_owned();
-    ensure!(built.status.success(), "{stdout}");
+    let build_output = build_output?;
+    let stdout = String::from_utf8_lossy(&build_output.stdout).into_owned();
+    ensure!(build_output.status.success(), "{stdout}");
     ensure!(stdout.matches("begun").count() == 1, "{stdout}");
     ensure!(stdout.matches("done").count() == 1, "{stdout}");
     cluster.ready().await?;
     let release = id(&stdout, "Release: ")?;
     cli.ok(&["releases", "promote", &release]).await?;
     ensure!(
-        generated(cluster).await? == "slow",
+        get_generated_file(cluster).await? == "slow",
         "the generated file is not served"
     );
     Ok(())
@@ -142,7 +146,7 @@ fn id(text: &str, before: &str) -> Result<String> {
         .with_context(|| format!("no {before:?} in {text}"))
 }
 
-async fn generated(cluster: &Cluster) -> Result<String> {
+async fn get_generated_file(cluster: &Cluster) -> Result<String> {
     let host = format!("web.prod.maker.{DOMAIN}");
     let response = workload::get(cluster.nodes[0].http(), &host, "/generated.txt").await;
     let body = response.body();

@@ -30,7 +30,7 @@ async fn ingresses_serve_assigned_certificates_and_no_handshake_fails() -> Resul
     assign_to_environment(&cluster, &files, &first).await?;
     sessions_resume_across_ingresses(&cluster, &first).await?;
     let last = replace_under_load(&cluster, &files, first).await?;
-    // An ingress uses a route table before it saves it.
+    // An ingress uses a route table before it saves it to disk, so the key may not be there yet.
     wait::until(
         "the key to be stored only in the route tables",
         async || check_key_locations(&cluster, &last),
@@ -43,8 +43,8 @@ async fn ingresses_serve_assigned_certificates_and_no_handshake_fails() -> Resul
 /// Waits for the cluster's self-signed certificate and returns it.
 pub(crate) async fn self_signed_certificate(cluster: &Cluster) -> Result<String> {
     wait::until("the self-signed certificate", async || {
-        let shown = cluster.cli.ok(&["cert", "show", "self-signed"]).await?;
-        Ok(shown.stdout)
+        let output = cluster.cli.ok(&["cert", "show", "self-signed"]).await?;
+        Ok(output.stdout)
     })
     .await
 }
@@ -122,7 +122,7 @@ async fn invalid_certificates_are_refused(cluster: &Cluster, files: &Files) -> R
         let paths = files.write(certificate, chain, key)?;
         let refused = cluster
             .cli
-            .refused(USAGE, &[message], &paths.add("bad", &[]))
+            .refused(USAGE, &[message], &paths.add_command("bad", &[]))
             .await?;
         let secret = key.lines().nth(1).unwrap_or_default();
         ensure!(
@@ -130,12 +130,12 @@ async fn invalid_certificates_are_refused(cluster: &Cluster, files: &Files) -> R
             "the error contains the key: {refused}"
         );
     }
-    let listed = cluster.cli.ok(&["cert", "list"]).await?.stdout;
-    ensure!(!listed.contains("bad"), "{listed}");
-    let refused = ["env", "cert", "prod", "bad", "-a", "shop"];
+    let list_output = cluster.cli.ok(&["cert", "list"]).await?.stdout;
+    ensure!(!list_output.contains("bad"), "{list_output}");
+    let assign_command = ["env", "cert", "prod", "bad", "-a", "shop"];
     cluster
         .cli
-        .refused(4, &["there is no certificate \"bad\""], &refused)
+        .refused(4, &["there is no certificate \"bad\""], &assign_command)
         .await?;
     // The daemons still work.
     let response = workload::get(cluster.nodes[0].http(), &host, app::VERSION_PAGE).await;
@@ -146,30 +146,33 @@ async fn invalid_certificates_are_refused(cluster: &Cluster, files: &Files) -> R
 async fn assign_to_environment(
     cluster: &Cluster,
     files: &Files,
-    issued: &KeyedCertificate,
+    server_certificate: &KeyedCertificate,
 ) -> Result<()> {
-    let paths = files.write(&issued.pem, "", &issued.key)?;
-    cluster.cli.ok(&paths.add("shop", &[])).await?;
-    let twice = paths.add("shop", &[]);
+    let paths = files.write(&server_certificate.pem, "", &server_certificate.key)?;
+    cluster.cli.ok(&paths.add_command("shop", &[])).await?;
+    let add_again = paths.add_command("shop", &[]);
     cluster
         .cli
         .refused(
             REFUSED,
             &["there is a certificate shop", "--replace"],
-            &twice,
+            &add_again,
         )
         .await?;
     cluster
         .cli
         .ok(&["env", "prod", "cert", "shop", "-a", "shop"])
         .await?;
-    let described = cluster
+    let description = cluster
         .cli
         .ok(&["env", "describe", "prod", "-a", "shop"])
         .await?
         .stdout;
-    ensure!(described.contains("ssl certificate   shop"), "{described}");
-    let client = Client::trusting_pem(&[&issued.pem])?;
+    ensure!(
+        description.contains("ssl certificate   shop"),
+        "{description}"
+    );
+    let client = Client::trusting_pem(&[&server_certificate.pem])?;
     for node in &cluster.nodes {
         wait::until("the certificate to be served", async || {
             client
@@ -185,10 +188,14 @@ async fn assign_to_environment(
             "{head}"
         );
     }
-    let used = ["cert", "remove", "shop"];
+    let remove_command = ["cert", "remove", "shop"];
     cluster
         .cli
-        .refused(REFUSED, &["certificate shop serves shop/prod"], &used)
+        .refused(
+            REFUSED,
+            &["certificate shop serves shop/prod"],
+            &remove_command,
+        )
         .await?;
     cluster
         .cli
@@ -201,9 +208,9 @@ async fn assign_to_environment(
 /// keys.
 async fn sessions_resume_across_ingresses(
     cluster: &Cluster,
-    issued: &KeyedCertificate,
+    server_certificate: &KeyedCertificate,
 ) -> Result<()> {
-    let client = Client::trusting_pem(&[&issued.pem])?.with_resumption();
+    let client = Client::trusting_pem(&[&server_certificate.pem])?.with_resumption();
     let [one, other] = [0, 1].map(|index| cluster.nodes[index].https());
     // The first tickets may be older than the shared keys, so this retries.
     wait::until("a session to resume at the other ingress", async || {
@@ -223,12 +230,15 @@ async fn replace_under_load(
     files: &Files,
     first: KeyedCertificate,
 ) -> Result<KeyedCertificate> {
-    const TIMES: usize = 20;
+    const REPLACEMENTS: usize = 20;
     let mut all = vec![first];
-    for _ in 0..TIMES {
+    for _ in 0..REPLACEMENTS {
         all.push(KeyedCertificate::server(&[&app::host("www")])?);
     }
-    let pems: Vec<&str> = all.iter().map(|issued| issued.pem.as_str()).collect();
+    let pems: Vec<&str> = all
+        .iter()
+        .map(|server_certificate| server_certificate.pem.as_str())
+        .collect();
     let client = Client::trusting_pem(&pems)?;
     let stop = Arc::new(AtomicBool::new(false));
     let load: Vec<_> = cluster
@@ -237,21 +247,24 @@ async fn replace_under_load(
         .map(|node| {
             let (client, stop, address) = (client.clone(), Arc::clone(&stop), node.https());
             tokio::spawn(async move {
-                let mut served = 0_u32;
+                let mut request_count = 0_u32;
                 while !stop.load(Ordering::SeqCst) {
                     let (status, _) = client
                         .get(address, &app::host("www"), app::VERSION_PAGE)
                         .await?;
                     ensure!(status == 200, "status {status}");
-                    served += 1;
+                    request_count += 1;
                 }
-                anyhow::Ok(served)
+                anyhow::Ok(request_count)
             })
         })
         .collect();
-    for issued in &all[1..] {
-        let paths = files.write(&issued.pem, "", &issued.key)?;
-        cluster.cli.ok(&paths.add("shop", &["--replace"])).await?;
+    for server_certificate in &all[1..] {
+        let paths = files.write(&server_certificate.pem, "", &server_certificate.key)?;
+        cluster
+            .cli
+            .ok(&paths.add_command("shop", &["--replace"]))
+            .await?;
     }
     let last = all.pop().context("no certificate")?;
     let newest = Client::trusting_pem(&[&last.pem])?;
@@ -263,21 +276,24 @@ async fn replace_under_load(
     }
     stop.store(true, Ordering::SeqCst);
     for task in load {
-        let served = task.await?.context("a handshake or a request failed")?;
-        ensure!(served > 10, "only {served} requests were served");
+        let request_count = task.await?.context("a handshake or a request failed")?;
+        ensure!(
+            request_count > 10,
+            "only {request_count} requests were served"
+        );
     }
     Ok(last)
 }
 
 /// The state, the Raft log, the snapshots and the daemons' logs contain no unencrypted key.
-fn check_key_locations(cluster: &Cluster, issued: &KeyedCertificate) -> Result<()> {
+fn check_key_locations(cluster: &Cluster, server_certificate: &KeyedCertificate) -> Result<()> {
     let mut found = Vec::new();
     for node in &cluster.nodes {
-        search(&node.dir, &issued.secret, &mut found);
+        search(&node.dir, &server_certificate.secret, &mut found);
     }
     let logs = cluster.logs();
     ensure!(
-        !logs.contains(issued.key.lines().nth(1).unwrap_or_default()),
+        !logs.contains(server_certificate.key.lines().nth(1).unwrap_or_default()),
         "a daemon logged a key"
     );
     let expected = |path: &&std::path::PathBuf| path.ends_with("ingress/table.pb");
@@ -286,7 +302,7 @@ fn check_key_locations(cluster: &Cluster, issued: &KeyedCertificate) -> Result<(
         elsewhere.is_empty(),
         "the key is stored unencrypted in {elsewhere:?}"
     );
-    // This proves that the search works.
+    // The key must be found in the route table of each node, which proves that the search works.
     ensure!(
         found.len() == cluster.nodes.len(),
         "found only in {found:?}"
@@ -314,9 +330,9 @@ fn search(dir: &Path, secret: &[u8], found: &mut Vec<std::path::PathBuf>) {
 
 async fn an_ingress_starts_with_its_certificates(
     cluster: &Cluster,
-    issued: &KeyedCertificate,
+    server_certificate: &KeyedCertificate,
 ) -> Result<()> {
-    let client = Client::trusting_pem(&[&issued.pem])?;
+    let client = Client::trusting_pem(&[&server_certificate.pem])?;
     let node = &cluster.nodes[1];
     let killed = faults::kill(node, Role::Ingress).await?;
     // The connection waits in the backlog of the socket, which the supervisor keeps open.

@@ -17,16 +17,20 @@ async fn an_activation_continues_without_the_command_line() -> Result<()> {
     let load = app::traffic(cluster.ingresses(), 100).start();
     let api = cluster.api(0)?;
 
-    // Each turn kills later: before it connects, while it waits, or after the response.
-    for turn in 0..12_u32 {
-        let target = if turn % 2 == 0 { &first } else { &second };
+    // Each iteration kills the command later: before it connects, while it waits, or after the
+    // response.
+    for iteration in 0..12_u32 {
+        let target = if iteration % 2 == 0 { &first } else { &second };
         let mut command =
             cluster
                 .cli
                 .spawn(&["env", "prod", "activate", target, "-a", app::APP, "--wait"])?;
-        let moment = Duration::from_millis(u64::from(turn) * 8);
+        let kill_delay = Duration::from_millis(u64::from(iteration) * 8);
         // It is killed unless it has exited by then.
-        if tokio::time::timeout(moment, command.wait()).await.is_err() {
+        if tokio::time::timeout(kill_delay, command.wait())
+            .await
+            .is_err()
+        {
             command.kill().await?;
         }
         let description = wait::until("the rollout to end", async || {

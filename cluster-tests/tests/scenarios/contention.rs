@@ -14,8 +14,8 @@ async fn one_activation_succeeds_and_the_other_is_refused() -> Result<()> {
     for label in ["one", "two"] {
         names.push(sources.load_version(&shop, label).await?);
     }
-    // Warming up takes a moment, so the first rollout is still running when the second command
-    // arrives.
+    // The new release must first start as many frontends as the active one has. With four, the
+    // first rollout is still running when the second command arrives.
     app::scale(&shop, 4).await?;
 
     // The commands use different nodes, so only the leader can order them.

@@ -1,6 +1,7 @@
-//! The commands of Convox's documentation on releases, run with `fleet` against a real cluster.
-//! Ids, times and the names of frontends and nodes vary between runs and are masked; everything
-//! else is compared exactly. The client has a golden test of the same commands with fixed ids.
+//! fleet accepts the commands of Convox, another deployment platform. This runs the commands from
+//! Convox's documentation on releases against a real cluster. Ids, times and the names of frontends
+//! and nodes vary between runs and are masked; everything else is compared exactly. The client has
+//! a golden test of the same commands with fixed ids.
 
 use std::collections::BTreeMap;
 
@@ -68,11 +69,13 @@ async fn the_output_matches_the_convox_documentation() -> Result<()> {
         .await?;
     let manifest = transcript.run("releases manifest R2 -a myapp").await?;
     ensure!(manifest == MANIFEST, "{manifest}");
-    let opening = "Rolling back to R1... OK, R3";
+    let first_line = "Rolling back to R1... OK, R3";
     transcript
-        .expect_promotion("releases rollback R1 -a myapp", opening)
+        .expect_promotion("releases rollback R1 -a myapp", first_line)
         .await?;
-    transcript.expect_output("releases -a myapp", AFTER).await?;
+    transcript
+        .expect_output("releases -a myapp", RELEASES_AFTER_ROLLBACK)
+        .await?;
     cluster.end()
 }
 
@@ -88,13 +91,13 @@ async fn a_promotion_can_be_reattached_and_reports_its_failure() -> Result<()> {
     let newest = cli.ok(&["env", "set", "FOO=bar", "--id"]).await?.stdout;
     let newest = newest.trim();
     let mut watcher = cli.spawn(&["releases", "promote", newest])?;
-    let opening = format!("Promoting {newest}...\n");
+    let first_line = format!("Promoting {newest}...\n");
     LiveOutput::capture(&mut watcher)?
-        .wait_for(&opening)
+        .wait_for(&first_line)
         .await?;
     watcher.kill().await?;
     let rest = cli.ok(&["releases", "promote", newest, "--wait"]).await?;
-    ensure!(rest.stdout.starts_with(&opening), "{rest}");
+    ensure!(rest.stdout.starts_with(&first_line), "{rest}");
     ensure!(rest.stdout.ends_with("\nOK\n"), "{rest}");
     let active = cli.ok(&["releases", "--limit", "1"]).await?.stdout;
     ensure!(active.contains(&format!("{newest}  active")), "{active}");
@@ -145,7 +148,7 @@ Description env add:FOO
 Env FOO=bar
 ";
 
-const AFTER: &str = "
+const RELEASES_AFTER_ROLLBACK: &str = "
 ID STATUS BUILD CREATED DESCRIPTION
 R3 active B1 AGO rollback to R1 (NAME)
 R2 reverted B1 AGO env add:FOO
@@ -189,40 +192,40 @@ impl Transcript {
         Ok(())
     }
 
-    /// Runs a command that must print `opening`, the steps of a promotion, and OK.
-    async fn expect_promotion(&mut self, line: &str, opening: &str) -> Result<()> {
+    /// Runs a command that must print `first_line`, the steps of a promotion, and OK.
+    async fn expect_promotion(&mut self, line: &str, first_line: &str) -> Result<()> {
         let printed = self.run(line).await?;
         let printed = self.masked(&printed);
         let mut lines = printed.lines();
-        ensure!(lines.next() == Some(opening), "{printed}");
+        ensure!(lines.next() == Some(first_line), "{printed}");
         ensure!(lines.next_back() == Some("OK"), "{printed}");
-        let mut wanted = PROMOTION_STEPS.iter().peekable();
+        let mut remaining_steps = PROMOTION_STEPS.iter().peekable();
         for line in lines {
             let step = line
                 .strip_prefix("TIME system/")
                 .with_context(|| format!("{line:?} is not a step of a promotion\n{printed}"))?;
-            if wanted
+            if remaining_steps
                 .peek()
-                .is_some_and(|wanted| format!("system/{step}").contains(**wanted))
+                .is_some_and(|expected| format!("system/{step}").contains(**expected))
             {
-                wanted.next();
+                remaining_steps.next();
             }
         }
         ensure!(
-            wanted.peek().is_none(),
+            remaining_steps.peek().is_none(),
             "{:?} is missing or out of order\n{printed}",
-            wanted.peek()
+            remaining_steps.peek()
         );
         Ok(())
     }
 
     /// Runs a command after replacing placeholders with real ids.
     async fn run(&self, line: &str) -> Result<String> {
-        let known = |word: &str| {
+        let to_real_id = |word: &str| {
             let found = self.ids.iter().find(|(_, name)| *name == word);
             found.map_or_else(|| word.to_owned(), |(id, _)| id.clone())
         };
-        let words: Vec<String> = line.split(' ').map(known).collect();
+        let words: Vec<String> = line.split(' ').map(to_real_id).collect();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         Ok(self.cli.ok(&words).await?.stdout)
     }
@@ -237,7 +240,7 @@ impl Transcript {
         let mut out: Vec<String> = Vec::new();
         for word in line.split_whitespace() {
             match word {
-                // `5 minutes ago`, `now`
+                // A relative time, such as `5 minutes ago` or `now`.
                 "ago" => {
                     out.truncate(out.len().saturating_sub(2));
                     out.push("AGO".to_owned());
@@ -294,7 +297,7 @@ fn is_time(word: &str) -> bool {
         && word
             .bytes()
             .zip(pattern)
-            .all(|(byte, wanted)| match wanted {
+            .all(|(byte, expected)| match expected {
                 b'd' => byte.is_ascii_digit(),
                 other => byte == *other,
             })

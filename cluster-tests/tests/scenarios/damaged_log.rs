@@ -15,7 +15,8 @@ const BLOCK: usize = 32 * 1024;
 const HEADER: usize = 7;
 
 const WORD: &[u8] = b"original";
-/// Contains the word twice, because a block boundary may split one.
+/// The variable that the test alters on disk. It contains [`WORD`] twice, because a block boundary
+/// may split one occurrence.
 const VICTIM: &str = "VICTIM=original-original";
 
 #[derive(Clone, Copy, PartialEq)]
@@ -26,7 +27,7 @@ enum Checksum {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_and_diverged_replicas_are_repaired_by_the_others() -> Result<()> {
-    for (fault, checksum, logged) in [
+    for (fault, checksum, expected_log_line) in [
         (
             "damaged log on one node",
             Checksum::Broken,
@@ -38,15 +39,15 @@ async fn damaged_and_diverged_replicas_are_repaired_by_the_others() -> Result<()
             "restarting with a snapshot",
         ),
     ] {
-        let mut cluster = prepared().await?;
+        let mut cluster = start_with_variables().await?;
         let index = cluster.leader().await?;
         faults::power_off(&cluster.nodes[index]).await?;
         alter(&cluster.nodes[index], checksum)?;
         let began = Instant::now();
         cluster.nodes[index].start().await?;
         let log = cluster.nodes[index].dir.join("logs/control/current");
-        wait::until_true(logged, async || {
-            fs::read_to_string(&log).is_ok_and(|text| text.contains(logged))
+        wait::until_true(expected_log_line, async || {
+            fs::read_to_string(&log).is_ok_and(|text| text.contains(expected_log_line))
         })
         .await?;
         cluster.wait_for_equal_states(3).await?;
@@ -60,13 +61,13 @@ async fn damaged_and_diverged_replicas_are_repaired_by_the_others() -> Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recover_reports_entries_that_every_node_lost() -> Result<()> {
-    let mut cluster = prepared().await?;
+    let mut cluster = start_with_variables().await?;
     let applied = cluster.api(0)?.status().await?.applied_index;
     wait::until_true("the durable marks", async || {
         cluster
             .nodes
             .iter()
-            .all(|node| marked(node) >= Some(applied))
+            .all(|node| durable_index(node) >= Some(applied))
     })
     .await?;
     for node in &cluster.nodes {
@@ -102,7 +103,7 @@ async fn recover_reports_entries_that_every_node_lost() -> Result<()> {
     cluster.end()
 }
 
-async fn prepared() -> Result<Cluster> {
+async fn start_with_variables() -> Result<Cluster> {
     let cluster = Cluster::start(3).await?;
     cluster.cli.ok(&["apps", "create", "shop"]).await?;
     for pair in ["KEPT=1", VICTIM] {
@@ -116,8 +117,9 @@ async fn variables(cli: &Cli) -> Result<String> {
     Ok(cli.retry(&["env", "-a", "shop"]).await?.stdout)
 }
 
-/// Returns the highest index in the two slots of the durable mark.
-fn marked(node: &Node) -> Option<u64> {
+/// Returns the log index up to which the node knows that its log was synced. The file
+/// `durable-mark` stores it in two slots of 64 bytes, and the higher value counts.
+fn durable_index(node: &Node) -> Option<u64> {
     let bytes = fs::read(node.dir.join("raft/durable-mark")).ok()?;
     let indexes = bytes
         .chunks_exact(64)

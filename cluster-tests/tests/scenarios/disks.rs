@@ -1,4 +1,7 @@
-//! Old builds are deleted, and a disk that fills and is freed loses no request and no write.
+//! Old builds are deleted, and no request or write is lost while a disk fills and is freed again.
+//!
+//! Each node keeps emergency space in a ballast file, which its agent deletes when the disk is
+//! full.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -17,7 +20,7 @@ use fleet_cluster_tests::writes::Writes;
 use fleet_cluster_tests::{faults, netns, wait};
 
 const DISK_BYTES: u64 = 200 << 20;
-const FULL: &str = "disk is full";
+const DISK_FULL_MESSAGE: &str = "disk is full";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn builds_are_deleted_with_their_releases() -> Result<()> {
@@ -30,8 +33,8 @@ async fn builds_are_deleted_with_their_releases() -> Result<()> {
         cli.ok(&["build"]).await?;
     }
     let objects = cluster.nodes[0].dir.join("blobs/objects");
-    // Older than the grace period for deleted builds, but newer than that of the periodic
-    // collection.
+    // Makes the blobs old enough to be removed together with their deleted builds, but too new for
+    // the periodic garbage collection.
     let earlier = SystemTime::now() - Duration::from_secs(600);
     for object in fs::read_dir(&objects)? {
         File::open(object?.path())?.set_modified(earlier)?;
@@ -70,14 +73,14 @@ async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
     let node = &cluster.nodes[leader];
     let survivors = [node.process(Role::Supervisor)?, node.process(Role::Agent)?];
     let mut fillers = vec![fill_until_ballast_is_released(node).await?, fill(node)?];
-    // The last page of the supervisor's log still has space.
+    // The last page of the supervisor's log file still has free space, so this fills it too.
     append_until_full(
         &File::options()
             .append(true)
             .open(node.dir.join("logs/holder.log"))?,
     )?;
     let cli = cluster.cli_to(&others);
-    shows_full_disk(&cli, &["cluster", "status"]).await?;
+    wait_until_full_disk_is_shown(&cli, &["cluster", "status"]).await?;
     faults::kill(node, Role::Control).await?;
     app::go_live(&cli, shop, "two").await?;
 
@@ -87,9 +90,9 @@ async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
         faults::kill(node, Role::Control).await?;
     }
     drop(fillers);
-    let freed = Instant::now();
+    let freed_at = Instant::now();
     cluster.ready().await?;
-    print_recovery("full disks", freed);
+    print_recovery("full disks", freed_at);
     app::go_live(&cluster.cli, shop, "three").await?;
     for process in survivors {
         ensure!(process.is_alive(), "{process:?} has exited");
@@ -107,28 +110,35 @@ fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
         app::create_release(&cli, &stored).await?;
         check_usage(&cluster.local(node)).await?;
 
-        // Only the reserve is left.
+        // Fills the disk until less than the required 20 MiB is free.
         let filler = fill_until_ballast_is_released(node).await?;
         shop.version("three")?;
-        let figures = [FULL, "of 200 MiB", "20 MiB must stay free", "node1"];
-        cli.refused(3, &figures, &["deploy"]).await?;
+        let expected_messages = [
+            DISK_FULL_MESSAGE,
+            "of 200 MiB",
+            "20 MiB must stay free",
+            "node1",
+        ];
+        cli.refused(3, &expected_messages, &["deploy"]).await?;
         let load = ["env", "prod", "load", &stored, "--wait"];
-        cli.refused(1, &[FULL, "must stay free"], &load).await?;
-        shows_full_disk(&cli, &["env", "describe", "prod"]).await?;
-        shows_full_disk(&cli, &["events"]).await?;
-        shows_full_disk(&cli, &["cluster", "status"]).await?;
+        cli.refused(1, &[DISK_FULL_MESSAGE, "must stay free"], &load)
+            .await?;
+        wait_until_full_disk_is_shown(&cli, &["env", "describe", "prod"]).await?;
+        wait_until_full_disk_is_shown(&cli, &["events"]).await?;
+        wait_until_full_disk_is_shown(&cli, &["cluster", "status"]).await?;
 
-        // Nothing is left, not even for the worker's ledger. The Raft log is preallocated.
-        let rest = fill(node)?;
+        // Fills the disk completely, so that the worker cannot write its state file (the ledger).
+        // Commands still commit, because the Raft log is preallocated.
+        let second_filler = fill(node)?;
         wait::until("a failure to write the ledger", async || {
-            // The node can free a few pages meanwhile.
-            append_until_full(&rest)?;
-            cli.refused(1, &[FULL, "ledger"], &load).await
+            // The node can free a few pages meanwhile, so each attempt fills the disk again.
+            append_until_full(&second_filler)?;
+            cli.refused(1, &[DISK_FULL_MESSAGE, "ledger"], &load).await
         })
         .await?;
-        drop(rest);
+        drop(second_filler);
 
-        // The space of the ballast is enough to open the Raft log and to commit.
+        // The space of the deleted ballast file is enough to reopen the Raft log and to commit.
         faults::kill(node, Role::Control).await?;
         cluster.ready().await?;
         cli.ok(&["env", "set", "A=1"]).await?;
@@ -165,7 +175,7 @@ fn on_small_disks(nodes: usize, test: impl AsyncFnOnce(&Cluster) -> Result<()>) 
         return Ok(());
     }
     let thread = std::thread::current();
-    // A wrong name would select no test, and that passes.
+    // The test is rerun by name. A wrong name would run zero tests and still succeed.
     let name = thread.name().filter(|name| name.starts_with("disks::"));
     if netns::run_test_isolated(name.context("the thread is not named after the test")?)? {
         return Ok(());
@@ -193,7 +203,8 @@ fn has_ballast(node: &Node) -> bool {
     node.dir.join("run/ballast").exists()
 }
 
-/// Leaves 1 MiB, so that the space of the ballast stays free whenever the agent releases it.
+/// Fills the disk except for 1 MiB, and waits until the agent deletes the ballast file. The filling
+/// stops there, so it never takes the space that the agent frees.
 async fn fill_until_ballast_is_released(node: &Node) -> Result<File> {
     ensure!(has_ballast(node), "{} has no ballast", node.name);
     let space = rustix::fs::statvfs(&node.dir)?;
@@ -218,10 +229,10 @@ fn append_until_full(mut file: &File) -> Result<()> {
     Ok(())
 }
 
-async fn shows_full_disk(cli: &Cli, command: &[&str]) -> Result<()> {
+async fn wait_until_full_disk_is_shown(cli: &Cli, command: &[&str]) -> Result<()> {
     wait::until(&command.join(" "), async || {
-        let shown = cli.ok(command).await?.stdout;
-        ensure!(shown.contains(FULL), "{shown}");
+        let output = cli.ok(command).await?.stdout;
+        ensure!(output.contains(DISK_FULL_MESSAGE), "{output}");
         Ok(())
     })
     .await

@@ -42,9 +42,9 @@ async fn a_failure_leaves_no_trace_in_later_releases() -> Result<()> {
     terminal.expect("# pending: A=1").await?;
 
     let name = sources.version("two")?;
-    let deployed = cli.ok(&["deploy"]).await?;
+    let deploy_output = cli.ok(&["deploy"]).await?;
     let port = cluster.ingresses()[0].port();
-    let lines: Vec<_> = deployed.stdout.lines().collect();
+    let lines: Vec<_> = deploy_output.stdout.lines().collect();
     let expected = [
         "Building...".to_owned(),
         "Build: B".to_owned(),
@@ -59,17 +59,17 @@ async fn a_failure_leaves_no_trace_in_later_releases() -> Result<()> {
         .iter()
         .zip(&expected)
         .all(|(line, part)| line.contains(part));
-    ensure!(lines.len() == expected.len() && matches, "{deployed}");
-    ensure!(deployed.stderr.is_empty(), "{deployed}");
+    ensure!(lines.len() == expected.len() && matches, "{deploy_output}");
+    ensure!(deploy_output.stderr.is_empty(), "{deploy_output}");
 
     let rollback = cli.ok(&["releases", "rollback"]).await?;
     ensure!(!rollback.stdout.contains("Checking"), "{rollback}");
     let releases = cli.ok(&["releases", "-o", "wide"]).await?;
     let rows: Vec<_> = releases.stdout.lines().skip(1).collect();
-    let described = format!("rollback to {first}");
+    let description = format!("rollback to {first}");
     for (row, words) in [
         (0, "active"),
-        (0, &described),
+        (0, &description),
         (0, "since"),
         (1, "reverted"),
         (1, &name),
@@ -94,7 +94,7 @@ async fn a_failure_leaves_no_trace_in_later_releases() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn load_and_activate_need_no_waiting() -> Result<()> {
+async fn activate_is_accepted_while_the_release_is_still_loading() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::create(cluster.path())?;
     let old = app::go_live(&cluster.cli, &mut sources, "one").await?;
@@ -119,11 +119,11 @@ async fn load_and_activate_need_no_waiting() -> Result<()> {
     for verb in ["load", "activate", "activate"] {
         cli.ok(&["env", "prod", verb, &new, "--wait"]).await?;
     }
-    let described = cluster.api(0)?.environment(app::APP, "prod").await?;
-    let active = &described.releases[0];
+    let description = cluster.api(0)?.environment(app::APP, "prod").await?;
+    let active = &description.releases[0];
     ensure!(
         active.active && active.name == new && active.frontends == 3,
-        "{described:?}"
+        "{description:?}"
     );
 
     let unload = ["env", "prod", "unload", "active"];
@@ -131,10 +131,10 @@ async fn load_and_activate_need_no_waiting() -> Result<()> {
     terminal.expect("takes shop/prod offline").await?;
     terminal.expect("Type the name of the environment").await?;
     drop(terminal);
-    let unloaded = cli.ok(&unload).await?;
+    let unload_output = cli.ok(&unload).await?;
     ensure!(
-        unloaded.stderr.starts_with("warning: release R"),
-        "{unloaded}"
+        unload_output.stderr.starts_with("warning: release R"),
+        "{unload_output}"
     );
     cluster.end()
 }

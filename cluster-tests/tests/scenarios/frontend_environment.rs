@@ -26,7 +26,7 @@ async fn variables_and_headers_arrive() -> Result<()> {
     cli.ok(&["env", "prod", "activate", &name, "--wait"])
         .await?;
 
-    let environment = mirrored(&cluster, "/env").await?;
+    let environment = get_json(&cluster, "/env").await?;
     for (name, value) in [
         ("COLOUR", "light blue"),
         ("APP", "mirror"),
@@ -46,7 +46,7 @@ async fn variables_and_headers_arrive() -> Result<()> {
         .any(|value| value.contains(&cluster.keys.operator_token));
     ensure!(!secret, "a frontend has the operator's token");
 
-    let headers = mirrored(&cluster, "/headers").await?;
+    let headers = get_json(&cluster, "/headers").await?;
     for (name, value) in [
         ("x-forwarded-for", "127.0.0.1"),
         ("x-forwarded-proto", "http"),
@@ -62,7 +62,7 @@ fn host() -> String {
     format!("web.prod.mirror.{DOMAIN}")
 }
 
-async fn mirrored(cluster: &Cluster, path: &str) -> Result<BTreeMap<String, String>> {
+async fn get_json(cluster: &Cluster, path: &str) -> Result<BTreeMap<String, String>> {
     let response = workload::get(cluster.nodes[0].http(), &host(), path).await;
     let body = response
         .body()

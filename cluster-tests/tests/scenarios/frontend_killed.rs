@@ -8,10 +8,11 @@ use fleet_cluster_tests::process_tracker::ProcessTracker;
 use fleet_cluster_tests::wait;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_is_replaced_once_and_no_request_fails() -> Result<()> {
+async fn the_frontend_is_replaced_once_and_no_request_fails() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;
-    // A request in flight on the victim is not retried on the last healthy frontend.
+    // Uses three frontends. With two, a request in flight on the killed one would fail, because the
+    // ingress does not retry it on the last healthy frontend.
     app::set_limits(&cluster.cli, 3, 3).await?;
     let api = cluster.api(0)?;
     wait::until("a third frontend", async || {

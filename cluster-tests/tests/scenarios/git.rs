@@ -24,17 +24,17 @@ async fn a_push_through_any_node_is_deployed() -> Result<()> {
     }
     let (cluster, mut shop) = start(2).await?;
     let ada = SshClient::add(&cluster, "ada", &[]).await?;
-    let skipped = shop.version("zero")?;
+    let skipped_commit = shop.version("zero")?;
     let one = shop.version("one")?;
     let output = ada.ok(&push(&ada, "ssh://shop@node0/ main 2>&1")).await?;
     ensure!(
         output.contains(&format!("remote: Building {one} (main)")),
         "{output}"
     );
-    serves(&cluster, "one").await?;
+    wait_for_version(&cluster, "one").await?;
     let builds = fleet(&cluster, "release list").await?;
     ensure!(
-        builds.contains("Version one") && !builds.contains(&skipped),
+        builds.contains("Version one") && !builds.contains(&skipped_commit),
         "{builds}"
     );
     let create = cluster.cli_to(&[0]).in_dir(&shop.repository.dir);
@@ -44,32 +44,38 @@ async fn a_push_through_any_node_is_deployed() -> Result<()> {
         "the source differs: {created}"
     );
 
-    // The second node has no history, and the first then lacks the tip.
+    // This push goes to the second node, which has no Git history yet. Afterwards the first node
+    // lacks the newest commit. Both must still refuse a push that is not a fast-forward.
     let two = shop.version("two")?;
     ada.ok(&push(&ada, "git@node1:shop.git main")).await?;
-    serves(&cluster, "two").await?;
-    let back = |url: &str| push(&ada, &format!("{url} {one}:refs/heads/main"));
-    ada.fails(&back("shop@node1:"), 1, "non-fast-forward")
+    wait_for_version(&cluster, "two").await?;
+    let push_old_commit = |url: &str| push(&ada, &format!("{url} {one}:refs/heads/main"));
+    ada.fails(&push_old_commit("shop@node1:"), 1, "non-fast-forward")
         .await?;
-    ada.fails(&back("shop@node0:"), 1, &format!("main is at {two}"))
-        .await?;
+    ada.fails(
+        &push_old_commit("shop@node0:"),
+        1,
+        &format!("main is at {two}"),
+    )
+    .await?;
 
-    failures(&ada, &mut shop, &two).await?;
-    refusals(&cluster, &ada).await?;
-    ada.ok(&back("--force -o force shop@node0:")).await?;
-    serves(&cluster, "one").await?;
+    check_failed_deploys(&ada, &mut shop, &two).await?;
+    check_refused_pushes(&cluster, &ada).await?;
+    ada.ok(&push_old_commit("--force -o force shop@node0:"))
+        .await?;
+    wait_for_version(&cluster, "one").await?;
     untracked_branches(&cluster, &ada).await?;
     cluster.wait_for_equal_states(2).await?;
     cluster.end()
 }
 
-async fn failures(ada: &SshClient, shop: &mut Shop, tip: &str) -> Result<()> {
+async fn check_failed_deploys(ada: &SshClient, shop: &mut Shop, tip: &str) -> Result<()> {
     let script = push(ada, "shop@node1: main 2>&1 || echo exit $?");
-    let moved = format!("{tip}..");
+    let ref_update = format!("{tip}..");
     for (manifest, expected) in [
         ("servics: {}", ["fleet.yml: ", "[remote rejected]"]),
         (BROKEN_BUILD, ["remote: compiling ", "(build failed)"]),
-        (MISSING_VARIABLE, ["not set: DATABASE", moved.as_str()]),
+        (MISSING_VARIABLE, ["not set: DATABASE", ref_update.as_str()]),
     ] {
         shop.repository.write("fleet.yml", manifest)?;
         shop.repository.commit("Break it")?;
@@ -86,7 +92,7 @@ async fn failures(ada: &SshClient, shop: &mut Shop, tip: &str) -> Result<()> {
     Ok(())
 }
 
-async fn refusals(cluster: &Cluster, ada: &SshClient) -> Result<()> {
+async fn check_refused_pushes(cluster: &Cluster, ada: &SshClient) -> Result<()> {
     ada.fails(
         &push(ada, "blog@node0: main"),
         128,
@@ -159,10 +165,10 @@ async fn start(nodes: usize) -> Result<(Cluster, Shop)> {
     ] {
         fleet(&cluster, line).await?;
     }
-    let described = fleet(&cluster, "env describe prod").await?;
+    let description = fleet(&cluster, "env describe prod").await?;
     ensure!(
-        described.contains("tracked branches  main\n"),
-        "{described}"
+        description.contains("tracked branches  main\n"),
+        "{description}"
     );
     let shop = Shop::create(cluster.path())?;
     Ok((cluster, shop))
@@ -173,7 +179,7 @@ async fn fleet(cluster: &Cluster, line: &str) -> Result<String> {
     Ok(cluster.cli.ok(&words).await?.stdout)
 }
 
-async fn serves(cluster: &Cluster, version: &str) -> Result<()> {
+async fn wait_for_version(cluster: &Cluster, version: &str) -> Result<()> {
     wait::until(&format!("version {version}"), async || {
         let response = app::get_version(cluster.nodes[0].http()).await;
         let body = response.body().context("no response")?;

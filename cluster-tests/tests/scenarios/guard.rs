@@ -1,4 +1,5 @@
-//! Releases that fail during the guard period, at 200 requests per second. Prints a table of failed
+//! After a deploy, fleet watches the new release for a guard period and rolls back if it fails.
+//! These releases fail during that period, at 200 requests per second. Prints a table of failed
 //! requests; `FLEET_LONG=1` runs all its rows.
 
 #![allow(clippy::print_stderr, reason = "the table is the result")]
@@ -59,7 +60,7 @@ async fn no_request_fails_after_a_failure_is_detected() -> Result<()> {
         }
         let load = app::traffic(cluster.ingresses(), RATE).start();
         load.wait_for_requests(RATE as usize).await?;
-        let (detected, errors) = promote(&cluster.cli, fault, *seconds).await?;
+        let (detected_at, errors) = promote(&cluster.cli, fault, *seconds).await?;
         load.wait_for_requests(RATE as usize).await?;
         let history = load.stop().await?;
         ensure!(errors.contains(expected_error), "{errors}");
@@ -68,12 +69,13 @@ async fn no_request_fails_after_a_failure_is_detected() -> Result<()> {
             processes().await? == before,
             "the old frontends were restarted"
         );
-        check(&history, detected, &format!("{fault}, {seconds}"))?;
+        check(&history, detected_at, &format!("{fault}, {seconds}"))?;
     }
     cluster.end()
 }
 
-/// Returns the time at which `fleet` reported the rollback, and its standard error.
+/// Deploys a release that fails after `seconds`. Returns the time at which `fleet` reported the
+/// rollback, and its standard error.
 async fn promote(cli: &Cli, fault: &str, seconds: u64) -> Result<(Instant, String)> {
     let (fault, after) = (
         format!("FAIL={fault}"),
@@ -91,19 +93,23 @@ async fn promote(cli: &Cli, fault: &str, seconds: u64) -> Result<(Instant, Strin
     let mut stdout = child.stdout.take().context("no output")?;
     let mut printed = Vec::new();
     while !String::from_utf8_lossy(&printed).contains("Rolling back to") {
-        let more = stdout.read_buf(&mut printed).await? > 0;
-        ensure!(more, "no rollback: {}", String::from_utf8_lossy(&printed));
+        let has_output = stdout.read_buf(&mut printed).await? > 0;
+        ensure!(
+            has_output,
+            "no rollback: {}",
+            String::from_utf8_lossy(&printed)
+        );
     }
-    let detected = Instant::now();
+    let detected_at = Instant::now();
     let output = child.wait_with_output().await?;
     ensure!(output.status.code() == Some(1), "{output:?}");
     Ok((
-        detected,
+        detected_at,
         String::from_utf8_lossy(&output.stderr).into_owned(),
     ))
 }
 
-fn check(history: &History, detected: Instant, row: &str) -> Result<()> {
+fn check(history: &History, detected_at: Instant, row: &str) -> Result<()> {
     let failed = || {
         history
             .exchanges
@@ -112,11 +118,13 @@ fn check(history: &History, detected: Instant, row: &str) -> Result<()> {
     };
     let first = failed().map(|exchange| exchange.sent).min();
     let delay = first.map_or(Duration::ZERO, |first| {
-        detected.saturating_duration_since(first)
+        detected_at.saturating_duration_since(first)
     });
-    let late = failed().filter(|exchange| exchange.sent > detected).count();
+    let late_failures = failed()
+        .filter(|exchange| exchange.sent > detected_at)
+        .count();
     eprintln!(
-        "{row}, {}, {}, {delay:.1?}, {late}",
+        "{row}, {}, {}, {delay:.1?}, {late_failures}",
         history.sent(),
         history.failed()
     );
@@ -124,8 +132,8 @@ fn check(history: &History, detected: Instant, row: &str) -> Result<()> {
     // busy machine may schedule either first. So the test allows a share of late failures, and the
     // table shows their number.
     ensure!(
-        late <= history.failed() / 4 + 2,
-        "{late} failed after the detection: {history}"
+        late_failures <= history.failed() / 4 + 2,
+        "{late_failures} failed after the detection: {history}"
     );
     Ok(())
 }

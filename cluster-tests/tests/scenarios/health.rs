@@ -15,17 +15,17 @@ use serde_json::Value;
 const CHECK: [&str; 5] = ["cluster", "status", "--check", "-o", "json"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_do_not_follow_are_reported() -> Result<()> {
+async fn members_that_do_not_replicate_the_log_are_reported() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    healthy(&cluster, &[0, 1, 2]).await?;
+    wait_until_healthy(&cluster, &[0, 1, 2]).await?;
 
     cluster.nodes[2].stop().await?;
-    let occupied = TcpListener::bind(cluster.nodes[2].api())?;
+    let port_blocker = TcpListener::bind(cluster.nodes[2].api())?;
     cluster.nodes[2].start().await?;
     let error = format!("failed listening on {}", cluster.nodes[2].api());
     for queried in [0, 1] {
-        reported(&cluster, queried, 2, "NOT_FOLLOWING", "its agent runs").await?;
-        reported(&cluster, queried, 2, "CONTROL_FAILED", &error).await?;
+        wait_for_problem(&cluster, queried, 2, "NOT_FOLLOWING", "its agent runs").await?;
+        wait_for_problem(&cluster, queried, 2, "CONTROL_FAILED", &error).await?;
     }
     wait::until("the node commands to show it", async || {
         let list = cluster.cli_to(&[0]).ok(&["node", "list"]).await?;
@@ -43,25 +43,25 @@ async fn members_that_do_not_follow_are_reported() -> Result<()> {
 
     // Node 0 created the cluster and usually leads, so this leaves one follower without a quorum.
     let frozen = faults::freeze(&cluster.nodes[0], Role::Control)?;
-    reported(&cluster, 1, 1, "NO_QUORUM", "quorum reads fail").await?;
+    wait_for_problem(&cluster, 1, 1, "NO_QUORUM", "quorum reads fail").await?;
     for node in [0, 2] {
-        reported(&cluster, 1, node, "NOT_FOLLOWING", "its agent runs").await?;
+        wait_for_problem(&cluster, 1, node, "NOT_FOLLOWING", "its agent runs").await?;
     }
-    reported(&cluster, 1, 2, "CONTROL_FAILED", &error).await?;
+    wait_for_problem(&cluster, 1, 2, "CONTROL_FAILED", &error).await?;
     cluster.cli_to(&[1]).ok(&["cluster", "status"]).await?;
     let ingress = cluster.nodes[1].metrics();
     let control = SocketAddr::new(ingress.ip(), ingress.port() + 1);
-    responds(control, "/readyz", 503).await?;
-    responds(control, "/healthz", 200).await?;
-    responds(ingress, "/readyz", 200).await?;
+    wait_for_status(control, "/readyz", 503).await?;
+    wait_for_status(control, "/healthz", 200).await?;
+    wait_for_status(ingress, "/readyz", 200).await?;
 
     frozen.thaw();
-    drop(occupied);
-    let repaired = Instant::now();
-    responds(control, "/readyz", 200).await?;
+    drop(port_blocker);
+    let repaired_at = Instant::now();
+    wait_for_status(control, "/readyz", 200).await?;
     cluster.wait_for_equal_states(3).await?;
-    print_recovery("control process cannot start", repaired);
-    healthy(&cluster, &[0, 1, 2]).await?;
+    print_recovery("control process cannot start", repaired_at);
+    wait_until_healthy(&cluster, &[0, 1, 2]).await?;
     cluster.end()
 }
 
@@ -92,17 +92,17 @@ async fn nodes_without_the_control_role_are_monitored() -> Result<()> {
     clocks::set(&cluster.nodes[1], -2 * clocks::MINUTE - 5)?;
     clocks::set(&cluster.nodes[2], 30 * clocks::DAY)?;
     cluster.nodes[2].stop().await?;
-    let occupied = TcpListener::bind(cluster.nodes[2].http())?;
+    let port_blocker = TcpListener::bind(cluster.nodes[2].http())?;
     cluster.nodes[2].start().await?;
-    reported(&cluster, 0, 1, "CLOCK_OFFSET", "2 min behind").await?;
-    reported(&cluster, 0, 2, "CLOCK_OFFSET", "30 days ahead").await?;
-    reported(&cluster, 0, 2, "START_FAILED", "failed listening on").await?;
+    wait_for_problem(&cluster, 0, 1, "CLOCK_OFFSET", "2 min behind").await?;
+    wait_for_problem(&cluster, 0, 2, "CLOCK_OFFSET", "30 days ahead").await?;
+    wait_for_problem(&cluster, 0, 2, "START_FAILED", "failed listening on").await?;
 
-    drop(occupied);
+    drop(port_blocker);
     for node in &cluster.nodes {
         clocks::set(node, 0)?;
     }
-    healthy(&cluster, &[0]).await?;
+    wait_until_healthy(&cluster, &[0]).await?;
 
     // Without a stored table and without a control plane, an ingress has nothing to serve.
     cluster.nodes[2].stop().await?;
@@ -112,13 +112,13 @@ async fn nodes_without_the_control_role_are_monitored() -> Result<()> {
     }
     let frozen = faults::freeze(&cluster.nodes[0], Role::Control)?;
     cluster.nodes[2].start().await?;
-    responds(cluster.nodes[2].metrics(), "/readyz", 503).await?;
+    wait_for_status(cluster.nodes[2].metrics(), "/readyz", 503).await?;
     frozen.thaw();
-    responds(cluster.nodes[2].metrics(), "/readyz", 200).await?;
+    wait_for_status(cluster.nodes[2].metrics(), "/readyz", 200).await?;
     cluster.end()
 }
 
-async fn healthy(cluster: &Cluster, queried: &[usize]) -> Result<()> {
+async fn wait_until_healthy(cluster: &Cluster, queried: &[usize]) -> Result<()> {
     for index in queried {
         let cli = cluster.cli_to(&[*index]);
         cli.retry(&CHECK).await?;
@@ -127,7 +127,7 @@ async fn healthy(cluster: &Cluster, queried: &[usize]) -> Result<()> {
 }
 
 /// Waits until the check fails on node `queried` with a problem of `node`.
-async fn reported(
+async fn wait_for_problem(
     cluster: &Cluster,
     queried: usize,
     node: usize,
@@ -150,7 +150,7 @@ async fn reported(
     .await
 }
 
-async fn responds(address: SocketAddr, path: &str, expected: u16) -> Result<()> {
+async fn wait_for_status(address: SocketAddr, path: &str, expected: u16) -> Result<()> {
     let what = format!("{expected} from {address}{path}");
     wait::until(&what, async || {
         let outcome = workload::get(address, "health", path).await.outcome;

@@ -20,8 +20,8 @@ async fn a_busy_machine_causes_no_election() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let leader = cluster.ready().await?;
     let cores = std::thread::available_parallelism()?.get();
-    let mut hogs: Vec<Hog> = (0..2 * cores)
-        .map(|_| Hog::start())
+    let mut busy_loops: Vec<BusyLoop> = (0..2 * cores)
+        .map(|_| BusyLoop::start())
         .collect::<Result<_>>()?;
     let result = wait::retry_if_paused(async || {
         let before = cluster.api(leader)?.status().await?;
@@ -42,30 +42,30 @@ async fn a_busy_machine_causes_no_election() -> Result<()> {
         .await
     })
     .await;
-    for hog in &mut hogs {
+    for busy_loop in &mut busy_loops {
         ensure!(
-            hog.runs()?,
+            busy_loop.is_running()?,
             "a busy loop exited early, so the test proves nothing"
         );
     }
-    drop(hogs);
+    drop(busy_loops);
     result?;
     cluster.end()
 }
 
 /// A busy loop that is killed when the value is dropped.
-struct Hog(KillOnDrop);
+struct BusyLoop(KillOnDrop);
 
-impl Hog {
-    fn start() -> Result<Hog> {
+impl BusyLoop {
+    fn start() -> Result<BusyLoop> {
         let child = Command::new("sh")
             .args(["-c", "while :; do :; done"])
             .stdin(Stdio::null())
             .spawn()?;
-        Ok(Hog(KillOnDrop(child)))
+        Ok(BusyLoop(KillOnDrop(child)))
     }
 
-    fn runs(&mut self) -> Result<bool> {
+    fn is_running(&mut self) -> Result<bool> {
         Ok(self.0.0.try_wait()?.is_none())
     }
 }

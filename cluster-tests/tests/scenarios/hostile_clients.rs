@@ -63,7 +63,7 @@ async fn attacks_barely_affect_normal_clients() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     version_app::deploy_with_manifest(&cluster, Some(MANIFEST), &["one"]).await?;
     let mut experiment = Experiment::start(&cluster).await?;
-    let start = experiment.resident()?;
+    let start = experiment.resident_mib()?;
     let mut after_first = start;
     for round in 0..if long { LONG_ROUNDS } else { ROUNDS } {
         for attack in Attack::ALL {
@@ -71,7 +71,7 @@ async fn attacks_barely_affect_normal_clients() -> Result<()> {
             experiment.measure(Some(attack)).await?;
         }
         if round == 0 {
-            after_first = experiment.resident()?;
+            after_first = experiment.resident_mib()?;
         }
     }
     for _ in 0..RETRIES {
@@ -80,7 +80,7 @@ async fn attacks_barely_affect_normal_clients() -> Result<()> {
             experiment.measure(Some(attack)).await?;
         }
     }
-    let leaked = experiment.resident()? - after_first;
+    let leaked_mib = experiment.resident_mib()? - after_first;
     let (periods, histories) = experiment.stop().await?;
     println!("{}", table(&periods, &histories, start)?);
     ensure!(histories.proxied.failed() == 0, "{}", histories.proxied);
@@ -89,8 +89,8 @@ async fn attacks_barely_affect_normal_clients() -> Result<()> {
     }
     // After only two rounds, a leak cannot be distinguished from memory that the allocator retains.
     ensure!(
-        !long || leaked < LEAK_MIB,
-        "{leaked:.1} MiB more after the last round than after the first"
+        !long || leaked_mib < LEAK_MIB,
+        "{leaked_mib:.1} MiB more after the last round than after the first"
     );
     cluster.end()
 }
@@ -164,10 +164,10 @@ impl Experiment {
         Ok(experiment)
     }
 
-    /// Measures one period. An attack lasts from its start until after all its connections are
-    /// open.
+    /// Measures one period. With an attack, the period lasts until some time after all the
+    /// attacker's connections are open.
     async fn measure(&mut self, attack: Option<Attack>) -> Result<()> {
-        let (size, used) = (self.resident()?, self.ingress.cpu_time()?);
+        let (size, used) = (self.resident_mib()?, self.ingress.cpu_time()?);
         let from = Instant::now();
         let mut attacker = attack
             .map(|attack| Attacker::spawn(attack, self.address))
@@ -183,15 +183,15 @@ impl Experiment {
             attack,
             from,
             to,
-            growth_mib: self.resident()? - size,
+            growth_mib: self.resident_mib()? - size,
             cpu_share: cpu_time.as_secs_f64() / to.duration_since(from).as_secs_f64(),
         });
         if let Some(attacker) = attacker {
             attacker.end().await?;
-            // Its remaining connections must not affect the next period.
+            // The attacker's remaining connections must not affect the next period.
             wait::until("the attacker's connections to close", async || {
-                let left = attack::connections_at(self.address.port())?;
-                ensure!(left == 0, "{left} connections are still open");
+                let open_count = attack::connections_at(self.address.port())?;
+                ensure!(open_count == 0, "{open_count} connections are still open");
                 Ok(())
             })
             .await?;
@@ -213,8 +213,8 @@ impl Experiment {
         Attack::ALL.into_iter().filter(failing).collect()
     }
 
-    fn resident(&self) -> Result<f64> {
-        resident(&self.ingress)
+    fn resident_mib(&self) -> Result<f64> {
+        resident_mib(&self.ingress)
     }
 
     async fn stop(self) -> Result<(Vec<Period>, Histories)> {
@@ -284,30 +284,32 @@ fn p99(periods: &[Period], attack: Option<Attack>, history: &History) -> Duratio
     }
 }
 
-fn maximum(periods: &[Period], attack: Attack, of: impl Fn(&Period) -> f64) -> f64 {
+fn maximum(periods: &[Period], attack: Attack, value_of: impl Fn(&Period) -> f64) -> f64 {
     let periods = periods
         .iter()
         .filter(|period| period.attack == Some(attack));
-    periods.map(of).fold(0.0, f64::max)
+    periods.map(value_of).fold(0.0, f64::max)
 }
 
 /// Returns the baseline p99. The p99 during the attack must be less than twice as high.
 fn baseline(attack: Attack, periods: &[Period], histories: &Histories) -> Duration {
-    let without = p99(periods, None, &histories.proxied);
+    let p99_without_attack = p99(periods, None, &histories.proxied);
     match long_run() {
-        true => without.max(MIN_BASELINE),
-        false => without
-            .max(SHORT_MIN_BASELINE)
-            .max(p99(periods, Some(attack), &histories.direct)),
+        true => p99_without_attack.max(MIN_BASELINE),
+        false => p99_without_attack.max(SHORT_MIN_BASELINE).max(p99(
+            periods,
+            Some(attack),
+            &histories.direct,
+        )),
     }
 }
 
 fn check(attack: Attack, periods: &[Period], histories: &Histories) -> Result<()> {
-    let during = p99(periods, Some(attack), &histories.proxied);
+    let p99_during_attack = p99(periods, Some(attack), &histories.proxied);
     let baseline = baseline(attack, periods, histories);
     ensure!(
-        during < 2 * baseline,
-        "{attack:?}: p99 is {during:?}, the limit is twice {baseline:?}"
+        p99_during_attack < 2 * baseline,
+        "{attack:?}: p99 is {p99_during_attack:?}, the limit is twice {baseline:?}"
     );
     let growth_mib = maximum(periods, attack, |period| period.growth_mib);
     let bound = match attack {
@@ -323,9 +325,9 @@ fn check(attack: Attack, periods: &[Period], histories: &Histories) -> Result<()
 
 fn table(periods: &[Period], histories: &Histories, start: f64) -> Result<String> {
     let Histories { proxied, direct } = histories;
-    let without = p99(periods, None, proxied);
+    let p99_without_attack = p99(periods, None, proxied);
     let mut text = format!(
-        "{proxied}\np99 without an attack {without:.1?}; the ingress had {start:.1} MiB at first\n\
+        "{proxied}\np99 without an attack {p99_without_attack:.1?}; the ingress had {start:.1} MiB at first\n\
          attack          connections  p99 normal  p99 direct  MiB added       cores used\n"
     );
     for attack in Attack::ALL {
@@ -343,7 +345,7 @@ fn table(periods: &[Period], histories: &Histories, start: f64) -> Result<String
     Ok(text)
 }
 
-fn resident(process: &Process) -> Result<f64> {
+fn resident_mib(process: &Process) -> Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{}/status", process.pid))?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = line

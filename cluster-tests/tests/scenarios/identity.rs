@@ -18,7 +18,8 @@ use tokio::sync::watch;
 /// 200 requests per second to the app, and writes of variables to the control plane.
 struct Traffic {
     load: RunningLoad,
-    /// Names of the variables. The writer stops when this is dropped.
+    /// The names of the variables whose writes were acknowledged. The writer stops when this is
+    /// dropped.
     acknowledged: watch::Receiver<Vec<String>>,
 }
 
@@ -32,25 +33,25 @@ impl Traffic {
         };
         let (sender, acknowledged) = watch::channel(Vec::new());
         tokio::spawn(async move {
-            let mut pace = tokio::time::interval(Duration::from_millis(500));
+            let mut ticks = tokio::time::interval(Duration::from_millis(500));
             while !sender.is_closed() {
                 let name = format!("KEY_{}", rand::random::<u64>());
                 let pair = format!("{name}=1");
                 if cli.ok(&["env", "set", &pair, "-a", APP]).await.is_ok() {
                     sender.send_modify(|names| names.push(name));
                 }
-                pace.tick().await;
+                ticks.tick().await;
             }
         });
         let traffic = Self {
             load: load.start(),
             acknowledged,
         };
-        traffic.progress().await?;
+        traffic.wait_for_progress().await?;
         Ok(traffic)
     }
 
-    async fn progress(&self) -> Result<()> {
+    async fn wait_for_progress(&self) -> Result<()> {
         let count = || self.acknowledged.borrow().len();
         let before = count();
         self.load.wait_for_requests(50).await?;
@@ -59,7 +60,7 @@ impl Traffic {
 
     /// Checks that no request failed, and returns the acknowledged writes.
     async fn stop(self) -> Result<Vec<String>> {
-        self.progress().await?;
+        self.wait_for_progress().await?;
         self.load.stop_without_failures().await?;
         Ok(self.acknowledged.borrow().clone())
     }
@@ -77,7 +78,8 @@ async fn check_writes(cluster: &Cluster, names: &[String]) -> Result<()> {
     cluster.wait_for_equal_states(3).await.map(drop)
 }
 
-/// Activates a release and waits until every ingress serves it, which proves that it is connected.
+/// Activates a release and waits until every ingress serves it, which proves that the ingresses are
+/// connected to the control plane.
 async fn activate(cluster: &Cluster, (label, release): &(String, String)) -> Result<()> {
     cluster
         .cli
@@ -106,7 +108,7 @@ async fn status(cluster: &Cluster, node: &Node, field: &str) -> Result<String> {
 }
 
 /// Waits until the cluster has recorded the current addresses of all nodes.
-async fn addresses_recorded(cluster: &Cluster) -> Result<()> {
+async fn wait_for_recorded_addresses(cluster: &Cluster) -> Result<()> {
     wait::until("the new addresses", async || {
         let recorded = cluster.api(0)?.nodes().await?;
         for node in &cluster.nodes {

@@ -7,8 +7,8 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::netns::{Lan, run_test_isolated};
 use fleet_cluster_tests::wait;
 
-/// Thirty heartbeats and at least one status report.
-const QUIET: Duration = Duration::from_secs(3);
+/// The time without new connections. It covers thirty heartbeats and at least one status report.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_open_no_connections() -> Result<()> {
@@ -19,7 +19,7 @@ async fn heartbeats_open_no_connections() -> Result<()> {
     wait::until("a quiet period", async || {
         let before = connections_opened()?;
         ensure!(before > 0, "connections are not counted");
-        wait::holds_for("no new connection", QUIET, async || {
+        wait::holds_for("no new connection", QUIET_PERIOD, async || {
             let new = connections_opened()? - before;
             ensure!(new == 0, "{new} connections were opened");
             Ok(())

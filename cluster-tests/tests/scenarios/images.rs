@@ -30,7 +30,7 @@ fn isolated(base: &str, scenario: impl Future<Output = Result<()>>) -> Result<()
     }
     images::base_image(base)?;
     let thread = std::thread::current();
-    // A wrong name would select no test, and that passes.
+    // The test is rerun by name. A wrong name would run zero tests and still succeed.
     let test = thread.name().filter(|name| name.starts_with("images::"));
     if netns::run_test_isolated(test.context("the thread is not named after the test")?)? {
         return Ok(());

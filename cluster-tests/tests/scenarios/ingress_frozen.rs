@@ -12,7 +12,7 @@ use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::{faults, wait};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_activation_waits_and_names_the_node() -> Result<()> {
+async fn an_activation_waits_for_a_frozen_ingress_and_names_its_node() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
@@ -20,8 +20,9 @@ async fn an_activation_waits_and_names_the_node() -> Result<()> {
 
     let victim = &cluster.nodes[2];
     let frozen = faults::freeze(victim, Role::Ingress)?;
-    let mut waiting = shop.spawn(&["env", "prod", "activate", &next, "-a", app::APP, "--wait"])?;
-    let output = LiveOutput::capture(&mut waiting)?;
+    let mut activate_command =
+        shop.spawn(&["env", "prod", "activate", &next, "-a", app::APP, "--wait"])?;
+    let output = LiveOutput::capture(&mut activate_command)?;
 
     let api = cluster.api(0)?;
     let reason = wait::until("a waiting reason that names the node", async || {
@@ -43,13 +44,13 @@ async fn an_activation_waits_and_names_the_node() -> Result<()> {
     })
     .await?;
     ensure!(
-        waiting.try_wait()?.is_none(),
+        activate_command.try_wait()?.is_none(),
         "the command returned although {reason}"
     );
 
     frozen.thaw();
-    let status = waiting.wait().await?;
-    let returned = Instant::now();
+    let status = activate_command.wait().await?;
+    let returned_at = Instant::now();
     ensure!(
         status.success(),
         "it ended with {status}: {}",
@@ -58,7 +59,7 @@ async fn an_activation_waits_and_names_the_node() -> Result<()> {
 
     let load = app::traffic(cluster.ingresses(), 150).start();
     load.wait_for_requests(300).await?;
-    let history = load.stop().await?.since(returned);
+    let history = load.stop().await?.since(returned_at);
     ensure!(history.failed() == 0, "{history}");
     ensure!(
         app::responses_from(&history, "one") == 0,

@@ -23,7 +23,7 @@ const REPLACED_WITHIN: Duration = Duration::from_secs(1);
 const BACKOFF_RESET: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_requests_inside_the_killed_process_fail() -> Result<()> {
+async fn only_requests_in_flight_in_the_killed_process_fail() -> Result<()> {
     let rounds = if long_run() { 4 } else { 1 };
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
@@ -33,7 +33,7 @@ async fn only_requests_inside_the_killed_process_fail() -> Result<()> {
             kills.push(kill_under_load(&cluster, node).await?);
         }
         if round + 1 < rounds {
-            let until = kills[kills.len() - cluster.nodes.len()].exited + BACKOFF_RESET;
+            let until = kills[kills.len() - cluster.nodes.len()].exited_at + BACKOFF_RESET;
             wait::until_true("the restart backoff to reset", async || {
                 Instant::now() > until
             })
@@ -62,7 +62,7 @@ async fn only_requests_inside_the_killed_process_fail() -> Result<()> {
 
 /// The result of one kill.
 struct Kill {
-    exited: Instant,
+    exited_at: Instant,
     /// The time from the signal to the first response to a later request.
     downtime: Duration,
 }
@@ -73,7 +73,7 @@ async fn kill_under_load(cluster: &Cluster, node: &Node) -> Result<Kill> {
         .into_iter()
         .filter(|to| *to != node.http());
 
-    let elsewhere = app::traffic(others.collect(), 60).start();
+    let other_ingresses_load = app::traffic(others.collect(), 60).start();
     let keep_alive = app::traffic(vec![node.http()], 60).start();
     let new = app::traffic(vec![node.http()], 60).start_with(ConnectionMode::New);
     // These requests are in flight when the process is killed.
@@ -82,16 +82,16 @@ async fn kill_under_load(cluster: &Cluster, node: &Node) -> Result<Kill> {
         ..app::traffic(vec![node.http()], 20)
     };
     let slow = slow.start_with(ConnectionMode::New);
-    for load in [&elsewhere, &keep_alive, &new, &slow] {
+    for load in [&other_ingresses_load, &keep_alive, &new, &slow] {
         load.wait_for_requests(30).await?;
     }
 
-    let signalled = Instant::now();
+    let signalled_at = Instant::now();
     let victim = faults::kill(node, Role::Ingress).await?;
-    let exited = Instant::now();
+    let exited_at = Instant::now();
     // No process accepts connections yet, but none is refused.
     let first = app::get_version(node.http()).await;
-    let downtime = signalled.elapsed();
+    let downtime = signalled_at.elapsed();
     ensure!(first.succeeded(), "the first request: {:?}", first.outcome);
     ensure!(
         app::version_in(first.body().unwrap_or_default()) == "one",
@@ -102,25 +102,31 @@ async fn kill_under_load(cluster: &Cluster, node: &Node) -> Result<Kill> {
         load.wait_for_requests(60).await?;
     }
 
-    let untouched = elsewhere.stop().await?;
+    let other_ingresses_history = other_ingresses_load.stop().await?;
     ensure!(
-        untouched.failed() == 0,
-        "through the other ingresses: {untouched}"
+        other_ingresses_history.failed() == 0,
+        "through the other ingresses: {other_ingresses_history}"
     );
     for (name, load) in [("reuse", keep_alive), ("new", new), ("slow", slow)] {
-        check(name, load, exited).await?;
+        check(name, load, exited_at).await?;
     }
-    Ok(Kill { exited, downtime })
+    Ok(Kill {
+        exited_at,
+        downtime,
+    })
 }
 
 /// Checks that every connection succeeded, and that only requests from before the kill failed.
 #[allow(clippy::print_stdout, reason = "part of a test's output")]
-async fn check(name: &str, load: RunningLoad, exited: Instant) -> Result<()> {
+async fn check(name: &str, load: RunningLoad, exited_at: Instant) -> Result<()> {
     let history = load.stop().await?;
-    let outside = history.since(exited);
-    ensure!(outside.failed() == 0, "{name}, after the kill: {outside}");
+    let after_kill = history.since(exited_at);
     ensure!(
-        outside.sent() > 0,
+        after_kill.failed() == 0,
+        "{name}, after the kill: {after_kill}"
+    );
+    ensure!(
+        after_kill.sent() > 0,
         "{name}: no request was sent after the kill"
     );
     let not_connected = not_connected(&history);

@@ -101,18 +101,22 @@ async fn check_access_log(cluster: &Cluster, served: &ByRelease) -> Result<()> {
 async fn check_malformed_request(node: &Node) -> Result<()> {
     let before = scrape(node.metrics()).await?;
     let mut client = TcpStream::connect(node.http()).await?;
-    let both = "Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n";
-    let request = format!("POST / HTTP/1.1\r\nHost: {}\r\n{both}", app::host("www"));
+    let conflicting_headers = "Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let request = format!(
+        "POST / HTTP/1.1\r\nHost: {}\r\n{conflicting_headers}",
+        app::host("www")
+    );
     client.write_all(request.as_bytes()).await?;
     let mut response = String::new();
     client.read_to_string(&mut response).await?;
     ensure!(response.starts_with("HTTP/1.1 400 "), "{response}");
     wait::until("the malformed request to be counted", async || {
         let now = scrape(node.metrics()).await?;
-        let one = |metrics: &Metrics, name: &str| metrics[name].sum(&[]);
-        let malformed = one(&now, "fleet_ingress_connections_malformed_total");
+        let total = |metrics: &Metrics, name: &str| metrics[name].sum(&[]);
+        let malformed = total(&now, "fleet_ingress_connections_malformed_total");
         ensure!(malformed == 1.0, "{malformed} malformed");
-        let requests = [&before, &now].map(|metrics| one(metrics, "fleet_ingress_requests_total"));
+        let requests =
+            [&before, &now].map(|metrics| total(metrics, "fleet_ingress_requests_total"));
         ensure!(requests[0] == requests[1], "it counts as a request");
         Ok(())
     })
@@ -147,8 +151,8 @@ async fn check_replaced_ingress(cluster: &Cluster) -> Result<()> {
     faults::wait_for_exit(&before).await?;
     send_and_count(node, 80).await?;
     wait::until("the lines of the new ingress", async || {
-        let more = lines(node)?.len() - lines_before;
-        ensure!(more == 80, "{more} lines");
+        let new_lines = lines(node)?.len() - lines_before;
+        ensure!(new_lines == 80, "{new_lines} lines");
         Ok(())
     })
     .await
@@ -166,7 +170,7 @@ async fn check_full_disk(cluster: &mut Cluster) -> Result<()> {
     wait::until("the lost lines to be counted", async || {
         let metrics = scrape(node.metrics()).await?;
         let lines = &metrics["fleet_ingress_access_log_lines_total"];
-        let [lost, written] = ["lost", "written"].map(|how| lines.sum(&[("result", how)]));
+        let [lost, written] = ["lost", "written"].map(|result| lines.sum(&[("result", result)]));
         ensure!(
             (lost, written) == (80.0, 0.0),
             "{lost} lost, {written} written"

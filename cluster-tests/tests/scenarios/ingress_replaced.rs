@@ -19,8 +19,9 @@ use crate::activations::Clients;
 /// How long an old process keeps WebSockets open (docs/ingress.md).
 const DRAIN: Duration = Duration::from_secs(30);
 
-/// Longer than the time after which a stopped process is killed. A replaced process must not be.
-const LONG: Duration = Duration::from_secs(40);
+/// The duration of a slow upload. It exceeds the time after which a stopping process is killed, to
+/// show that a replaced ingress is not killed while it has a request.
+const UPLOAD_DURATION: Duration = Duration::from_secs(40);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails() -> Result<()> {
@@ -35,17 +36,19 @@ async fn no_request_fails() -> Result<()> {
         expect_reply(&mut socket).await?;
         let (requested, before) = (Instant::now(), node.process(Role::Ingress)?);
         cluster.local(node).ok(&["node", "replace-ingress"]).await?;
-        let serving = process::with_role(&node.processes(), Role::Ingress);
+        let ingress_processes = process::with_role(&node.processes(), Role::Ingress);
         ensure!(
-            serving.iter().any(|process| process.pid != before.pid),
-            "only {serving:?}"
+            ingress_processes
+                .iter()
+                .any(|process| process.pid != before.pid),
+            "only {ingress_processes:?}"
         );
         // The new process serves new connections, and the old one still serves this WebSocket.
         clients.wait_for_requests(100).await?;
         expect_reply(&mut socket).await?;
         replaced.push((node.http(), requested, before, socket));
     }
-    while replaced[0].1.elapsed() < LONG {
+    while replaced[0].1.elapsed() < UPLOAD_DURATION {
         upload.send_byte().await?;
         clients.wait_for_requests(10).await?;
     }

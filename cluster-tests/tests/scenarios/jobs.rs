@@ -26,7 +26,8 @@ services:
     scale: {count: 0}
 ";
 
-/// Numbers its input lines, so a second start would begin with 1 again.
+/// A script that numbers its input lines. If it were started a second time, it would begin with 1
+/// again.
 const COUNTER: &str = r#"n=0; while read -r line; do n=$((n+1)); echo "$n $line"; done; exit 9"#;
 
 async fn deploy(cluster: &Cluster) -> Result<Project> {
@@ -38,20 +39,21 @@ async fn deploy(cluster: &Cluster) -> Result<Project> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_off_commands() -> Result<()> {
+async fn one_off_commands_run_stop_and_report_their_status() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let app = deploy(&cluster).await?;
     let cli = &app.cli;
 
-    // The commands of Convox, with their exact output.
+    // fleet accepts these commands of Convox, another deployment platform, and prints the same
+    // output.
     let output = cli
         .ok(&["run", "web", "cat", "-n", "VERSION", "-a", "shop"])
         .await?;
     assert_eq!((&*output.stdout, &*output.stderr), ("     1\tone\n", ""));
     let output = cli.ok(&["run", "web", "sleep", "600", "--detach"]).await?;
     assert_eq!(output.stdout, "Running detached process... OK, web-3\n");
-    reach(cli, "web-2", "complete").await?;
-    reach(cli, "web-3", "running").await?;
+    wait_for_status(cli, "web-2", "complete").await?;
+    wait_for_status(cli, "web-3", "running").await?;
     assert_eq!(ids(cli, &["ps"]).await?, ["web-1", "web-3"]);
     let output = cli.ok(&["ps", "stop", "web-3", "--wait"]).await?;
     assert_eq!(output.stdout, "Stopping web-3... OK\n");
@@ -62,12 +64,12 @@ async fn one_off_commands() -> Result<()> {
         ["web-1", "web-2", "web-3"]
     );
 
-    // A release that is not loaded, and a service without frontends.
+    // A job can use a release that is not loaded, and a service without frontends.
     cli.ok(&["env", "set", "COLOUR=blue"]).await?;
     let release = ids(cli, &["releases"]).await?.remove(0);
     let script = "x=$SERVICE; echo ${x} $COLOUR; cat; echo oops >&2; exit 42";
-    let piped = cli.with_stdin(&app.dir.join("VERSION"));
-    let output = piped
+    let cli_with_stdin = cli.with_stdin(&app.dir.join("VERSION"));
+    let output = cli_with_stdin
         .refused(
             42,
             &["oops"],
@@ -76,7 +78,7 @@ async fn one_off_commands() -> Result<()> {
         .await?;
     assert_eq!(output.stdout, "task blue\none\n");
 
-    // The code is 143, or 1 if the time is up before the process exists.
+    // The exit code is 143 (SIGTERM), or 1 if the timeout expires before the process has started.
     let output = cli.run(&["run", "web", "sleep 600", "--timeout=1"]).await?;
     ensure!([1, 143].contains(&output.code), "{output}");
     ensure!(output.stderr.contains("timed out after 1 s"), "{output}");
@@ -108,7 +110,7 @@ async fn cancel_while_pending(cli: &Cli, id: &str) -> Result<()> {
         "{line:?}"
     );
     terminal::signal(&client, Signal::TERM)?;
-    ensure!(reach(cli, id, "failed").await?["started"].is_null());
+    ensure!(wait_for_status(cli, id, "failed").await?["started"].is_null());
     Ok(())
 }
 
@@ -147,16 +149,16 @@ async fn a_job_survives_kills_and_never_starts_twice() -> Result<()> {
     let status = timeout(wait::DEFAULT_DEADLINE, client.process.wait()).await??;
     assert_eq!(status.code(), Some(9));
     assert_eq!(
-        reach(cli, "task-2", "failed").await?["job"]["exit_status"],
+        wait_for_status(cli, "task-2", "failed").await?["job"]["exit_status"],
         9
     );
 
     let job = json(cli, &["run", "--detach", "task", "sleep", "600"]).await?;
     let id = job["id"].as_str().context("no id")?;
-    reach(cli, id, "running").await?;
+    wait_for_status(cli, id, "running").await?;
     faults::power_off(&cluster.nodes[0]).await?;
     cluster.nodes[0].start().await?;
-    reach(cli, id, "failed").await?;
+    wait_for_status(cli, id, "failed").await?;
     cluster.end()
 }
 
@@ -179,7 +181,8 @@ impl Client {
         })
     }
 
-    /// Skips earlier output, which a new client receives first.
+    /// Sends `text` and expects it back as line `number`. Skips earlier output, which a new client
+    /// receives first.
     async fn exchange(&mut self, text: &str, number: u32) -> Result<()> {
         self.input.write_all(format!("{text}\n").as_bytes()).await?;
         loop {
@@ -208,7 +211,7 @@ async fn ids(cli: &Cli, arguments: &[&str]) -> Result<Vec<String>> {
     Ok(ids.map(str::to_owned).collect())
 }
 
-async fn reach(cli: &Cli, id: &str, status: &str) -> Result<Value> {
+async fn wait_for_status(cli: &Cli, id: &str, status: &str) -> Result<Value> {
     wait::until(status, async || {
         let process = json(cli, &["ps", "info", id]).await?;
         ensure!(process["status"] == status, "{process}");

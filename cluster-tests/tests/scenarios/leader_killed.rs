@@ -13,8 +13,8 @@ async fn the_activation_completes() -> Result<()> {
     let mut sources = Shop::deploy(&cluster, "one").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
     let next = sources.load_version(&shop, "two").await?;
-    // With two more frontends in the old release, the new one must warm up. The leader is killed
-    // during that time.
+    // The old release gets two more frontends, so the activation must first start two more of the
+    // new release. The leader is killed during that time.
     app::scale(&shop, 4).await?;
     app::wait_for_healthy_www(&cluster.api(0)?, 4).await?;
 
@@ -52,11 +52,11 @@ async fn the_activation_completes() -> Result<()> {
 /// timeout. The timeouts here are longer than the test's deadline.
 #[tokio::test(flavor = "multi_thread")]
 async fn followers_detect_the_exit_without_a_timeout() -> Result<()> {
-    let shortest = 4 * wait::DEFAULT_DEADLINE;
+    let min_election_timeout = 4 * wait::DEFAULT_DEADLINE;
     let settings = format!(
         "[raft]\nelection_min_ms = {}\nelection_max_ms = {}\n",
-        shortest.as_millis(),
-        2 * shortest.as_millis()
+        min_election_timeout.as_millis(),
+        2 * min_election_timeout.as_millis()
     );
     let mut cluster = Cluster::start_configured(3, &settings).await?;
     let leader = cluster.leader().await?;
@@ -65,7 +65,7 @@ async fn followers_detect_the_exit_without_a_timeout() -> Result<()> {
     cluster.cli.ok(&["apps", "create", "after"]).await?;
     eprintln!("written {:?} after the leader was killed", killed.elapsed());
     ensure!(
-        killed.elapsed() < shortest,
+        killed.elapsed() < min_election_timeout,
         "the failover took as long as an election timeout"
     );
     cluster.end()

@@ -28,7 +28,7 @@ async fn create_app(cluster: &Cluster, service: &str) -> Result<Cli> {
 }
 
 /// Waits until `count` frontends are healthy, not counting `except`, and returns their ids.
-async fn healthy(
+async fn wait_for_healthy(
     cluster: &Cluster,
     count: usize,
     except: &BTreeSet<String>,
@@ -47,7 +47,8 @@ async fn healthy(
 #[tokio::test(flavor = "multi_thread")]
 async fn the_largest_release_can_be_read_copied_and_run() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    // Their assignments exceed the default message size of gRPC.
+    // Ten frontends with these variables exceed the default message size of gRPC when they are sent
+    // to the worker.
     let cli = create_app(&cluster, "command: [sleep, '1000'], scale: {count: 10}").await?;
     let value = "x".repeat(1020);
     let lines: Vec<_> = (0..500).map(|n| format!("V{n:03}={value}")).collect();
@@ -55,8 +56,9 @@ async fn the_largest_release_can_be_read_copied_and_run() -> Result<()> {
     std::fs::write(&file, lines.join("\n"))?;
     cli.with_stdin(&file).ok(&["env", "set"]).await?;
     let longer = format!("V000={value}x");
-    let why = ["512001 bytes", "512000", "fleet env unset"];
-    cli.refused(3, &why, &["env", "set", &longer]).await?;
+    let expected_messages = ["512001 bytes", "512000", "fleet env unset"];
+    cli.refused(3, &expected_messages, &["env", "set", &longer])
+        .await?;
     ensure!(cli.ok(&["env"]).await?.stdout.lines().eq(&lines));
 
     cli.ok(&["deploy"]).await?;
@@ -84,23 +86,24 @@ async fn a_deploy_fails_with_the_remedy_when_user_ids_run_out() -> Result<()> {
     node.start().await?;
     cluster.ready().await?;
     let cli = create_app(&cluster, "command: sleep 1000, scale: {count: 5}").await?;
-    let why = ["all 2 user ids", "frontend_uids"];
-    cli.refused(1, &why, &["deploy"]).await?;
+    let expected_messages = ["all 2 user ids", "frontend_uids"];
+    cli.refused(1, &expected_messages, &["deploy"]).await?;
     cluster.end()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failures_that_exceed_a_log_entry_are_recorded() -> Result<()> {
+async fn failure_reports_larger_than_a_raft_log_entry_are_recorded() -> Result<()> {
     const COUNT: usize = 30;
     let mut cluster = Cluster::start(1).await?;
-    // 20 lines of 400 invalid bytes are 24 KB of replacement characters in a report.
+    // The report of a failure contains the frontend's last output. 20 lines of 400 invalid bytes
+    // become 24 KB of replacement characters there.
     let command = r#"head -c 8000 /dev/zero | tr "\0" "\377" | fold -b -w 400; exec sleep 1000"#;
     let service = format!("command: '{command}', scale: {{count: {COUNT}}}");
     create_app(&cluster, &service)
         .await?
         .ok(&["deploy"])
         .await?;
-    let before = healthy(&cluster, COUNT, &BTreeSet::new()).await?;
+    let before = wait_for_healthy(&cluster, COUNT, &BTreeSet::new()).await?;
 
     // The next agent reports all failures in its first message.
     let node = &mut cluster.nodes[0];
@@ -114,7 +117,7 @@ async fn failures_that_exceed_a_log_entry_are_recorded() -> Result<()> {
     }
     let began = Instant::now();
     node.start().await?;
-    healthy(&cluster, COUNT, &before).await?;
+    wait_for_healthy(&cluster, COUNT, &before).await?;
     print_recovery(&format!("{COUNT} frontends fail at once"), began);
     cluster.end()
 }
@@ -124,7 +127,7 @@ async fn the_harness_removes_the_cgroups_of_a_node_that_is_off() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
     let mut cgroups = wait::until("an ingress", async || node.cgroups()).await?;
-    // Those in a delegated subtree are left to systemd.
+    // The harness leaves cgroups in a subtree that systemd has delegated to systemd's own cleanup.
     cgroups.retain(|cgroup| !cgroup.to_string_lossy().contains(".slice"));
     if cgroups.is_empty() {
         eprintln!("SKIPPED: the node has no cgroups of its own");
@@ -159,7 +162,7 @@ async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
     let began = Instant::now();
     let mut scale = cli.spawn(&["scale", "web", "--count", &COUNT.to_string()])?;
     let none = BTreeSet::new();
-    let ids = healthy(&cluster, COUNT, &none).await?;
+    let ids = wait_for_healthy(&cluster, COUNT, &none).await?;
     println!(
         "{COUNT} frontends are healthy after {:.1?}",
         began.elapsed()
@@ -180,7 +183,7 @@ async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
         let response = workload::get(cluster.nodes[0].http(), &host, "/").await;
         ensure!(response.body() == Some("hello"), "{:?}", response.outcome);
     }
-    ensure!(healthy(&cluster, COUNT, &none).await? == ids);
+    ensure!(wait_for_healthy(&cluster, COUNT, &none).await? == ids);
     ensure!(before.iter().all(|process| process.is_alive()));
 
     cluster.nodes[0].stop().await?;

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-/// One frontend on each node.
+/// `agent: true` runs one frontend on each node.
 const MANIFEST: &str = "services:
   www:
     agent: true
@@ -22,8 +22,8 @@ const MANIFEST: &str = "services:
     command: [/usr/bin/python3, -u, app.py]
 ";
 
-/// Prints a numbered line on SIGUSR1, and crashes on SIGUSR2.
-const APP: &str = "import os, signal
+/// The app prints a numbered line on SIGUSR1, and crashes on SIGUSR2.
+const APP_SCRIPT: &str = "import os, signal
 signals = {signal.SIGUSR1, signal.SIGUSR2}
 signal.pthread_sigmask(signal.SIG_BLOCK, signals)
 os.write(1, b'started\\n')
@@ -38,7 +38,7 @@ async fn deploy(cluster: &Cluster) -> Result<()> {
     let directory = cluster.path().join("shop");
     std::fs::create_dir(&directory)?;
     std::fs::write(directory.join("fleet.yml"), MANIFEST)?;
-    std::fs::write(directory.join("app.py"), APP)?;
+    std::fs::write(directory.join("app.py"), APP_SCRIPT)?;
     let cli = cluster.cli.in_dir(&directory);
     for words in ["apps create shop", "env guard prod 0", "deploy"] {
         ok(&cli, words).await?;
@@ -103,10 +103,16 @@ async fn a_traceback_survives_a_reboot_and_is_read_through_another_node() -> Res
         clocks::set(node, clocks::DAY)?;
     }
     cluster.nodes[2].start().await?;
-    let own = until_printed(&cli, &format!("logs {frontend}"), error, 1).await?;
-    ensure!(own.stdout.contains("[stderr] Traceback"), "{own}");
+    let frontend_log = until_printed(&cli, &format!("logs {frontend}"), error, 1).await?;
+    ensure!(
+        frontend_log.stdout.contains("[stderr] Traceback"),
+        "{frontend_log}"
+    );
     let prefix = format!("www {frontend} ");
-    ensure!(own.stdout.lines().all(|l| l.starts_with(&prefix)), "{own}");
+    ensure!(
+        frontend_log.stdout.lines().all(|l| l.starts_with(&prefix)),
+        "{frontend_log}"
+    );
     until_printed(&cli, "logs", error, 1).await?;
     ok(&cli, "env logs prod --keep 12h").await?;
     until_printed(&cli, "logs", error, 0).await?;
@@ -118,10 +124,11 @@ async fn following_continues_when_agent_control_or_supervisor_is_killed() -> Res
     let mut cluster = Cluster::start(3).await?;
     deploy(&cluster).await?;
     let cli = cluster.cli_to(&[1]);
-    // A tail omits the earlier lines of a worker that is not connected to this node yet.
+    // `--tail` omits the earlier lines of a worker that is not connected to this node yet, so this
+    // waits for all three.
     until_printed(&cli, "logs www", "started", 3).await?;
-    let mut follower = cli.spawn(&["logs", "-f", "--tail", "3", "--grep", "^line"])?;
-    let mut stdout = follower.stdout.take().context("no output")?;
+    let mut follow_command = cli.spawn(&["logs", "-f", "--tail", "3", "--grep", "^line"])?;
+    let mut stdout = follow_command.stdout.take().context("no output")?;
     let victims = [
         None,
         Some(Role::Control),
@@ -228,7 +235,7 @@ async fn forward(cluster: &mut Cluster) -> Result<()> {
     ensure!(!visible.contains("hunter2"), "{visible}");
     ok(&cli, "env logs prod --otlp OFF").await?;
 
-    // The server has closed the first connection.
+    // The syslog server has closed the first connection, so the next line needs a new one.
     signal(cluster, 0, Signal::USR1)?;
     receive(&syslog, "line 2").await?;
     faults::kill(&cluster.nodes[0], Role::Agent).await?;

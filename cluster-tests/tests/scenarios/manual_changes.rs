@@ -17,9 +17,9 @@ async fn no_request_fails() -> Result<()> {
     let shop = cluster.cli.in_dir(&sources.repository.dir);
     let load = app::traffic(cluster.ingresses(), 100).start();
 
-    let before = frontends(&cluster, 2).await?;
+    let before = wait_for_frontends(&cluster, 2).await?;
     shop.ok(&["restart", "-a", app::APP, "--wait"]).await?;
-    let restarted = frontends(&cluster, 2).await?;
+    let restarted = wait_for_frontends(&cluster, 2).await?;
     ensure!(
         before.is_disjoint(&restarted),
         "expected {before:?} to be replaced, found {restarted:?}"
@@ -27,18 +27,18 @@ async fn no_request_fails() -> Result<()> {
 
     shop.ok(&["scale", "www", "--count", "4", "-a", app::APP, "--wait"])
         .await?;
-    let scaled = frontends(&cluster, 4).await?;
+    let scaled = wait_for_frontends(&cluster, 4).await?;
     ensure!(
         restarted.is_subset(&scaled),
         "expected {restarted:?} to stay, found {scaled:?}"
     );
     shop.ok(&["scale", "www", "--count", "2", "-a", app::APP, "--wait"])
         .await?;
-    let shrunk = frontends(&cluster, 2).await?;
+    let shrunk = wait_for_frontends(&cluster, 2).await?;
     shop.ok(&["scale", "www", "--memory", "256", "-a", app::APP, "--wait"])
         .await?;
     wait::until("frontends of the new size", async || {
-        let resized = frontends(&cluster, 2).await?;
+        let resized = wait_for_frontends(&cluster, 2).await?;
         ensure!(shrunk.is_disjoint(&resized), "{shrunk:?}, then {resized:?}");
         Ok(())
     })
@@ -55,7 +55,8 @@ async fn no_request_fails() -> Result<()> {
     cluster.end()
 }
 
-/// Cancelling a promotion during its guard period restores the previous release.
+/// Cancels a promotion during its guard period, in which the new release is active and still
+/// watched for failures. That restores the previous release.
 async fn cancel(cluster: &Cluster, shop: &Cli) -> Result<()> {
     let api = cluster.api(0)?;
     let active = async || {
@@ -92,11 +93,11 @@ async fn cancel(cluster: &Cluster, shop: &Cli) -> Result<()> {
         Ok(())
     })
     .await?;
-    frontends(cluster, 2).await.map(drop)
+    wait_for_frontends(cluster, 2).await.map(drop)
 }
 
 /// Waits until `www` has `count` frontends that are all healthy, and returns their ids.
-async fn frontends(cluster: &Cluster, count: usize) -> Result<BTreeSet<String>> {
+async fn wait_for_frontends(cluster: &Cluster, count: usize) -> Result<BTreeSet<String>> {
     let api = cluster.api(0)?;
     let what = format!("{count} healthy frontends of www");
     wait::until(&what, async || {

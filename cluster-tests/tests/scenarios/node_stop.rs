@@ -49,8 +49,8 @@ async fn nothing_is_left_behind() -> Result<()> {
         text.contains("10 of 10"),
         "a response in flight was truncated: {text}"
     );
-    let left = cluster.nodes[0].processes();
-    ensure!(left.is_empty(), "left behind: {left:?}");
+    let remaining = cluster.nodes[0].processes();
+    ensure!(remaining.is_empty(), "left behind: {remaining:?}");
     for group in groups {
         ensure!(!group.exists(), "left behind: {}", group.display());
     }

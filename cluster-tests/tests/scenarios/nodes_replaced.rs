@@ -19,18 +19,18 @@ const RATE: u32 = 200;
 const DRAIN_DEADLINE: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_by_one_under_load() -> Result<()> {
+async fn no_request_fails_while_every_node_is_replaced() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;
     scale_to_one(&cluster).await?;
     let old: Vec<String> = cluster.nodes.iter().map(|node| node.name.clone()).collect();
-    let mut failed = Vec::new();
+    let mut failures = Vec::new();
     for name in &old {
         cluster.join_one().await?;
         cluster.ready().await?;
-        replace(&mut cluster, name, &mut failed).await?;
+        replace(&mut cluster, name, &mut failures).await?;
     }
-    ensure!(failed.is_empty(), "{}", failed.join("\n"));
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
     let now: Vec<&str> = cluster.nodes.iter().map(|n| n.name.as_str()).collect();
     ensure!(
         now == ["node4", "node5", "node6"],
@@ -65,43 +65,52 @@ async fn scale_to_one(cluster: &Cluster) -> Result<()> {
     .await
 }
 
-async fn replace(cluster: &mut Cluster, name: &str, failed: &mut Vec<String>) -> Result<()> {
+async fn replace(cluster: &mut Cluster, name: &str, failures: &mut Vec<String>) -> Result<()> {
     let index = cluster.index_of(name)?;
     // The test must show that the frontend and the leadership move, so both start on this node.
     move_frontend_to(cluster, index).await?;
     make_leader(cluster, index).await?;
 
-    let everywhere = load(cluster.ingresses());
-    everywhere.wait_for_requests(200).await?;
-    let drained = cluster
+    let load_on_all_nodes = load(cluster.ingresses());
+    load_on_all_nodes.wait_for_requests(200).await?;
+    let drain_output = cluster
         .cli
         .ok(&["node", "drain", name, "--wait", "--timeout", "120s"])
         .await?;
-    ensure!(drained.stdout.contains("OK"), "{}", drained.stdout);
-    let left = position_of_www(cluster).await?;
-    ensure!(left != index, "the frontend is still on {name}");
+    ensure!(
+        drain_output.stdout.contains("OK"),
+        "{}",
+        drain_output.stdout
+    );
+    let frontend_node = node_of_frontend(cluster).await?;
+    ensure!(frontend_node != index, "the frontend is still on {name}");
     wait::until_within("another leader", DRAIN_DEADLINE, async || {
         let leader = cluster.leader().await?;
         ensure!(leader != index, "{name} leads");
         Ok(())
     })
     .await?;
-    everywhere.wait_for_requests(200).await?;
+    load_on_all_nodes.wait_for_requests(200).await?;
 
     // In production, the load balancer would have stopped using this ingress by now.
     let mut others = cluster.ingresses();
     others.remove(index);
-    let elsewhere = load(others);
-    elsewhere.wait_for_requests(100).await?;
-    check(everywhere, &format!("while {name} was drained"), failed).await?;
+    let load_on_other_nodes = load(others);
+    load_on_other_nodes.wait_for_requests(100).await?;
+    check(
+        load_on_all_nodes,
+        &format!("while {name} was drained"),
+        failures,
+    )
+    .await?;
     let node = &cluster.nodes[index];
     cluster
         .local(node)
         .ok(&["node", "leave", "--no-confirm"])
         .await
         .with_context(|| cluster.logs())?;
-    elsewhere.wait_for_requests(200).await?;
-    check(elsewhere, &format!("while {name} left"), failed).await?;
+    load_on_other_nodes.wait_for_requests(200).await?;
+    check(load_on_other_nodes, &format!("while {name} left"), failures).await?;
     cluster.retire(index).await?;
     cluster.ready().await.map(drop)
 }
@@ -118,7 +127,7 @@ async fn move_frontend_to(cluster: &Cluster, index: usize) -> Result<()> {
         "the frontend to move to the node",
         DRAIN_DEADLINE,
         async || {
-            let host = position_of_www(cluster).await?;
+            let host = node_of_frontend(cluster).await?;
             ensure!(host == index, "it is on {}", cluster.nodes[host].name);
             Ok(())
         },
@@ -135,10 +144,10 @@ fn load(ingresses: Vec<SocketAddr>) -> RunningLoad {
     app::traffic(ingresses, RATE).start()
 }
 
-async fn check(load: RunningLoad, when: &str, failed: &mut Vec<String>) -> Result<()> {
+async fn check(load: RunningLoad, when: &str, failures: &mut Vec<String>) -> Result<()> {
     let history = load.stop().await?;
     if history.failed() > 0 {
-        failed.push(format!("{when}: {history}"));
+        failures.push(format!("{when}: {history}"));
     }
     Ok(())
 }
@@ -171,7 +180,7 @@ async fn make_leader(cluster: &Cluster, index: usize) -> Result<()> {
     .with_context(|| cluster.logs())
 }
 
-async fn position_of_www(cluster: &Cluster) -> Result<usize> {
+async fn node_of_frontend(cluster: &Cluster) -> Result<usize> {
     let leader = cluster.leader().await?;
     let frontends = cluster.api(leader)?.frontends(app::APP).await?;
     let running = |f: &&v1::Process| f.service == "www" && f.status() == v1::ProcessStatus::Running;

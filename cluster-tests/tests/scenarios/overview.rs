@@ -1,4 +1,5 @@
-//! `status`, `top` and `why`: through a follower, after a failure, and without a leader.
+//! `fleet status`, `fleet top` and `fleet why`: through a follower, after a crash, and without a
+//! leader.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -13,7 +14,7 @@ async fn any_node_shows_the_state_and_its_reasons() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let mut sources = Shop::create(cluster.path())?;
     let follower = (cluster.leader().await? + 1) % 3;
-    let cli = cluster.cli_to(&[follower]).with("FLEET_USER", USER);
+    let cli = cluster.cli_to(&[follower]).with_env("FLEET_USER", USER);
     app::go_live(&cli, &mut sources, "one").await?;
     let load = app::traffic(cluster.ingresses(), 20).start();
     wait::until("requests in the status", async || {

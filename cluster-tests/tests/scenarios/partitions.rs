@@ -80,14 +80,16 @@ impl Writer {
         let others: Vec<usize> = (1..NODES).map(next).collect();
         let (fault, minority, majority) = match shape {
             Shape::LeaderInMinority => {
-                let (few, many) = (vec![leader, next(1)], vec![next(2), next(3), next(4)]);
-                let fault = Fault::partition(lan, nodes, [&few, &many])?;
-                (fault, few, many)
+                let (smaller_side, larger_side) =
+                    (vec![leader, next(1)], vec![next(2), next(3), next(4)]);
+                let fault = Fault::partition(lan, nodes, [&smaller_side, &larger_side])?;
+                (fault, smaller_side, larger_side)
             }
             Shape::LeaderInMajority => {
-                let (few, many) = (vec![next(1), next(2)], vec![leader, next(3), next(4)]);
-                let fault = Fault::partition(lan, nodes, [&few, &many])?;
-                (fault, few, many)
+                let (smaller_side, larger_side) =
+                    (vec![next(1), next(2)], vec![leader, next(3), next(4)]);
+                let fault = Fault::partition(lan, nodes, [&smaller_side, &larger_side])?;
+                (fault, smaller_side, larger_side)
             }
             Shape::LeaderCannotSend => {
                 let pairs = others.iter().map(|other| (leader, *other));
@@ -104,11 +106,11 @@ impl Writer {
         self.write(cluster, &majority, &format!("{shape:?}"))
             .await?;
         for index in minority {
-            self.is_refused(cluster, index).await?;
+            self.expect_refusal(cluster, index).await?;
         }
         let what = fault.what.clone();
-        let lost = fault.heal(lan).await?;
-        let healed = Instant::now();
+        let lost_packets = fault.heal(lan).await?;
+        let healed_at = Instant::now();
         let within = if long_run() {
             AGREED_WITHIN
         } else {
@@ -116,10 +118,10 @@ impl Writer {
         };
         let now = wait_for_common_leader(cluster, within).await?;
         eprintln!(
-            "{shape:?} ({what}): node{} led, {lost} packets lost, node{} leads {:.1?} after healing",
+            "{shape:?} ({what}): node{} led, {lost_packets} packets lost, node{} leads {:.1?} after healing",
             leader + 1,
             now + 1,
-            healed.elapsed()
+            healed_at.elapsed()
         );
         // This includes the writes during the partition.
         self.check_acknowledged(cluster).await
@@ -129,9 +131,9 @@ impl Writer {
     /// acknowledged.
     async fn write(&mut self, cluster: &Cluster, through: &[usize], shape: &str) -> Result<()> {
         let cli = cluster.cli_to(through);
-        for turn in 0..3 {
+        for write_number in 0..3 {
             let name = format!("{}_{}", shape.to_uppercase(), self.acknowledged.len());
-            let value = format!("{turn}-{}", self.refused);
+            let value = format!("{write_number}-{}", self.refused);
             let pair = format!("{name}={value}");
             // An earlier attempt may have been applied. Setting the same value again is
             // harmless.
@@ -142,7 +144,7 @@ impl Writer {
     }
 
     /// Checks that a node without a quorum refuses a command in time.
-    async fn is_refused(&mut self, cluster: &Cluster, index: usize) -> Result<()> {
+    async fn expect_refusal(&mut self, cluster: &Cluster, index: usize) -> Result<()> {
         self.refused += 1;
         let pair = format!("REFUSED_{}=1", self.refused);
         let cli = cluster.cli_to(&[index]);
@@ -185,7 +187,10 @@ async fn wait_for_common_leader(cluster: &Cluster, within: Duration) -> Result<u
             leader != 0 && reported.iter().all(same),
             "the nodes report {reported:?}"
         );
-        match reported.iter().position(|(_, _, own)| *own == leader) {
+        match reported
+            .iter()
+            .position(|(_, _, node_id)| *node_id == leader)
+        {
             Some(index) => Ok(index),
             None => bail!("the leader {leader} is not a node of this cluster"),
         }

@@ -17,7 +17,7 @@ async fn apps_start_without_the_control_plane() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
     app::set_limits(&cluster.cli, 3, 10).await?;
-    let wanted = 4;
+    let expected_count = 4;
     wait::until("all frontends", async || {
         let leader = cluster.leader().await?;
         let frontends = cluster.api(leader)?.frontends(app::APP).await?;
@@ -25,7 +25,10 @@ async fn apps_start_without_the_control_plane() -> Result<()> {
             .iter()
             .filter(|frontend| frontend.status() == fleet_proto::v1::ProcessStatus::Running);
         let healthy = healthy.count();
-        ensure!(healthy == wanted, "{healthy} of {wanted} are healthy");
+        ensure!(
+            healthy == expected_count,
+            "{healthy} of {expected_count} are healthy"
+        );
         Ok(())
     })
     .await?;
@@ -35,14 +38,14 @@ async fn apps_start_without_the_control_plane() -> Result<()> {
     for node in &cluster.nodes {
         faults::power_off(node).await?;
     }
-    // Occupies the port of each control process. A thread that is still writing to disk can keep it
-    // open for a moment.
-    let mut taken = Vec::new();
+    // Occupies the port of each control process, so that it cannot start. A killed process can keep
+    // its port for a moment while a thread is still writing to disk, so this retries.
+    let mut port_blockers = Vec::new();
     for node in &cluster.nodes {
         let port = wait::until("the port of control", async || {
             Ok(TcpListener::bind(node.api())?)
         });
-        taken.push(port.await?);
+        port_blockers.push(port.await?);
     }
     for index in 0..cluster.nodes.len() {
         cluster.nodes[index].start().await?;
@@ -62,13 +65,19 @@ async fn apps_start_without_the_control_plane() -> Result<()> {
             .with_context(|| cluster.logs())?;
         }
     }
-    let up = wait::until("every frontend", async || {
-        let up = cluster.frontends();
-        ensure!(up.len() == wanted, "{up:?}");
-        Ok(up)
+    let restarted_frontends = wait::until("every frontend", async || {
+        let restarted_frontends = cluster.frontends();
+        ensure!(
+            restarted_frontends.len() == expected_count,
+            "{restarted_frontends:?}"
+        );
+        Ok(restarted_frontends)
     })
     .await?;
-    ensure!(up.is_disjoint(&before), "a process survived the power loss");
+    ensure!(
+        restarted_frontends.is_disjoint(&before),
+        "a process survived the power loss"
+    );
     let load = app::traffic(cluster.ingresses(), 100).start();
     load.wait_for_requests(300).await?;
     let api = cluster.api(0)?;
@@ -77,12 +86,12 @@ async fn apps_start_without_the_control_plane() -> Result<()> {
         "a control process started although its port was occupied"
     );
 
-    drop(taken);
+    drop(port_blockers);
     cluster.ready().await?;
     cluster.wait_for_equal_states(3).await?;
     load.wait_for_requests_within(300, Duration::from_secs(60))
         .await?;
-    process_tracker::ensure_unchanged(&up, &cluster.frontends())?;
+    process_tracker::ensure_unchanged(&restarted_frontends, &cluster.frontends())?;
     let now = frontend_events(&cluster).await?;
     let new_events: Vec<_> = now.difference(&events_before).collect();
     ensure!(

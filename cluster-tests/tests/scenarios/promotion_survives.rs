@@ -1,6 +1,6 @@
 //! The leader's control process, an agent or the command line is killed at five points of a
-//! promotion. The promotion completes, every sample is within the deployment bounds, and no request
-//! fails. Repeating the command shows the rest of the promotion.
+//! promotion (a rolling update). The promotion completes, the number of frontends stays within the
+//! deployment bounds, and no request fails. Repeating the command shows the rest of the promotion.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -48,10 +48,14 @@ async fn a_promotion_survives_the_kill_of_any_process() -> Result<()> {
 
     // All combinations take long. The short run covers each point once and each victim at least
     // once.
-    let all = long_run();
+    let all_combinations = long_run();
     for (number, point) in POINTS.into_iter().enumerate() {
-        let some = [VICTIMS[number % VICTIMS.len()]];
-        let victims = if all { &VICTIMS[..] } else { &some[..] };
+        let one_victim = [VICTIMS[number % VICTIMS.len()]];
+        let victims = if all_combinations {
+            &VICTIMS[..]
+        } else {
+            &one_victim[..]
+        };
         for victim in victims {
             promote_and_kill(&mut cluster, &cli, *victim, point)
                 .await
@@ -104,7 +108,7 @@ async fn promote_and_kill(
             faults::wait_for_replacement(node, &killed).await?;
         }
         Victim::Agent => {
-            // This node has the frontends of the first slots, so its agent has the most to report.
+            // The agent of a follower is killed.
             let index = (cluster.leader().await? + 1) % 3;
             faults::kill(&cluster.nodes[index], Role::Agent).await?;
             cluster.nodes[index].start().await?;
@@ -127,10 +131,10 @@ async fn promote_and_kill(
         "only {healthy} frontends were healthy"
     );
     ensure!(total <= COUNT * 2, "there were {total} frontends at once");
-    only_one_release_is_left(cluster).await
+    wait_for_one_release(cluster).await
 }
 
-async fn only_one_release_is_left(cluster: &Cluster) -> Result<()> {
+async fn wait_for_one_release(cluster: &Cluster) -> Result<()> {
     let api = cluster.api(0)?;
     wait::until("the old release to be unloaded", async || {
         let releases = api.environment(app::APP, "prod").await?.releases;

@@ -81,9 +81,12 @@ async fn domains(cluster: &Cluster) -> Result<()> {
         "staging",
     ])
     .await?;
-    let why = ["domain apples.test of service web belongs to environment prod of orchard"];
-    let refused = ["deploy", "-a", APP, "-e", "staging"];
-    cli.refused(3, &why, &refused).await.map(drop)
+    let expected_messages =
+        ["domain apples.test of service web belongs to environment prod of orchard"];
+    let deploy_command = ["deploy", "-a", APP, "-e", "staging"];
+    cli.refused(3, &expected_messages, &deploy_command)
+        .await
+        .map(drop)
 }
 
 async fn curl(ingress: SocketAddr, host: &str) -> Result<()> {
@@ -116,8 +119,11 @@ async fn curl(ingress: SocketAddr, host: &str) -> Result<()> {
         };
         let events = fetch(&["--no-buffer", &format!("{page}/events")]).await?;
         ensure!(events == "data: 0\n\ndata: 1\n\ndata: 2\n\n", "{events:?}");
-        let sent = fetch(&["--data-binary", &upload, &format!("{page}/upload")]).await?;
-        ensure!(sent == UPLOAD.to_string(), "{version}: {sent}");
+        let received_bytes = fetch(&["--data-binary", &upload, &format!("{page}/upload")]).await?;
+        ensure!(
+            received_bytes == UPLOAD_BYTES.to_string(),
+            "{version}: {received_bytes}"
+        );
         // A cookie pins the client to one frontend.
         let jar = tempfile::NamedTempFile::new()?;
         let jar = jar.path().to_string_lossy().into_owned();
@@ -137,11 +143,11 @@ async fn curl(ingress: SocketAddr, host: &str) -> Result<()> {
 }
 
 /// The size of the upload, about a hundred times that of any buffer on the path.
-const UPLOAD: usize = 8 << 20;
+const UPLOAD_BYTES: usize = 8 << 20;
 
 fn big_file() -> Result<tempfile::NamedTempFile> {
     let file = tempfile::NamedTempFile::new()?;
-    std::fs::write(file.path(), vec![b'a'; UPLOAD])?;
+    std::fs::write(file.path(), vec![b'a'; UPLOAD_BYTES])?;
     Ok(file)
 }
 

@@ -26,8 +26,8 @@ const RECOVER: [&str; 7] = [
 async fn one_command_recovers_the_cluster() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;
-    for turn in 0..20 {
-        set(&cluster, turn).await?;
+    for number in 0..20 {
+        set(&cluster, number).await?;
     }
     let survivor = (cluster.leader().await? + 1) % 3;
     let refused = cluster
@@ -42,8 +42,9 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
     for lost in (0..3).filter(|index| *index != survivor) {
         faults::power_off(&cluster.nodes[lost]).await?;
     }
-    // A request in flight on a frontend that dies is not retried on the last healthy one.
-    let powered_off = std::time::Instant::now();
+    // Only later requests are checked. One that is in flight on a lost frontend may fail, because
+    // the ingress does not retry it on the last healthy frontend.
+    let powered_off_at = std::time::Instant::now();
     let before = cluster.api(survivor)?.status().await?;
 
     let report = cluster.local(&cluster.nodes[survivor]).ok(&RECOVER).await?;
@@ -67,8 +68,8 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
     );
 
     // One of the lost nodes returns with its data.
-    let returned = (survivor + 1) % 3;
-    cluster.nodes[returned].start().await?;
+    let returned_node = (survivor + 1) % 3;
+    cluster.nodes[returned_node].start().await?;
     let survivor_api = cluster.api(survivor)?;
     wait::until("the survivor to lead", async || {
         let status = survivor_api.status().await?;
@@ -78,16 +79,16 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
     .await
     .with_context(|| cluster.logs())?;
     let values = app::variables(&cluster.cli_to(&[survivor])).await?;
-    for turn in 0..20 {
-        let key = format!("KEY_{turn}");
+    for number in 0..20 {
+        let key = format!("KEY_{number}");
         ensure!(
-            values.get(&key) == Some(&turn.to_string()),
+            values.get(&key) == Some(&number.to_string()),
             "{key} is lost: {values:?}"
         );
     }
     let status = survivor_api.status().await?;
     ensure!(status.members.len() == 1, "{status:?}");
-    check_separation(&cluster, returned, survivor).await?;
+    check_separation(&cluster, returned_node, survivor).await?;
 
     // The lost nodes are removed, and two new nodes join and vote.
     let mut lost: Vec<usize> = (0..3).filter(|index| *index != survivor).collect();
@@ -106,7 +107,7 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
     }
     set(&cluster, 20).await?;
     cluster.wait_for_equal_states(3).await?;
-    let history = load.stop().await?.since(powered_off);
+    let history = load.stop().await?.since(powered_off_at);
     ensure!(history.failed() == 0, "{history}");
     // The three nodes tolerate the loss of the leader again.
     faults::kill(&cluster.nodes[0], Role::Control).await?;
@@ -119,8 +120,8 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
 
 /// The returned node and the recovered cluster do not affect each other, and the returned node
 /// refuses commands.
-async fn check_separation(cluster: &Cluster, returned: usize, survivor: usize) -> Result<()> {
-    let old = cluster.api(returned)?;
+async fn check_separation(cluster: &Cluster, returned_node: usize, survivor: usize) -> Result<()> {
+    let old = cluster.api(returned_node)?;
     let applied = wait::until("the returned node to respond", async || {
         Ok(old.status().await?.applied_index)
     })
@@ -143,13 +144,13 @@ async fn check_separation(cluster: &Cluster, returned: usize, survivor: usize) -
         },
     )
     .await?;
-    let cli = cluster.cli_to(&[returned]);
+    let cli = cluster.cli_to(&[returned_node]);
     let set = ["env", "set", "LATE=1", "-a", app::APP];
     cli.wait_until_unreachable(&set).await.map(drop)
 }
 
-async fn set(cluster: &Cluster, turn: u32) -> Result<()> {
-    let pair = format!("KEY_{turn}={turn}");
-    let done = cluster.cli.ok(&["env", "set", &pair, "-a", app::APP]).await;
-    done.map(drop)
+async fn set(cluster: &Cluster, number: u32) -> Result<()> {
+    let pair = format!("KEY_{number}={number}");
+    let result = cluster.cli.ok(&["env", "set", &pair, "-a", app::APP]).await;
+    result.map(drop)
 }

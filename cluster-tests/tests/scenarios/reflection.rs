@@ -44,8 +44,8 @@ async fn a_client_needs_no_proto_files() -> Result<()> {
 }
 
 async fn events_name_their_app(cluster: &Cluster) -> Result<()> {
-    let listed = ["events", "-a", app::APP, "--limit", "1000", "-o", "json"];
-    let events: Vec<Value> = serde_json::from_str(&cluster.cli.ok(&listed).await?.stdout)?;
+    let events_command = ["events", "-a", app::APP, "--limit", "1000", "-o", "json"];
+    let events: Vec<Value> = serde_json::from_str(&cluster.cli.ok(&events_command).await?.stdout)?;
     for kind in ["app", "build", "rollout"] {
         ensure!(
             events.iter().any(|event| event["kind"] == kind),

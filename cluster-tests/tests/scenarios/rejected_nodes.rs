@@ -11,11 +11,11 @@ async fn copied_and_removed_nodes_are_refused_with_advice() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let last = cluster.nodes.len() - 1;
 
-    // The leader accepts the machine that connects first. If a stall causes an election, the copy
-    // may be first at the new leader.
+    // Of two machines with the same identity, the leader accepts the one that connects first. If a
+    // pause causes an election, the copy may reach the new leader first, so the test is retried.
     wait::retry_if_paused(async || {
         let mut copy = cluster.copy(last)?;
-        let outcome = copy_of_a_live_node(&cluster, &mut copy, last).await;
+        let outcome = check_copy_is_refused(&cluster, &mut copy, last).await;
         copy.end()?;
         outcome
     })
@@ -23,20 +23,20 @@ async fn copied_and_removed_nodes_are_refused_with_advice() -> Result<()> {
     cluster.ready().await?;
 
     let mut removed = cluster.nodes.remove(last);
-    let outcome = removed_while_it_was_off(&cluster, &mut removed).await;
+    let outcome = check_removed_node_is_refused(&cluster, &mut removed).await;
     removed.end()?;
     outcome?;
     cluster.end()
 }
 
-async fn copy_of_a_live_node(cluster: &Cluster, copy: &mut Node, original: usize) -> Result<()> {
-    let why = copy.start_expecting_exit().await?;
+async fn check_copy_is_refused(cluster: &Cluster, copy: &mut Node, original: usize) -> Result<()> {
+    let reason = copy.start_expecting_exit().await?;
     for word in [
         "was copied or moved here",
         "fleetd moved",
         "fleet node join",
     ] {
-        ensure!(why.contains(word), "no {word:?} in {why}");
+        ensure!(reason.contains(word), "no {word:?} in {reason}");
     }
 
     // The operator confirms a move by mistake: the original is still running.
@@ -44,11 +44,11 @@ async fn copy_of_a_live_node(cluster: &Cluster, copy: &mut Node, original: usize
     copy.start().await?;
     let original = &cluster.nodes[original];
     wait_for_refusal(cluster, copy, "another machine is connected as node").await?;
-    let named = format!("node {}", original.name);
+    let node_label = format!("node {}", original.name);
     wait::until("an event about the copy", async || {
         let events = cluster.api(0)?.events().await?;
         let reported = |event: &&fleet_proto::v1::Event| {
-            event.text.contains(&named) && event.text.contains("copy")
+            event.text.contains(&node_label) && event.text.contains("copy")
         };
         ensure!(events.iter().any(|event| reported(&event)), "{events:?}");
         Ok(())
@@ -65,7 +65,7 @@ async fn copy_of_a_live_node(cluster: &Cluster, copy: &mut Node, original: usize
     Ok(())
 }
 
-async fn removed_while_it_was_off(cluster: &Cluster, node: &mut Node) -> Result<()> {
+async fn check_removed_node_is_refused(cluster: &Cluster, node: &mut Node) -> Result<()> {
     node.end()?;
     let name = node.name.clone();
     cluster
@@ -96,13 +96,13 @@ async fn removed_while_it_was_off(cluster: &Cluster, node: &mut Node) -> Result<
 }
 
 /// Waits until `node status` shows why the cluster refuses the node.
-async fn wait_for_refusal(cluster: &Cluster, node: &Node, why: &str) -> Result<()> {
+async fn wait_for_refusal(cluster: &Cluster, node: &Node, reason: &str) -> Result<()> {
     let local_cli = cluster.local(node);
     wait::until("the node to show the reason", async || {
         let status = local_cli.ok(&["node", "status"]).await?;
         let reported = status.stdout.lines().find(|line| line.contains("refused"));
         let reported = reported.context("nothing was refused")?;
-        ensure!(reported.contains(why), "{reported}");
+        ensure!(reported.contains(reason), "{reported}");
         ensure!(
             reported.contains("fleet node leave --force"),
             "no advice: {reported}"

@@ -16,12 +16,15 @@ async fn commits_directories_and_archives_become_releases() -> Result<()> {
     shop.ok(&["apps", "create", app::APP]).await?;
 
     app::create_release(&shop, "HEAD").await?;
-    let listed = shop.ok(&["release", "list", "-a", app::APP]).await?.stdout;
-    let row = listed.lines().find(|line| line.starts_with(&commit));
-    ensure!(row.is_some_and(|row| row.contains("AVAILABLE")), "{listed}");
+    let list_output = shop.ok(&["release", "list", "-a", app::APP]).await?.stdout;
+    let row = list_output.lines().find(|line| line.starts_with(&commit));
+    ensure!(
+        row.is_some_and(|row| row.contains("AVAILABLE")),
+        "{list_output}"
+    );
     ensure!(
         row.is_some_and(|row| row.contains("Version one")),
-        "{listed}"
+        "{list_output}"
     );
 
     let other = cluster.path().join("elsewhere");
@@ -52,7 +55,7 @@ async fn commits_directories_and_archives_become_releases() -> Result<()> {
 
     shop.ok(&["release", "destroy", &commit, "-a", app::APP])
         .await?;
-    let listed = shop.ok(&["release", "list", "-a", app::APP]).await?.stdout;
-    ensure!(!listed.contains(&commit), "{listed}");
+    let list_output = shop.ok(&["release", "list", "-a", app::APP]).await?.stdout;
+    ensure!(!list_output.contains(&commit), "{list_output}");
     cluster.end()
 }

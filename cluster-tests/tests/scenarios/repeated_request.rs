@@ -11,7 +11,7 @@ use prost::Message as _;
 use tonic::{Code, Status};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_takes_effect_once() -> Result<()> {
+async fn a_repeated_request_takes_effect_once() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;
     let request = v1::SetAutoscalingLimitsRequest {
@@ -46,7 +46,7 @@ async fn it_takes_effect_once() -> Result<()> {
     let mut environments = cluster.api(1)?.environments();
     expect_reused_id(environments.set_autoscaling_limits(different).await)?;
     the_method_is_part_of_the_request(&cluster).await?;
-    a_retry_may_build_another_command(&cluster).await?;
+    a_retry_with_another_raft_command_is_recognised(&cluster).await?;
     cluster.end()
 }
 
@@ -71,8 +71,9 @@ async fn the_method_is_part_of_the_request(cluster: &Cluster) -> Result<()> {
     expect_reused_id(nodes.demote(request).await)
 }
 
-/// Each attempt generates another token.
-async fn a_retry_may_build_another_command(cluster: &Cluster) -> Result<()> {
+/// Each attempt generates another random token, so its Raft command differs. It still counts as the
+/// same request.
+async fn a_retry_with_another_raft_command_is_recognised(cluster: &Cluster) -> Result<()> {
     for (node, repeated) in [(0, false), (1, true), (2, true)] {
         let request = v1::CreateTokenRequest {
             request_id: "token".to_owned(),

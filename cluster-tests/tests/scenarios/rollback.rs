@@ -9,7 +9,7 @@ use fleet_cluster_tests::wait;
 use fleet_proto::v1;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_starts_nothing_and_commits_one_switch() -> Result<()> {
+async fn a_rollback_starts_no_process_and_changes_the_routes_once() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::create(cluster.path())?;
     let first = app::go_live(&cluster.cli, &mut sources, "one").await?;
@@ -20,11 +20,11 @@ async fn it_starts_nothing_and_commits_one_switch() -> Result<()> {
     let mut tracker = ProcessTracker::default();
     let frontends = || cluster.frontends();
     tracker.record(&frontends());
-    let (mut wanted, mut other) = (first.clone(), second);
+    let (mut target, mut other) = (first.clone(), second);
     wait::retry_if_paused(async || {
-        let outcome = activate_and_check(&cluster, &wanted).await;
+        let outcome = activate_and_check(&cluster, &target).await;
         // A retry switches back to the other release.
-        std::mem::swap(&mut wanted, &mut other);
+        std::mem::swap(&mut target, &mut other);
         outcome
     })
     .await?;
@@ -66,8 +66,8 @@ async fn activate_and_check(cluster: &Cluster, release: &str) -> Result<()> {
         })
         .await?
         .into_inner();
-    let goal = response.receipt.and_then(|receipt| receipt.wait);
-    api.wait(goal).await?;
+    let wait_target = response.receipt.and_then(|receipt| receipt.wait);
+    api.wait(wait_target).await?;
     let after = leader.status().await?;
     let versions = after.route_generation - before.route_generation;
     ensure!(versions == 1, "{versions} route tables for one switch");

@@ -20,7 +20,8 @@ use tokio::time::timeout;
 async fn exec_cp_and_proxy() -> Result<()> {
     let (cluster, admin) = start(1).await?;
     let cli = &cluster.cli;
-    // Commands count as load of their frontend.
+    // Fixes the number of frontends. The CPU use of commands counts as load of their frontend, and
+    // could cause a scale-up.
     app::set_limits(cli, 2, 2).await?;
     commands::forms_and_events(&cluster, &admin.id).await?;
     commands::errors(cli).await?;
@@ -29,18 +30,20 @@ async fn exec_cp_and_proxy() -> Result<()> {
     terminal::vi_and_top(cli).await?;
     copy::both_directions(&cluster, &admin.id).await?;
     proxy::forwards(&cluster).await?;
-    round_trips::exec_takes_three(&cluster).await?;
+    round_trips::exec_takes_three_round_trips(&cluster).await?;
     commands::exit_codes(cli).await?;
     streams::large_pipe(cli).await?;
     cluster.end()
 }
 
-/// Starts a cluster with the shop. Also returns the frontend of `admin`.
+/// Starts a cluster with `examples/shop`. Also returns the frontend of its service `admin`.
 async fn start(nodes: usize) -> Result<(Cluster, Process)> {
     let cluster = Cluster::start(nodes).await?;
     Shop::deploy(&cluster, "one").await?;
     let frontends = cluster.api(0)?.frontends(app::APP).await?;
-    let admin = frontends.into_iter().find(|found| found.service == "admin");
+    let admin = frontends
+        .into_iter()
+        .find(|frontend| frontend.service == "admin");
     Ok((cluster, admin.context("no frontend of admin")?))
 }
 

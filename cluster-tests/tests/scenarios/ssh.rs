@@ -1,4 +1,5 @@
-//! OpenSSH's ssh, scp and sftp against two control nodes and an ingress node that relays.
+//! OpenSSH's ssh, scp and sftp against two control nodes, and against an ingress node that relays
+//! SSH connections to them.
 
 use std::process::Stdio;
 
@@ -91,7 +92,7 @@ async fn openssh_works_through_every_node() -> Result<()> {
 /// Adds an ingress node whose SSH port is initially occupied.
 async fn join_ingress(cluster: &mut Cluster) -> Result<()> {
     let node = cluster.machine("edge").await?;
-    let _taken = TcpListener::bind(node.ssh()).await?;
+    let _port_blocker = TcpListener::bind(node.ssh()).await?;
     cluster.join_with_role(node, "ingress", &[]).await
 }
 
@@ -176,10 +177,10 @@ async fn keys(cluster: &Cluster) -> Result<()> {
         user.ok(login).await?;
         let fingerprint = user.ok("ssh-keygen -lf key.pub | cut -d' ' -f2").await?;
         for command in [&["key", "list"][..], &["key", "show", name]] {
-            let shown = user.cli.ok(command).await?.stdout;
+            let output = user.cli.ok(command).await?.stdout;
             ensure!(
-                shown.contains(&fingerprint) && shown.contains("shop/prod"),
-                "{shown}"
+                output.contains(&fingerprint) && output.contains("shop/prod"),
+                "{output}"
             );
         }
     }

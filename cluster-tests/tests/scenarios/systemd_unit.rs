@@ -29,7 +29,8 @@ fn systemd_accepts_the_unit() -> Result<()> {
         unit()?.replace("/usr/local/bin/fleetd", &fleetd.to_string_lossy()),
     )?;
     let output = Command::new(analyze).arg("verify").arg(&file).output()?;
-    // Unknown keys and invalid values are only warnings.
+    // systemd-analyze only warns about unknown keys and invalid values, so its output is checked
+    // too.
     let warnings = String::from_utf8_lossy(&output.stderr);
     ensure!(
         output.status.success() && !warnings.contains("fleetd.service"),

@@ -1,4 +1,5 @@
-//! The classic release commands, in both argument orders, against a real cluster. Times and commit
+//! fleet accepts the release commands of Anchor Fleet, another deployment platform (the classic
+//! commands). This runs them in both argument orders against a real cluster. Times and commit
 //! hashes vary between runs and are masked; everything else is compared exactly. The client has
 //! golden tests of the same tables with a fixed clock and fixed ids.
 
@@ -34,13 +35,13 @@ async fn release_and_rollback_print_the_classic_output() -> Result<()> {
         ensure!(stdout.trim() == line, "{stdout}");
     }
 
-    // Verb first, as in `fleet env describe prod`, prints the same table.
-    let verb_first = describe(
+    // Verb first, as in `fleet env masked prod`, prints the same table.
+    let verb_first = masked(
         &shop.ok(&["env", "describe", "prod"]).await?.stdout,
         &old,
         &new,
     );
-    let name_first = describe(
+    let name_first = masked(
         &shop.ok(&["env", "prod", "describe"]).await?.stdout,
         &old,
         &new,
@@ -58,7 +59,7 @@ async fn release_and_rollback_print_the_classic_output() -> Result<()> {
         .stdout;
     let line = format!("Release {old} is now being activated for environment prod");
     ensure!(stdout.trim() == line, "{stdout}");
-    let table = describe(
+    let table = masked(
         &shop.ok(&["env", "describe", "prod"]).await?.stdout,
         &old,
         &new,
@@ -98,7 +99,7 @@ www    www.prod.shop.localhost
 ";
 
 /// Replaces the values that vary between runs with placeholders of the same width.
-fn describe(text: &str, old: &str, new: &str) -> String {
+fn masked(text: &str, old: &str, new: &str) -> String {
     let lines: Vec<String> = text
         .replace(old, "OLDNAME")
         .replace(new, "NEWNAME")
@@ -115,7 +116,7 @@ fn without_times(line: &str) -> String {
         window
             .iter()
             .zip(PATTERN)
-            .all(|(byte, wanted)| match wanted {
+            .all(|(byte, expected_byte)| match expected_byte {
                 b'd' => byte.is_ascii_digit(),
                 other => byte == other,
             })

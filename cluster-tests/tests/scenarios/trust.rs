@@ -48,8 +48,8 @@ async fn a_token_admits_one_machine_and_a_certificate_identifies_one_node() -> R
     cluster.end()
 }
 
-async fn join(machine: &Cli, address: &str, token: &str, more: &[&str]) -> Result<Output> {
-    let command = [&["node", "join", address, "--token", token], more].concat();
+async fn join(machine: &Cli, address: &str, token: &str, extra_flags: &[&str]) -> Result<Output> {
+    let command = [&["node", "join", address, "--token", token], extra_flags].concat();
     machine.run(&command).await
 }
 
@@ -61,16 +61,16 @@ async fn damaged_tokens_are_detected(
 ) -> Result<()> {
     let token = cluster.token(&[]).await?;
     // Positions in the roles, the fingerprint, the id, the secret and the checksum.
-    let places = [
+    let positions = [
         6,
         token.len() / 3,
         token.len() / 2,
         token.len() - 20,
         token.len() - 1,
     ];
-    for place in places {
+    for position in positions {
         let mut damaged = token.clone().into_bytes();
-        damaged[place] ^= 1;
+        damaged[position] ^= 1;
         let damaged = String::from_utf8(damaged)?;
         let refusal = join(machine, address, &damaged, &[]).await?;
         ensure!(refusal.code == USAGE, "{refusal}");
@@ -80,10 +80,10 @@ async fn damaged_tokens_are_detected(
         );
     }
     // A valid token with another fingerprint belongs to another cluster.
-    let mut elsewhere: JoinToken = token.parse()?;
+    let mut foreign_token: JoinToken = token.parse()?;
     let other_authority = fleet_trust::Authority::found("c1", std::time::SystemTime::now())?;
-    elsewhere.authority = other_authority.fingerprint();
-    let refusal = join(machine, address, &elsewhere.reveal(), &[]).await?;
+    foreign_token.authority = other_authority.fingerprint();
+    let refusal = join(machine, address, &foreign_token.reveal(), &[]).await?;
     ensure!(refusal.stderr.contains("certificate"), "{refusal}");
     Ok(())
 }
@@ -131,9 +131,9 @@ async fn an_expired_token_is_refused(
     wait::until("the token to expire", async || {
         let later = create_token(cluster, &["--ttl", "500ms"]).await?;
         ensure!(
-            later.made > short.expires,
+            later.created > short.expires,
             "the time of the log is {}",
-            later.made
+            later.created
         );
         Ok(())
     })
@@ -168,7 +168,7 @@ async fn two_machines_at_once(machines: &[Cli; 2], address: &str, token: &str) -
 
 struct CreatedToken {
     token: String,
-    made: String,
+    created: String,
     expires: String,
 }
 
@@ -181,7 +181,7 @@ async fn create_token(cluster: &Cluster, options: &[&str]) -> Result<CreatedToke
     };
     Ok(CreatedToken {
         token: field("token")?,
-        made: field("made")?,
+        created: field("made")?,
         expires: field("expires")?,
     })
 }
@@ -189,11 +189,13 @@ async fn create_token(cluster: &Cluster, options: &[&str]) -> Result<CreatedToke
 /// The CA of a running cluster is rotated. No client loses access, every node gets a new
 /// certificate, and no node trusts the old CA afterwards.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_authority_is_replaced_while_everything_runs() -> Result<()> {
+async fn the_ca_is_rotated_while_the_cluster_runs() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let before = callers::certificates(&cluster)?;
-    let begun = cluster.cli.json(&["cluster", "ca", "rotate"]).await?;
-    let new = begun["ca_fingerprint"].as_str().context("no fingerprint")?;
+    let rotation = cluster.cli.json(&["cluster", "ca", "rotate"]).await?;
+    let new = rotation["ca_fingerprint"]
+        .as_str()
+        .context("no fingerprint")?;
     let old = cluster.keys.ca_fingerprint.clone();
     ensure!(new != old, "the CA did not change");
     cluster
@@ -203,7 +205,7 @@ async fn the_authority_is_replaced_while_everything_runs() -> Result<()> {
     // A client that trusts both CAs works throughout.
     let both = cluster
         .cli
-        .with("FLEET_CA_FINGERPRINT", &format!("{old},{new}"));
+        .with_env("FLEET_CA_FINGERPRINT", &format!("{old},{new}"));
     let within = Duration::from_secs(120);
     wait::until_within("the old authority to be dropped", within, async || {
         let status = both.json(&["cluster", "status"]).await?;
@@ -224,10 +226,10 @@ async fn the_authority_is_replaced_while_everything_runs() -> Result<()> {
             .all(|(before, after)| before != after),
         "a node kept its certificate"
     );
-    let only_new = cluster.cli.with("FLEET_CA_FINGERPRINT", new);
+    let only_new = cluster.cli.with_env("FLEET_CA_FINGERPRINT", new);
     wait::until("every node to present its new certificate", async || {
         for node in &cluster.nodes {
-            let one = only_new.with("FLEET_ADDRESSES", &node.api().to_string());
+            let one = only_new.with_env("FLEET_ADDRESSES", &node.api().to_string());
             one.ok(&["node", "list"]).await?;
         }
         Ok(())

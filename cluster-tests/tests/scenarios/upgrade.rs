@@ -1,5 +1,9 @@
 //! Installing another `fleetd` and restarting the agent replaces every process except the frontends.
 //! `FLEET_RELEASED_BIN_DIR` holds the binaries of the last release; `./dev test` builds them.
+//!
+//! The format level is the version of the replicated data that a cluster uses. The last release
+//! supports only level 1. The first command that needs level 2 raises it, which rules out a
+//! downgrade.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -22,7 +26,8 @@ use tempfile::TempDir;
 
 const DAEMONS: [Role; 3] = [Role::Supervisor, Role::Control, Role::Ingress];
 
-/// A command of format level 2. It only stores the name.
+/// A command that needs format level 2. It only stores the address, so no registry has to run
+/// there.
 const ADD_REGISTRY: [&str; 4] = ["registries", "add", "localhost:5000", "--insecure"];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -30,7 +35,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
     let Some(released) = released() else {
         return Ok(());
     };
-    let installed = Installed::new(&released)?;
+    let installed = InstalledDaemon::new(&released)?;
     let mut cluster = Cluster::start_with_daemon(3, &installed.path()).await?;
     let mut shop = Shop::deploy(&cluster, "one").await?;
     let frontends = cluster.frontends();
@@ -45,7 +50,9 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
             let (cli, began) = (cluster.cli.clone(), Instant::now());
             let restart = async {
                 restart_agent(&mut cluster.nodes[index]).await?;
-                installed.is_run_by(&cluster.nodes[index], replaced).await?;
+                installed
+                    .wait_until_running(&cluster.nodes[index], replaced)
+                    .await?;
                 cluster.ready().await
             };
             tokio::select! {
@@ -59,8 +66,8 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
             let commit = shop.version(&format!("{direction}-{index}"))?;
             app::create_release(&cli, &commit).await?;
             if direction == "upgrade" && index == 0 {
-                is_refused(&cli, &ADD_REGISTRY, "supports only level 1").await?;
-                is_refused(&cli, &["cluster", "upgrade"], "supports only level 1").await?;
+                expect_refusal(&cli, &ADD_REGISTRY, "supports only level 1").await?;
+                expect_refusal(&cli, &["cluster", "upgrade"], "supports only level 1").await?;
             }
             cluster.wait_for_equal_states(3).await?;
         }
@@ -78,23 +85,27 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_released_version_is_kept_out_once_level_2_is_in_use() -> Result<()> {
+async fn the_released_version_is_refused_once_format_level_2_is_in_use() -> Result<()> {
     let Some(released) = released() else {
         return Ok(());
     };
-    let installed = Installed::new(&released)?;
+    let installed = InstalledDaemon::new(&released)?;
     let mut cluster = two_upgraded_nodes(&installed).await?;
     let cli = cluster.cli.clone();
-    let raised = async || anyhow::Ok(cli.ok(&["events"]).await?.stdout.contains("level raised"));
-    is_refused(
+    let is_level_raised =
+        async || anyhow::Ok(cli.ok(&["events"]).await?.stdout.contains("level raised"));
+    expect_refusal(
         &cli,
         &["registries", "remove", "localhost:5000"],
         "localhost:5000",
     )
     .await?;
-    ensure!(!raised().await?, "a rejected command raised the level");
+    ensure!(
+        !is_level_raised().await?,
+        "a rejected command raised the level"
+    );
     cli.retry(&ADD_REGISTRY).await?;
-    ensure!(raised().await?, "the level was not raised");
+    ensure!(is_level_raised().await?, "the level was not raised");
     ensure!(
         cli.ok(&["cluster", "upgrade"])
             .await?
@@ -116,10 +127,10 @@ async fn the_released_version_is_kept_out_once_level_2_is_in_use() -> Result<()>
         cluster.nodes[0].api().to_string(),
         cluster.token(&[]).await?,
     );
-    let mut late = cluster.machine("late").await?;
+    let mut late_node = cluster.machine("late").await?;
     let join = ["node", "join", &address, "--token", &token];
-    let refused = is_refused(&cluster.local(&late), &join, "format level 2").await;
-    late.stop().await.and(refused)?;
+    let refused = expect_refusal(&cluster.local(&late_node), &join, "format level 2").await;
+    late_node.stop().await.and(refused)?;
 
     restart_agent(&mut cluster.nodes[1]).await?;
     wait::until("control to refuse its data", async || {
@@ -137,7 +148,7 @@ async fn the_released_version_is_kept_out_once_level_2_is_in_use() -> Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
     let fleetd = binaries()?.fleetd;
-    let installed = Installed::new(&fleetd)?;
+    let installed = InstalledDaemon::new(&fleetd)?;
     let mut cluster = Cluster::start_with_daemon(1, &installed.path()).await?;
     Shop::deploy(&cluster, "one").await?;
     let frontends = cluster.frontends();
@@ -149,16 +160,17 @@ async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
         .open(installed.path())?
         .write_all(b"another build")?;
 
-    // A new supervisor would kill a process that has no record, so the old supervisor stays.
+    // The supervisor keeps a record on disk for each of its processes. A new supervisor would kill
+    // a process whose record is missing, so in that case the old supervisor must stay.
     let node = &mut cluster.nodes[0];
     let supervisor = node.process(Role::Supervisor)?;
     fs::remove_file(node.dir.join("run/processes/control"))?;
     restart_agent(node).await?;
-    installed.is_run_by(node, &DAEMONS[1..]).await?;
+    installed.wait_until_running(node, &DAEMONS[1..]).await?;
     ensure!(supervisor.is_alive(), "the supervisor was replaced");
 
     restart_agent(node).await?;
-    installed.is_run_by(node, &DAEMONS).await?;
+    installed.wait_until_running(node, &DAEMONS).await?;
     cluster.ready().await?;
     load.wait_for_requests(100).await?;
     process_tracker::ensure_unchanged(&frontends, &cluster.frontends())?;
@@ -167,11 +179,11 @@ async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_address_is_recorded_in_a_cluster_at_level_1() -> Result<()> {
+async fn a_changed_address_is_recorded_in_a_cluster_at_format_level_1() -> Result<()> {
     let Some(released) = released() else {
         return Ok(());
     };
-    let installed = Installed::new(&released)?;
+    let installed = InstalledDaemon::new(&released)?;
     let mut cluster = two_upgraded_nodes(&installed).await?;
     cluster.nodes[1].move_api(2);
     restart_agent(&mut cluster.nodes[1]).await?;
@@ -186,7 +198,8 @@ async fn a_changed_address_is_recorded_in_a_cluster_at_level_1() -> Result<()> {
     cluster.end()
 }
 
-/// Each frontend printed one line when the released version started it.
+/// Checks that the logs from before the upgrade are kept. Each frontend printed one line when the
+/// released version started it.
 async fn earlier_output_is_kept(cli: &Cli, frontends: usize) -> Result<()> {
     // Without root, the old supervisor may have stayed.
     if !rustix::process::geteuid().is_root() {
@@ -204,12 +217,12 @@ async fn earlier_output_is_kept(cli: &Cli, frontends: usize) -> Result<()> {
     .await
 }
 
-async fn two_upgraded_nodes(installed: &Installed) -> Result<Cluster> {
+async fn two_upgraded_nodes(installed: &InstalledDaemon) -> Result<Cluster> {
     let mut cluster = Cluster::start_with_daemon(2, &installed.path()).await?;
     installed.replace(&binaries()?.fleetd)?;
     for node in &mut cluster.nodes {
         restart_agent(node).await?;
-        installed.is_run_by(node, &DAEMONS).await?;
+        installed.wait_until_running(node, &DAEMONS).await?;
     }
     cluster.ready().await?;
     Ok(cluster)
@@ -225,9 +238,9 @@ fn released() -> Option<PathBuf> {
 }
 
 /// The `fleetd` that the nodes start, at a path that stays the same.
-struct Installed(TempDir);
+struct InstalledDaemon(TempDir);
 
-impl Installed {
+impl InstalledDaemon {
     fn new(fleetd: &Path) -> Result<Self> {
         let installed = Self(tempfile::tempdir()?);
         installed.replace(fleetd)?;
@@ -245,7 +258,7 @@ impl Installed {
     }
 
     /// Waits until each role has one process, which runs this file.
-    async fn is_run_by(&self, node: &Node, roles: &[Role]) -> Result<()> {
+    async fn wait_until_running(&self, node: &Node, roles: &[Role]) -> Result<()> {
         let inode = fs::metadata(self.path())?.ino();
         // Without root, the kernel may not allow a new supervisor to take over the sockets.
         let root = rustix::process::geteuid().is_root();
@@ -276,7 +289,7 @@ async fn restart_agent(node: &mut Node) -> Result<()> {
 }
 
 /// Repeats a command until it fails for `reason`: on a busy machine it can time out first.
-async fn is_refused(cli: &Cli, command: &[&str], reason: &str) -> Result<()> {
+async fn expect_refusal(cli: &Cli, command: &[&str], reason: &str) -> Result<()> {
     wait::until(reason, async || {
         let output = cli.run(command).await?;
         ensure!(

@@ -26,10 +26,10 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
     };
     let killer = async {
         // Some writes are acknowledged, and some are in flight.
-        let seen = wait_for_variables(&cluster, 12).await;
+        let wait_result = wait_for_variables(&cluster, 12).await;
         let killed = kill_all(&cluster);
         stop.store(true, Ordering::Relaxed);
-        seen.and(killed)
+        wait_result.and(killed)
     };
     let (acknowledged, killed) = tokio::join!(writers, killer);
     killed?;
@@ -59,14 +59,14 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
 /// Sets variables until `stop` is set, and returns the acknowledged ones.
 async fn write(cli: Cli, writer: usize, stop: &AtomicBool) -> BTreeMap<String, String> {
     let mut acknowledged = BTreeMap::new();
-    for turn in 0.. {
+    for number in 0.. {
         if stop.load(Ordering::Relaxed) {
             break;
         }
-        let (name, value) = (format!("KEY_{writer}_{turn}"), format!("value-{turn}"));
+        let (name, value) = (format!("KEY_{writer}_{number}"), format!("value-{number}"));
         let pair = format!("{name}={value}");
-        let done = cli.run(&["env", "set", &pair, "-a", app::APP]).await;
-        if done.is_ok_and(|output| output.code == 0) {
+        let result = cli.run(&["env", "set", &pair, "-a", app::APP]).await;
+        if result.is_ok_and(|output| output.code == 0) {
             acknowledged.insert(name, value);
         }
     }

@@ -11,7 +11,7 @@ use fleet_cluster_tests::{faults, wait};
 use fleet_proto::v1;
 
 /// The time within which a command must be refused.
-const REFUSAL: Duration = Duration::from_secs(2);
+const REFUSAL_DEADLINE: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_plane_keeps_serving() -> Result<()> {
@@ -34,7 +34,7 @@ async fn the_data_plane_keeps_serving() -> Result<()> {
         let code = response.err().map(|status| status.code());
         let took = sent.elapsed();
         ensure!(code == Some(tonic::Code::Unavailable), "{code:?}");
-        ensure!(took <= REFUSAL, "refused only after {took:?}");
+        ensure!(took <= REFUSAL_DEADLINE, "refused only after {took:?}");
         Ok(())
     })
     .await?;

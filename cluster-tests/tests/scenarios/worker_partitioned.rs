@@ -1,7 +1,8 @@
-//! A node is partitioned from the other nodes, but not from its clients. It stops its singleton
-//! before a replacement can start elsewhere, and keeps its other frontends running. After the
-//! partition, the frontends that were replaced are drained. No request through the other ingresses
-//! fails, even if it was in flight to the partitioned node, because all requests are idempotent.
+//! A node is partitioned from the other nodes, but not from its clients. It stops its singleton (a
+//! service that must never run twice) before a replacement can start elsewhere, and keeps its other
+//! frontends running. After the partition, the frontends that were replaced are drained. No request
+//! through the other ingresses fails, even if it was in flight to the partitioned node, because all
+//! requests are idempotent.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use fleet_cluster_tests::process::{self, Process};
 use fleet_cluster_tests::{faults, wait};
 use fleet_proto::v1;
 
-/// The shop with a singleton service.
+/// The manifest of `examples/shop` with the singleton service `clock`.
 pub(crate) const MANIFEST: &str = "\
 services:
   www:
@@ -31,7 +32,7 @@ services:
 ";
 
 /// A worker is considered lost after 15 s, and its frontends are replaced.
-const LOST: Duration = Duration::from_secs(15);
+const WORKER_LOST_AFTER: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_singleton_never_runs_twice() -> Result<()> {
@@ -57,28 +58,31 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
             50,
         )
     };
-    let (outside, inside) = (load(&others).start(), load(&[victim]).start());
-    outside.wait_for_requests(100).await?;
-    inside.wait_for_requests(100).await?;
+    let (via_other_nodes, via_victim) = (load(&others).start(), load(&[victim]).start());
+    via_other_nodes.wait_for_requests(100).await?;
+    via_victim.wait_for_requests(100).await?;
 
     let lan = cluster.lan()?;
     let fault = Fault::partition(lan, &cluster.nodes, [&[victim], &others])?;
     let seconds = if long_run() { 60 } else { 24 };
-    let elsewhere = async {
+    let frontends_moved = async {
         let clock = wait_until_moved(&cluster, &others, "clock", 1, &clock.node).await?;
         wait_until_moved(&cluster, &others, "www", 3, &clock).await
     };
-    // The partition lasts until both have finished.
-    let (moved, lasted) = tokio::join!(elsewhere, wait_for_duration(&outside, seconds * 50));
-    moved.and(lasted)?;
+    // The partition lasts until the frontends have moved and at least `seconds` have passed.
+    let (moved, waited) = tokio::join!(
+        frontends_moved,
+        wait_for_duration(&via_other_nodes, seconds * 50)
+    );
+    moved.and(waited)?;
     ensure!(
         www.iter().all(Process::is_alive),
         "www was stopped on the partitioned node"
     );
     // The partitioned node has served its clients from its own frontends.
-    let during_partition = inside.so_far();
-    let lost = fault.heal(lan).await?;
-    let healed = Instant::now();
+    let during_partition = via_victim.so_far();
+    let lost_packets = fault.heal(lan).await?;
+    let healed_at = Instant::now();
 
     cluster.ready().await?;
     for process in &www {
@@ -86,15 +90,20 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
     }
     wait_for_healthy(&cluster, "www", 3, wait::DEFAULT_DEADLINE).await?;
     wait_for_healthy(&cluster, "clock", 1, wait::DEFAULT_DEADLINE).await?;
-    outside.wait_for_requests(100).await?;
-    inside.wait_for_requests(100).await?;
-    let (outside, inside) = (outside.stop().await?, inside.stop().await?);
+    via_other_nodes.wait_for_requests(100).await?;
+    via_victim.wait_for_requests(100).await?;
+    let (via_other_nodes, via_victim) = (via_other_nodes.stop().await?, via_victim.stop().await?);
     let lifetimes = lifetimes.stop()?;
     let gap = lifetimes::shortest_gap(&lifetimes)?.context("the singleton was never replaced")?;
-    eprintln!("{lost} packets lost in {seconds} s; {lifetimes:?}, {gap:?} apart");
-    eprintln!("through the others: {outside}\nthrough the partitioned node: {during_partition}");
-    ensure!(outside.failed() == 0, "through the others: {outside}");
-    let after = inside.since(healed);
+    eprintln!("{lost_packets} packets lost in {seconds} s; {lifetimes:?}, {gap:?} apart");
+    eprintln!(
+        "through the others: {via_other_nodes}\nthrough the partitioned node: {during_partition}"
+    );
+    ensure!(
+        via_other_nodes.failed() == 0,
+        "through the others: {via_other_nodes}"
+    );
+    let after = via_victim.since(healed_at);
     ensure!(after.failed() == 0, "after the network was healed: {after}");
     check_drained(&cluster, www.len()).await?;
     cluster.end()
@@ -118,19 +127,23 @@ pub(crate) async fn wait_until_moved(
     excluded_node: &str,
 ) -> Result<String> {
     let what = format!("{service} away from {excluded_node}");
-    wait::until_within(&what, LOST + wait::DEFAULT_DEADLINE, async || {
-        for index in nodes {
-            let Ok(all) = cluster.api(*index)?.frontends(app::APP).await else {
-                continue;
-            };
-            let healthy = running(&all, service)
-                .filter(|frontend| frontend.node != excluded_node)
-                .count();
-            ensure!(healthy == count, "{healthy} of {count}");
-            return Ok(excluded_node.to_owned());
-        }
-        anyhow::bail!("no node responds")
-    })
+    wait::until_within(
+        &what,
+        WORKER_LOST_AFTER + wait::DEFAULT_DEADLINE,
+        async || {
+            for index in nodes {
+                let Ok(all) = cluster.api(*index)?.frontends(app::APP).await else {
+                    continue;
+                };
+                let healthy = running(&all, service)
+                    .filter(|frontend| frontend.node != excluded_node)
+                    .count();
+                ensure!(healthy == count, "{healthy} of {count}");
+                return Ok(excluded_node.to_owned());
+            }
+            anyhow::bail!("no node responds")
+        },
+    )
     .await
 }
 
@@ -174,18 +187,18 @@ pub(crate) fn processes_on(cluster: &Cluster, node: usize, service: &str) -> Vec
 
 /// Each replaced frontend was first removed from routing, and stopped only when it had no requests
 /// left.
-async fn check_drained(cluster: &Cluster, copies: usize) -> Result<()> {
+async fn check_drained(cluster: &Cluster, replaced_count: usize) -> Result<()> {
     let leader = cluster.leader().await?;
     let events = cluster.api(leader)?.events().await?;
     let count_events = |words: &str| {
         let texts = events.iter().filter(|event| event.text.contains(words));
         texts.filter(|event| event.text.starts_with("www-")).count()
     };
-    let left = count_events("no longer gets requests (another has taken its slot)");
+    let unrouted_count = count_events("no longer gets requests (another has taken its slot)");
     let stopped = count_events("is stopping (it has no requests left)");
     ensure!(
-        left >= copies && stopped >= copies,
-        "of {copies} replaced frontends, {left} left routing and {stopped} were stopped"
+        unrouted_count >= replaced_count && stopped >= replaced_count,
+        "of {replaced_count} replaced frontends, {unrouted_count} left routing and {stopped} were stopped"
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Wall clocks that are ahead, behind, stepped or suspended.
+//! Wall clocks that are ahead or behind, that jump, or that were suspended.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -28,9 +28,9 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
     ] {
         set_clocks(&cluster, &mut writes, &offsets).await?;
         load.wait_for_requests(100).await?;
-        let corrected = Instant::now();
+        let corrected_at = Instant::now();
         set_clocks(&cluster, &mut writes, &[0; 3]).await?;
-        print_recovery(fault, corrected);
+        print_recovery(fault, corrected_at);
     }
 
     // To its processes, a suspended machine resumes with a wall clock that is ahead of the monotonic one.
@@ -39,9 +39,9 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
     clocks::set(&cluster.nodes[leader], 480 * MINUTE)?;
     load.wait_for_requests(400).await?;
     frozen.thaw();
-    let resumed = Instant::now();
+    let resumed_at = Instant::now();
     set_clocks(&cluster, &mut writes, &[480 * MINUTE; 3]).await?;
-    print_recovery("leader suspended", resumed);
+    print_recovery("leader suspended", resumed_at);
 
     // The next leader finds a log that is ahead of its clock.
     let leader = cluster.leader().await?;
@@ -49,9 +49,9 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
     offsets[leader] = 50 * MINUTE;
     set_clocks(&cluster, &mut writes, &offsets).await?;
     faults::kill(&cluster.nodes[leader], Role::Control).await?;
-    let killed = Instant::now();
+    let killed_at = Instant::now();
     set_clocks(&cluster, &mut writes, &[0; 3]).await?;
-    print_recovery("leader with a clock ahead killed", killed);
+    print_recovery("leader with a clock ahead killed", killed_at);
 
     cluster.ready().await?;
     app::go_live(&cluster.cli, &mut shop, "two").await?;
@@ -76,7 +76,7 @@ async fn frontends_are_replaced_after_a_start_with_a_log_from_the_future() -> Re
     let frozen = faults::freeze(&cluster.nodes[0], Role::Control)?;
     clocks::set(&cluster.nodes[0], 0)?;
     frozen.process.kill()?;
-    let corrected = Instant::now();
+    let corrected_at = Instant::now();
     let victim = before.first().context("no frontend runs")?;
     victim.kill()?;
     wait::until_true("a replacement for the frontend", async || {
@@ -85,7 +85,7 @@ async fn frontends_are_replaced_after_a_start_with_a_log_from_the_future() -> Re
     })
     .await?;
     set_clocks(&cluster, &mut writes, &[0]).await?;
-    print_recovery("start with a log 30 days ahead", corrected);
+    print_recovery("start with a log 30 days ahead", corrected_at);
     writes.check(&cluster.cli).await?;
     cluster.end()
 }
@@ -103,7 +103,8 @@ async fn set_clocks(cluster: &Cluster, writes: &mut Writes, offsets: &[i64]) -> 
         let at = newest.and_then(|event| event.at).context("no event")?;
         let real = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         let expected = real.saturating_add_signed(offsets[leader]);
-        // Half the smallest difference between two offsets.
+        // The tolerance of 600 s is half the smallest difference between two offsets in these
+        // tests.
         let error = expected.abs_diff(at.unix_ms / 1_000);
         ensure!(error < 600, "the newest event is off by {error} s");
         Ok(())

@@ -60,7 +60,8 @@ pub(crate) fn between_crates(workspace: &Workspace) -> Vec<Violation> {
             }
         }
     }
-    // Tests can also name dev-dependencies.
+    // The code is checked too, because tests can use dev-dependencies, which the loop above does
+    // not cover.
     for file in &workspace.files {
         for name in named_crates(file).filter(|name| is_forbidden(file.crate_dir(), name)) {
             violations.push(Violation::new(&file.path, format!("must not use {name}")));
@@ -79,12 +80,12 @@ pub(crate) fn openraft(workspace: &Workspace) -> Vec<Violation> {
 }
 
 fn is_allowed(dir: &str, name: &str) -> bool {
-    let list = ALLOWED.iter().find(|(of, _)| *of == dir);
+    let list = ALLOWED.iter().find(|(rule_dir, _)| *rule_dir == dir);
     list.is_none_or(|(_, allowed)| allowed.contains(&name))
 }
 
 fn is_forbidden(dir: &str, name: &str) -> bool {
-    let list = FORBIDDEN.iter().find(|(of, _)| *of == dir);
+    let list = FORBIDDEN.iter().find(|(rule_dir, _)| *rule_dir == dir);
     // Examples and integration tests name their own crate.
     let is_own = name.strip_prefix("fleet-") == dir.rsplit('/').next();
     !is_own && list.is_some_and(|(_, groups)| groups.iter().any(|group| group.contains(&name)))

@@ -7,7 +7,7 @@ use crate::{Rule, cycles, dependencies, style};
 
 /// Checks that the rule reports all files in `invalid` and none in `valid`.
 fn expect(rule: Rule, invalid: &[(&str, &str)], valid: &[(&str, &str)]) {
-    let violations = rule(&Workspace::of(&[invalid, valid].concat()));
+    let violations = rule(&Workspace::from_files(&[invalid, valid].concat()));
     let reported: BTreeSet<&str> = violations.iter().map(|v| v.path.as_str()).collect();
     assert_eq!(reported, invalid.iter().map(|(path, _)| *path).collect());
 }
@@ -53,13 +53,13 @@ fn import_cycles_are_reported() {
             ("x/src/lib.rs", "#[cfg(test)] mod testing;"),
             ("x/src/b.rs", "pub use inner::B as Renamed;"),
             ("x/src/d.rs", "pub use self::inner::*;"),
-            // A parent and its child.
+            // Imports between a parent and its child are not a cycle.
             ("x/src/e.rs", "use child::C; use crate::{f, testing};"),
             ("x/src/e/child.rs", "use super::E; use crate::a::A;"),
-            // Text in a macro.
+            // A string in a macro is not an import.
             ("x/src/g.rs", r#"m!("crate::h::H");"#),
             ("x/src/h.rs", "use crate::g::G;"),
-            // Test code.
+            // Imports in test code do not count.
             ("x/src/f.rs", "#[cfg(test)] mod tests { use crate::e::E; }"),
             ("x/src/testing.rs", "use crate::e::E;"),
         ],

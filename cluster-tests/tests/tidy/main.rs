@@ -31,8 +31,8 @@ type Rule = fn(&Workspace) -> Vec<Violation>;
 fn crates_have_only_allowed_dependencies() {
     check(
         dependencies::between_crates,
-        "the model is pure, the client is thin, and control, worker and ingress communicate only \
-         through messages (docs/architecture.md)",
+        "the model does no I/O, the client contains no server code, and the control, worker and \
+         ingress processes communicate only through messages (docs/architecture.md)",
     );
 }
 
@@ -56,7 +56,7 @@ fn files_have_no_import_cycles() {
 fn files_have_at_most_500_lines() {
     check(
         style::long_files,
-        "a longer file has more than one job; split it by job",
+        "a longer file usually covers several topics; split it by topic",
     );
 }
 
@@ -64,7 +64,7 @@ fn files_have_at_most_500_lines() {
 fn no_file_is_named_mod_rs() {
     check(
         style::mod_rs_files,
-        "the name does not identify the module; use foo.rs beside foo/",
+        "the name mod.rs does not identify the module; use foo.rs beside foo/",
     );
 }
 
@@ -72,7 +72,8 @@ fn no_file_is_named_mod_rs() {
 fn only_the_supervisor_has_unsafe_code() {
     check(
         style::unsafe_code,
-        "only clone, exec, namespaces and file descriptors need unsafe code",
+        "unsafe code is needed only to start processes (clone, exec, namespaces, file descriptors), \
+         which node/supervisor does",
     );
 }
 
@@ -80,7 +81,7 @@ fn only_the_supervisor_has_unsafe_code() {
 fn no_code_is_unfinished() {
     check(
         style::unfinished_code,
-        "a daemon must not panic on an unfinished path; implement it or return a typed error",
+        "todo!, unimplemented! and dbg! must not ship; implement the case or return a typed error",
     );
 }
 

@@ -50,7 +50,7 @@ impl Workspace {
     }
 
     /// Creates a workspace from pairs of a path and the text of the file.
-    pub(crate) fn of(files: &[(&str, &str)]) -> Workspace {
+    pub(crate) fn from_files(files: &[(&str, &str)]) -> Workspace {
         let mut workspace = Workspace::default();
         for (path, text) in files {
             workspace.add_file(path, || (*text).to_owned());
@@ -162,15 +162,17 @@ impl PathCollector {
     }
 
     fn walk_use(&mut self, tree: &syn::UseTree, prefix: &[String]) {
-        let with = |ident: &syn::Ident| [prefix, &[ident.to_string()]].concat();
+        let with_prefix = |ident: &syn::Ident| [prefix, &[ident.to_string()]].concat();
         match tree {
-            syn::UseTree::Path(path) => self.walk_use(&path.tree, &with(&path.ident)),
+            syn::UseTree::Path(path) => self.walk_use(&path.tree, &with_prefix(&path.ident)),
             syn::UseTree::Name(name) if name.ident == "self" => {
                 self.push(prefix.to_vec(), prefix.last().cloned());
             }
-            syn::UseTree::Name(name) => self.push(with(&name.ident), Some(name.ident.to_string())),
+            syn::UseTree::Name(name) => {
+                self.push(with_prefix(&name.ident), Some(name.ident.to_string()))
+            }
             syn::UseTree::Rename(rename) => {
-                self.push(with(&rename.ident), Some(rename.rename.to_string()));
+                self.push(with_prefix(&rename.ident), Some(rename.rename.to_string()));
             }
             syn::UseTree::Glob(_) => self.push(prefix.to_vec(), Some("*".to_owned())),
             syn::UseTree::Group(group) => {

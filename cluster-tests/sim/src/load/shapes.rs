@@ -12,7 +12,7 @@ pub(super) fn diurnal(seed: u64) -> Trace {
     let rate = (0..day)
         .map(|second| {
             let phase = f64::from(second) / f64::from(day);
-            noise.around(30.0 + 270.0 * hill(phase))
+            noise.apply(30.0 + 270.0 * smooth_bump(phase))
         })
         .collect();
     trace(
@@ -27,19 +27,19 @@ pub(super) fn diurnal(seed: u64) -> Trace {
 /// The load rises to 15 times within two minutes, then decays with a half-life of seven minutes.
 pub(super) fn flash(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 2, 0.03);
-    let begins = 600 + noise.offset(60);
+    let start_second = 600 + noise.offset(60);
     let (base, top) = (30.0, 450.0);
-    // 0.5 ^ (1 / 420).
+    // The decay per second for a half-life of 420 s: 0.5 ^ (1 / 420).
     let fade = 0.998_351_016_6;
-    let mut above = 0.0;
+    let mut extra_rate = 0.0;
     let rate = (0..3600)
         .map(|second| {
-            if (begins..begins + 100).contains(&second) {
-                above += (top - base) / 100.0;
-            } else if second >= begins + 220 {
-                above *= fade;
+            if (start_second..start_second + 100).contains(&second) {
+                extra_rate += (top - base) / 100.0;
+            } else if second >= start_second + 220 {
+                extra_rate *= fade;
             }
-            noise.around(base + above)
+            noise.apply(base + extra_rate)
         })
         .collect();
     trace(
@@ -54,15 +54,15 @@ pub(super) fn flash(seed: u64) -> Trace {
 /// The load rises tenfold within one second and stays there for twenty minutes.
 pub(super) fn step(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 3, 0.03);
-    let begins = 600 + noise.offset(60);
+    let start_second = 600 + noise.offset(60);
     let rate = (0..2700)
         .map(|second| {
-            let high = (begins..begins + 1200).contains(&second);
-            noise.around(if high { 400.0 } else { 40.0 })
+            let high = (start_second..start_second + 1200).contains(&second);
+            noise.apply(if high { 400.0 } else { 40.0 })
         })
         .collect();
     Trace {
-        step_at: Some(begins),
+        step_at: Some(start_second),
         ..trace(
             3_540_684,
             "step",
@@ -76,12 +76,12 @@ pub(super) fn step(seed: u64) -> Trace {
 /// The load rises tenfold over twenty minutes, then falls again.
 pub(super) fn ramp(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 4, 0.03);
-    let begins = 300 + noise.offset(60);
+    let start_second = 300 + noise.offset(60);
     let rate = (0..3900)
         .map(|second| {
-            let up = share(second, begins, 1200);
-            let down = share(second, begins + 1800, 1200);
-            noise.around(40.0 + 360.0 * (up - down))
+            let up = ramp_fraction(second, start_second, 1200);
+            let down = ramp_fraction(second, start_second + 1800, 1200);
+            noise.apply(40.0 + 360.0 * (up - down))
         })
         .collect();
     trace(
@@ -106,7 +106,7 @@ pub(super) fn on_off(seed: u64) -> Trace {
                 _ => 600,
             };
             let on = (second + shift) % period < period / 2;
-            noise.around(if on { 240.0 } else { 60.0 })
+            noise.apply(if on { 240.0 } else { 60.0 })
         })
         .collect();
     trace(
@@ -124,10 +124,10 @@ pub(super) fn slow_starters(seed: u64) -> Trace {
     let shift = noise.offset(60);
     let rate = (0..4800)
         .map(|second| {
-            let up = share(second, 600 + shift, 300);
-            let more = share(second, 2100 + shift, 60);
-            let down = share(second, 3300 + shift, 120);
-            noise.around(60.0 + 150.0 * up + 150.0 * more - 280.0 * down)
+            let up = ramp_fraction(second, 600 + shift, 300);
+            let second_rise = ramp_fraction(second, 2100 + shift, 60);
+            let down = ramp_fraction(second, 3300 + shift, 120);
+            noise.apply(60.0 + 150.0 * up + 150.0 * second_rise - 280.0 * down)
         })
         .collect();
     let title = "steps; frontends start in a minute at full CPU, then run with cold caches";
@@ -144,10 +144,10 @@ pub(super) fn faulty_samples(seed: u64) -> Trace {
     let rate = (0..4800)
         .map(|second| {
             let phase = f64::from((second + shift) % 1200) / 1200.0;
-            noise.around(60.0 + 240.0 * hill(phase))
+            noise.apply(60.0 + 240.0 * smooth_bump(phase))
         })
         .collect();
-    let time = |from, until, percent, fault| FaultPeriod {
+    let fault_period = |from, until, percent, fault| FaultPeriod {
         from,
         until,
         percent,
@@ -156,11 +156,11 @@ pub(super) fn faulty_samples(seed: u64) -> Trace {
     let faults = vec![
         // Half of the samples are missing for a whole wave. Then all are missing at the peak of a
         // wave, and stale for two minutes of a rise.
-        time(1200, 2400, 50, Fault::Missing),
-        time(2900, 3200, 100, Fault::Missing),
-        time(3360, 3480, 100, Fault::Stale),
-        time(3600, 4200, 40, Fault::Stale),
-        time(4200, 4800, 30, Fault::Invalid),
+        fault_period(1200, 2400, 50, Fault::Missing),
+        fault_period(2900, 3200, 100, Fault::Missing),
+        fault_period(3360, 3480, 100, Fault::Stale),
+        fault_period(3600, 4200, 40, Fault::Stale),
+        fault_period(4200, 4800, 30, Fault::Invalid),
     ];
     Trace {
         faults,
@@ -189,15 +189,15 @@ fn trace(id: u64, name: &'static str, title: &'static str, seed: u64, rate: Vec<
 
 /// Rises smoothly from 0 to 1 at phase 0.5, and falls back. The cubic 3x^2 - 2x^3 differs from a
 /// raised cosine by less than 0.011 and needs no library.
-fn hill(phase: f64) -> f64 {
+fn smooth_bump(phase: f64) -> f64 {
     let x = 1.0 - (2.0 * phase - 1.0).abs();
     x * x * (3.0 - 2.0 * x)
 }
 
-/// Returns the completed fraction of a linear rise that starts at `begins` and lasts `takes`
+/// Returns the completed fraction of a linear rise that starts at `start_second` and lasts `duration`
 /// seconds.
-fn share(second: u32, begins: u32, takes: u32) -> f64 {
-    f64::from(second.saturating_sub(begins).min(takes)) / f64::from(takes)
+fn ramp_fraction(second: u32, start_second: u32, duration: u32) -> f64 {
+    f64::from(second.saturating_sub(start_second).min(duration)) / f64::from(duration)
 }
 
 /// Correlated noise: the sum of two components with equal deviation and half-lives of ten seconds
@@ -226,7 +226,7 @@ impl Noise {
 
     /// Returns the rate with noise for one second. Each component is first-order autoregressive
     /// with the stationary deviation `deviation`.
-    fn around(&mut self, rate: f64) -> f64 {
+    fn apply(&mut self, rate: f64) -> f64 {
         // 0.933^10 = 0.5 and sqrt(1 - 0.933^2) = 0.36; 0.99424^120 = 0.5 and its root is 0.1072.
         self.quick = 0.933 * self.quick + 0.36 * self.deviation * self.random.normal();
         self.slow = 0.994_24 * self.slow + 0.1072 * self.deviation * self.random.normal();

@@ -1,4 +1,6 @@
-//! The goals for the `target` policy, and whether a campaign reaches them.
+//! The goals for fleet's `target` autoscaling policy, relative to the Kubernetes HPA and the
+//! Knative KPA, and whether a simulation reaches them. A minute is "missed" if it violates the
+//! latency goal.
 
 use std::fmt::Write as _;
 
@@ -7,7 +9,7 @@ use crate::campaign::Campaign;
 use crate::contender::Contender;
 use crate::load;
 
-/// Geometric means over the traces.
+/// The results of one autoscaler divided by those of another, as geometric means over the traces.
 #[derive(Clone, Copy, Debug)]
 pub struct Ratio {
     pub missed: f64,
@@ -40,29 +42,29 @@ pub(super) fn text(campaign: &Campaign) -> String {
         let worse = worse_in_both(campaign, target, peer);
         let verdict = match worse.as_slice() {
             [] => "on no trace: reached".to_owned(),
-            some => format!("on {}: not reached", some.join(", ")),
+            traces => format!("on {}: not reached", traces.join(", ")),
         };
         let _ = writeln!(
             text,
             "- worse than {name} in both minutes and hours {verdict};"
         );
     }
-    let against = ratio(campaign, target, Contender::HPA);
+    let peer_ratio = ratio(campaign, target, Contender::HPA);
     let reached = |yes: bool| if yes { "reached" } else { "not reached" };
     let _ = writeln!(
         text,
         "- in the geometric mean over the traces {:.2} times the HPA's missed minutes (goal {MISSED:.2}:\n  \
          {}) at {:.2} times its hours (goal {HOURS:.2}: {});",
-        against.missed,
-        reached(against.missed <= MISSED),
-        against.hours,
-        reached(against.hours <= HOURS),
+        peer_ratio.missed,
+        reached(peer_ratio.missed <= MISSED),
+        peer_ratio.hours,
+        reached(peer_ratio.hours <= HOURS),
     );
-    let against = ratio(campaign, target, Contender::KPA);
+    let peer_ratio = ratio(campaign, target, Contender::KPA);
     let _ = writeln!(
         text,
         "- {:.2} times the KPA's missed minutes at {:.2} times its hours (no goal);",
-        against.missed, against.hours,
+        peer_ratio.missed, peer_ratio.hours,
     );
     let reaction = campaign.reaction(target);
     let formatted = reaction.map_or("never".to_owned(), |seconds| format!("{seconds} s"));
@@ -81,7 +83,8 @@ fn seconds(reaction: Option<u32>) -> String {
     reaction.map_or("never".to_owned(), |seconds| format!("{seconds} s"))
 }
 
-/// Uses bisection, because logarithms differ between libraries.
+/// Returns the geometric mean. It is found by bisection, because logarithms differ between math
+/// libraries and the report must be the same on every machine.
 pub fn geometric_mean(values: &[f64]) -> f64 {
     if values.is_empty() {
         return 1.0;
@@ -113,8 +116,8 @@ mod tests {
             (&[0.5, 0.25, 0.125], 0.25),
             (&[], 1.0),
         ] {
-            let found = geometric_mean(values);
-            assert!((found - expected).abs() < 1e-9, "{found} {expected}");
+            let actual = geometric_mean(values);
+            assert!((actual - expected).abs() < 1e-9, "{actual} {expected}");
         }
     }
 }

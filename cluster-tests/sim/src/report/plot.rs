@@ -1,4 +1,5 @@
-//! Plots a trace: the load, the counts, and the minutes in which each autoscaler missed the goal.
+//! Plots a trace: the load, the numbers of frontends, and the minutes in which each autoscaler
+//! missed the latency goal.
 //!
 //! The SVG is generated without a library, so that the same campaign produces the same bytes.
 
@@ -40,7 +41,7 @@ pub fn plots(campaign: &Campaign) -> Vec<(String, String)> {
 }
 
 fn plot(campaign: &Campaign, trace: &Trace) -> String {
-    let drawn: Vec<(&RunResult, &str, &str)> = PLOTTED
+    let series: Vec<(&RunResult, &str, &str)> = PLOTTED
         .iter()
         .filter_map(|(contender, colour, name)| {
             let mut results = campaign.results.iter();
@@ -52,8 +53,8 @@ fn plot(campaign: &Campaign, trace: &Trace) -> String {
             Some((result, *colour, *name))
         })
         .collect();
-    let scale = Scale::of(trace, &drawn);
-    let height = TOP + HEIGHT + 34.0 + STRIP * drawn.len() as f64;
+    let scale = Scale::new(trace, &series);
+    let height = TOP + HEIGHT + 34.0 + STRIP * series.len() as f64;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH:.0} {height:.0}\" \
          font-family=\"sans-serif\" font-size=\"11\">\n\
@@ -63,10 +64,10 @@ fn plot(campaign: &Campaign, trace: &Trace) -> String {
     );
     axes(&mut svg, trace, scale);
     load_area(&mut svg, trace, scale);
-    for (result, colour, _) in &drawn {
+    for (result, colour, _) in &series {
         count_line(&mut svg, trace, result, colour, scale);
     }
-    for (index, (result, colour, name)) in drawn.iter().enumerate() {
+    for (index, (result, colour, name)) in series.iter().enumerate() {
         let top = TOP + HEIGHT + 28.0 + STRIP * index as f64;
         strip(&mut svg, trace, result, (colour, name), top);
     }
@@ -81,19 +82,19 @@ struct Scale {
     /// The highest count drawn.
     count: f64,
     /// The requests per second that one frontend serves.
-    each: f64,
+    rate_per_frontend: f64,
 }
 
 impl Scale {
-    fn of(trace: &Trace, drawn: &[(&RunResult, &str, &str)]) -> Scale {
-        let each = SAFE * CORES / WORK;
-        let changes = drawn.iter().flat_map(|(result, _, _)| &result.run.changes);
-        let most = changes
+    fn new(trace: &Trace, series: &[(&RunResult, &str, &str)]) -> Scale {
+        let rate_per_frontend = SAFE * CORES / WORK;
+        let changes = series.iter().flat_map(|(result, _, _)| &result.run.changes);
+        let max_count = changes
             .map(|change| f64::from(change.to))
             .fold(0.0, f64::max);
         Scale {
-            count: most.max(trace.peak() / each).ceil() + 1.0,
-            each,
+            count: max_count.max(trace.peak() / rate_per_frontend).ceil() + 1.0,
+            rate_per_frontend,
         }
     }
 
@@ -128,7 +129,7 @@ fn axes(svg: &mut String, trace: &Trace, scale: Scale) {
             WIDTH - RIGHT,
             LEFT - 6.0,
             y + 4.0,
-            f64::from(count) * scale.each,
+            f64::from(count) * scale.rate_per_frontend,
         );
     }
 }
@@ -139,7 +140,11 @@ fn load_area(svg: &mut String, trace: &Trace, scale: Scale) {
     for (index, chunk) in trace.rate.chunks(STEP).enumerate() {
         let mean = chunk.iter().sum::<f64>() / chunk.len() as f64;
         let x = x(trace, index * STEP + chunk.len() / 2);
-        let _ = write!(path, "L{x:.1} {:.1}", scale.y(mean / scale.each));
+        let _ = write!(
+            path,
+            "L{x:.1} {:.1}",
+            scale.y(mean / scale.rate_per_frontend)
+        );
     }
     let _ = writeln!(
         svg,

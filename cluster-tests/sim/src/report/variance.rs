@@ -10,16 +10,17 @@ use crate::load;
 /// The number of seeds in a normal campaign.
 const GROUP_SIZE: usize = 3;
 
-/// `target`, the HPA and the KPA, all at the common set point.
+/// Fleet's `target` policy, the Kubernetes HPA and the Knative KPA, all aiming at the same CPU
+/// utilisation.
 pub const ALL: [Contender; 3] = [Contender::TARGET, Contender::HPA, Contender::KPA];
 
-/// Returns the sums over all seeds, the number of groups in which `target` is worse than another
-/// autoscaler in both measures, and the range of its ratios to the HPA.
+/// Returns the sums over all seeds, the number of groups in which `target` has both more missed
+/// minutes and more instance-hours than another autoscaler, and the range of its ratios to the HPA.
 pub fn variance(campaign: &Campaign) -> String {
     let groups: Vec<Campaign> = campaign
         .seeds
         .chunks(GROUP_SIZE)
-        .map(|s| campaign.of(s))
+        .map(|s| campaign.subset(s))
         .collect();
     let mut text = String::from(
         "| load | target | HPA | KPA | worse than the HPA | worse than the KPA |\n\
@@ -37,13 +38,13 @@ pub fn variance(campaign: &Campaign) -> String {
                 let target = c.score(trace.name, Contender::TARGET);
                 target.is_worse_in_both_than(&c.score(trace.name, peer))
             };
-            let some = groups.iter().filter(|group| worse(group)).count();
+            let worse_groups = groups.iter().filter(|group| worse(group)).count();
             let all = if worse(campaign) {
                 ", and in total"
             } else {
                 ""
             };
-            let _ = write!(text, " {some} of {}{all} |", groups.len());
+            let _ = write!(text, " {worse_groups} of {}{all} |", groups.len());
         }
         text.push('\n');
     }

@@ -14,7 +14,7 @@ impl Fixed {
 }
 
 impl Autoscaler for Fixed {
-    fn wanted(&mut self, _: &View<'_>) -> u32 {
+    fn desired_count(&mut self, _: &View<'_>) -> u32 {
         self.0
     }
 }

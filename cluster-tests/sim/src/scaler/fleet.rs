@@ -1,4 +1,5 @@
-//! Fleet's autoscaler: the leader's own store of signals and its decision function.
+//! Fleet's autoscaler: the store of load measurements (signals) and the decision function that the
+//! cluster's leader uses.
 //!
 //! Only the callers are simulated. Samples have the form that an agent sends, and the result is
 //! what the leader commits. The state contains only what the signals need: the frontends and the
@@ -38,7 +39,7 @@ pub struct Fleet {
     service: ServiceName,
     state: State,
     signals: Signals,
-    past: ScalingHistory,
+    history: ScalingHistory,
     /// The signals before the first sample arrives.
     no_signals: ServiceSignals,
 }
@@ -60,7 +61,7 @@ impl Fleet {
             loaded,
             service,
             signals: Signals::new(Time(BEGIN)),
-            past: ScalingHistory::default(),
+            history: ScalingHistory::default(),
             no_signals: ServiceSignals::default(),
         })
     }
@@ -68,13 +69,18 @@ impl Fleet {
     /// Updates the frontends in the leader's state.
     fn observe(&mut self, view: &View<'_>) {
         // Removed frontends stay in the signals, which are deleted with their release.
-        let here = |id: &FrontendId| {
+        let still_exists = |id: &FrontendId| {
             view.frontends
                 .iter()
                 .any(|simulated| frontend_id(simulated.id) == *id)
         };
-        let gone = self.state.frontends.keys().copied().filter(|id| !here(id));
-        for id in gone.collect::<Vec<_>>() {
+        let removed_ids = self
+            .state
+            .frontends
+            .keys()
+            .copied()
+            .filter(|id| !still_exists(id));
+        for id in removed_ids.collect::<Vec<_>>() {
             self.state.frontends.remove(&id);
         }
         for simulated in view.frontends {
@@ -116,7 +122,7 @@ impl Fleet {
             fresh: count(fresh.count()),
             expected: count(view.ready().count()),
             first: since.map(|(first, _)| first),
-            complete_since: since.map(|(_, whole)| whole),
+            complete_since: since.map(|(_, complete_since)| complete_since),
         }
     }
 
@@ -128,13 +134,13 @@ impl Fleet {
             fresh: count(fresh.count()),
             expected: count(INGRESSES),
             first: since.map(|(first, _)| first),
-            complete_since: since.map(|(_, whole)| whole),
+            complete_since: since.map(|(_, complete_since)| complete_since),
         }
     }
 }
 
 impl Autoscaler for Fleet {
-    fn wanted(&mut self, view: &View<'_>) -> u32 {
+    fn desired_count(&mut self, view: &View<'_>) -> u32 {
         self.observe(view);
         let now = time(view.now);
         let usages: Vec<FrontendUsage> = view.samples.iter().map(usage).collect();
@@ -155,7 +161,7 @@ impl Autoscaler for Fleet {
             },
             desired: view.desired,
             ready: count(view.ready().count()),
-            history: &self.past,
+            history: &self.history,
             signals,
             frontends: self.frontend_coverage(view, signals),
             ingresses: self.ingress_coverage(now),
@@ -164,7 +170,7 @@ impl Autoscaler for Fleet {
         });
         let to = decision.to;
         if to != decision.from {
-            self.past.record(decision);
+            self.history.record(decision);
         }
         to
     }

@@ -117,17 +117,17 @@ impl Hpa {
         }
         // Pods without metrics count as idle when scaling up, and as at the target when scaling
         // down.
-        let mut counted = measured + missing;
+        let mut pod_count = measured + missing;
         if growing {
-            counted += unready;
+            pod_count += unready;
         } else {
             sum += f64::from(missing) * self.target;
         }
-        let cautious = sum / f64::from(counted) / self.target;
-        if is_tolerable(cautious) || (cautious > 1.0) != growing {
+        let adjusted_ratio = sum / f64::from(pod_count) / self.target;
+        if is_tolerable(adjusted_ratio) || (adjusted_ratio > 1.0) != growing {
             return Some(view.desired);
         }
-        let count = (cautious * f64::from(counted)).ceil() as u32;
+        let count = (adjusted_ratio * f64::from(pod_count)).ceil() as u32;
         let reverses = if growing {
             count < view.desired
         } else {
@@ -168,7 +168,7 @@ impl Hpa {
 }
 
 impl Autoscaler for Hpa {
-    fn wanted(&mut self, view: &View<'_>) -> u32 {
+    fn desired_count(&mut self, view: &View<'_>) -> u32 {
         for sample in view.samples.iter().filter(|sample| sample.is_valid()) {
             self.newest.insert(sample.frontend, *sample);
         }
@@ -228,7 +228,7 @@ mod tests {
                     request_seconds: 0.0,
                 })
                 .collect();
-            desired = hpa.wanted(&View {
+            desired = hpa.desired_count(&View {
                 now,
                 desired,
                 frontends: &frontends,
@@ -245,7 +245,7 @@ mod tests {
     /// The examples from the documentation: twice the target doubles the count, half of it halves
     /// the count, and a deviation within 10 % changes nothing. A pod counts after two scrapes.
     #[test]
-    fn it_matches_the_documented_examples() {
+    fn counts_match_the_documented_examples() {
         let last = |percent| {
             *counts(&mut Hpa::new(50), 1000, 30, 8, percent)
                 .last()
@@ -260,8 +260,8 @@ mod tests {
     /// The count grows by at most four pods or 100 % in 15 s, whichever is larger.
     #[test]
     fn scale_ups_follow_the_default_policies() {
-        let grown = counts(&mut Hpa::new(10), 1000, 4, 3, 100.0);
-        assert_eq!(&grown[..3], [3, 7, 14]);
+        let scale_up_counts = counts(&mut Hpa::new(10), 1000, 4, 3, 100.0);
+        assert_eq!(&scale_up_counts[..3], [3, 7, 14]);
     }
 
     #[test]
@@ -269,7 +269,7 @@ mod tests {
         let mut hpa = Hpa::new(50);
         counts(&mut hpa, 1000, 10, 8, 50.0);
         let after = counts(&mut hpa, 1150, 30, 8, 25.0);
-        let fell = after.iter().position(|count| *count < 8).unwrap_or(0);
-        assert!((18..=23).contains(&fell), "{after:?}");
+        let scale_down_index = after.iter().position(|count| *count < 8).unwrap_or(0);
+        assert!((18..=23).contains(&scale_down_index), "{after:?}");
     }
 }

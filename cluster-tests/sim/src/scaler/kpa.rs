@@ -40,7 +40,7 @@ struct Panic {
     /// When the threshold was last exceeded.
     since: u32,
     /// The highest desired count during this panic.
-    most: f64,
+    max_pods: f64,
 }
 
 impl Kpa {
@@ -94,7 +94,7 @@ impl Kpa {
 }
 
 impl Autoscaler for Kpa {
-    fn wanted(&mut self, view: &View<'_>) -> u32 {
+    fn desired_count(&mut self, view: &View<'_>) -> u32 {
         self.record(view);
         if !view.now.is_multiple_of(TICK) {
             return view.desired;
@@ -105,17 +105,17 @@ impl Autoscaler for Kpa {
             return view.desired;
         };
         let ready = (view.ready().count() as f64).max(1.0);
-        let (least, most) = (
+        let (min_pods, max_pods) = (
             (ready / MAX_DOWN_RATE).floor(),
             (ready * MAX_UP_RATE).ceil(),
         );
         let pods = |concurrency: f64| (concurrency / self.target).ceil();
-        let stable = pods(stable).clamp(least, most);
-        let wanted_in_panic = pods(panic).clamp(least, most);
+        let stable = pods(stable).clamp(min_pods, max_pods);
+        let wanted_in_panic = pods(panic).clamp(min_pods, max_pods);
         if pods(panic) / ready >= PANIC_THRESHOLD {
-            let most = self.panic.map_or(ready, |panic| panic.most);
+            let max_pods = self.panic.map_or(ready, |panic| panic.max_pods);
             let since = view.now;
-            self.panic = Some(Panic { since, most });
+            self.panic = Some(Panic { since, max_pods });
         } else if self
             .panic
             .is_some_and(|panic| panic.since + STABLE < view.now)
@@ -126,8 +126,8 @@ impl Autoscaler for Kpa {
             return stable as u32;
         };
         // The count never decreases in panic mode.
-        panic.most = panic.most.max(wanted_in_panic).max(stable);
-        panic.most as u32
+        panic.max_pods = panic.max_pods.max(wanted_in_panic).max(stable);
+        panic.max_pods as u32
     }
 }
 
@@ -160,7 +160,7 @@ mod tests {
                         request_seconds,
                     })
                     .collect();
-                desired = kpa.wanted(&View {
+                desired = kpa.desired_count(&View {
                     now,
                     desired,
                     frontends: &frontends,
@@ -174,7 +174,7 @@ mod tests {
 
     /// 100 requests in flight, a limit of 10 and 70 % utilisation give ceil(100 / 7) = 15.
     #[test]
-    fn it_matches_the_documented_example() {
+    fn the_count_matches_the_documented_example() {
         assert_eq!(counts(|_| 10.0, 70).last(), Some(&15));
     }
 

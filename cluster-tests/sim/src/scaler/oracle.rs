@@ -16,7 +16,7 @@ const SMOOTHING_WINDOW: usize = 10;
 pub struct Oracle(Vec<u32>);
 
 impl Oracle {
-    pub fn of(trace: &Trace) -> Oracle {
+    pub fn new(trace: &Trace) -> Oracle {
         let needed: Vec<u32> = (0..trace.rate.len())
             .map(|second| {
                 let from = second.saturating_sub(SMOOTHING_WINDOW / 2);
@@ -24,17 +24,17 @@ impl Oracle {
                 world::needed(window.sum::<f64>() / SMOOTHING_WINDOW as f64)
             })
             .collect();
-        let ahead = (trace.start.to + trace.start.cold) as usize + 2;
+        let lookahead_seconds = (trace.start.to + trace.start.cold) as usize + 2;
         let wanted = (0..needed.len()).map(|second| {
-            let coming = needed.iter().skip(second).take(ahead);
-            coming.copied().max().unwrap_or(world::MIN)
+            let upcoming_counts = needed.iter().skip(second).take(lookahead_seconds);
+            upcoming_counts.copied().max().unwrap_or(world::MIN)
         });
         Oracle(wanted.collect())
     }
 }
 
 impl Autoscaler for Oracle {
-    fn wanted(&mut self, view: &View<'_>) -> u32 {
+    fn desired_count(&mut self, view: &View<'_>) -> u32 {
         let last = self.0.len() - 1;
         self.0[(view.now as usize).min(last)]
     }

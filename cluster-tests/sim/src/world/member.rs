@@ -1,4 +1,5 @@
-//! A frontend from its creation until its last request has completed.
+//! A member of the simulated service: one frontend from its creation until its last request has
+//! completed.
 
 use super::{BACKLOG, CORES, INGRESSES, record_completion};
 use crate::frontend::Queue;
@@ -12,12 +13,12 @@ pub(super) struct Member {
     pub(super) phase: Phase,
     pub(super) queue: Queue,
     /// The counters of each ingress.
-    pub(super) sent: [Sent; INGRESSES],
+    pub(super) sent: [RequestCounts; INGRESSES],
 }
 
 /// The requests that one ingress has sent to a frontend.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Sent {
+pub(super) struct RequestCounts {
     pub(super) in_flight: u64,
     /// The number since the last report, including refused requests.
     pub(super) requests: u64,
@@ -39,15 +40,15 @@ pub(super) enum Phase {
 }
 
 impl Member {
-    pub(super) fn new(id: u32, created: u32, takes: f64) -> Member {
+    pub(super) fn new(id: u32, created: u32, startup_seconds: f64) -> Member {
         Member {
             id,
             created,
             phase: Phase::Starting {
-                until: f64::from(created) + takes,
+                until: f64::from(created) + startup_seconds,
             },
             queue: Queue::new(CORES, BACKLOG, f64::from(created)),
-            sent: [Sent::default(); INGRESSES],
+            sent: [RequestCounts::default(); INGRESSES],
         }
     }
 

@@ -7,7 +7,8 @@ use fleet_cluster_tests::wait;
 use super::pebble::{self, Pebble};
 use super::{DOMAIN, show, wait_until_issued};
 
-/// Without renewal information, the renewal would begin after 100 s, later than the test waits.
+/// The certificate lifetime in seconds. Without the server's renewal information (RFC 9773), the
+/// renewal would begin after 100 s, later than the test waits.
 const LIFETIME: u32 = 150;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -20,8 +21,8 @@ async fn steps_are_retried_and_renewal_information_is_followed() -> Result<()> {
     let node = &cluster.nodes[0];
     let mut pebble = Pebble::start(cluster.path(), node.http(), node.https(), LIFETIME).await?;
     let directory = pebble.start_proxy().await?;
-    let checked = order_and_renew(&cluster, &pebble, &directory).await;
-    checked.with_context(|| pebble.log())?;
+    let result = order_and_renew(&cluster, &pebble, &directory).await;
+    result.with_context(|| pebble.log())?;
     drop(pebble);
     cluster.end()
 }
@@ -29,14 +30,18 @@ async fn steps_are_retried_and_renewal_information_is_followed() -> Result<()> {
 async fn order_and_renew(cluster: &Cluster, pebble: &Pebble, directory: &str) -> Result<()> {
     let ca = pebble.server_ca.display().to_string();
     let add = ["cert", "add", "shop", "--acme", "--domain", DOMAIN];
-    let from = ["--directory", directory, "--directory-ca", &ca];
-    cluster.cli.ok(&[&add[..], &from].concat()).await?;
+    let directory_flags = ["--directory", directory, "--directory-ca", &ca];
+    cluster
+        .cli
+        .ok(&[&add[..], &directory_flags].concat())
+        .await?;
     wait_until_issued(cluster, "shop").await?;
     let log = pebble.log();
     ensure!(log.matches("proxy: injected").count() == 6);
     ensure!(log.matches("proxy: finalized").count() == 1);
 
-    // Only the second certificate has a window in the future.
+    // The server suggests an immediate renewal of the first certificate. Only the second one gets a
+    // renewal window in the future, whose URL appears in the events.
     wait::until("the window of the renewed certificate", async || {
         let events = cluster.cli.ok(&["events"]).await?.stdout;
         ensure!(events.contains("https://ca.test/regular"), "{events}");

@@ -56,7 +56,7 @@ impl Pebble {
         let dir = dir.join("pebble");
         std::fs::create_dir_all(&dir)?;
         let ports = Block::reserve()?;
-        let (ca, certificate, key) = server()?;
+        let (ca, certificate, key) = generate_server_certificate()?;
         let write = |name: &str, text: &str| -> Result<PathBuf> {
             let path = dir.join(name);
             std::fs::write(&path, text)?;
@@ -165,19 +165,19 @@ impl Pebble {
 }
 
 /// Returns a CA certificate, a certificate for localhost and its key, as PEM.
-fn server() -> Result<(String, String, String)> {
-    let named = |name: &str, hosts: Vec<String>| -> Result<CertificateParams> {
+fn generate_server_certificate() -> Result<(String, String, String)> {
+    let params_for = |name: &str, hosts: Vec<String>| -> Result<CertificateParams> {
         let mut params = CertificateParams::new(hosts)?;
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
         Ok(params)
     };
-    let mut ca = named("test CA", Vec::new())?;
+    let mut ca = params_for("test CA", Vec::new())?;
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let (ca_key, key) = (KeyPair::generate()?, KeyPair::generate()?);
     let hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-    let server = named("test server", hosts)?;
+    let server = params_for("test server", hosts)?;
     let server = server.signed_by(&key, &Issuer::from_params(&ca, &ca_key))?;
     let ca = ca.self_signed(&ca_key)?;
     let key = fleet_trust::NodeKey::from_pkcs8(&key.serialize_der())?;

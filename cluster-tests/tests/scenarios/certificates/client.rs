@@ -71,7 +71,7 @@ impl Client {
         let stream = self.handshake(address, host).await?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let driver = tokio::spawn(connection);
+        let connection_task = tokio::spawn(connection);
         let request = Request::get(path)
             .header("host", host)
             .body(Empty::<Bytes>::new())?;
@@ -83,7 +83,7 @@ impl Client {
         })
         .await
         .context("no response")?;
-        driver.abort();
+        connection_task.abort();
         response
     }
 

@@ -28,20 +28,21 @@ pub(super) struct Chained {
 impl KeyedCertificate {
     /// Returns a self-signed certificate.
     pub(super) fn server(hosts: &[&str]) -> Result<Self> {
-        // A client tries only a limited number of roots with the same name.
+        // The name is random, because a TLS client tries only a limited number of roots with the
+        // same name.
         let name = format!("{:032x}", rand::random::<u128>());
-        Self::of(named(&name, hosts)?)
+        Self::self_signed_from(leaf_params(&name, hosts)?)
     }
 
     pub(super) fn expired(hosts: &[&str]) -> Result<Self> {
-        let mut params = named("expired", hosts)?;
+        let mut params = leaf_params("expired", hosts)?;
         params.not_before = date_time_ymd(2020, 1, 1);
         params.not_after = date_time_ymd(2021, 1, 1);
-        Self::of(params)
+        Self::self_signed_from(params)
     }
 
     pub(super) fn chained(hosts: &[&str]) -> Result<Chained> {
-        let (root, intermediate) = (authority("root")?, authority("intermediate")?);
+        let (root, intermediate) = (ca_params("root")?, ca_params("intermediate")?);
         let (root_key, intermediate_key) = (KeyPair::generate()?, KeyPair::generate()?);
         let root_pem = certificates_to_pem([root.self_signed(&root_key)?.der()]);
         let root_issuer = Issuer::from_params(&root, &root_key);
@@ -49,21 +50,21 @@ impl KeyedCertificate {
             .signed_by(&intermediate_key, &root_issuer)?
             .der()]);
         let key = KeyPair::generate()?;
-        let signed = named("server", hosts)?
+        let signed = leaf_params("server", hosts)?
             .signed_by(&key, &Issuer::from_params(&intermediate, &intermediate_key))?;
         Ok(Chained {
-            server: Self::with(certificates_to_pem([signed.der()]), &key)?,
-            root: Self::with(root_pem.clone(), &root_key)?,
+            server: Self::new(certificates_to_pem([signed.der()]), &key)?,
+            root: Self::new(root_pem.clone(), &root_key)?,
             chain: [intermediate_pem, root_pem],
         })
     }
 
-    fn of(params: CertificateParams) -> Result<Self> {
+    fn self_signed_from(params: CertificateParams) -> Result<Self> {
         let key = KeyPair::generate()?;
-        Self::with(certificates_to_pem([params.self_signed(&key)?.der()]), &key)
+        Self::new(certificates_to_pem([params.self_signed(&key)?.der()]), &key)
     }
 
-    fn with(pem: String, key: &KeyPair) -> Result<Self> {
+    fn new(pem: String, key: &KeyPair) -> Result<Self> {
         let der = key.serialize_der();
         Ok(Self {
             pem,
@@ -75,7 +76,7 @@ impl KeyedCertificate {
     }
 }
 
-fn named(name: &str, hosts: &[&str]) -> Result<CertificateParams> {
+fn leaf_params(name: &str, hosts: &[&str]) -> Result<CertificateParams> {
     let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name = DistinguishedName::new();
@@ -84,8 +85,8 @@ fn named(name: &str, hosts: &[&str]) -> Result<CertificateParams> {
     Ok(params)
 }
 
-fn authority(name: &str) -> Result<CertificateParams> {
-    let mut params = named(name, &[])?;
+fn ca_params(name: &str) -> Result<CertificateParams> {
+    let mut params = leaf_params(name, &[])?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     Ok(params)
@@ -120,9 +121,13 @@ impl Files {
 }
 
 impl Paths {
-    pub(super) fn add<'a>(&'a self, name: &'a str, more: &[&'a str]) -> Vec<&'a str> {
+    pub(super) fn add_command<'a>(
+        &'a self,
+        name: &'a str,
+        extra_flags: &[&'a str],
+    ) -> Vec<&'a str> {
         let [certificate, chain, key] = &self.0;
         let files = ["--cert", certificate, "--chain", chain, "--key", key];
-        [&["cert", "add", name], &files[..], more].concat()
+        [&["cert", "add", name], &files[..], extra_flags].concat()
     }
 }

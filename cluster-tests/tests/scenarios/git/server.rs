@@ -17,13 +17,13 @@ pub(super) struct GitServer {
     pub(super) host_key: String,
     /// Fetches wait while this is locked for writing.
     pub(super) gate: Arc<RwLock<()>>,
-    pub(super) fetching: Arc<Notify>,
+    pub(super) fetch_started: Arc<Notify>,
     repository: PathBuf,
-    authorised: String,
+    authorised_fingerprint: String,
 }
 
 impl GitServer {
-    /// Runs until the test ends.
+    /// Starts the server, which runs until the test ends.
     pub(super) async fn start(repository: PathBuf, deploy_key: &str) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let key = KeyPair::from_seed(&[1; 32]);
@@ -31,9 +31,9 @@ impl GitServer {
             url: format!("ssh://git@{}/shop.git", listener.local_addr()?),
             host_key: key.public_openssh(),
             gate: Arc::default(),
-            fetching: Arc::default(),
+            fetch_started: Arc::default(),
             repository,
-            authorised: PublicKey::parse(deploy_key)?.fingerprint,
+            authorised_fingerprint: PublicKey::parse(deploy_key)?.fingerprint,
         };
         let (server, backend) = (Arc::new(Server::new(key)), this.clone());
         tokio::spawn(async move {
@@ -48,7 +48,7 @@ impl GitServer {
 
 impl Backend for GitServer {
     async fn accepts(&self, fingerprint: &str) -> bool {
-        fingerprint == self.authorised
+        fingerprint == self.authorised_fingerprint
     }
 
     async fn revoked(&self, _: &str) {
@@ -64,7 +64,7 @@ impl Backend for GitServer {
             program,
             Program::Command("git-upload-pack '/shop.git'".to_owned())
         );
-        self.fetching.notify_one();
+        self.fetch_started.notify_one();
         drop(self.gate.read().await);
         let mut git = Command::new("git")
             .arg("upload-pack")

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::server::GitServer;
-use super::{fleet, serves, start};
+use super::{fleet, start, wait_for_version};
 
 const GITHUB: &str = "X-Hub-Signature-256: sha256=";
 const GITEA: &str = "X-Gitea-Signature: ";
@@ -30,24 +30,25 @@ async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
     let deploy_key = fleet(&cluster, "config publickey").await?;
     let server = GitServer::start(shop.repository.dir.clone(), &deploy_key).await?;
     fleet(&cluster, &format!("config repo {}", server.url)).await?;
-    refusals(&hook, &first).await?;
+    check_refused_webhooks(&hook, &first).await?;
 
     // The leader dies during the fetch.
     let gate = server.gate.write().await;
     hook.github(&first, 202).await?;
-    tokio::time::timeout(wait::DEFAULT_DEADLINE, server.fetching.notified()).await?;
+    tokio::time::timeout(wait::DEFAULT_DEADLINE, server.fetch_started.notified()).await?;
     faults::kill(&cluster.nodes[cluster.leader().await?], Role::Control).await?;
     drop(gate);
-    serves(&cluster, "one").await?;
+    wait_for_version(&cluster, "one").await?;
     ensure!(field(&cluster, "config repo", "host_key").await? == server.host_key);
 
     let two = shop.version("two")?;
     let second = event("refs/heads/main", &two);
-    let (fetched, token) = (
+    let (fetch_event, token) = (
         format!("fetched branch main at {two}"),
         format!("X-Gitlab-Token: {}", hook.secret),
     );
-    // All but the first are replays.
+    // Only the first webhook is new, and the others repeat earlier events. Each one fetches the
+    // current commit, not the one that it names.
     for (count, (header, body)) in (1..).zip([
         (token, second.clone()),
         (hook.sign(GITHUB, &form(&first)), form(&first)),
@@ -55,27 +56,27 @@ async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
         (hook.sign(GITEA, &first), first.clone()),
     ]) {
         hook.post(&header, &body, 202).await?;
-        recorded(&cluster, &fetched, count).await?;
+        wait_for_events(&cluster, &fetch_event, count).await?;
     }
-    serves(&cluster, "two").await?;
+    wait_for_version(&cluster, "two").await?;
     let builds = fleet(&cluster, "release list").await?;
     ensure!(builds.matches("Version ").count() == 2, "{builds}");
 
     fleet(&cluster, "config publickey --rotate").await?;
     hook.github(&second, 202).await?;
-    recorded(&cluster, "refused the deploy key", 1).await?;
+    wait_for_events(&cluster, "refused the deploy key", 1).await?;
     cluster
         .cli
         .ok(&["config", "repo", &server.url, "--host-key", &deploy_key])
         .await?;
     hook.github(&second, 202).await?;
-    recorded(&cluster, "host key is not the stored one", 1).await?;
+    wait_for_events(&cluster, "host key is not the stored one", 1).await?;
     fleet(&cluster, "config webhook --rotate").await?;
     hook.github(&second, 401).await?;
     cluster.end()
 }
 
-async fn refusals(hook: &Hook<'_>, push: &str) -> Result<()> {
+async fn check_refused_webhooks(hook: &Hook<'_>, push: &str) -> Result<()> {
     for header in [
         "Accept: */*",
         "X-Gitlab-Token: wrong",
@@ -112,7 +113,7 @@ async fn field(cluster: &Cluster, command: &str, name: &str) -> Result<String> {
         .to_owned())
 }
 
-async fn recorded(cluster: &Cluster, text: &str, count: usize) -> Result<()> {
+async fn wait_for_events(cluster: &Cluster, text: &str, count: usize) -> Result<()> {
     wait::until(text, async || {
         let events = fleet(cluster, "events --limit 500").await?;
         ensure!(events.matches(text).count() >= count, "{events}");

@@ -9,25 +9,25 @@ use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::version_app::{self, APP};
 use fleet_cluster_tests::{faults, wait};
 
-use super::{Traffic, activate, addresses_recorded, check_writes, print_recovery};
+use super::{Traffic, activate, check_writes, print_recovery, wait_for_recorded_addresses};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn voters_move_under_load() -> Result<()> {
+async fn voters_change_their_addresses_under_load() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let releases = version_app::deploy(&cluster, &["one", "two"]).await?;
     let leader = cluster.leader().await?;
-    let stays = (leader + 1) % 3;
-    let traffic = Traffic::start(&cluster, cluster.cli_to(&[stays])).await?;
+    let unmoved_node = (leader + 1) % 3;
+    let traffic = Traffic::start(&cluster, cluster.cli_to(&[unmoved_node])).await?;
 
     let began = Instant::now();
     relocate(&mut cluster, &[leader, (leader + 2) % 3], 2).await?;
-    addresses_recorded(&cluster).await?;
+    wait_for_recorded_addresses(&cluster).await?;
     cluster.ready().await?;
     print_recovery("two of three addresses changed", began);
     activate(&cluster, &releases[1]).await?;
     let writes = traffic.stop().await?;
 
-    // No address that any node knows works afterwards.
+    // All nodes change their addresses while they are off, so no node can find another by itself.
     for node in &mut cluster.nodes {
         faults::power_off(node).await?;
         node.move_api(3);
@@ -42,7 +42,7 @@ async fn voters_move_under_load() -> Result<()> {
         .local(&cluster.nodes[0])
         .retry(&["node", "reconnect", &second, &third])
         .await?;
-    addresses_recorded(&cluster).await?;
+    wait_for_recorded_addresses(&cluster).await?;
     cluster.ready().await?;
     print_recovery("all addresses changed, node reconnect", began);
     wait::until("frontends at the new address", async || {
@@ -60,7 +60,7 @@ async fn voters_move_under_load() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_control_node_and_an_ingress_node_move() -> Result<()> {
+async fn the_only_control_node_and_an_ingress_node_change_their_addresses() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let node = cluster.machine("edge").await?;
     cluster.join_with_role(node, "ingress", &[]).await?;
@@ -78,7 +78,7 @@ async fn the_only_control_node_and_an_ingress_node_move() -> Result<()> {
     .await?;
     edge.retry(&["node", "reconnect", &cluster.nodes[0].api().to_string()])
         .await?;
-    addresses_recorded(&cluster).await?;
+    wait_for_recorded_addresses(&cluster).await?;
     activate(&cluster, &releases[1]).await?;
     cluster.end()
 }

@@ -10,7 +10,7 @@ use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::version_app;
 use fleet_cluster_tests::{clocks, faults, wait};
 
-use super::{Traffic, activate, addresses_recorded, check_writes, print_recovery, status};
+use super::{Traffic, activate, check_writes, print_recovery, status, wait_for_recorded_addresses};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_expire_under_load_and_while_nodes_are_off() -> Result<()> {
@@ -26,35 +26,36 @@ async fn certificates_expire_under_load_and_while_nodes_are_off() -> Result<()> 
     for node in &cluster.nodes {
         clocks::set(node, 100 * clocks::DAY)?;
     }
-    renewed(&cluster, &before).await?;
+    wait_until_renewed(&cluster, &before).await?;
     print_recovery("certificates expired while running", began);
-    // Open connections outlive a certificate. A new leader needs new ones.
+    // Open connections outlive a certificate. Killing the leader forces new connections, which use
+    // the renewed certificates.
     faults::kill(&cluster.nodes[cluster.leader().await?], Role::Control).await?;
     activate(&cluster, &releases[1]).await?;
     let writes = traffic.stop().await?;
 
     let before = expiry_dates(&cluster).await?;
-    power_off_until(&cluster, 200).await?;
+    power_off_and_set_clocks(&cluster, 200).await?;
     let began = Instant::now();
     for node in &mut cluster.nodes {
         node.start().await?;
     }
-    renewed(&cluster, &before).await?;
+    wait_until_renewed(&cluster, &before).await?;
     activate(&cluster, &releases[0]).await?;
     print_recovery("certificates expired while off", began);
     check_writes(&cluster, &writes).await?;
 
     // The only survivor returns with an expired certificate and another address.
     let before = expiry_dates(&cluster).await?;
-    power_off_until(&cluster, 300).await?;
+    power_off_and_set_clocks(&cluster, 300).await?;
     cluster.nodes[0].move_api(2);
     cluster.lose(2)?;
     cluster.lose(1)?;
     cluster.nodes[0].start().await?;
     let recover = ["cluster", "recover", "--from", "this-node", "--no-confirm"];
     cluster.local(&cluster.nodes[0]).ok(&recover).await?;
-    renewed(&cluster, &before).await?;
-    addresses_recorded(&cluster).await?;
+    wait_until_renewed(&cluster, &before).await?;
+    wait_for_recorded_addresses(&cluster).await?;
     activate(&cluster, &releases[1]).await?;
     cluster.end()
 }
@@ -78,16 +79,17 @@ async fn only_a_registered_node_with_its_committed_key_renews() -> Result<()> {
     for node in &cluster.nodes {
         clocks::set(node, 80 * clocks::DAY)?;
     }
-    renewed(&cluster, &before).await?;
+    wait_until_renewed(&cluster, &before).await?;
     let before = expiry_dates(&cluster).await?;
     faults::power_off(&cluster.nodes[3]).await?;
     cluster
         .cli
         .retry(&["node", "remove", "removed", "--force", "--no-confirm"])
         .await?;
-    power_off_until(&cluster, 200).await?;
+    power_off_and_set_clocks(&cluster, 200).await?;
 
-    // One node lost power before it stored the response. Another has an old copy of its disk.
+    // Simulates two faults: `interrupted` lost power before it stored the response to its renewal,
+    // and `outdated` starts from an old copy of its disk.
     let second: toml::Table = fs::read_to_string(&interrupted)?.parse()?;
     let key = second["key"].as_str().context("node.toml has no key")?;
     fs::write(interrupted.with_file_name("renewal-key"), key)?;
@@ -96,7 +98,7 @@ async fn only_a_registered_node_with_its_committed_key_renews() -> Result<()> {
     for node in &mut cluster.nodes {
         node.start().await?;
     }
-    renewed(&cluster, &before[..2]).await?;
+    wait_until_renewed(&cluster, &before[..2]).await?;
     for (index, reason) in [(2, "another key"), (3, "was removed")] {
         let node = &cluster.nodes[index];
         wait::until(reason, async || {
@@ -111,7 +113,7 @@ async fn only_a_registered_node_with_its_committed_key_renews() -> Result<()> {
     cluster.end()
 }
 
-async fn power_off_until(cluster: &Cluster, day: i64) -> Result<()> {
+async fn power_off_and_set_clocks(cluster: &Cluster, day: i64) -> Result<()> {
     for node in &cluster.nodes {
         faults::power_off(node).await?;
         clocks::set(node, day * clocks::DAY)?;
@@ -129,7 +131,7 @@ async fn expiry_dates(cluster: &Cluster) -> Result<Vec<String>> {
 }
 
 /// Waits until each certificate expires later than `before`.
-async fn renewed(cluster: &Cluster, before: &[String]) -> Result<()> {
+async fn wait_until_renewed(cluster: &Cluster, before: &[String]) -> Result<()> {
     for (node, before) in cluster.nodes.iter().zip(before) {
         wait::until("a new certificate", async || {
             let expires = status(cluster, node, "certificate_expires").await?;

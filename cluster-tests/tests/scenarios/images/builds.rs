@@ -36,10 +36,10 @@ fn services_share_a_build_with_arguments_and_secrets() -> Result<()> {
             .ok(&["env", "set", "SIZE=large", &format!("TOKEN={SECRET}")])
             .await?;
 
-        let deployed = app.deploy().await?;
+        let deploy_output = app.deploy().await?;
         ensure!(
-            deployed.stdout.matches("making green large").count() == 1,
-            "{deployed}"
+            deploy_output.stdout.matches("making green large").count() == 1,
+            "{deploy_output}"
         );
         let images = app.images().await?;
         ensure!(
@@ -95,7 +95,8 @@ fn a_change_reuses_the_cache_and_adds_one_layer() -> Result<()> {
         let stamp = app.get("web", "/stamp").await?;
         let before = images::layer_blobs(&cluster.nodes)?;
 
-        // The new node has fewer frontends, so only the cache keeps the build on the first.
+        // With rebalancing off, the new node has fewer frontends and would be preferred. Only the
+        // layer cache keeps the build on the first node.
         cluster.cli.ok(&["node", "moves", "0"]).await?;
         cluster.join_one().await?;
         cluster.ready().await?;

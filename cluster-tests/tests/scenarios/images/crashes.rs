@@ -1,5 +1,6 @@
-//! `kill -9` during a build, a pull, an unpack or a start: the deploy ends with complete layers, nothing
-//! leaks, and a running container is not affected. `FLEET_LONG=1` tries all combinations.
+//! `kill -9` during a build, a pull, an unpack or a start: the deploy ends with complete layers,
+//! nothing leaks, and the running container of another app (the bystander) is not affected.
+//! `FLEET_LONG=1` tries all combinations.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use fleet_cluster_tests::faults::{self, Frozen};
@@ -27,46 +28,46 @@ enum Victim {
     Agent,
     Supervisor,
     Control,
-    /// The keeper of the starting container or, in other phases, of the container that will be
-    /// replaced.
+    /// `fleetd keep`, which runs one container: the starting one or, in other phases, the one that
+    /// will be replaced.
     Keeper,
     /// The process that builds or pulls.
     Builder,
 }
 
 #[test]
-fn during_a_build() -> Result<()> {
+fn a_kill_during_a_build_leaks_nothing() -> Result<()> {
     isolated(
         BUSYBOX,
-        campaign(Phase::Build, &[Victim::Agent, Victim::Builder]),
+        kill_each_victim(Phase::Build, &[Victim::Agent, Victim::Builder]),
     )
 }
 
 #[test]
-fn during_a_pull() -> Result<()> {
+fn a_kill_during_a_pull_leaks_nothing() -> Result<()> {
     isolated(
         BUSYBOX,
-        campaign(Phase::Pull, &[Victim::Supervisor, Victim::Control]),
+        kill_each_victim(Phase::Pull, &[Victim::Supervisor, Victim::Control]),
     )
 }
 
 #[test]
-fn during_an_unpack() -> Result<()> {
-    isolated(BUSYBOX, campaign(Phase::Unpack, &[Victim::Agent]))
+fn a_kill_during_an_unpack_leaks_nothing() -> Result<()> {
+    isolated(BUSYBOX, kill_each_victim(Phase::Unpack, &[Victim::Agent]))
 }
 
 #[test]
-fn during_a_start() -> Result<()> {
+fn a_kill_during_a_start_leaks_nothing() -> Result<()> {
     isolated(
         BUSYBOX,
-        campaign(Phase::Start, &[Victim::Keeper, Victim::Supervisor]),
+        kill_each_victim(Phase::Start, &[Victim::Keeper, Victim::Supervisor]),
     )
 }
 
-async fn campaign(phase: Phase, usual: &[Victim]) -> Result<()> {
+async fn kill_each_victim(phase: Phase, short_run_victims: &[Victim]) -> Result<()> {
     use Victim::{Agent, Builder, Control, Keeper, Supervisor};
     let victims = match (long_run(), phase) {
-        (false, _) => usual,
+        (false, _) => short_run_victims,
         (_, Phase::Build | Phase::Pull) => &[Agent, Supervisor, Control, Keeper, Builder],
         (_, Phase::Unpack | Phase::Start) => &[Agent, Supervisor, Control, Keeper],
     };
@@ -76,29 +77,35 @@ async fn campaign(phase: Phase, usual: &[Victim]) -> Result<()> {
     let running = bystander.running(1).await?;
     let load = bystander.load(20);
     let node = &mut cluster.nodes[0];
-    let (keepers, idle) = (subcommands(node, "keep"), Resources::of(node)?);
+    let (keepers, resources_without_app) = (subcommands(node, "keep"), Resources::measure(node)?);
 
     let app = Project::create(&cluster, "target").await?;
-    app.write("fleet.yml", &manifest(&format!("image: busybox, {IDLE}")))?;
+    app.write(
+        "fleet.yml",
+        &manifest(&format!("image: busybox, {HTTPD_COMMAND}")),
+    )?;
     app.deploy().await?;
     let node = &mut cluster.nodes[0];
-    let busy = Resources::of(node)?;
+    let resources_with_app = Resources::measure(node)?;
     for kind in ["cgroups", "mount namespaces", "network devices"] {
         ensure!(
-            busy.grown_since(&idle).contains(&kind),
-            "the leak check misses {kind}: {busy:?}"
+            resources_with_app
+                .grown_since(&resources_without_app)
+                .contains(&kind),
+            "the leak check misses {kind}: {resources_with_app:?}"
         );
     }
 
     for victim in victims {
-        let crashed = crash(node, &app, &registry, phase, *victim).await;
-        crashed.with_context(|| format!("{victim:?} killed; {}", node.last_log_lines()))?;
-        busy.expect_no_leak(node)
+        let result = crash(node, &app, &registry, phase, *victim).await;
+        result.with_context(|| format!("{victim:?} killed; {}", node.last_log_lines()))?;
+        resources_with_app
+            .expect_no_leak(node)
             .await
             .with_context(|| format!("{victim:?} killed"))?;
     }
     app.scale(0).await?;
-    idle.expect_no_leak(node).await?;
+    resources_without_app.expect_no_leak(node).await?;
     ensure!(
         subcommands(node, "keep") == keepers,
         "the bystander's keeper was replaced"
@@ -111,7 +118,7 @@ async fn campaign(phase: Phase, usual: &[Victim]) -> Result<()> {
     cluster.end()
 }
 
-const IDLE: &str = "command: httpd -f -p 8080";
+const HTTPD_COMMAND: &str = "command: httpd -f -p 8080";
 
 fn manifest(keys: &str) -> String {
     format!("services:\n  web: {{port: 8080, scale: 1, {keys}}}\n")
@@ -125,14 +132,14 @@ async fn crash(
     phase: Phase,
     victim: Victim,
 ) -> Result<()> {
-    // An unpack can finish between two polls.
+    // An unpack can finish between two polls. The deploy is then repeated with another version.
     for attempt in 0..10 {
         let version = format!("{victim:?}-{attempt}");
         app.running(1).await?;
         let gate = prepare(app, registry, phase, &version).await?;
         let keepers = subcommands(node, "keep");
         let mut deploy = app.cli.spawn(&["deploy", "--timeout", "170s"])?;
-        let Some(frozen) = hold(node, phase, &gate, &keepers, &mut deploy).await? else {
+        let Some(frozen) = pause_in_phase(node, phase, &gate, &keepers, &mut deploy).await? else {
             let output = deploy.wait_with_output().await?;
             ensure!(output.status.success(), "{output:?}");
             continue;
@@ -143,10 +150,11 @@ async fn crash(
 
         let output = deploy.wait_with_output().await?;
         if !output.status.success() {
-            // Only the loss of the deploy's own process may fail it.
-            let own =
+            // The deploy may fail only if the killed process was building or starting its
+            // container.
+            let may_fail =
                 victim == Victim::Builder || (phase, victim) == (Phase::Start, Victim::Keeper);
-            ensure!(own && output.status.code() == Some(1), "{output:?}");
+            ensure!(may_fail && output.status.code() == Some(1), "{output:?}");
             app.deploy().await?;
         }
         return app.expect_page(&format!("{version} intact")).await;
@@ -182,9 +190,9 @@ CMD md5sum -cs /sums && echo {version} intact >index.html; exec httpd -f -p 8080
     Ok(gate)
 }
 
-/// Waits for the phase and keeps the deploy in it, with the gate or by freezing the returned processes.
-/// Returns `None` if the deploy ended first.
-async fn hold(
+/// Waits for the phase and keeps the deploy in it: the `gate` proxy delays a download, or the
+/// returned processes are frozen. Returns `None` if the deploy ended first.
+async fn pause_in_phase(
     node: &Node,
     phase: Phase,
     gate: &Gate,

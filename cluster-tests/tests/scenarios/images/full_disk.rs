@@ -15,7 +15,7 @@ use super::resources::Resources;
 use super::{BUSYBOX, expect_no_failures, isolated};
 
 #[test]
-fn only_the_operation_fails() -> Result<()> {
+fn a_full_disk_fails_only_the_operation_that_needs_space() -> Result<()> {
     isolated(BUSYBOX, async {
         let scratch = tempfile::tempdir()?;
         let (image, disk) = (scratch.path().join("ext4"), tempfile::tempdir()?);
@@ -39,7 +39,7 @@ async fn scenario(disk: &Path) -> Result<()> {
     let registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
     let app = Project::example(&cluster, "hello").await?;
     app.deploy().await?;
-    let (control, resources) = (node.process(Role::Control)?, Resources::of(node)?);
+    let (control, resources) = (node.process(Role::Control)?, Resources::measure(node)?);
     let load = app.load(20);
     let expect_full = async |command: &[&str]| app.cli.refused(1, &["disk is full"], command).await;
 
@@ -53,13 +53,14 @@ async fn scenario(disk: &Path) -> Result<()> {
     app.write("index.html", "built, but not unpacked")?;
     app.cli.ok(&["build"]).await?;
 
-    // Less than the 10 % that fleet keeps free for its state.
+    // Leaves 5 % free, which is less than the 10 % that fleet keeps free for its own state.
     let filler = fill(disk, 5)?;
     expect_full(&["releases", "promote"]).await?;
-    // Its source is stored already, so the build fails on the worker.
+    // The source of this build is stored already and needs no upload, so the build fails on the
+    // worker.
     expect_full(&["build"]).await?;
     app.write("index.html", "after the disk was full")?;
-    // These need an upload, which is refused.
+    // These commands need an upload, which is refused.
     for command in [
         &["release", "create", "--image", &reference][..],
         &["deploy"],
@@ -71,10 +72,11 @@ async fn scenario(disk: &Path) -> Result<()> {
 
     // There is enough space to begin, and the build itself uses it up.
     let filler = fill(disk, 12)?;
-    let endless = "RUN while head -c 1000000 /dev/zero >>/large; do sleep 0.05; done; false\n";
-    app.append("Dockerfile", endless)?;
+    let disk_filling_step =
+        "RUN while head -c 1000000 /dev/zero >>/large; do sleep 0.05; done; false\n";
+    app.append("Dockerfile", disk_filling_step)?;
     expect_full(&["deploy"]).await?;
-    app.replace("Dockerfile", endless, "")?;
+    app.replace("Dockerfile", disk_filling_step, "")?;
     app.expect_page("Hello").await?;
     drop(filler);
 

@@ -17,7 +17,7 @@ struct State {
 pub(super) struct Gate {
     pub(super) address: SocketAddr,
     state: watch::Sender<State>,
-    accepting: JoinHandle<()>,
+    accept_task: JoinHandle<()>,
 }
 
 impl Gate {
@@ -28,7 +28,7 @@ impl Gate {
         Ok(Gate {
             address: listener.local_addr()?,
             state: state.clone(),
-            accepting: tokio::spawn(async move {
+            accept_task: tokio::spawn(async move {
                 while let Ok((client, _)) = listener.accept().await {
                     tokio::spawn(forward(client, server, limit, state.clone()));
                 }
@@ -47,7 +47,7 @@ impl Gate {
 
 impl Drop for Gate {
     fn drop(&mut self) {
-        self.accepting.abort();
+        self.accept_task.abort();
     }
 }
 

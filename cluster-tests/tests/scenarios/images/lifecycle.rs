@@ -7,10 +7,12 @@ use fleet_proto::v1::ProcessStatus;
 
 use super::{BUSYBOX, expect_no_failures, isolated, start_with_hello};
 
-/// The server listens even if the check fails, so a TCP check would pass.
+/// A health check that fails when the file `/sick` exists. The server still listens then, so a TCP
+/// check would pass.
 const HEALTHCHECK: &str = "HEALTHCHECK --interval=1s CMD test ! -e /sick\n";
 
-/// The init container requires its own image, which has no `/www`.
+/// Commands that fail depending on the variable `FAIL`. The init container also checks that it runs
+/// in its own image, which has no `/www`.
 const FAULTS: &str = r#"    command: [sh, -c, 'test "$FAIL" != start && exec httpd -f -p 8080 -h /www; echo no config; exit 7']
     initContainer:
       image: busybox
@@ -23,7 +25,7 @@ fn broken_releases_are_rolled_back() -> Result<()> {
         let (cluster, _registry, app) = start_with_hello(1).await?;
         app.append("fleet.yml", FAULTS)?;
         app.deploy().await?;
-        let good = app.scale(1).await?.remove(0).release_id;
+        let good_release = app.scale(1).await?.remove(0).release_id;
         let load = app.load(50);
         let faults = [
             ("FAIL=init", &["status 3", "no schema"]),
@@ -35,7 +37,10 @@ fn broken_releases_are_rolled_back() -> Result<()> {
                 .refused(1, reasons, &["releases", "promote"])
                 .await?;
             let frontends = app.running(1).await?;
-            ensure!(frontends[0].release_id == good, "{variable}: {frontends:?}");
+            ensure!(
+                frontends[0].release_id == good_release,
+                "{variable}: {frontends:?}"
+            );
         }
         expect_no_failures(load).await?;
         cluster.end()
@@ -76,14 +81,14 @@ fn a_drain_moves_containers() -> Result<()> {
         let (cluster, _registry, app) = start_with_hello(2).await?;
         app.append("fleet.yml", "    scale: 1\n")?;
         app.deploy().await?;
-        let drained = app.running(1).await?.remove(0).node;
+        let drained_node = app.running(1).await?.remove(0).node;
         let load = app.load(50);
         cluster
             .cli
-            .ok(&["node", "drain", &drained, "--wait"])
+            .ok(&["node", "drain", &drained_node, "--wait"])
             .await?;
         let frontends = app.running(1).await?;
-        ensure!(frontends[0].node != drained, "{frontends:?}");
+        ensure!(frontends[0].node != drained_node, "{frontends:?}");
         expect_no_failures(load).await?;
         cluster.end()
     })

@@ -42,7 +42,7 @@ fn an_image_is_pulled_once_and_pinned() -> Result<()> {
         app.cli.ok(&["restart", "--wait"]).await?;
         app.running(2).await?;
         app.expect_page("Hello").await?;
-        // The configuration and two layers.
+        // Exactly three blobs were downloaded: the image's configuration and two layers.
         let downloads = registry.downloads("team/hello")?;
         let distinct: BTreeSet<_> = downloads.iter().collect();
         ensure!(downloads.len() == 3 && distinct.len() == 3, "{downloads:?}");

@@ -1,4 +1,4 @@
-//! What containers and builds occupy on a node, to detect leaks.
+//! Lists the resources that containers and builds use on a node, to detect leaks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use fleet_cluster_tests::wait;
 pub(super) struct Resources(BTreeMap<&'static str, BTreeSet<PathBuf>>);
 
 impl Resources {
-    pub(super) fn of(node: &Node) -> Result<Resources> {
+    pub(super) fn measure(node: &Node) -> Result<Resources> {
         let cgroups = node.cgroups()?;
         let cgroups = cgroups
             .iter()
@@ -21,7 +21,7 @@ impl Resources {
             .filter(|path| path.is_dir());
         let directories = ["builds", "containers", "frontends"]
             .map(|name| entries(&node.dir.join("worker").join(name)));
-        // A network namespace that is still referenced keeps its veth pair.
+        // A leaked network namespace keeps its veth pair, so the devices reveal it.
         let devices = std::fs::read_to_string("/proc/net/dev")?;
         let devices = devices
             .lines()
@@ -53,10 +53,10 @@ impl Resources {
         grown.map(|(kind, _)| *kind).collect()
     }
 
-    /// Waits until the node occupies no more than this.
+    /// Waits until the node uses no more resources than `self` lists.
     pub(super) async fn expect_no_leak(&self, node: &Node) -> Result<()> {
         wait::until_within("resources to be released", DEADLINE, async || {
-            let now = Resources::of(node)?;
+            let now = Resources::measure(node)?;
             let leaked = now.grown_since(self);
             ensure!(
                 leaked.is_empty(),

@@ -32,7 +32,7 @@ fn exec_and_cp_share_the_container_and_a_job_has_its_own() -> Result<()> {
 
         timeout(DEADLINE, get_through_proxy(&app.cli)).await??;
 
-        // Copying needs no program in the image.
+        // `fleet cp` needs no program in the image, so it still works without /bin.
         cli.ok(&["exec", "web", "--", "mv", "/bin", "/gone"])
             .await?;
         cli.refused(127, &["not found"], &["exec", "web"]).await?;

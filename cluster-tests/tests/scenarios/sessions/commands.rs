@@ -1,4 +1,4 @@
-//! Commands with pipes.
+//! `fleet exec` without a terminal: arguments, errors, exit codes and signals.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cli::Cli;
@@ -13,7 +13,7 @@ pub(super) async fn forms_and_events(cluster: &Cluster, admin: &str) -> Result<(
     let script = cluster.path().join("script");
     std::fs::write(&script, "echo $SERVICE; cat VERSION >&2\n")?;
     let cli = cluster.cli.with_stdin(&script);
-    let unchanged = [
+    let verbatim_arguments = [
         "exec", "www", "--", "printf", "[%s]", "", "$(id)", "'\n", "-a", "secret",
     ];
     for (arguments, stdout, stderr) in [
@@ -22,7 +22,7 @@ pub(super) async fn forms_and_events(cluster: &Cluster, admin: &str) -> Result<(
         (&["exec", "www"], "www\n", "one\n"),
         (&["exec", "www", "wc", "-w"], "5\n", ""),
         (&["exec", "www", "echo $APP | tr s S"], "Shop\n", ""),
-        (&unchanged, "[][$(id)]['\n][-a][secret]", ""),
+        (&verbatim_arguments, "[][$(id)]['\n][-a][secret]", ""),
     ] {
         let output = cli.ok(arguments).await?;
         ensure!(
@@ -70,24 +70,24 @@ pub(super) async fn exit_codes(cli: &Cli) -> Result<()> {
 
 pub(super) async fn signals(cli: &Cli) -> Result<()> {
     // The command does not read its input, which must not delay signals.
-    let flooded = cli.with_stdin("/dev/zero".as_ref());
+    let cli_with_endless_stdin = cli.with_stdin("/dev/zero".as_ref());
     let script = "trap 'echo caught' TERM; echo $$; while :; do sleep 1 & wait; done";
-    let mut client = flooded.spawn(&["--timeout=170s", "exec", "www", script])?;
+    let mut client = cli_with_endless_stdin.spawn(&["--timeout=170s", "exec", "www", script])?;
     let pid = line(&mut client.stdout).await?;
     signal(&client, Signal::TERM)?;
     ensure!(line(&mut client.stdout).await? == "caught");
     signal(&client, Signal::TERM)?;
     exits_with(client, 143).await?;
-    ended(&pid).await?;
+    wait_for_exit(&pid).await?;
 
-    // As in `fleet exec www yes | head -1`.
+    // The reader closes the output, as in `fleet exec www yes | head -1`.
     let mut client = cli.spawn(&["--timeout=170s", "exec", "www", "exec yes $$"])?;
     let pid = line(&mut client.stdout.take()).await?;
     exits_with(client, 141).await?;
-    ended(&pid).await
+    wait_for_exit(&pid).await
 }
 
-async fn ended(pid: &str) -> Result<()> {
+async fn wait_for_exit(pid: &str) -> Result<()> {
     let path = std::path::Path::new("/proc").join(pid);
     wait::until_true("the hang-up of the command", async || !path.exists()).await
 }

@@ -11,12 +11,12 @@ use super::events_with;
 pub(super) async fn both_directions(cluster: &Cluster, admin: &str) -> Result<()> {
     let local = cluster.path().join("copies");
     fs::create_dir_all(local.join("tree/a b"))?;
-    // Larger than the window of a session.
+    // The file is larger than the flow-control window of the transfer.
     let data = b"0123456\xff\r\n".repeat(300_000);
     fs::write(local.join("tree/a b/x"), &data)?;
     let cli = cluster.cli.in_dir(&local);
     let absolute = cli.ok(&["exec", admin, "printf %s ~"]).await?.stdout;
-    let (home, x) = (
+    let (home, remote_file) = (
         format!("{admin}:~"),
         format!("{admin}:{absolute}/tree/a b/x"),
     );
@@ -28,7 +28,7 @@ pub(super) async fn both_directions(cluster: &Cluster, admin: &str) -> Result<()
         "{upload}"
     );
     for (source, destination, created, expected) in [
-        (&x[..], ".", "x", &data[..]),
+        (&remote_file[..], ".", "x", &data[..]),
         (&format!("{home}/tree"), "new", "new/a b/x", &data),
         (&format!("{home}/tree/."), ".", "a b/x", &data),
         ("www:VERSION", "./a:b", "a:b", b"one\n"),
@@ -51,7 +51,7 @@ pub(super) async fn both_directions(cluster: &Cluster, admin: &str) -> Result<()
             "www:missing/",
         ),
         (1, "cannot read missing: No such", "missing", "www:"),
-        (1, "copies/missing/: No such", &x, "missing/"),
+        (1, "copies/missing/: No such", &remote_file, "missing/"),
         (2, "one local path", "x", "y"),
         (2, "one local path", "www:x", "admin:y"),
     ] {

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::events_with;
 
-pub(super) async fn exec_takes_three(cluster: &Cluster) -> Result<()> {
+pub(super) async fn exec_takes_three_round_trips(cluster: &Cluster) -> Result<()> {
     // The relay also blocks keepalives, so an attempt can fail on a slow machine. A client that needs
     // another round trip fails in every attempt.
     wait::until("exec in three round trips", async || {
@@ -24,9 +24,10 @@ async fn attempt(cluster: &Cluster) -> Result<()> {
     let sessions = async || anyhow::Ok(events_with(cluster, ": exec true").await?.len());
     let before = sessions().await?;
     let relay = TcpListener::bind("127.0.0.1:0").await?;
-    // Other commands spend a call on finding the app of the directory.
+    // Runs in the app's directory. There, other commands make an extra call to find the app, which
+    // `exec` must avoid.
     let cli = cluster.cli.in_dir(&cluster.path().join(app::APP));
-    let cli = cli.with("FLEET_ADDRESSES", &relay.local_addr()?.to_string());
+    let cli = cli.with_env("FLEET_ADDRESSES", &relay.local_addr()?.to_string());
     let child = cli.spawn(&["exec", "www", "true"])?;
     let (mut client, _) = relay.accept().await?;
     let mut node = TcpStream::connect(cluster.nodes[0].api()).await?;

@@ -33,13 +33,13 @@ pub(super) async fn all_ports_require_authentication(
     let first_node = &cluster.nodes[0];
     let mut ports = BTreeSet::new();
     for node in &cluster.nodes {
-        let mut of_node = super::ports::listening(node)?;
-        of_node.remove(&node.http().port());
-        of_node.remove(&node.https().port());
-        of_node.remove(&node.ssh().port());
+        let mut node_ports = super::ports::listening(node)?;
+        node_ports.remove(&node.http().port());
+        node_ports.remove(&node.https().port());
+        node_ports.remove(&node.ssh().port());
         let metrics = node.metrics().port();
-        of_node.retain(|port| ![metrics, metrics + 1].contains(port));
-        ports.extend(of_node);
+        node_ports.retain(|port| ![metrics, metrics + 1].contains(port));
+        ports.extend(node_ports);
     }
     let expected: BTreeSet<u16> = [first_node.api().port()].into();
     ensure!(
@@ -96,12 +96,12 @@ async fn callers_without_a_certificate_are_refused(
     let operator = Some(cluster.keys.operator_token.clone());
     for token in [None, Some("0".repeat(64)), operator.clone()] {
         caller.token = token;
-        for (what, refusal) in caller.call_all_services().await {
-            let admitted = caller.token == operator && what == "api";
+        for (service, refusal) in caller.call_all_services().await {
+            let admitted = caller.token == operator && service == "api";
             let expected = (!admitted).then_some(Code::Unauthenticated);
             ensure!(
                 refusal == expected,
-                "{what} without a certificate: {refusal:?}"
+                "{service} without a certificate: {refusal:?}"
             );
         }
     }
@@ -127,20 +127,20 @@ async fn other_authorities_are_refused(address: SocketAddr) -> Result<()> {
 
 /// A worker's certificate is valid only for its own session.
 async fn a_worker_can_open_only_its_own_session(address: SocketAddr, node: &Node) -> Result<()> {
-    let mut caller = Caller::node(address, NodeIdentity::of(node)?.credentials()?).await?;
+    let mut caller = Caller::node(address, NodeIdentity::read(node)?.credentials()?).await?;
     let id = caller.node;
-    for claimed in [id, 1] {
-        caller.node = claimed;
-        for (what, refusal) in caller.call_all_services().await {
-            let own = what == "worker session" && claimed == id;
+    for claimed_id in [id, 1] {
+        caller.node = claimed_id;
+        for (service, refusal) in caller.call_all_services().await {
+            let is_own_session = service == "worker session" && claimed_id == id;
             // Its own session is accepted, or refused because one is already open.
-            let expected = match own {
+            let expected = match is_own_session {
                 true => refusal.is_none_or(|code| code == Code::AlreadyExists),
                 false => refusal == Some(Code::PermissionDenied),
             };
             ensure!(
                 expected,
-                "{what} as node {claimed} by worker {id}: {refusal:?}"
+                "{service} as node {claimed_id} by worker {id}: {refusal:?}"
             );
         }
     }
@@ -149,14 +149,14 @@ async fn a_worker_can_open_only_its_own_session(address: SocketAddr, node: &Node
 
 /// A control node's certificate is not valid for another node id.
 async fn a_node_cannot_claim_another_id(address: SocketAddr, first_node: &Node) -> Result<()> {
-    let mut caller = Caller::node(address, NodeIdentity::of(first_node)?.credentials()?).await?;
+    let mut caller = Caller::node(address, NodeIdentity::read(first_node)?.credentials()?).await?;
     caller.node = 1000;
-    for (what, refusal) in caller.call_all_services().await {
+    for (service, refusal) in caller.call_all_services().await {
         // The API does not check a node id, because control nodes forward the calls of operators.
-        let expected = (what != "api").then_some(Code::PermissionDenied);
+        let expected = (service != "api").then_some(Code::PermissionDenied);
         ensure!(
             refusal == expected,
-            "{what} as node 1000 by node 1: {refusal:?}"
+            "{service} as node 1000 by node 1: {refusal:?}"
         );
     }
     Ok(())
@@ -164,13 +164,16 @@ async fn a_node_cannot_claim_another_id(address: SocketAddr, first_node: &Node) 
 
 /// The certificate of a removed node is refused although it has not expired.
 pub(super) async fn a_removed_node_is_refused(cluster: &Cluster, worker: usize) -> Result<()> {
-    let credentials = NodeIdentity::of(&cluster.nodes[worker])?.credentials()?;
+    let credentials = NodeIdentity::read(&cluster.nodes[worker])?.credentials()?;
     let caller = Caller::node(cluster.nodes[0].api(), credentials).await?;
     cluster.api(0)?.remove_node(caller.node).await?;
     wait::until("the removed node to be refused", async || {
-        for (what, refusal) in caller.call_all_services().await {
+        for (service, refusal) in caller.call_all_services().await {
             let expected = Some(Code::PermissionDenied);
-            ensure!(refusal == expected, "{what} by a removed node: {refusal:?}");
+            ensure!(
+                refusal == expected,
+                "{service} by a removed node: {refusal:?}"
+            );
         }
         Ok(())
     })
@@ -179,7 +182,7 @@ pub(super) async fn a_removed_node_is_refused(cluster: &Cluster, worker: usize) 
 
 /// Returns the current certificates of the nodes.
 pub(super) fn certificates(cluster: &Cluster) -> Result<Vec<NodeIdentity>> {
-    cluster.nodes.iter().map(NodeIdentity::of).collect()
+    cluster.nodes.iter().map(NodeIdentity::read).collect()
 }
 
 /// A caller that trusts the new CA but presents a certificate from the old one is refused.
@@ -220,7 +223,7 @@ pub(super) struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    fn of(node: &Node) -> Result<Self> {
+    fn read(node: &Node) -> Result<Self> {
         let file = std::fs::read_to_string(node.dir.join("trust/node.toml"))?;
         let file: toml::Table = toml::from_str(&file)?;
         let field = |name: &str| {

@@ -81,7 +81,7 @@ async fn damaged_tokens_are_detected(
     }
     // A valid token with another fingerprint belongs to another cluster.
     let mut foreign_token: JoinToken = token.parse()?;
-    let other_authority = fleet_trust::Authority::found("c1", std::time::SystemTime::now())?;
+    let other_authority = fleet_trust::Authority::generate("c1", std::time::SystemTime::now())?;
     foreign_token.authority = other_authority.fingerprint();
     let refusal = join(machine, address, &foreign_token.reveal(), &[]).await?;
     ensure!(refusal.stderr.contains("certificate"), "{refusal}");

@@ -110,7 +110,7 @@ async fn callers_without_a_certificate_are_refused(
 
 /// Calls as a node of a cluster with the same name and another CA.
 async fn other_authorities_are_refused(address: SocketAddr) -> Result<()> {
-    let authority = Authority::found("c1", SystemTime::now())?;
+    let authority = Authority::generate("c1", SystemTime::now())?;
     let key = NodeKey::generate()?;
     let roles = ["control", "worker", "ingress"];
     let signed = authority.sign(1, roles, &key.public(), SystemTime::now())?;

@@ -81,7 +81,7 @@ impl Cluster {
     fn roll_half_way(&mut self) {
         self.promote("bbbb222");
         self.settle(self.frontends / 2);
-        let next = self.pending().into_iter().next();
+        let next = self.healthy_reports().into_iter().next();
         if let Some(report) = next {
             self.commit(report);
         }
@@ -92,20 +92,20 @@ impl Cluster {
         let mut healthy = 0;
         loop {
             let planned = plan(&self.state, &self.observations(), self.state.now);
-            let stopped = self.stopped();
-            let idle = planned.commands.is_empty() && stopped.is_empty();
-            for command in planned.commands.into_iter().chain(stopped) {
+            let stopped_reports = self.stopped_reports();
+            let idle = planned.commands.is_empty() && stopped_reports.is_empty();
+            for command in planned.commands.into_iter().chain(stopped_reports) {
                 self.commit(command);
             }
             if !idle {
                 continue;
             }
-            let pending: Vec<Command> = self.pending();
+            let healthy_reports: Vec<Command> = self.healthy_reports();
             let remaining = (max - healthy) as usize;
-            if pending.is_empty() || remaining == 0 {
+            if healthy_reports.is_empty() || remaining == 0 {
                 return;
             }
-            for report in pending.into_iter().take(remaining) {
+            for report in healthy_reports.into_iter().take(remaining) {
                 self.commit(report);
                 healthy += 1;
             }
@@ -113,13 +113,13 @@ impl Cluster {
     }
 
     /// Returns a healthy report for each starting frontend.
-    fn pending(&self) -> Vec<Command> {
+    fn healthy_reports(&self) -> Vec<Command> {
         self.reports(Phase::Healthy, |desired, phase| {
             desired == Desired::Run && phase < Phase::Healthy
         })
     }
 
-    fn stopped(&self) -> Vec<Command> {
+    fn stopped_reports(&self) -> Vec<Command> {
         self.reports(Phase::Stopped, |desired, phase| {
             desired == Desired::Stop && !phase.has_ended()
         })
@@ -144,7 +144,7 @@ impl Cluster {
     }
 
     fn observations(&self) -> Observations {
-        let facts = IngressObservation {
+        let ingress = IngressObservation {
             last_seen: self.state.now,
             applied: self.state.route_version,
             ..IngressObservation::default()
@@ -153,7 +153,7 @@ impl Cluster {
         Observations {
             workers: nodes().map(|node| (node, self.state.now)).collect(),
             ingresses: nodes()
-                .map(|node| (node, [(1, facts.clone())].into()))
+                .map(|node| (node, [(1, ingress.clone())].into()))
                 .collect(),
             ..Observations::default()
         }
@@ -215,8 +215,8 @@ impl Cluster {
             actor: "bench".into(),
             command,
         };
-        if let Err(refused) = self.state.apply(entry) {
-            assert_eq!(refused.code.as_str(), "STALE", "{refused}");
+        if let Err(rejection) = self.state.apply(entry) {
+            assert_eq!(rejection.code.as_str(), "STALE", "{rejection}");
         }
     }
 }

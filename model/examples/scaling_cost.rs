@@ -24,7 +24,7 @@ use fleet_model::{
 const FRONTENDS_PER_SERVICE: u32 = 10;
 const SERVICES_PER_APP: u32 = 10;
 const NODES: u64 = 100;
-/// Enough samples for a decision.
+/// The time for which samples are reported, which is enough for a decision.
 const SECONDS: u64 = 24;
 
 fn main() -> Result<(), &'static str> {
@@ -106,7 +106,7 @@ impl Cluster {
                 app: key.app.clone(),
                 name: "aaaa111".to_owned(),
                 message: String::new(),
-                digest: valid(digest),
+                digest: expect_valid(digest),
                 size: 1,
                 manifest: Arc::new(manifest()),
                 replica: NodeId(1),
@@ -116,7 +116,7 @@ impl Cluster {
                 layers: Vec::new(),
             }),
             Command::RecordCopy {
-                digest: valid(Digest::parse(&format!("{number:064x}"))),
+                digest: expect_valid(Digest::parse(&format!("{number:064x}"))),
                 node: self.nodes[1],
             },
             Command::Load {
@@ -128,7 +128,7 @@ impl Cluster {
             commit(&mut self.state, command);
         }
         let loaded = self.state.loaded_in(&key).map(|(key, _)| key.clone());
-        let loaded = valid(loaded.last());
+        let loaded = expect_valid(loaded.last());
         self.activate(&loaded);
     }
 
@@ -174,10 +174,10 @@ impl Cluster {
     fn report(&mut self, second: u64, services: u32) {
         let now = self.at(second);
         let frontends = 1..=u64::from(services * FRONTENDS_PER_SERVICE);
-        let mut of_nodes: BTreeMap<NodeId, Vec<FrontendUsage>> = BTreeMap::new();
+        let mut usage_by_node: BTreeMap<NodeId, Vec<FrontendUsage>> = BTreeMap::new();
         for id in frontends.clone() {
             let node = self.nodes[id as usize % self.nodes.len()];
-            of_nodes.entry(node).or_default().push(FrontendUsage {
+            usage_by_node.entry(node).or_default().push(FrontendUsage {
                 frontend: FrontendId(id),
                 sampled: now,
                 cpu_usec: second * 1_000_000,
@@ -185,7 +185,7 @@ impl Cluster {
                 processes: 4,
             });
         }
-        for (node, usage) in of_nodes {
+        for (node, usage) in usage_by_node {
             self.signals.usage(&self.state, node, now, &usage);
         }
         let traffic: Vec<FrontendTraffic> = frontends
@@ -203,7 +203,7 @@ impl Cluster {
     }
 
     fn observations(&mut self, now: Time) -> Observations {
-        let facts = IngressObservation {
+        let ingress = IngressObservation {
             last_seen: now,
             applied: self.state.route_version,
             ..IngressObservation::default()
@@ -212,7 +212,7 @@ impl Cluster {
         Observations {
             workers: nodes().map(|node| (node, now)).collect(),
             ingresses: nodes()
-                .map(|node| (node, [(1, facts.clone())].into()))
+                .map(|node| (node, [(1, ingress.clone())].into()))
                 .collect(),
             signals: self.signals.snapshot(now),
             ..Observations::default()
@@ -231,7 +231,7 @@ fn manifest() -> Manifest {
     };
     let services = (0..SERVICES_PER_APP).map(|number| {
         let name = ServiceName::parse(&format!("service{number}"));
-        (valid(name.ok()), service.clone())
+        (expect_valid(name.ok()), service.clone())
     });
     Manifest {
         services: services.collect(),
@@ -241,12 +241,12 @@ fn manifest() -> Manifest {
 
 fn key(number: u32) -> EnvironmentKey {
     EnvironmentKey {
-        app: valid(AppName::parse(&format!("app{number}")).ok()),
-        name: valid(EnvironmentName::parse("prod").ok()),
+        app: expect_valid(AppName::parse(&format!("app{number}")).ok()),
+        name: expect_valid(EnvironmentName::parse("prod").ok()),
     }
 }
 
-fn valid<T>(name: Option<T>) -> T {
+fn expect_valid<T>(name: Option<T>) -> T {
     match name {
         Some(name) => name,
         None => unreachable!("valid names"),
@@ -261,7 +261,7 @@ fn commit(state: &mut State, command: Command) {
         actor: "bench".into(),
         command,
     };
-    if let Err(refused) = state.apply(entry) {
-        unreachable!("{refused}");
+    if let Err(rejection) = state.apply(entry) {
+        unreachable!("{rejection}");
     }
 }

@@ -55,7 +55,8 @@ pub const RETRY_DELAYS: [Millis; 6] = [
 /// The longest `Retry-After` of an ACME server that is honoured.
 pub const MAX_RETRY_AFTER: Millis = Millis::seconds(7 * 86_400);
 
-/// Attempts to place an order. After them it fails, so that the operator sees the error.
+/// The number of attempts to place an order. After the last one the order fails, so that the
+/// operator sees the error.
 const PLACING_ATTEMPTS: u32 = 5;
 
 /// The longest backoff between two attempts at a step, and the longest wait of an order that is not placed.
@@ -113,7 +114,8 @@ pub struct Managed {
     pub not_before: Time,
     #[wire(7)]
     pub order: Option<Order>,
-    /// What the ACME server suggests for the current certificate. Always `None` at format level 1.
+    /// The renewal time that the ACME server suggests for the current certificate. Always `None` at
+    /// format level 1, the stored format of fleet 0.1.0.
     #[wire(10)]
     pub renewal_window: Option<RenewalWindow>,
 }
@@ -217,8 +219,8 @@ impl Order {
 }
 
 impl Managed {
-    /// Returns when the next order may begin after `failures` consecutive failures, the last `at`
-    /// this time.
+    /// Returns when the next order may begin after `failures` consecutive failures. `at` is the
+    /// time of the last failure.
     #[must_use]
     pub fn retry_at(name: &str, failures: u32, at: Time) -> Time {
         let last = RETRY_DELAYS.len() - 1;

@@ -1,7 +1,7 @@
 //! What control assigns to a worker, and what the worker reports back.
 //!
 //! These types travel in the session of a worker (`fleet/internal/worker.proto`) and are stored in
-//! its ledger. They are derived from the replicated state but are not part of it.
+//! the worker's state file. They are derived from the replicated state but are not part of it.
 
 mod build;
 
@@ -30,7 +30,7 @@ pub struct Assignment {
     /// runs version 0.1.0.
     #[wire(1020)]
     pub environment_created_unix_ms: u64,
-    /// Empty: the name of the service.
+    /// The name under which its logs are stored. If empty, the name of the service is used.
     #[wire(1021)]
     pub log_group: String,
     #[wire(4)]
@@ -106,7 +106,8 @@ pub struct Assignment {
     /// The frontend uses the node's network and gets the node's address in `INSTANCE_IP`.
     #[wire(24)]
     pub agent: bool,
-    /// At most one instance may exist, so it runs only while the node has the singleton lease.
+    /// At most one instance may exist, so it runs only while control keeps confirming the node's
+    /// lease.
     #[wire(80)]
     pub singleton: bool,
 }
@@ -179,13 +180,14 @@ pub enum Desired {
 /// The settings that only jobs have. A job starts at most once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct AssignedJob {
-    /// Control has committed that the job starts on this node. Until then it may move the job.
+    /// Whether control has committed that the job starts on this node. Until then control may move
+    /// the job to another node.
     #[wire(1)]
     pub may_start: bool,
     /// A client is waiting for the output.
     #[wire(2)]
     pub attached: bool,
-    /// `None`: the job has pipes.
+    /// `None` if the job uses pipes instead of a terminal.
     #[wire(3)]
     pub terminal: Option<Terminal>,
     /// `${NAME}` in the words of the command is not replaced.

@@ -106,8 +106,8 @@ pub fn surplus<'a>(names: &'a [String], newest: &str, keep: u32) -> Vec<&'a str>
         .filter(|name| name.starts_with(PREFIX) && name.ends_with(SUFFIX))
         .collect();
     backups.sort_unstable_by_key(|name| (*name <= newest, *name));
-    let kept = backups.len().min(keep as usize);
-    backups.truncate(backups.len() - kept);
+    let kept_count = backups.len().min(keep as usize);
+    backups.truncate(backups.len() - kept_count);
     backups
 }
 

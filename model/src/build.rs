@@ -151,7 +151,7 @@ impl Build {
     }
 }
 
-/// `running`, `complete`, `failed`; shown as CREATING, AVAILABLE, FAILED by `release list`.
+/// The status of a build. `release list` shows it as CREATING, AVAILABLE or FAILED.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum BuildStatus {
     /// Its step has not ended, or its artefact has too few replicas.

@@ -169,7 +169,7 @@ impl Certificate {
     #[must_use]
     pub fn warning(&self, now: Time) -> Option<u32> {
         let ends = self.issued.as_ref()?.ends();
-        let reached = |days: &&u32| ends <= now.plus(days_long(**days));
+        let reached = |days: &&u32| ends <= now.plus(days_to_millis(**days));
         let due = *WARNING_DAYS.iter().rev().find(reached)?;
         self.warned.is_none_or(|warned| due < warned).then_some(due)
     }
@@ -180,7 +180,7 @@ impl Certificate {
         let ends = self.issued.as_ref()?.ends();
         WARNING_DAYS
             .iter()
-            .map(|days| Time(ends.0.saturating_sub(days_long(*days).0)))
+            .map(|days| Time(ends.0.saturating_sub(days_to_millis(*days).0)))
             .find(|at| *at > now)
     }
 }
@@ -196,7 +196,7 @@ pub fn days_until(end: Time, now: Time) -> i64 {
     }
 }
 
-const fn days_long(days: u32) -> Millis {
+const fn days_to_millis(days: u32) -> Millis {
     Millis(DAY.0 * days as u64)
 }
 
@@ -281,17 +281,17 @@ mod tests {
         let tickets = |ids: &[u64]| Tickets {
             keys: ids.iter().copied().map(key).collect(),
         };
-        let present = |ids: &[u64]| tickets(ids).current().map(|key| key.id);
-        assert_eq!((present(&[]), tickets(&[]).due()), (None, Time(0)));
-        assert_eq!((present(&[1]), tickets(&[1]).due()), (Some(1), Time(0)));
-        let period = |id: u64| Time(id * 1000).plus(TICKET_PERIOD);
+        let current_id = |ids: &[u64]| tickets(ids).current().map(|key| key.id);
+        assert_eq!((current_id(&[]), tickets(&[]).due()), (None, Time(0)));
+        assert_eq!((current_id(&[1]), tickets(&[1]).due()), (Some(1), Time(0)));
+        let rotation_time = |id: u64| Time(id * 1000).plus(TICKET_PERIOD);
         assert_eq!(
-            (present(&[1, 2]), tickets(&[1, 2]).due()),
-            (Some(1), period(2))
+            (current_id(&[1, 2]), tickets(&[1, 2]).due()),
+            (Some(1), rotation_time(2))
         );
         assert_eq!(
-            (present(&[1, 2, 3]), tickets(&[1, 2, 3]).due()),
-            (Some(2), period(3))
+            (current_id(&[1, 2, 3]), tickets(&[1, 2, 3]).due()),
+            (Some(2), rotation_time(3))
         );
     }
 

@@ -1,4 +1,7 @@
 //! Invariants of the state. Tests check them after every command.
+//!
+//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
+//! incarnation counts the frontends that were placed in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,52 +24,52 @@ use crate::{
 /// Returns a description of each violated invariant.
 #[must_use]
 pub fn violations(state: &State) -> Vec<String> {
-    let mut found = Vec::new();
-    active_release_is_loaded(state, &mut found);
-    statuses_match_active_release(state, &mut found);
-    frontends_are_consistent(state, &mut found);
-    jobs_are_consistent(state, &mut found);
-    incarnations_are_unique(state, &mut found);
-    counts_are_in_bounds(state, &mut found);
-    promotion_targets_are_in_bounds(state, &mut found);
-    indexes_match_frontends(state, &mut found);
-    memory_is_bounded(state, &mut found);
-    log_settings_are_valid(state, &mut found);
-    build_steps_are_valid(state, &mut found);
-    timers_have_state(state, &mut found);
-    repositories_are_consistent(state, &mut found);
-    trust_is_consistent(state, &mut found);
-    certificates_are_consistent(state, &mut found);
-    whitelists_are_consistent(state, &mut found);
-    ssh_keys_are_consistent(state, &mut found);
-    acme_is_consistent(state, &mut found);
-    found
+    let mut problems = Vec::new();
+    active_release_is_loaded(state, &mut problems);
+    statuses_match_active_release(state, &mut problems);
+    frontends_are_consistent(state, &mut problems);
+    jobs_are_consistent(state, &mut problems);
+    incarnations_are_unique(state, &mut problems);
+    counts_are_in_bounds(state, &mut problems);
+    promotion_targets_are_in_bounds(state, &mut problems);
+    indexes_match_frontends(state, &mut problems);
+    memory_is_bounded(state, &mut problems);
+    log_settings_are_valid(state, &mut problems);
+    build_steps_are_valid(state, &mut problems);
+    timers_have_state(state, &mut problems);
+    repositories_are_consistent(state, &mut problems);
+    trust_is_consistent(state, &mut problems);
+    certificates_are_consistent(state, &mut problems);
+    whitelists_are_consistent(state, &mut problems);
+    ssh_keys_are_consistent(state, &mut problems);
+    acme_is_consistent(state, &mut problems);
+    problems
 }
 
 /// Job ids are unique, and the build and node of each active job exist.
-fn jobs_are_consistent(state: &State, found: &mut Vec<String>) {
+fn jobs_are_consistent(state: &State, problems: &mut Vec<String>) {
     for job in state.jobs.all() {
         if job.id.0 >= state.next_frontend || state.frontends.contains_key(&job.id) {
-            found.push(format!("job {} has an id that is not unique", job.id));
+            problems.push(format!("job {} has an id that is not unique", job.id));
         }
         if !state.environments.contains_key(&job.spec.environment) {
-            found.push(format!("job {} has no environment", job.id));
+            problems.push(format!("job {} has no environment", job.id));
         }
     }
     for job in state.jobs.active() {
         let exists = |node| state.nodes.contains_key(&node);
         if job.build(state).is_none() || !job.node.map_or(job.started.is_none(), exists) {
-            found.push(format!("job {} lacks its build or its node", job.id));
+            problems.push(format!("job {} lacks its build or its node", job.id));
         }
     }
     if state.jobs.ended().count() > job::KEPT || state.jobs.active().count() > job::MAX_ACTIVE {
-        found.push("too many jobs".to_owned());
+        problems.push("too many jobs".to_owned());
     }
 }
 
 /// There are two authorities during a rotation and at most one otherwise. Node certificates belong
 /// to existing nodes.
-fn trust_is_consistent(state: &State, found: &mut Vec<String>) {
+fn trust_is_consistent(state: &State, problems: &mut Vec<String>) {
     let trust = &state.trust;
     let authorities = trust.authorities.len();
     let expected = match (authorities, trust.rotation.is_some()) {
@@ -75,42 +78,43 @@ fn trust_is_consistent(state: &State, found: &mut Vec<String>) {
         _ => false,
     };
     if !expected {
-        found.push(format!("{authorities} authorities, {:?}", trust.rotation));
+        problems.push(format!("{authorities} authorities, {:?}", trust.rotation));
     }
     let unknown = trust
         .node_certificates
         .keys()
         .filter(|node| !state.nodes.contains_key(*node));
-    found.extend(unknown.map(|node| format!("{node} has a certificate but is not a node")));
+    problems.extend(unknown.map(|node| format!("{node} has a certificate but is not a node")));
 }
 
-/// A timer without a cursor would never run.
-fn timers_have_state(state: &State, found: &mut Vec<String>) {
+/// Every timer has a cursor, the time up to which its schedule was processed. Without one it would
+/// never run.
+fn timers_have_state(state: &State, problems: &mut Vec<String>) {
     for key in state.environments.keys() {
         let defined = timer::active_release(state, key).map_or(0, |l| l.manifest.timers.len());
         if timer::active(state, key).count() != defined {
-            found.push(format!("a timer of {key} has no cursor"));
+            problems.push(format!("a timer of {key} has no cursor"));
         }
     }
     for (key, timers) in &state.timers {
         if !state.environments.contains_key(key) {
-            found.push(format!("{key} has timers and does not exist"));
+            problems.push(format!("{key} has timers and does not exist"));
         }
         if timers
             .values()
             .any(|t| t.skipped.len() > timer::KEPT_SKIPPED)
         {
-            found.push(format!("a timer of {key} keeps too many skipped runs"));
+            problems.push(format!("a timer of {key} keeps too many skipped runs"));
         }
     }
 }
 
 /// Environments refer to existing certificates, and every TLS change has a route version.
-fn certificates_are_consistent(state: &State, found: &mut Vec<String>) {
+fn certificates_are_consistent(state: &State, problems: &mut Vec<String>) {
     for environment in state.environments.values() {
         let name = environment.settings.certificate.as_str();
         if !state.certificates.contains_key(name) && name != SELF_SIGNED {
-            found.push(format!(
+            problems.push(format!(
                 "{} has the certificate {name:?}, which does not exist",
                 environment.key
             ));
@@ -118,7 +122,7 @@ fn certificates_are_consistent(state: &State, found: &mut Vec<String>) {
     }
     for certificate in state.certificates.values() {
         if certificate.route_version > state.tls.route_version {
-            found.push(format!(
+            problems.push(format!(
                 "certificate {} changed without a new route version",
                 certificate.name
             ));
@@ -127,100 +131,106 @@ fn certificates_are_consistent(state: &State, found: &mut Vec<String>) {
     let keys = &state.tls.tickets.keys;
     let in_order = keys.is_sorted_by(|a, b| a.id < b.id);
     if !in_order || keys.len() > TICKET_KEYS || state.tls.route_version > state.route_version {
-        found.push(format!("invalid TLS state: {:?}", state.tls));
+        problems.push(format!("invalid TLS state: {:?}", state.tls));
     }
     if state.certificates.len() > MAX_CERTIFICATES {
-        found.push(format!(
+        problems.push(format!(
             "there are {} certificates",
             state.certificates.len()
         ));
     }
 }
 
-fn log_settings_are_valid(state: &State, found: &mut Vec<String>) {
+fn log_settings_are_valid(state: &State, problems: &mut Vec<String>) {
     for (key, environment) in &state.environments {
         let violation = environment.settings.logs.violation();
-        found.extend(violation.map(|violation| format!("{key}: {violation}")));
+        problems.extend(violation.map(|violation| format!("{key}: {violation}")));
     }
 }
 
 /// Environments refer to existing whitelists, and the built-in one is unchanged.
-fn whitelists_are_consistent(state: &State, found: &mut Vec<String>) {
+fn whitelists_are_consistent(state: &State, problems: &mut Vec<String>) {
     for environment in state.environments.values() {
         let name = environment.settings.whitelist.as_str();
         if !state.whitelists.contains_key(name) && name != ALLOW_ALL {
             let key = &environment.key;
-            found.push(format!(
+            problems.push(format!(
                 "{key} has the whitelist {name:?}, which does not exist"
             ));
         }
     }
     let all = state.whitelists.get(ALLOW_ALL);
     if all.is_some_and(|all| *all != Whitelist::allow_all()) {
-        found.push(format!("{ALLOW_ALL} is {all:?}"));
+        problems.push(format!("{ALLOW_ALL} is {all:?}"));
     }
     let long = state
         .whitelists
         .values()
         .find(|list| list.rules.len() > MAX_RULES);
     if long.is_some() || state.whitelists.len() > MAX_WHITELISTS {
-        found.push(format!("whitelists exceed their limits: {long:?}"));
+        problems.push(format!("whitelists exceed their limits: {long:?}"));
     }
 }
 
 /// ACME orders are within their limits and have an account, and every challenge response has a
 /// route version.
-fn acme_is_consistent(state: &State, found: &mut Vec<String>) {
+fn acme_is_consistent(state: &State, problems: &mut Vec<String>) {
     let orders = state.orders().count();
     if orders > MAX_CONCURRENT_ORDERS || state.accounts.len() > MAX_ACCOUNTS {
         let accounts = state.accounts.len();
-        found.push(format!(
+        problems.push(format!(
             "{orders} orders are in progress, {accounts} accounts"
         ));
     }
     for (certificate, managed) in state.managed() {
         let name = &certificate.name;
         if !state.accounts.contains_key(&managed.directory) || **name == *SELF_SIGNED {
-            found.push(format!("certificate {name} has no valid ACME account"));
+            problems.push(format!("certificate {name} has no valid ACME account"));
         }
         let order = managed.order.as_ref();
         let placed = order.and_then(|order| order.placed.as_ref());
         if placed.is_some_and(|placed| placed.route_version > state.tls.route_version) {
-            found.push(format!(
+            problems.push(format!(
                 "the challenges of certificate {name} have no route version"
             ));
         }
     }
-    let begun = |account: &&Account| account.orders_in_window > ORDERS_PER_WINDOW;
-    found.extend(state.accounts.values().filter(begun).map(|account| {
-        format!(
-            "{} orders from {}",
-            account.orders_in_window, account.directory
-        )
-    }));
+    let exceeds_limit = |account: &&Account| account.orders_in_window > ORDERS_PER_WINDOW;
+    problems.extend(
+        state
+            .accounts
+            .values()
+            .filter(exceeds_limit)
+            .map(|account| {
+                format!(
+                    "{} orders from {}",
+                    account.orders_in_window, account.directory
+                )
+            }),
+    );
 }
 
 /// Only running builds have a step, and no worker exceeds its limit of steps.
-fn build_steps_are_valid(state: &State, found: &mut Vec<String>) {
+fn build_steps_are_valid(state: &State, problems: &mut Vec<String>) {
     let mut steps: BTreeMap<NodeId, usize> = BTreeMap::new();
     for build in state.builds.values() {
         let Some(step) = &build.step else { continue };
         if build.status != BuildStatus::Running {
-            found.push(format!("{} has ended but still has a step", build.id));
+            problems.push(format!("{} has ended but still has a step", build.id));
         }
         if step.attempt > STEP_ATTEMPTS || step.node.is_some() != (step.attempt > 0) {
-            found.push(format!("the step of {} is {step:?}", build.id));
+            problems.push(format!("the step of {} is {step:?}", build.id));
         }
         if let Some(node) = step.node {
             *steps.entry(node).or_default() += 1;
         }
     }
     let too_many = steps.iter().filter(|(_, steps)| **steps > STEPS_PER_NODE);
-    found.extend(too_many.map(|(node, steps)| format!("node {node} runs {steps} build steps")));
+    problems.extend(too_many.map(|(node, steps)| format!("node {node} runs {steps} build steps")));
 }
 
 /// The active release of each environment is loaded.
-fn active_release_is_loaded(state: &State, found: &mut Vec<String>) {
+fn active_release_is_loaded(state: &State, problems: &mut Vec<String>) {
     for environment in state.environments.values() {
         let Some(release) = &environment.active else {
             continue;
@@ -231,7 +241,7 @@ fn active_release_is_loaded(state: &State, found: &mut Vec<String>) {
         };
         match state.loaded.get(&key).map(|loaded| &loaded.status) {
             Some(LoadedStatus::Active) => {}
-            other => found.push(format!(
+            other => problems.push(format!(
                 "active {release} of {} is {other:?}",
                 environment.key
             )),
@@ -239,12 +249,12 @@ fn active_release_is_loaded(state: &State, found: &mut Vec<String>) {
     }
 }
 
-fn statuses_match_active_release(state: &State, found: &mut Vec<String>) {
+fn statuses_match_active_release(state: &State, problems: &mut Vec<String>) {
     for (key, loaded) in &state.loaded {
         let environment = state.environments.get(&key.environment);
         let is_active = environment.and_then(|e| e.active.as_ref()) == Some(&key.release);
         if (loaded.status == LoadedStatus::Active) != is_active {
-            found.push(format!(
+            problems.push(format!(
                 "{key:?} is {:?}, active in its environment: {is_active}",
                 loaded.status
             ));
@@ -255,32 +265,34 @@ fn statuses_match_active_release(state: &State, found: &mut Vec<String>) {
         });
         let loading = loaded.status == LoadedStatus::Loading;
         if !loading && (loaded.status == LoadedStatus::Activating) != incoming {
-            found.push(format!(
+            problems.push(format!(
                 "{key:?} is {:?}, incoming: {incoming}",
                 loaded.status
             ));
         }
         let failures: u32 = loaded.slots.values().map(|slot| slot.failures).sum();
         if failures != loaded.failures {
-            let counted = loaded.failures;
-            found.push(format!("{key:?} counts {counted} failures of {failures}"));
+            let recomputed = loaded.failures;
+            problems.push(format!(
+                "{key:?} counts {recomputed} failures of {failures}"
+            ));
         }
         if environment.is_none() {
-            found.push(format!("{key:?} has no environment"));
+            problems.push(format!("{key:?} has no environment"));
         }
     }
 }
 
-fn frontends_are_consistent(state: &State, found: &mut Vec<String>) {
+fn frontends_are_consistent(state: &State, problems: &mut Vec<String>) {
     for frontend in state.frontends.values() {
         if !state.loaded.contains_key(&frontend.loaded) {
-            found.push(format!("{} belongs to no loaded release", frontend.name()));
+            problems.push(format!("{} belongs to no loaded release", frontend.name()));
         }
         if !state.nodes.contains_key(&frontend.node) {
-            found.push(format!("{} is on no node", frontend.name()));
+            problems.push(format!("{} is on no node", frontend.name()));
         }
         if frontend.id.0 >= state.next_frontend {
-            found.push(format!(
+            problems.push(format!(
                 "{} has an id that was not assigned yet",
                 frontend.name()
             ));
@@ -288,7 +300,7 @@ fn frontends_are_consistent(state: &State, found: &mut Vec<String>) {
         let withdrawn = matches!(frontend.desired, Desired::Withdrawn { route_version }
             if route_version > state.route_version);
         if withdrawn {
-            found.push(format!(
+            problems.push(format!(
                 "{} was withdrawn in a future route version",
                 frontend.name()
             ));
@@ -298,8 +310,8 @@ fn frontends_are_consistent(state: &State, found: &mut Vec<String>) {
 
 /// Each incarnation of a slot has at most one frontend. A slot can still have several running
 /// frontends after a lost node returns.
-fn incarnations_are_unique(state: &State, found: &mut Vec<String>) {
-    let mut seen = BTreeSet::new();
+fn incarnations_are_unique(state: &State, problems: &mut Vec<String>) {
+    let mut incarnations = BTreeSet::new();
     for frontend in state.frontends.values() {
         let slot = (
             &frontend.loaded,
@@ -307,14 +319,14 @@ fn incarnations_are_unique(state: &State, found: &mut Vec<String>) {
             frontend.slot,
             frontend.incarnation,
         );
-        if !seen.insert(slot) {
-            found.push(format!("incarnation of {} is not unique", frontend.name()));
+        if !incarnations.insert(slot) {
+            problems.push(format!("incarnation of {} is not unique", frontend.name()));
         }
     }
 }
 
 /// Counts are within their bounds, except during a promotion.
-fn counts_are_in_bounds(state: &State, found: &mut Vec<String>) {
+fn counts_are_in_bounds(state: &State, problems: &mut Vec<String>) {
     for (key, loaded) in &state.loaded {
         let Some(environment) = state.environments.get(&key.environment) else {
             continue;
@@ -328,7 +340,7 @@ fn counts_are_in_bounds(state: &State, found: &mut Vec<String>) {
         for (service, count) in &loaded.desired {
             let bounds = loaded.bounds(service, &environment.settings);
             if bounds.clamp(*count) != *count {
-                found.push(format!(
+                problems.push(format!(
                     "{count} of {service} in {key:?} are outside {bounds:?}"
                 ));
             }
@@ -337,7 +349,7 @@ fn counts_are_in_bounds(state: &State, found: &mut Vec<String>) {
 }
 
 /// The target counts of a promotion are within bounds and include what autoscaling added.
-fn promotion_targets_are_in_bounds(state: &State, found: &mut Vec<String>) {
+fn promotion_targets_are_in_bounds(state: &State, problems: &mut Vec<String>) {
     for rollout in state.rollouts.values().filter(|r| !r.phase.has_ended()) {
         let Some(roll) = rollout.roll() else { continue };
         let environment = state.environments.get(&rollout.environment);
@@ -362,7 +374,7 @@ fn promotion_targets_are_in_bounds(state: &State, found: &mut Vec<String>) {
                 let bounds = loaded.bounds(service, &environment.settings);
                 let autoscaled = autoscaled.get(service).copied().unwrap_or(0);
                 if bounds.clamp(*count) != *count || autoscaled > *count {
-                    found.push(format!(
+                    problems.push(format!(
                         "{} targets {count} of {service}, {autoscaled} of them autoscaled, within {bounds:?}",
                         rollout.id
                     ));
@@ -372,69 +384,69 @@ fn promotion_targets_are_in_bounds(state: &State, found: &mut Vec<String>) {
     }
 }
 
-fn indexes_match_frontends(state: &State, found: &mut Vec<String>) {
+fn indexes_match_frontends(state: &State, problems: &mut Vec<String>) {
     let by_loaded: BTreeSet<FrontendId> = state.by_loaded.values().flatten().copied().collect();
     let by_node: BTreeSet<FrontendId> = state.by_node.values().flatten().copied().collect();
     let all: BTreeSet<FrontendId> = state.frontends.keys().copied().collect();
     if by_loaded != all || by_node != all {
-        found.push("an index of frontends disagrees with the frontends".to_owned());
+        problems.push("an index of frontends disagrees with the frontends".to_owned());
     }
-    let mut counted = State::default();
+    let mut recomputed = State::default();
     for frontend in state.frontends.values() {
-        counted.put_frontend(frontend.clone());
+        recomputed.put_frontend(frontend.clone());
     }
-    if counted.groups != state.groups || counted.leaving != state.leaving {
-        found.push("the groups disagree with the frontends".to_owned());
+    if recomputed.groups != state.groups || recomputed.leaving != state.leaving {
+        problems.push("the groups disagree with the frontends".to_owned());
     }
 }
 
 /// Collections that grow over time are bounded.
-fn memory_is_bounded(state: &State, found: &mut Vec<String>) {
+fn memory_is_bounded(state: &State, problems: &mut Vec<String>) {
     if state.events.len() > crate::event::KEPT {
-        found.push(format!("{} events are kept", state.events.len()));
+        problems.push(format!("{} events are kept", state.events.len()));
     }
     if state.requests.len() > crate::state::MAX_CACHED_RESPONSES
         || state.requests.len() != state.request_order.len()
     {
-        found.push(format!("{} responses are cached", state.requests.len()));
+        problems.push(format!("{} responses are cached", state.requests.len()));
     }
     let histories = state.loaded.values().flat_map(|loaded| &loaded.scaling);
     let long =
         histories.filter(|(_, history)| history.decisions.len() > crate::scaling::KEPT_DECISIONS);
-    found.extend(long.map(|(service, history)| {
+    problems.extend(long.map(|(service, history)| {
         let kept = history.decisions.len();
         format!("{kept} decisions about {service} are kept")
     }));
 }
 
-fn repositories_are_consistent(state: &State, found: &mut Vec<String>) {
+fn repositories_are_consistent(state: &State, problems: &mut Vec<String>) {
     for (app, repository) in &state.repositories {
         if !state.apps.contains_key(app) {
-            found.push(format!("the deleted app {app} has a repository"));
+            problems.push(format!("the deleted app {app} has a repository"));
         }
         if repository.untracked().count() > MAX_BRANCHES {
-            found.push(format!("{app} has too many branches"));
+            problems.push(format!("{app} has too many branches"));
         }
         for (name, tracker) in &repository.trackers {
             let environment = state.environments_of(app).find(|e| e.key.name == *name);
             if environment.is_none_or(|e| e.settings.tracked_branches != [tracker.branch.as_str()])
             {
-                found.push(format!("{app}/{name} does not list its tracked branch"));
+                problems.push(format!("{app}/{name} does not list its tracked branch"));
             }
         }
     }
 }
 
 /// Names are unique, and restrictions refer to environments that exist.
-fn ssh_keys_are_consistent(state: &State, found: &mut Vec<String>) {
+fn ssh_keys_are_consistent(state: &State, problems: &mut Vec<String>) {
     let mut names = BTreeSet::new();
     for key in state.ssh_keys.values() {
         if !names.insert(&key.name) {
-            found.push(format!("two keys are named {}", key.name));
+            problems.push(format!("two keys are named {}", key.name));
         }
         for environment in key.environments.iter().flatten() {
             if !state.environments.contains_key(environment) {
-                found.push(format!("key {} allows the unknown {environment}", key.name));
+                problems.push(format!("key {} allows the unknown {environment}", key.name));
             }
         }
     }

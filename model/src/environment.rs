@@ -58,7 +58,7 @@ pub struct Environment {
     pub revision: u64,
 }
 
-/// The release that was active before. Tables show `Never` and `None` differently.
+/// The release that was active before. The CLI shows `Never` and `None` differently.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Previous {
     /// Nothing was ever active.

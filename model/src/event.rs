@@ -28,7 +28,8 @@ pub struct Event {
     /// The environment, if the event belongs to one.
     #[wire(6)]
     pub environment: Option<EnvironmentKey>,
-    /// For an event about an app or a build, outside any environment. Always `None` at format level 1.
+    /// The app, if the event is about an app or a build outside any environment. Always `None` at
+    /// format level 1, the stored format of fleet 0.1.0.
     #[wire(9)]
     pub app: Option<AppName>,
     /// The affected object, such as a release, frontend or node.

@@ -2,6 +2,8 @@
 //!
 //! The desired state ([`Desired`], set by the planner) and the observed state ([`Observed`],
 //! reported by workers) never share a field.
+//!
+//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod.
 
 use std::fmt;
 
@@ -193,12 +195,12 @@ impl Frontend {
     /// Whether it belongs in the route table.
     #[must_use]
     pub fn routable(&self) -> bool {
-        let answers = match self.observed.phase {
+        let may_respond = match self.observed.phase {
             Phase::Healthy => true,
             Phase::Lost => self.observed.served,
             _ => false,
         };
-        self.desired == Desired::Run && answers && self.observed.address.is_some()
+        self.desired == Desired::Run && may_respond && self.observed.address.is_some()
     }
 
     /// Whether it is starting, running or stopping: it has not ended and is not lost.

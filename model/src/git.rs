@@ -14,9 +14,10 @@ pub use self::names::{BranchName, CommitId, Remote};
 pub(crate) use self::pushes::can_start;
 use crate::ids::{BuildId, EnvironmentName, ReleaseId, RolloutId};
 
-/// Untracked branches per app. The one that changed least recently is forgotten first.
+/// The maximum number of untracked branches per app. The one that changed least recently is removed
+/// first.
 pub const MAX_BRANCHES: usize = 50;
-/// Pushes per branch that are being built.
+/// The maximum number of pushes per branch whose builds are in progress.
 pub const MAX_PENDING: usize = 10;
 pub const MAX_ANCESTORS: usize = 50;
 
@@ -42,7 +43,7 @@ pub struct Branch {
     /// The last commit whose builds succeeded.
     #[wire(1)]
     pub head: Option<Commit>,
-    /// Later pushes, oldest first.
+    /// The pushes after `head`, oldest first.
     #[wire(2)]
     pub pending: Vec<Push>,
     /// Log index of the last webhook, until a fetch that began after it has ended.
@@ -60,7 +61,8 @@ pub struct Branch {
 pub struct Commit {
     #[wire(1)]
     pub id: CommitId,
-    /// The nearest ones, to recognise a remote that is behind a direct push.
+    /// Its nearest ancestors. They show whether a fetched commit is older than one that was pushed
+    /// directly.
     #[wire(2)]
     pub ancestors: Vec<CommitId>,
 }
@@ -71,7 +73,7 @@ pub struct Push {
     pub commit: Commit,
     #[wire(2)]
     pub user: Arc<str>,
-    /// By the environment whose variables the build uses.
+    /// The builds of the commit, keyed by the environment whose variables each build uses.
     #[wire(3)]
     pub builds: BTreeMap<EnvironmentName, BuildId>,
 }

@@ -150,7 +150,8 @@ fn loaded(state: &State, key: &LoadedKey) -> Progress {
     }
 }
 
-/// Only the last rollout is stored. An earlier one succeeded if its release was active afterwards.
+/// Returns the result of a rollout that `later` has replaced. Only the last rollout is stored, so
+/// the earlier one counts as successful if its release was active afterwards.
 fn superseded(state: &State, later: &Rollout, release: Option<&ReleaseId>) -> Progress {
     let environment = state.environments.get(&later.environment);
     let active = environment.and_then(|environment| environment.active.as_ref());
@@ -163,25 +164,24 @@ fn superseded(state: &State, later: &Rollout, release: Option<&ReleaseId>) -> Pr
     }
 }
 
-/// After a promotion is complete, the client waits until the standby frontends have ended, so that
-/// its next command finds the old release unloaded. It does not wait after a rollback, or for a
-/// node or ingress that does not respond.
+/// Returns the progress of stopping the old frontends, which a promotion keeps running for a fast
+/// rollback. The client waits for them, so that its next command finds the old release unloaded. It
+/// does not wait after a rollback, or for a node or ingress that does not respond.
 fn stopping(state: &State, rollout: &Rollout, waiting: &[Waiting]) -> Option<Progress> {
     let key = rollout.outgoing_key()?;
     let unloading = state.loaded.get(&key)?.status == LoadedStatus::Unloading;
     let complete = matches!(rollout.phase, Phase::Complete { .. });
-    let held = waiting.iter().any(|waiting| {
+    let blocked_by_ingress = waiting.iter().any(|waiting| {
         matches!(waiting.reason, Reason::SilentIngress { .. })
             && waiting.environment.as_ref() == Some(&key.environment)
     });
     let total = state.frontends_of(&key).filter(|f| f.is_live()).count() as u32;
-    (complete && unloading && !rollout.roll()?.known_good && !held && total > 0).then_some(
-        Progress::Pending {
+    (complete && unloading && !rollout.roll()?.known_good && !blocked_by_ingress && total > 0)
+        .then_some(Progress::Pending {
             phase: "stopping",
             done: 0,
             total,
-        },
-    )
+        })
 }
 
 fn rollout(state: &State, rollout: &Rollout) -> Progress {

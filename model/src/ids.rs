@@ -69,11 +69,11 @@ name!(
 );
 
 fn problem(name: &str, max_len: usize) -> Option<&'static str> {
-    let tail = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     match name.chars().next() {
         None => Some("is empty"),
         Some(first) if !first.is_ascii_lowercase() => Some("must begin with a lowercase letter"),
-        Some(_) if !name.chars().all(tail) => {
+        Some(_) if !name.chars().all(is_allowed) => {
             Some("may hold only lowercase letters, digits and dashes")
         }
         Some(_) if name.ends_with('-') => Some("must not end with a dash"),
@@ -82,7 +82,7 @@ fn problem(name: &str, max_len: usize) -> Option<&'static str> {
     }
 }
 
-macro_rules! letters {
+macro_rules! letter_id {
     ($(#[$doc:meta])* $type:ident, $prefix:literal) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -116,9 +116,9 @@ macro_rules! letters {
             #[must_use]
             pub fn parse(id: &str) -> Option<Self> {
                 let letters = id.strip_prefix($prefix)?;
-                let fits = (6..=16).contains(&letters.len())
+                let valid = (6..=16).contains(&letters.len())
                     && letters.bytes().all(|b| b.is_ascii_uppercase());
-                fits.then(|| Self(id.into()))
+                valid.then(|| Self(id.into()))
             }
 
             #[must_use]
@@ -141,11 +141,11 @@ macro_rules! letters {
     };
 }
 
-letters!(
+letter_id!(
     /// A release: `R` and 10 letters.
     ReleaseId, 'R'
 );
-letters!(
+letter_id!(
     /// A build: `B` and 10 letters.
     BuildId, 'B'
 );
@@ -240,8 +240,8 @@ text_value!(Digest, |digest| digest.0, |text| Self::parse(text));
 impl Digest {
     #[must_use]
     pub fn parse(hex: &str) -> Option<Self> {
-        let fits = hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        fits.then(|| Self(hex.into()))
+        let valid = hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
+        valid.then(|| Self(hex.into()))
     }
 
     #[must_use]
@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn names_that_could_not_be_host_labels_are_refused() {
         for bad in ["", "Shop", "1shop", "sh op", "shop-", "../x", "shöp", "a.b"] {
-            assert!(AppName::parse(bad).is_err(), "{bad:?} was taken");
+            assert!(AppName::parse(bad).is_err(), "{bad:?} was accepted");
         }
         assert!(AppName::parse(&"a".repeat(64)).is_err());
         assert_eq!(AppName::parse("shop-2").unwrap().as_str(), "shop-2");

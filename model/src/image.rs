@@ -80,7 +80,7 @@ pub struct Image {
     /// The reference with the digest that its tag resolved to, if it was pulled.
     #[wire(2)]
     pub pinned: Option<String>,
-    /// As in OCI: `amd64`.
+    /// The architecture in OCI notation, such as `amd64`.
     #[wire(3)]
     pub architecture: String,
     /// Digests of the uncompressed layers, lowest first.

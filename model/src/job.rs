@@ -18,16 +18,17 @@ use crate::{
     time::Millis,
 };
 
-/// The capability of workers that can run jobs. Others would treat a job as a frontend.
+/// The capability of workers that can run jobs. Older workers would treat a job as a frontend.
 pub const JOBS: &str = "jobs";
 
 /// Limits on jobs that have not ended.
 pub const MAX_ACTIVE_PER_ENVIRONMENT: usize = 200;
 pub const MAX_ACTIVE: usize = 2_000;
 
-/// Ended jobs that are kept for each timer, and for the one-off commands of each environment.
+/// The number of ended jobs that are kept for each timer, and for the one-off commands of each
+/// environment.
 pub const KEPT_PER_GROUP: usize = 100;
-/// Ended jobs that are kept in the cluster.
+/// The number of ended jobs that are kept in the cluster.
 pub const KEPT: usize = 2_000;
 
 /// Limit on the command, variables and labels of a job together.
@@ -73,7 +74,7 @@ pub enum Origin {
         /// `None` for `fleet timers run`.
         #[wire(2)]
         scheduled: Option<Time>,
-        /// `TIMER_INDEX`.
+        /// The number of the job within its run, passed as `TIMER_INDEX`.
         #[wire(3)]
         index: u32,
     },
@@ -105,7 +106,7 @@ pub struct JobOptions {
     /// The only node that may run it.
     #[wire(10)]
     pub node: Option<NodeId>,
-    /// Counts from the start.
+    /// The maximum run time, counted from the start of the process.
     #[wire(11)]
     pub timeout: Option<Millis>,
     /// `${NAME}` in the words of the command is replaced, as for a service.
@@ -114,7 +115,8 @@ pub struct JobOptions {
     /// ENTRYPOINT of the image does not precede the command.
     #[wire(12)]
     pub skip_entrypoint: bool,
-    /// A worker without contact to control kills it, so it has ended once its node is lost.
+    /// A worker that loses contact with control kills the job, so it counts as ended once its node
+    /// is lost.
     #[wire(13)]
     pub singleton: bool,
 }
@@ -125,7 +127,7 @@ pub struct Job {
     pub id: FrontendId,
     #[wire(2)]
     pub spec: JobSpec,
-    /// Kept, with its build, until the job ends. It need not be loaded.
+    /// The release and its build are kept until the job ends. The release need not be loaded.
     #[wire(3)]
     pub release: ReleaseId,
     #[wire(4)]
@@ -155,7 +157,7 @@ pub struct Job {
 pub struct End {
     #[wire(1)]
     pub at: Time,
-    /// Without output, which is in the logs.
+    /// The exit status. Its `output` is empty, because the output is in the logs.
     #[wire(2)]
     pub exit: Option<Exit>,
     /// Empty if the command exited by itself.
@@ -285,7 +287,8 @@ impl Jobs {
         self.put(job);
     }
 
-    /// In a full history the largest group loses a job, so frequent timers do not displace rare ones.
+    /// Returns the ended job to remove for `job`. If the whole history is full, it comes from the
+    /// largest group, so frequent timers do not displace rare ones.
     fn displaced_by(&self, job: &Job) -> Option<FrontendId> {
         let members = |group| self.ended().filter(move |other| other.group() == group);
         let group = if members(job.group()).count() >= KEPT_PER_GROUP {

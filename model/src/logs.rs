@@ -21,7 +21,7 @@ pub const MAX_DELETED_RELEASES: usize = 200;
 pub struct LogSettings {
     #[wire(1)]
     pub keep: Millis,
-    /// Bytes on each node, after compression.
+    /// The maximum size on each node, in bytes after compression.
     #[wire(2)]
     pub size: u64,
     #[wire(3)]
@@ -39,14 +39,14 @@ pub struct Collector {
     /// Contains no credentials.
     #[wire(1)]
     pub url: Arc<str>,
-    /// Empty: the system's CA certificates.
+    /// The CA certificates that verify the collector. If empty, the system's are used.
     #[wire(2)]
     pub ca_pem: Arc<str>,
     /// Encrypted with the cluster key; empty without headers.
     #[wire(3)]
     pub sealed_headers: Arc<[u8]>,
-    /// When forwarding was turned on; set by `apply`. It identifies the workers' cursors, so a
-    /// clock step does not change it.
+    /// When forwarding was turned on; set by `apply`. Workers use it as the key of their forwarding
+    /// position, so a clock step does not change it.
     #[wire(4)]
     pub since: Time,
 }

@@ -31,23 +31,26 @@ impl MassFailure {
     #[must_use]
     pub fn of(state: &State, now: Time) -> Option<Self> {
         let workers = || state.nodes_with(Role::Worker);
-        let known = workers().filter(|node| node.lease != Lease::New).count();
+        let connected = workers().filter(|node| node.lease != Lease::New).count();
         let lost = workers().filter(|node| node.lease == Lease::Lost);
         let mut times: Vec<Time> = lost.map(|node| node.lease_since).collect();
         times.sort_unstable();
-        let together = |first: &Time| {
+        let failure_starting_at = |first: &Time| {
             let within = |at: &&Time| **at >= *first && at.since(*first) <= DETECTION_WINDOW;
             let last = times.iter().filter(within).max().copied()?;
             let count = times.iter().filter(within).count();
             let failure = Self {
                 lost: count as u32,
-                workers: known as u32,
+                workers: connected as u32,
                 until: last.plus(THROTTLE_DURATION),
             };
             // A single lost worker is not a mass failure, even in a cluster of two.
-            (count > 1 && 3 * count > known && now < failure.until).then_some(failure)
+            (count > 1 && 3 * count > connected && now < failure.until).then_some(failure)
         };
-        times.iter().filter_map(together).max_by_key(|s| s.until)
+        times
+            .iter()
+            .filter_map(failure_starting_at)
+            .max_by_key(|s| s.until)
     }
 
     /// Returns the time of the last loss.

@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn networks_are_printed_in_canonical_form() {
-        for (typed, written) in [
+        for (input, canonical_form) in [
             ("192.0.2.7", "192.0.2.7/32"),
             ("2001:DB8:0:0::7", "2001:db8::7/128"),
             ("2001:db8::/32", "2001:db8::/32"),
@@ -188,9 +188,9 @@ mod tests {
             ("0.0.0.0/0", "0.0.0.0/0"),
             ("::/0", "::/0"),
         ] {
-            let network: Network = typed.parse().unwrap();
-            assert_eq!(network.to_string(), written);
-            assert_eq!(written.parse(), Ok(network));
+            let network: Network = input.parse().unwrap();
+            assert_eq!(network.to_string(), canonical_form);
+            assert_eq!(canonical_form.parse(), Ok(network));
         }
     }
 
@@ -218,15 +218,18 @@ mod tests {
                 Code::InvalidValue
             );
         }
-        for (bad, meant) in [
+        for (bad, intended) in [
             ("10.0.0.1/8", "10.0.0.0/8"),
             ("2001:db8::1/32", "2001:db8::/32"),
             ("::ffff:1.2.3.4/120", "1.2.3.0/24"),
         ] {
-            let refused = bad.parse::<Network>().unwrap_err().to_string();
-            assert!(refused.ends_with(&format!("is {meant}")), "{refused}");
+            let error_text = bad.parse::<Network>().unwrap_err().to_string();
+            assert!(
+                error_text.ends_with(&format!("is {intended}")),
+                "{error_text}"
+            );
             let hint = Network::parse_argument(bad).unwrap_err().hint;
-            assert_eq!(hint, Some(format!("that network is {meant}")));
+            assert_eq!(hint, Some(format!("that network is {intended}")));
         }
     }
 }

@@ -190,7 +190,7 @@ pub struct Facts {
 pub struct Capability {
     #[wire(1)]
     pub name: String,
-    /// `false`: it is only advisory on this node.
+    /// If `false`, the node lacks the feature or does not enforce the limit.
     #[wire(2)]
     pub enforced: bool,
     #[wire(3)]
@@ -232,8 +232,8 @@ impl Node {
     #[must_use]
     pub fn quarantined_until(&self) -> Option<Time> {
         let doublings = self.flap_count.checked_sub(2)?;
-        let hold = MIN_QUARANTINE.0.saturating_mul(1 << doublings.min(16));
-        Some(self.returned_at?.plus(Millis(hold).min(MAX_QUARANTINE)))
+        let duration = MIN_QUARANTINE.0.saturating_mul(1 << doublings.min(16));
+        Some(self.returned_at?.plus(Millis(duration).min(MAX_QUARANTINE)))
     }
 }
 

@@ -28,8 +28,8 @@ pub struct Readiness {
     pub desired: u32,
 }
 
-/// Counts the frontends of the active release and of the releases of a rollout in progress, but
-/// not those on standby.
+/// Counts the frontends of the active release and of the releases of a rollout in progress. Old
+/// frontends that keep running only for a fast rollback (on standby) are not counted.
 #[must_use]
 pub fn readiness(state: &State, environment: &Environment) -> Readiness {
     let rollout = state.rollouts.get(&environment.key);
@@ -51,7 +51,7 @@ pub fn readiness(state: &State, environment: &Environment) -> Readiness {
     sum
 }
 
-/// Counts within [`RATE_WINDOW`].
+/// The numbers of requests and errors within [`RATE_WINDOW`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub requests: u64,
@@ -96,7 +96,8 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
         problems.push(format!("the last rollout failed: {reason}"));
     }
     for (key, loaded) in state.loaded_in(key) {
-        // A later rollout supersedes the failure; one that failed with it has been reported above.
+        // Skip a failed release if a later rollout has started, or if its own rollout was reported
+        // above.
         if let LoadedStatus::Failed { reason } = &loaded.status
             && rollout.is_none_or(|r| {
                 r.started < loaded.since && r.incoming.as_ref() != Some(&key.release)
@@ -119,7 +120,8 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
     problems
 }
 
-/// A failure in the latest run of which a job has ended. The jobs of a run are created together.
+/// Describes a failed job of the timer's latest run that has an ended job. The jobs of one run have
+/// the same creation time.
 fn timer_failure(state: &State, key: &EnvironmentKey, name: &str) -> Option<String> {
     let jobs = || {
         let ended = state.jobs.ended();

@@ -57,13 +57,14 @@ pub struct Observations {
     pub since: Time,
     /// The time of each worker's last heartbeat.
     pub workers: BTreeMap<NodeId, Time>,
-    /// By node and process: a node has two while its ingress is being replaced.
+    /// The reports of ingresses, by node and process. A node has two processes while its ingress is
+    /// being replaced.
     pub ingresses: BTreeMap<NodeId, BTreeMap<u64, IngressObservation>>,
     /// The responses that ingresses counted for each loaded release.
     pub responses: BTreeMap<LoadedKey, Responses>,
     /// The autoscaling metrics from agents and ingresses ([`Signals::snapshot`]).
     pub signals: Signals,
-    /// Nodes that report less free disk space than the reserve.
+    /// The nodes whose free disk space is below the amount reserved for the Raft log.
     pub full_disks: BTreeSet<NodeId>,
 }
 
@@ -106,7 +107,8 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
     jobs::plan(state, &observations.full_disks, &mut draft);
     withdrawal::plan(state, &ingresses, &mut draft);
     loading::plan(state, &mut draft);
-    // Before rollouts: a due timer belongs to the release that is active now.
+    // Timers are planned before rollouts, so that a due timer runs with the release that is active
+    // now.
     timers::plan(state, observations, &mut draft);
     rollout::plan(state, observations, &ingresses, &mut draft);
     builds::plan(state, &observations.full_disks, &mut draft);

@@ -54,13 +54,13 @@ pub fn loaded(
     reference: &str,
 ) -> Result<LoadedKey, Rejection> {
     let key = &environment.key;
-    let here = |release: &ReleaseId| LoadedKey {
+    let key_of = |release: &ReleaseId| LoadedKey {
         environment: key.clone(),
         release: release.clone(),
     };
     match reference {
         "active" => {
-            return environment.active.as_ref().map(here).ok_or_else(|| {
+            return environment.active.as_ref().map(key_of).ok_or_else(|| {
                 Rejection::new(
                     Code::NothingActive,
                     format!("no release is active in {}", key.name),
@@ -73,8 +73,8 @@ pub fn loaded(
         }
         "previous" => {
             return match &environment.previous {
-                Previous::Release(release) if state.loaded.contains_key(&here(release)) => {
-                    Ok(here(release))
+                Previous::Release(release) if state.loaded.contains_key(&key_of(release)) => {
+                    Ok(key_of(release))
                 }
                 Previous::Release(release) => Err(not_loaded(state, environment, release.as_str())),
                 Previous::None | Previous::Never => Err(Rejection::new(
@@ -126,10 +126,14 @@ pub(crate) fn exact<'a>(state: &State, loaded: &'a Loaded) -> &'a str {
 }
 
 /// Finds a loaded release by a name with a suffix, such as `8ef9d2f-2`.
-fn numbered(state: &State, key: &EnvironmentKey, reference: &str) -> Option<ReleaseId> {
-    let own = |l: &Loaded| state.builds.get(&l.build).is_some_and(|b| b.name != l.name);
+fn find_by_suffixed_name(
+    state: &State,
+    key: &EnvironmentKey,
+    reference: &str,
+) -> Option<ReleaseId> {
+    let has_suffix = |l: &Loaded| state.builds.get(&l.build).is_some_and(|b| b.name != l.name);
     let mut loaded = state.loaded_in(key).filter(|_| state.is_v2());
-    let found = loaded.find(|(_, loaded)| loaded.name == reference && own(loaded));
+    let found = loaded.find(|(_, loaded)| loaded.name == reference && has_suffix(loaded));
     found.map(|(key, _)| key.release.clone())
 }
 
@@ -162,7 +166,7 @@ pub fn loadable<'a>(
             ))),
         };
     }
-    if let Some(id) = numbered(state, &environment.key, reference) {
+    if let Some(id) = find_by_suffixed_name(state, &environment.key, reference) {
         return Ok(Loadable::Release(id));
     }
     let build = build(state, &environment.key.app, reference)?;
@@ -219,7 +223,8 @@ pub fn release(
     }
 }
 
-/// Level 1 takes the newest release of the build instead of refusing several.
+/// Returns the only release of a build in an environment, and rejects several as ambiguous. At
+/// format level 1 (the behaviour of fleet 0.1.0), returns the newest one instead.
 fn only_release_of(
     state: &State,
     key: &EnvironmentKey,
@@ -227,12 +232,12 @@ fn only_release_of(
     reference: &str,
 ) -> Result<ReleaseId, Rejection> {
     let by_name = state.is_v2() && build.id.as_str() != reference;
-    let meant = |id: &BuildId| {
+    let is_requested_build = |id: &BuildId| {
         *id == build.id || by_name && state.builds.get(id).is_some_and(|b| b.name == build.name)
     };
     let releases = state.releases.values().filter(|r| r.environment == *key);
     let mut found: Vec<_> = releases
-        .filter(|r| r.build.as_ref().is_some_and(meant))
+        .filter(|r| r.build.as_ref().is_some_and(is_requested_build))
         .collect();
     found.sort_by_key(|r| Reverse((r.created, &r.id)));
     match found.as_slice() {
@@ -283,11 +288,11 @@ pub fn build<'a>(
     names.sort_unstable();
     names.dedup();
     if names.len() > 1 && !names.contains(&reference) {
-        let described = matching
+        let descriptions = matching
             .iter()
             .map(|b| format!("{} ({})", b.name, b.message))
             .collect();
-        return Err(ambiguous(reference, described));
+        return Err(ambiguous(reference, descriptions));
     }
     let usable = |b: &&&Build| b.status == BuildStatus::Complete;
     matching

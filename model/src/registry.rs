@@ -9,12 +9,12 @@ use crate::{Rejection, rejection::Code};
 pub const MAX_REGISTRIES: usize = 100;
 pub const MAX_MIRRORS: usize = 10;
 
-/// Bytes of a user name with its password. Keys of cloud registries have 2 to 3 KiB.
+/// The maximum size of a user name with its password. Keys of cloud registries have 2 to 3 KiB.
 pub const MAX_LOGIN_BYTES: usize = 32 << 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Registry {
-    /// As [`server`] returns it.
+    /// The host and optional port, as [`server`] returns them.
     #[wire(1)]
     pub server: String,
     #[wire(2)]

@@ -53,8 +53,8 @@ impl Rejection {
         self
     }
 
-    /// Rejects an unknown name and suggests similar ones. The `kind` `release of shop` gives `there
-    /// is no release "8ef9d2f" of shop`.
+    /// Rejects an unknown name and suggests similar ones. For example, with `release of shop` as
+    /// `kind`, the message is `there is no release "8ef9d2f" of shop`.
     pub fn unknown<'a>(
         code: Code,
         kind: &str,

@@ -32,12 +32,12 @@ pub struct Release {
     pub build: Option<BuildId>,
     #[wire(4)]
     pub variables: Variables,
-    /// `build 0a1b2c3d4e my commit message`, `env add:FOO`.
+    /// For example, `build 0a1b2c3d4e my commit message` or `env add:FOO`.
     #[wire(5)]
     pub description: String,
     #[wire(6)]
     pub created: Time,
-    /// The user who created it; empty at format level 1.
+    /// The user who created it; empty at format level 1, the stored format of fleet 0.1.0.
     #[wire(1160)]
     pub user: Arc<str>,
     /// When it last became active and stayed healthy. Only such a release is a default rollback
@@ -57,7 +57,8 @@ pub struct Release {
     pub rollback_of: Option<ReleaseId>,
 }
 
-/// Why a release is not used as a base or as the default target of a rollback.
+/// Why a release is not used as the base of the next release or as the default target of a
+/// rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Outcome {
     /// Its build failed, or it failed before it became active.

@@ -46,7 +46,8 @@ pub enum Reason {
         failure: MassFailure,
         held_back: u32,
     },
-    /// A frontend failed, and its slot is in backoff.
+    /// A frontend failed, and the next start in its slot (its numbered position in the service) is
+    /// delayed.
     BackOff {
         service: ServiceName,
         slot: u32,
@@ -62,7 +63,8 @@ pub enum Reason {
         wanted: u32,
         left: u32,
     },
-    /// The guard period of a promotion has not ended.
+    /// The guard period, in which a failure of the promoted release causes a rollback, has not
+    /// ended.
     Guarding { remaining: Millis },
     /// A promotion is being rolled back.
     Reverting {
@@ -225,8 +227,8 @@ impl fmt::Display for Reason {
 /// Appends the number of nodes that each filter rejected.
 pub(crate) fn write_refusals(f: &mut fmt::Formatter<'_>, refusals: &[Refusal]) -> fmt::Result {
     for (index, refusal) in refusals.iter().enumerate() {
-        let lead = if index == 0 { ": " } else { ", " };
-        write!(f, "{lead}{} {}", refusal.nodes, refusal.why)?;
+        let separator = if index == 0 { ": " } else { ", " };
+        write!(f, "{separator}{} {}", refusal.nodes, refusal.why)?;
     }
     Ok(())
 }
@@ -249,12 +251,12 @@ struct List<'a>(&'a [NodeName]);
 impl fmt::Display for List<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, node) in self.0.iter().enumerate() {
-            let lead = match index {
+            let separator = match index {
                 0 => "",
                 last if last + 1 == self.0.len() => " and ",
                 _ => ", ",
             };
-            write!(f, "{lead}{}", node.name)?;
+            write!(f, "{separator}{}", node.name)?;
         }
         Ok(())
     }

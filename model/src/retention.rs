@@ -35,7 +35,8 @@ impl Retention {
         for build in state.builds.values() {
             apps.entry(&build.app).or_default().push(build);
         }
-        // A running step does not send the layers that any app had when it started.
+        // A running build step does not upload the layers that the cluster had when it started, so
+        // no build with layers is deleted meanwhile.
         let step_running = state
             .builds
             .values()
@@ -52,15 +53,16 @@ impl Retention {
         used: &BTreeSet<&BuildId>,
     ) -> Vec<&'a Build> {
         builds.sort_by_cached_key(|build| Reverse(build.id.index()));
-        let (mut kept, mut expired) = (0, Vec::new());
-        for (newer, build) in builds.into_iter().enumerate() {
+        let (mut kept_count, mut expired) = (0, Vec::new());
+        for (newer_builds, build) in builds.into_iter().enumerate() {
             if used.contains(&build.id) || build.status == BuildStatus::Running {
                 continue;
             }
-            // A recent build outlives the environment in which it was tested.
-            let wanted = newer < KEPT_BUILDS || !self.released.contains(&build.id);
-            if wanted && kept < KEPT_BUILDS {
-                kept += 1;
+            // A recent build is kept even after the environment in which it was tested is
+            // destroyed.
+            let wanted = newer_builds < KEPT_BUILDS || !self.released.contains(&build.id);
+            if wanted && kept_count < KEPT_BUILDS {
+                kept_count += 1;
             } else {
                 expired.push(build);
             }

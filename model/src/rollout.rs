@@ -1,4 +1,8 @@
 //! Rollouts: activations, deactivations and promotions.
+//!
+//! A promotion is a rolling update; an activation switches all traffic at once. The guard period is
+//! the time after a rolling update in which a failure still causes a rollback. Standby frontends
+//! are those of the old release that keep running without traffic, for a fast rollback.
 
 use std::sync::Arc;
 
@@ -31,7 +35,7 @@ pub struct Rollout {
     pub phase: Phase,
     #[wire(6)]
     pub started: Time,
-    /// The user who requested it; empty at format level 1.
+    /// The user who requested it; empty at format level 1, the stored format of fleet 0.1.0.
     #[wire(1160)]
     pub user: Arc<str>,
     /// When `phase` began.
@@ -248,12 +252,12 @@ impl Rollout {
     /// is being rolled back, or is complete and the release is still `active`.
     #[must_use]
     pub fn is_promotion_of(&self, release: &ReleaseId, active: Option<&ReleaseId>) -> bool {
-        let stands = match self.phase {
+        let is_current = match self.phase {
             Phase::Complete { .. } => active == Some(release),
             Phase::Failed { .. } => false,
             _ => true,
         };
-        self.roll().is_some() && self.incoming.as_ref() == Some(release) && stands
+        self.roll().is_some() && self.incoming.as_ref() == Some(release) && is_current
     }
 
     /// Returns the release that a promotion is currently scaling down.

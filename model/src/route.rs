@@ -73,7 +73,8 @@ pub struct Target {
 /// - Every loaded release serves `<service>.<release>.<env>.<app>.<domain>`.
 /// - During a promotion, both releases serve the hosts of the active one. If their options differ,
 ///   those of the incoming release apply.
-/// - Frontends on [`standby`] serve only the hosts of their own release.
+/// - Frontends on [`standby`], which are kept for a fast rollback, serve only the hosts of their
+///   own release.
 #[must_use]
 pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
     let environment = state.environments.get(key)?;
@@ -125,25 +126,25 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
             bypassed.extend(on_standby.then_some(name));
             // A service that only the incoming release has is routed as soon as it is healthy.
             let routed = active || !on_standby && serves(state, loaded_key, name);
-            let front = match (sharing, routed) {
-                (true, true) => Some(target.of_both()),
+            let environment_target = match (sharing, routed) {
+                (true, true) => Some(target.for_both_releases()),
                 (false, _) if active => Some(target.clone()),
                 _ => None,
             };
-            if let Some(front) = front {
+            if let Some(environment_target) = environment_target {
                 let host = endpoint(state, environment, name);
                 let own = service.domains.iter().cloned();
                 for host in own.chain([format!("*.{host}"), host]) {
                     // A host that the incoming release gives to another service moves with the switch.
                     if active || !routes.hosts.contains_key(&host) {
-                        routes.hosts.insert(host, front.clone());
+                        routes.hosts.insert(host, environment_target.clone());
                     }
                 }
-                let wins = shared.is_none_or(|r| r.incoming.as_ref() == release);
-                let before = routes.options.remove(&front);
-                let options = options.clone().merge(before, wins);
-                routes.options.insert(front.clone(), options);
-                routes.backends.entry(front).or_default();
+                let takes_precedence = shared.is_none_or(|r| r.incoming.as_ref() == release);
+                let before = routes.options.remove(&environment_target);
+                let options = options.clone().merge(before, takes_precedence);
+                routes.options.insert(environment_target.clone(), options);
+                routes.backends.entry(environment_target).or_default();
             }
             routes.options.insert(target.clone(), options);
             routes.backends.entry(target).or_default();
@@ -160,7 +161,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                     service: frontend.service.clone(),
                 };
                 let shares = sharing && !bypassed.contains(&&frontend.service);
-                let both = shares.then(|| target.of_both());
+                let both = shares.then(|| target.for_both_releases());
                 for target in both.into_iter().chain([target]) {
                     if let Some(backends) = routes.backends.get_mut(&target) {
                         backends.insert(frontend.id, backend.clone());
@@ -184,13 +185,17 @@ fn whitelist_of(service: &Service) -> Option<Vec<Network>> {
 }
 
 impl TargetOptions {
-    /// Merges the options of two releases that share a target. `self` takes precedence if `wins` is
-    /// set, and the whitelists of both apply.
-    fn merge(self, other: Option<Self>, wins: bool) -> Self {
+    /// Merges the options of two releases that share a target. The options of `self` are used if
+    /// `takes_precedence` is set, and the whitelists of both apply.
+    fn merge(self, other: Option<Self>, takes_precedence: bool) -> Self {
         let Some(other) = other else {
             return self;
         };
-        let (mut options, overridden) = if wins { (self, other) } else { (other, self) };
+        let (mut options, overridden) = if takes_precedence {
+            (self, other)
+        } else {
+            (other, self)
+        };
         for networks in overridden.whitelists {
             if !options.whitelists.contains(&networks) {
                 options.whitelists.push(networks);
@@ -207,7 +212,7 @@ fn serves(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
 }
 
 impl Target {
-    fn of_both(&self) -> Self {
+    fn for_both_releases(&self) -> Self {
         Self {
             release: None,
             service: self.service.clone(),

@@ -13,7 +13,7 @@ use crate::{
     rejection::Code,
 };
 
-/// Preferred when no service is named.
+/// The service that is preferred when the user names none.
 const DEFAULT_SERVICE: &str = "admin";
 
 /// A frontend or a job.
@@ -213,7 +213,8 @@ fn address_on_node(state: &State, frontend: &Frontend) -> Option<SocketAddr> {
     frontend.observed.address.as_ref()?.parse().ok()
 }
 
-/// The choice is stable, so that `cp` followed by `exec` reaches the same frontend.
+/// Selects a running frontend. The choice is stable, so that `cp` followed by `exec` reaches the
+/// same frontend.
 fn select<'a>(
     state: &'a State,
     key: &'a EnvironmentKey,
@@ -221,7 +222,7 @@ fn select<'a>(
 ) -> Option<Process<'a>> {
     let active = state.environments.get(key)?.active.as_ref();
     let rollout = state.rollouts.get(key);
-    // A release that is only loaded does not stand in for the active one.
+    // If a release is active, frontends of releases that are only loaded are not selected.
     let serving = state.loaded_in(key).filter(|(loaded, _)| {
         active.is_none_or(|active| *active == loaded.release)
             || rollout.is_some_and(|rollout| rollout.concerns(&loaded.release))

@@ -29,7 +29,8 @@ pub struct SshKey {
     pub shell: bool,
     #[wire(5)]
     pub push: bool,
-    /// `None`: all. A destroyed environment is removed, so the set can become empty.
+    /// The allowed environments; `None` allows all. A destroyed environment is removed, so the set
+    /// can become empty.
     #[wire(flatten, with = environment_scope)]
     pub environments: Option<BTreeSet<EnvironmentKey>>,
     #[wire(8)]

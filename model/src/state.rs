@@ -53,7 +53,8 @@ use crate::{
 pub struct State {
     pub cluster: Cluster,
     pub format: FormatLevel,
-    /// Log index at which the format level was last raised; 0 at level 1.
+    /// Log index at which the format level (the version of the stored format) was last raised; 0 at
+    /// level 1.
     pub format_since: u64,
     pub backups: Backups,
     /// Log index of the last applied command.
@@ -78,7 +79,7 @@ pub struct State {
     pub certificates: OrdMap<Arc<str>, Certificate>,
     /// ACME accounts, by directory URL.
     pub accounts: OrdMap<Arc<str>, Account>,
-    /// By fingerprint.
+    /// SSH keys, by fingerprint.
     pub ssh_keys: OrdMap<String, SshKey>,
     /// Image registries, by server.
     pub registries: OrdMap<String, Registry>,
@@ -221,7 +222,8 @@ impl State {
         self.loaded_in(key).next().is_none() && self.jobs.active_in(key).next().is_none()
     }
 
-    /// Whether an app is being deleted. Nothing else destroys its default environment.
+    /// Whether an app is being deleted. This is the case exactly if its default environment is
+    /// being destroyed.
     #[must_use]
     pub fn is_deleting(&self, app: &AppName) -> bool {
         let default = self.apps.get(app).map(|app| EnvironmentKey {
@@ -310,7 +312,7 @@ impl State {
         self.groups.get(&(loaded.clone(), service.clone()))
     }
 
-    /// Whether a slot of a service may never have two frontends at once.
+    /// Whether a slot (a numbered position) of a service may never have two frontends at once.
     #[must_use]
     pub fn is_singleton(&self, loaded: &LoadedKey, service: &ServiceName) -> bool {
         let loaded = self.loaded.get(loaded);
@@ -361,9 +363,9 @@ impl State {
         let frontend = self.frontends.remove(&id)?;
         self.leaving.remove(&id);
         let group = (frontend.loaded.clone(), frontend.service.clone());
-        if let Some(counted) = self.groups.get_mut(&group) {
-            counted.remove(&frontend);
-            if counted.is_empty() {
+        if let Some(index_entry) = self.groups.get_mut(&group) {
+            index_entry.remove(&frontend);
+            if index_entry.is_empty() {
                 self.groups.remove(&group);
             }
         }

@@ -14,7 +14,8 @@ use crate::{State, Time, ids::NodeId, node::LOST_AFTER, time::Millis};
 /// Time between two reports of a process.
 pub const REPORT_INTERVAL: Millis = Millis::seconds(2);
 
-/// Longer than an election or the restart of a process.
+/// How long a transient condition must last to count as a problem: longer than an election or the
+/// restart of a process.
 const GRACE: Millis = Millis::seconds(5);
 
 /// The process that sent a report.
@@ -29,7 +30,7 @@ pub enum Source {
 pub struct Report {
     /// Version and commit.
     pub build: String,
-    /// The highest format level that the process supports.
+    /// The highest format level (version of the stored format) that the process supports.
     pub format_level: u32,
     /// Its wall clock.
     pub clock: Time,
@@ -52,7 +53,8 @@ impl Disk {
         (self.total_bytes / 10).min(2 << 30)
     }
 
-    /// A file system without a size limit reports a total of zero, and is never full.
+    /// Whether less than [`Self::reserve`] is free. A file system without a size limit reports a
+    /// total of zero, and is never full.
     #[must_use]
     pub fn is_full(self) -> bool {
         self.free_bytes < self.reserve()
@@ -90,7 +92,7 @@ impl Problem {
     }
 }
 
-/// Explained in docs/monitoring.md.
+/// The kinds of problems. docs/monitoring.md explains each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProblemKind {
     NoLeader,

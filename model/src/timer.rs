@@ -1,7 +1,7 @@
 //! Timers: commands of the active release that run on a schedule (docs/timers.md).
 //!
-//! One log entry both advances the cursor of a timer and creates its jobs, so a scheduled time runs
-//! once regardless of leader changes.
+//! One log entry both advances the [cursor](TimerState::cursor) of a timer and creates its jobs, so
+//! a scheduled time runs once regardless of leader changes.
 
 mod active;
 mod schedule;
@@ -14,7 +14,7 @@ pub(crate) use self::active::{active_release, running, waits_for_replaced};
 pub use self::schedule::{InvalidSchedule, Schedule};
 use crate::{Time, ids::TimerName};
 
-/// Skipped runs that are kept for each timer.
+/// The number of skipped runs that are kept for each timer.
 pub const KEPT_SKIPPED: usize = 20;
 
 /// The timers of one environment: those of its active release and of the one before.
@@ -23,10 +23,10 @@ pub type Timers = OrdMap<TimerName, TimerState>;
 /// What a timer keeps across releases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct TimerState {
-    /// Only scheduled times after this are still to run.
+    /// The time up to which the schedule has been processed. Only later times are still to run.
     #[wire(1)]
     pub cursor: Time,
-    /// Oldest first.
+    /// The most recent skipped runs, oldest first.
     #[wire(2)]
     pub skipped: Vec<Skipped>,
 }

@@ -21,8 +21,8 @@ pub struct Trust {
     /// The sha256 of the operator's token; `None` until the cluster is initialised.
     #[wire(1)]
     pub operator: Option<Digest>,
-    /// By number, the log index at which each was added. There are two during a rotation, otherwise
-    /// one.
+    /// The authorities by number, which is the log index at which each was added. There are two
+    /// during a rotation, otherwise one.
     #[wire(2, with = with::keyed)]
     pub authorities: OrdMap<u64, Authority>,
     #[wire(3)]

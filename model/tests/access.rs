@@ -17,7 +17,6 @@ pub fn cluster() -> Checked {
         name: "demo".to_owned(),
         domain: "shop.test".to_owned(),
     };
-    // The first node's id is that of its log entry.
     let create = Command::CreateApp {
         name: "shop".to_owned(),
     };
@@ -26,6 +25,7 @@ pub fn cluster() -> Checked {
         name: "staging".to_owned(),
         options: EnvironmentOptions::default(),
     };
+    // Register first, because the id of the first node is the index of its log entry.
     let register = Command::RegisterNode(registration(1, Some(1)));
     for command in [register, init, create, staging] {
         checked.commit(Time(0), command).unwrap();
@@ -69,8 +69,8 @@ fn an_environment_is_created_with_its_whitelist_or_not_at_all() {
             ..EnvironmentOptions::default()
         },
     };
-    let refused = checked.commit(Time(0), create("office")).unwrap_err();
-    assert_eq!(refused.code, Code::UnknownWhitelist);
+    let rejection = checked.commit(Time(0), create("office")).unwrap_err();
+    assert_eq!(rejection.code, Code::UnknownWhitelist);
     let key = environment("shop/closed");
     assert!(!checked.state.environments.contains_key(&key));
     let office = Change::Create {
@@ -168,7 +168,7 @@ fn limits_change_one_by_one_and_have_bounds() {
         in_flight: Some(max),
         ..unchanged
     };
-    let of = |checked: &Checked| {
+    let limits_of = |checked: &Checked| {
         let routes = route::environment(&checked.state, &environment("shop/prod"));
         routes.unwrap().requests
     };
@@ -191,20 +191,20 @@ fn limits_change_one_by_one_and_have_bounds() {
         },
         body: None,
     };
-    assert_eq!(of(&checked), expected);
+    assert_eq!(limits_of(&checked), expected);
     for bad in [
         in_flight(MAX_LIMIT + 1),
         rate(MAX_LIMIT + 1, 1),
         rate(1, MAX_LIMIT + 1),
         rate(1, 0),
     ] {
-        let refused = change(&mut checked, limit(bad, unchanged)).unwrap_err();
-        assert_eq!(refused.code, Code::InvalidValue, "{bad:?}");
-        assert_eq!(of(&checked), expected);
+        let rejection = change(&mut checked, limit(bad, unchanged)).unwrap_err();
+        assert_eq!(rejection.code, Code::InvalidValue, "{bad:?}");
+        assert_eq!(limits_of(&checked), expected);
     }
     change(&mut checked, limit(in_flight(0), rate(0, 0))).unwrap();
     change(&mut checked, limit(rate(0, 0), unchanged)).unwrap();
-    assert_eq!(of(&checked), RequestLimits::default());
+    assert_eq!(limits_of(&checked), RequestLimits::default());
     let events: Vec<_> = checked.state.events.values().rev().take(3).collect();
     assert_eq!(
         events[2].message,
@@ -216,7 +216,7 @@ fn limits_change_one_by_one_and_have_bounds() {
 fn the_body_size_has_a_separate_limit() {
     let mut checked = cluster();
     let key = environment("shop/prod");
-    let of = |checked: &Checked| {
+    let limits_of = |checked: &Checked| {
         let routes = route::environment(&checked.state, &key);
         routes.unwrap().requests.body
     };
@@ -229,7 +229,7 @@ fn the_body_size_has_a_separate_limit() {
             body,
         };
         change(&mut checked, limit).unwrap();
-        assert_eq!(of(&checked), after, "{body:?}");
+        assert_eq!(limits_of(&checked), after, "{body:?}");
     }
     let events: Vec<_> = checked.state.events.values().rev().take(2).collect();
     assert!(

@@ -73,15 +73,15 @@ fn a_silent_ingress_is_not_waited_for() {
     fixture.settle();
     fixture.place("shop");
     let mut observations = fixture.observations();
-    let silent = observations.ingresses.get_mut(&NodeId(1)).unwrap();
-    silent.get_mut(&1).unwrap().applied = fixture.checked.state.route_version;
+    let responding = observations.ingresses.get_mut(&NodeId(1)).unwrap();
+    responding.get_mut(&1).unwrap().applied = fixture.checked.state.route_version;
     observations.ingresses.remove(&NodeId(2));
-    for facts in observations
+    for ingress in observations
         .ingresses
         .values_mut()
         .flat_map(|all| all.values_mut())
     {
-        facts.last_seen = fixture.now.plus(Millis::seconds(60));
+        ingress.last_seen = fixture.now.plus(Millis::seconds(60));
     }
     fixture.now = fixture.now.plus(Millis::seconds(60));
     observations
@@ -93,7 +93,7 @@ fn a_silent_ingress_is_not_waited_for() {
 }
 
 #[test]
-fn renewal_begins_between_two_thirds_of_life_and_a_24th_later() {
+fn renewal_begins_after_two_thirds_of_the_lifetime_plus_jitter() {
     let mut fixture = Fixture::new();
     let names: Vec<String> = (0..4).map(|n| format!("shop-{n}")).collect();
     for name in &names {
@@ -104,16 +104,20 @@ fn renewal_begins_between_two_thirds_of_life_and_a_24th_later() {
     for name in &names {
         fixture.complete(name, 90);
     }
-    let mut seen = BTreeSet::new();
+    let mut renewal_times = BTreeSet::new();
     for name in &names {
         let due = fixture.due(name);
         let (from, to) = (begin.plus(Millis(60 * DAY)), begin.plus(Millis(64 * DAY)));
         assert!((from..to).contains(&due), "{name}: {due:?}");
-        seen.insert(due);
+        renewal_times.insert(due);
     }
-    assert_eq!(seen.len(), names.len(), "they are renewed together");
+    assert_eq!(
+        renewal_times.len(),
+        names.len(),
+        "two certificates are renewed at the same time"
+    );
     // The planner wakes for the first renewal and begins only that one.
-    let first = *seen.first().unwrap();
+    let first = *renewal_times.first().unwrap();
     assert!(fixture.settle().is_some_and(|wake| wake <= first));
     fixture.now = Time(first.0 - 1);
     fixture.settle();
@@ -142,12 +146,12 @@ fn the_backoff_increases_with_each_failure() {
     let mut delays = Vec::new();
     for _ in 0..8 {
         fixture.settle();
-        let begun = fixture.now;
+        let started = fixture.now;
         fixture.fail("shop", None);
         fixture.settle();
         assert!(fixture.order("shop").is_none(), "ordered again at once");
         fixture.now = fixture.due("shop");
-        delays.push(fixture.now.since(begun).0);
+        delays.push(fixture.now.since(started).0);
     }
     for (at, delay) in delays.iter().enumerate() {
         let base = RETRY_DELAYS[at.min(RETRY_DELAYS.len() - 1)].0;
@@ -248,10 +252,10 @@ fn a_new_request_resets_failures_and_keeps_the_content() {
     fixture.request("shop", &["shop.test"]);
     fixture.settle();
     fixture.complete("shop", 90);
-    let refused = fixture
+    let rejection = fixture
         .change(AcmeChange::Manage(request("shop", &[])))
         .unwrap_err();
-    assert_eq!(refused.code, Code::AlreadyExists);
+    assert_eq!(rejection.code, Code::AlreadyExists);
     let wider = NewManaged {
         replace: true,
         ..request("shop", &["shop.test", "www.shop.test"])
@@ -273,7 +277,7 @@ fn a_certificate_from_another_directory_is_replaced_immediately() {
     fixture.request("shop", &["shop.test"]);
     fixture.settle();
     fixture.complete("shop", 90);
-    let from = |directory: &str| {
+    let manage_from = |directory: &str| {
         AcmeChange::Manage(NewManaged {
             replace: true,
             directory: directory.into(),
@@ -281,13 +285,13 @@ fn a_certificate_from_another_directory_is_replaced_immediately() {
         })
     };
     // The same directory causes no new order.
-    fixture.change(from(CA)).unwrap();
+    fixture.change(manage_from(CA)).unwrap();
     fixture.settle();
     assert!(fixture.due("shop") >= fixture.now.plus(Millis(60 * DAY)));
     // Switch to another directory, with a repeated request.
     let other = "https://other.test/dir";
-    fixture.change(from(other)).unwrap();
-    fixture.change(from(other)).unwrap();
+    fixture.change(manage_from(other)).unwrap();
+    fixture.change(manage_from(other)).unwrap();
     fixture.settle();
     fixture.complete("shop", 90);
     fixture.settle();
@@ -303,13 +307,13 @@ fn a_certificate_for_other_hosts_is_rejected() {
     fixture.confirm();
     let order = fixture.order("shop").unwrap().id;
     let issued = issued(fixture.now, 90, &["other.test".to_owned()].into());
-    let refused = fixture.change(AcmeChange::Issue {
+    let rejection = fixture.change(AcmeChange::Issue {
         name: "shop".into(),
         order,
         issued,
     });
     assert_eq!(
-        refused.unwrap_err().message,
+        rejection.unwrap_err().message,
         "the authority gave a certificate that is not for shop.test"
     );
 }
@@ -321,8 +325,8 @@ fn concurrent_orders_are_limited_and_not_duplicated() {
     for name in &names {
         fixture.request(name, &["shop.test"]);
     }
-    let mut begun = Vec::new();
-    while begun.len() < names.len() {
+    let mut started = Vec::new();
+    while started.len() < names.len() {
         fixture.settle();
         let orders = fixture.checked.state.orders();
         let in_progress: Vec<_> = orders
@@ -333,10 +337,13 @@ fn concurrent_orders_are_limited_and_not_duplicated() {
         let again = fixture.change(AcmeChange::Begin { name: name.clone() });
         assert_eq!(again.unwrap_err().code, Code::Stale);
         fixture.complete(&name, 90);
-        begun.push(name);
+        started.push(name);
     }
-    begun.sort();
-    assert_eq!(begun.iter().map(|name| &**name).collect::<Vec<_>>(), names);
+    started.sort();
+    assert_eq!(
+        started.iter().map(|name| &**name).collect::<Vec<_>>(),
+        names
+    );
 }
 
 #[test]
@@ -365,7 +372,7 @@ fn invalid_acme_settings_are_rejected() {
     let mut fixture = Fixture::new();
     let many: Vec<String> = (0..101).map(|n| format!("h{n}.shop.test")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
-    let with = |change: fn(&mut NewManaged)| {
+    let request_with = |change: fn(&mut NewManaged)| {
         let mut new = request("shop", &["shop.test"]);
         change(&mut new);
         new
@@ -389,21 +396,21 @@ fn invalid_acme_settings_are_rejected() {
             "self-signed is the cluster's own",
         ),
         (
-            with(|new| new.directory = "http://ca.test".into()),
+            request_with(|new| new.directory = "http://ca.test".into()),
             "the directory \"http://ca.test\" is no address",
         ),
         (
-            with(|new| new.email = Some("ops".to_owned())),
+            request_with(|new| new.email = Some("ops".to_owned())),
             "\"ops\" is no address of a mailbox",
         ),
         (
-            with(|new| new.roots = Some(vec![vec![0; 40_000].into()])),
+            request_with(|new| new.roots = Some(vec![vec![0; 40_000].into()])),
             "the directory's authorities have 40000 bytes",
         ),
     ];
     for (new, message) in cases {
-        let refused = fixture.change(AcmeChange::Manage(new)).unwrap_err();
-        assert!(refused.message.starts_with(message), "{refused}");
+        let rejection = fixture.change(AcmeChange::Manage(new)).unwrap_err();
+        assert!(rejection.message.starts_with(message), "{rejection}");
     }
     assert!(fixture.checked.state.accounts.is_empty());
 }
@@ -432,8 +439,8 @@ fn the_self_signed_certificate_is_used_until_the_first_issuance() {
 #[test]
 fn a_clock_that_was_ahead_delays_neither_renewal_nor_warnings() {
     let mut fixture = Fixture::new();
-    let real = fixture.now;
-    fixture.now = real.plus(Millis(89 * DAY));
+    let true_time = fixture.now;
+    fixture.now = true_time.plus(Millis(89 * DAY));
     fixture.request("shop", &["shop.test"]);
     fixture.settle();
     fixture.place("shop");
@@ -442,7 +449,7 @@ fn a_clock_that_was_ahead_delays_neither_renewal_nor_warnings() {
     let issue = AcmeChange::Issue {
         name: "shop".into(),
         order: order.id,
-        issued: issued(real, 90, &order.names),
+        issued: issued(true_time, 90, &order.names),
     };
     fixture.change(issue).unwrap();
     let warn = CertificateChange::Warn {
@@ -452,10 +459,10 @@ fn a_clock_that_was_ahead_delays_neither_renewal_nor_warnings() {
     };
     for command in [
         Command::Certificate(Box::new(warn)),
-        Command::SetClock { to: real },
+        Command::SetClock { to: true_time },
     ] {
         fixture.checked.commit(fixture.now, command).unwrap();
     }
-    assert!((60..64).contains(&(fixture.due("shop").since(real).0 / DAY)));
+    assert!((60..64).contains(&(fixture.due("shop").since(true_time).0 / DAY)));
     assert_eq!(fixture.checked.state.certificates["shop"].warned, None);
 }

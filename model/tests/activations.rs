@@ -24,7 +24,7 @@ fn activating() -> (Fleet, Goal) {
     (fleet, goal)
 }
 
-fn missed(fleet: &Fleet, goal: &Goal) -> String {
+fn failure_reason(fleet: &Fleet, goal: &Goal) -> String {
     match goal.progress(&fleet.checked.state, &[]) {
         Progress::Failed(reason) => reason,
         other => panic!("{other:?}"),
@@ -40,7 +40,10 @@ fn a_release_that_is_loading_is_activated_when_it_is_ready() {
         reference: "bbbb222".to_owned(),
     });
     fleet.activate("bbbb222").unwrap();
-    assert_eq!(fleet.checked.state.rollouts, rollouts, "both attach");
+    assert_eq!(
+        fleet.checked.state.rollouts, rollouts,
+        "a repeated load and activation join the rollout in progress"
+    );
     fleet.settle();
     assert_eq!(fleet.active(), "bbbb222");
     let progress = goal.progress(&fleet.checked.state, &[]);
@@ -48,11 +51,11 @@ fn a_release_that_is_loading_is_activated_when_it_is_ready() {
 }
 
 #[test]
-fn the_activation_fails_with_the_load() {
+fn the_activation_fails_if_the_release_fails_to_load() {
     let (mut fleet, goal) = activating();
     fleet.fail_to_start();
     assert_eq!(fleet.active(), "aaaa111");
-    assert!(missed(&fleet, &goal).contains("web failed 3 times in a row"));
+    assert!(failure_reason(&fleet, &goal).contains("web failed 3 times in a row"));
 }
 
 #[test]
@@ -61,10 +64,10 @@ fn activating_the_active_release_stops_the_other_activation() {
     fleet.activate("aaaa111").unwrap();
     fleet.settle();
     assert_eq!(fleet.active(), "aaaa111");
-    assert!(missed(&fleet, &goal).contains("replaced by the activation of"));
+    assert!(failure_reason(&fleet, &goal).contains("replaced by the activation of"));
     fleet.load("cccc333", &[("web", web())]);
     fleet.activate("cccc333").unwrap();
-    assert!(missed(&fleet, &goal).contains("(bbbb222) is not active"));
+    assert!(failure_reason(&fleet, &goal).contains("(bbbb222) is not active"));
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! What a new release is based on, the status of releases, and how they are named.
+//! The base of a new release (the build and variables that it starts from), the status of releases,
+//! and how they are named.
 
 use fleet_model::{
     Command, Detail, Rejection,
@@ -10,7 +11,7 @@ use fleet_model::{
 
 use crate::common::{Fleet, app, prod, web};
 
-/// `aaaa111` is active.
+/// A cluster with the app `shop`, whose build `aaaa111` is active.
 struct Shop(Fleet);
 
 impl Shop {
@@ -24,7 +25,7 @@ impl Shop {
         Ok(outcome.detail)
     }
 
-    /// `NAME=VALUE` sets, `NAME` unsets.
+    /// Changes one variable: `NAME=VALUE` sets it, and `NAME` unsets it.
     fn change(&mut self, change: &str, base: Option<&str>) -> Result<ReleaseId, Rejection> {
         let mut variables = VariableChange {
             base: base.map(str::to_owned),
@@ -137,7 +138,7 @@ fn code_that_failed_is_not_in_the_next_change_but_variables_set_for_it_are() {
 }
 
 #[test]
-fn a_release_that_is_reverted_during_the_guard_is_not_the_base() {
+fn a_release_that_is_rolled_back_automatically_is_not_the_base() {
     let mut shop = Shop::new();
     shop.set("FAIL=1");
     let bad = shop.begin(None);
@@ -147,7 +148,7 @@ fn a_release_that_is_reverted_during_the_guard_is_not_the_base() {
     shop.0.crash_one(&bad);
     shop.succeed();
     assert_eq!(shop.status(&bad), Status::Ended(Outcome::Reverted));
-    // The release with LATER also has FAIL, so `promote` must make another.
+    // The release with LATER also has FAIL, so `promote` must create a new release.
     let promoted = shop.begin(None);
     assert_eq!(shop.content(&promoted), "aaaa111 LATER=1");
 }
@@ -162,7 +163,7 @@ fn a_named_base_may_be_a_failed_release() {
 }
 
 #[test]
-fn a_rollback_keeps_pending_changes_and_never_returns_to_what_it_left() {
+fn a_rollback_keeps_pending_changes_and_never_returns_to_a_rolled_back_release() {
     let mut shop = Shop::new();
     shop.deploy("bbbb222");
     shop.succeed();
@@ -246,7 +247,7 @@ fn code_that_was_unloaded_destroyed_or_failed_to_load_is_not_the_base() {
 
 #[test]
 fn an_upgrade_discards_the_release_that_failed_before_it() {
-    let mut shop = Shop(Fleet::of(2, &[("web", web())]));
+    let mut shop = Shop(Fleet::at_level_1(2, &[("web", web())]));
     let bad = shop.deploy("bbbb222");
     shop.fail();
     assert_eq!(shop.status(&bad), Status::Inactive);
@@ -259,11 +260,15 @@ fn an_upgrade_discards_the_release_that_failed_before_it() {
 fn a_git_name_of_several_releases_is_refused_unless_only_one_is_loaded() {
     let mut shop = Shop::new();
     let second = shop.set("A=1");
-    let refused = shop.change("B=1", Some("aaaa111")).unwrap_err();
-    assert_eq!(refused.code, Code::Ambiguous);
-    assert_eq!(refused.candidates.len(), 2);
+    let rejection = shop.change("B=1", Some("aaaa111")).unwrap_err();
+    assert_eq!(rejection.code, Code::Ambiguous);
+    assert_eq!(rejection.candidates.len(), 2);
     let candidate = format!("\n{second} (aaaa111): env add:A\n");
-    assert!(refused.message.contains(&candidate), "{}", refused.message);
+    assert!(
+        rejection.message.contains(&candidate),
+        "{}",
+        rejection.message
+    );
     let state = &shop.0.checked.state;
     assert!(reference::loaded(state, &state.environments[&prod()], "aaaa111").is_ok());
 

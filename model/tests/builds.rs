@@ -16,7 +16,7 @@ use crate::common::{Checked, app, digest, drain, environment, manifest, registra
 
 /// Creates a build with one step that two services share.
 pub fn source(name: &str, number: u64) -> Command {
-    let made = Service {
+    let service = Service {
         build: Some(manifest::Build {
             command: Some(Run::Shell("make".to_owned())),
             ..manifest::Build::default()
@@ -29,7 +29,7 @@ pub fn source(name: &str, number: u64) -> Command {
         message: "a change".to_owned(),
         digest: digest(number),
         size: 10,
-        manifest: manifest(&[("job", made.clone()), ("web", made)]),
+        manifest: manifest(&[("job", service.clone()), ("web", service)]),
         replica: NodeId(1),
         environment: Some(environment("shop/prod").name),
         description: None,
@@ -109,7 +109,7 @@ impl Shop {
     }
 }
 
-fn made() -> Built {
+fn new_artefact() -> Built {
     Built::Artefact {
         digest: digest(50),
         size: 5,
@@ -136,7 +136,7 @@ fn steps_are_spread_one_to_a_worker_and_the_rest_waits() {
             "no worker can take the build step: 3 running another build step",
         ]
     );
-    let report = shop.report("bbbb222", made());
+    let report = shop.report("bbbb222", new_artefact());
     let free = report.node;
     shop.commit(Command::ReportBuild(report));
     shop.settle();
@@ -166,7 +166,7 @@ fn the_output_of_a_step_is_replicated_before_it_is_available() {
     };
     shop.commit(copy);
     assert_eq!(shop.build("aaaa111").status, BuildStatus::Running);
-    shop.commit(Command::ReportBuild(shop.report("aaaa111", made())));
+    shop.commit(Command::ReportBuild(shop.report("aaaa111", new_artefact())));
     let build = shop.build("aaaa111");
     assert_eq!((build.digest.clone(), build.size), (digest(50), 5));
     assert_eq!(
@@ -176,8 +176,8 @@ fn the_output_of_a_step_is_replicated_before_it_is_available() {
     let state = &shop.checked.state;
     let fetchers = |number| {
         let nodes = state.nodes.keys().copied();
-        let of = |node: &NodeId| copies::to_fetch(state, *node).contains(&digest(number));
-        nodes.filter(of).collect::<Vec<_>>()
+        let must_fetch = |node: &NodeId| copies::to_fetch(state, *node).contains(&digest(number));
+        nodes.filter(must_fetch).collect::<Vec<_>>()
     };
     let (artefact, log) = (fetchers(50), fetchers(70));
     assert_eq!((artefact.len(), log.len(), fetchers(1).len()), (1, 1, 0));
@@ -214,8 +214,8 @@ fn a_step_that_failed_fails_its_build_and_keeps_its_log() {
         reference: None,
         force: false,
     };
-    let refused = shop.checked.commit(shop.now, promote).unwrap_err();
-    assert_eq!(refused.code, Code::BuildNotAvailable);
+    let rejection = shop.checked.commit(shop.now, promote).unwrap_err();
+    assert_eq!(rejection.code, Code::BuildNotAvailable);
 }
 
 #[test]
@@ -224,19 +224,19 @@ fn a_step_moves_from_a_lost_worker_whose_report_is_then_stale() {
     shop.commit(source("aaaa111", 1));
     shop.settle();
     for attempt in 1..=3 {
-        let (Some(node), now) = shop.runs_on("aaaa111") else {
+        let (Some(node), actual_attempt) = shop.runs_on("aaaa111") else {
             panic!("the step has no worker");
         };
-        assert_eq!(now, attempt);
-        let late = shop.report("aaaa111", made());
+        assert_eq!(actual_attempt, attempt);
+        let late = shop.report("aaaa111", new_artefact());
         shop.silent.push(node);
         shop.now = shop.now.plus(Millis::seconds(20));
         shop.settle();
         let stale = shop.checked.commit(shop.now, Command::ReportBuild(late));
         assert_eq!(stale.unwrap_err().code, Code::Stale);
         if attempt == 1 {
-            let story: Vec<_> = shop.checked.state.events.values().collect();
-            let last = &story[story.len() - 1].message;
+            let history: Vec<_> = shop.checked.state.events.values().collect();
+            let last = &history[history.len() - 1].message;
             assert_eq!(
                 last,
                 "build step of aaaa111 runs on n2, because n1 was lost"
@@ -274,8 +274,8 @@ fn two_plans_do_not_give_one_worker_two_steps() {
     };
     let (first, second) = (assign(shop.build("aaaa111")), assign(shop.build("bbbb222")));
     shop.commit(first);
-    let refused = shop.checked.commit(shop.now, second).unwrap_err();
-    assert_eq!(refused.code, Code::Stale);
+    let rejection = shop.checked.commit(shop.now, second).unwrap_err();
+    assert_eq!(rejection.code, Code::Stale);
     let unknown = Command::FailBuild {
         build: BuildId::from_index(9_999),
         assumed: 1,

@@ -28,7 +28,7 @@ fn cluster() -> Checked {
             name: "shop".to_owned(),
         },
     ];
-    // The first node's id is that of its log entry.
+    // Register first, because the id of the first node is the index of its log entry.
     let [init, register, create] = commands;
     checked.commit(Time(100 * DAY), register).unwrap();
     for command in [init, create] {
@@ -99,9 +99,9 @@ fn a_certificate_outside_its_validity_is_rejected_unless_forced() {
     for (issued, message) in cases {
         let mut checked = cluster();
         let mut wanted = new("shop", issued);
-        let refused = change(&mut checked, 100, Change::Add(wanted.clone())).unwrap_err();
+        let rejection = change(&mut checked, 100, Change::Add(wanted.clone())).unwrap_err();
         assert_eq!(
-            (refused.code, &*refused.message),
+            (rejection.code, &*rejection.message),
             (Code::InvalidValue, message)
         );
         wanted.force = true;
@@ -114,17 +114,17 @@ fn names_and_sizes_have_bounds() {
     let mut checked = cluster();
     let too_long = "a".repeat(64);
     for name in ["", "-a", "../etc", "Shop", "a b", &too_long, SELF_SIGNED] {
-        let refused = change(&mut checked, 100, add(name)).unwrap_err();
-        assert_eq!(refused.code, Code::InvalidName, "{name:?}");
+        let rejection = change(&mut checked, 100, add(name)).unwrap_err();
+        assert_eq!(rejection.code, Code::InvalidName, "{name:?}");
     }
     let mut large = issued(50, 190, None);
     large.chain.push(Arc::from(vec![0; MAX_CHAIN_BYTES]));
-    let refused = change(&mut checked, 100, Change::Add(new("a", large))).unwrap_err();
-    assert_eq!(refused.code, Code::InvalidValue, "{refused}");
+    let rejection = change(&mut checked, 100, Change::Add(new("a", large))).unwrap_err();
+    assert_eq!(rejection.code, Code::InvalidValue, "{rejection}");
     let mut nameless = issued(50, 190, None);
     nameless.names.clear();
-    let refused = change(&mut checked, 100, Change::Add(new("a", nameless))).unwrap_err();
-    assert_eq!(refused.message, "the certificate block names no host");
+    let rejection = change(&mut checked, 100, Change::Add(new("a", nameless))).unwrap_err();
+    assert_eq!(rejection.message, "the certificate block names no host");
 }
 
 #[test]
@@ -132,8 +132,8 @@ fn a_certificate_is_replaced_only_when_asked_to() {
     let mut checked = cluster();
     change(&mut checked, 100, add("shop")).unwrap();
     let first = checked.state.certificates["shop"].clone();
-    let refused = change(&mut checked, 101, add("shop")).unwrap_err();
-    assert_eq!(refused.code, Code::AlreadyExists);
+    let rejection = change(&mut checked, 101, add("shop")).unwrap_err();
+    assert_eq!(rejection.code, Code::AlreadyExists);
     let mut again = new("shop", issued(60, 400, None));
     again.replace = true;
     change(&mut checked, 101, Change::Add(again)).unwrap();
@@ -187,7 +187,7 @@ fn environments_redirect_only_with_a_certificate_that_is_not_self_signed() {
     .unwrap();
     assert!(
         checked.state.tls.route_version > before,
-        "ingresses drop it"
+        "the removal must be sent to the ingresses"
     );
     for name in [SELF_SIGNED, "shop"] {
         assert!(change(&mut checked, 100, Change::Remove { name: name.into() }).is_err());
@@ -248,11 +248,11 @@ fn ticket_keys_rotate_and_the_oldest_is_removed() {
     };
     let mut newest = 0;
     for byte in 1..=4 {
-        let made = change(&mut checked, 100, ticket(byte, newest)).unwrap();
+        let outcome = change(&mut checked, 100, ticket(byte, newest)).unwrap();
         // The same rotation from another leader is stale.
         let late = change(&mut checked, 100, ticket(99, newest)).unwrap_err();
         assert_eq!(late.code, Code::Stale);
-        newest = made.index;
+        newest = outcome.index;
     }
     let tickets = &checked.state.tls.tickets;
     let bytes: Vec<u8> = tickets.keys.iter().map(|key| key.sealed[0]).collect();
@@ -268,7 +268,7 @@ fn the_self_signed_certificate_matches_the_domain_and_is_renewed() {
     let mut checked = cluster();
     let due = |checked: &Checked, day: u64| checked.state.self_signed_due(Time(day * DAY));
     assert!(due(&checked, 100));
-    let own = |domain: &str, assumed| Change::SelfSigned {
+    let self_signed = |domain: &str, assumed| Change::SelfSigned {
         domain: domain.to_owned(),
         issued: Issued {
             names: vec![domain.to_owned(), format!("*.{domain}")],
@@ -277,9 +277,9 @@ fn the_self_signed_certificate_matches_the_domain_and_is_renewed() {
         assumed,
     };
     for (domain, assumed) in [("other.test", 0), ("shop.test", 7)] {
-        let stale = change(&mut checked, 100, own(domain, assumed)).unwrap_err();
+        let stale = change(&mut checked, 100, self_signed(domain, assumed)).unwrap_err();
         assert_eq!(stale.code, Code::Stale);
     }
-    change(&mut checked, 100, own("shop.test", 0)).unwrap();
+    change(&mut checked, 100, self_signed("shop.test", 0)).unwrap();
     assert!(!due(&checked, 299) && due(&checked, 300));
 }

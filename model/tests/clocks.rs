@@ -1,4 +1,5 @@
-//! Steps of cluster time: what keeps its remaining time, what expires, and what keeps its order.
+//! Steps (jumps) of cluster time: which deadlines keep their remaining time, what expires, and what
+//! keeps its order. Format level 1, that of fleet 0.1.0, cannot record a step.
 
 use fleet_model::{
     Command, Time,
@@ -18,7 +19,7 @@ const HOUR: Millis = Millis::seconds(3_600);
 const STEPS: [i64; 6] = [10, -10, 3_000, -3_000, 3_650 * DAY, -3_650 * DAY];
 
 fn cluster() -> Fleet {
-    let mut fleet = Fleet::of(3, &[("web", count(3, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(3, &[("web", count(3, |_| {}))]);
     fleet.checked.state.format = FormatLevel::V2;
     step(&mut fleet, 20_000 * DAY);
     fleet
@@ -45,7 +46,8 @@ fn seconds_until(fleet: &mut Fleet, done: impl Fn(&Fleet) -> bool) -> u64 {
 
 #[test]
 fn a_step_does_not_change_the_duration_of_a_promotion() {
-    // While frontends are replaced, and while the new release is checked.
+    // Step once while frontends are being replaced, and once while the new release is being
+    // checked.
     for before in [1, 20] {
         let duration = |seconds| {
             let mut fleet = cluster();
@@ -81,8 +83,8 @@ fn a_step_restarts_the_lease_of_a_silent_worker() {
         fleet.silence(3);
         fleet.advance(5);
         step(&mut fleet, seconds);
-        let took = seconds_until(&mut fleet, |fleet| fleet.lease(3) != Lease::Suspect);
-        assert_eq!((took, fleet.lease(3)), (15, Lease::Lost), "{seconds}");
+        let elapsed = seconds_until(&mut fleet, |fleet| fleet.lease(3) != Lease::Suspect);
+        assert_eq!((elapsed, fleet.lease(3)), (15, Lease::Lost), "{seconds}");
     }
 }
 
@@ -177,7 +179,10 @@ fn the_leader_follows_the_log_first_and_then_its_wall_clock() {
     }
     promote(&mut fleet, "bbbb222");
     let during_promotion = adjustment(&fleet.checked.state, now, Some(late));
-    assert_eq!(during_promotion, None, "it would miss its deadline");
+    assert_eq!(
+        during_promotion, None,
+        "a step would make the promotion miss its deadline"
+    );
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn copy(checked: &mut Checked, digest: Digest, node: NodeId) {
     checked.commit(NOW, command).unwrap();
 }
 
-fn refused(checked: &mut Checked, command: Command) -> Rejection {
+fn expect_rejection(checked: &mut Checked, command: Command) -> Rejection {
     checked.commit(NOW, command).unwrap_err()
 }
 
@@ -60,7 +60,7 @@ fn a_node_with_the_only_copy_stays_until_there_is_another() {
     let only = copies::only_on(&checked.state, nodes[0]);
     let only: Vec<_> = only.map(|build| build.name.clone()).collect();
     assert_eq!(only, ["aaaa111"]);
-    let refusal = refused(&mut checked, removal(nodes[0]));
+    let refusal = expect_rejection(&mut checked, removal(nodes[0]));
     assert_eq!(
         refusal.message,
         "node n1 has the only copy of release aaaa111"
@@ -129,11 +129,11 @@ fn voters_stay_while_a_departing_leader_has_no_successor() {
 }
 
 #[test]
-fn one_of_two_control_nodes_is_not_removed_while_it_lives() {
+fn one_of_two_control_nodes_cannot_be_removed_unless_it_is_lost() {
     let (mut checked, nodes) = cluster(2);
     for force in [false, true] {
         let remove = change(nodes[0], NodeChange::Remove { force });
-        let refusal = refused(&mut checked, remove);
+        let refusal = expect_rejection(&mut checked, remove);
         let message = "node n1 may be the only one that votes";
         assert_eq!(refusal.message, message);
     }
@@ -146,21 +146,21 @@ fn one_of_two_control_nodes_is_not_removed_while_it_lives() {
 }
 
 #[test]
-fn releases_become_available_while_one_of_three_is_lost() {
+fn builds_become_available_while_one_of_three_nodes_is_lost() {
     let (mut checked, nodes) = cluster(3);
     mark(&mut checked, nodes[2], Lease::Ready, Lease::Suspect);
     mark(&mut checked, nodes[2], Lease::Suspect, Lease::Lost);
     for number in 1..=8 {
         // Vary the digest prefix, which selects the preferred replica.
-        let place = Digest::parse(&format!("{number:07x}{:057x}", 0)).unwrap();
+        let blob = Digest::parse(&format!("{number:07x}{:057x}", 0)).unwrap();
         let Command::CreateBuild(mut build) = build_of(&format!("aaaa{number}"), number) else {
             panic!("no build");
         };
-        build.digest = place.clone();
+        build.digest = blob.clone();
         checked.commit(NOW, Command::CreateBuild(build)).unwrap();
         let due = copies::to_fetch(&checked.state, nodes[1]);
-        assert!(due.contains(&place), "no node fetches {place}");
-        copy(&mut checked, place, nodes[1]);
+        assert!(due.contains(&blob), "no node fetches {blob}");
+        copy(&mut checked, blob, nodes[1]);
     }
     let mut builds = checked.state.builds.values();
     assert!(builds.all(|build| build.status == BuildStatus::Complete));
@@ -175,8 +175,8 @@ fn other_nodes_fetch_a_blob_if_the_preferred_node_times_out() {
         .iter()
         .partition(|node| !copies::to_fetch(state, **node).is_empty());
     assert_eq!((next.len(), other.len()), (1, 1));
-    let mut lacking = MissingCopies::default();
-    let mut due = |state, now| lacking.due(state, other[0], &[].into(), now);
+    let mut missing_copies = MissingCopies::default();
+    let mut due = |state, now| missing_copies.due(state, other[0], &[].into(), now);
     assert_eq!(due(state, NOW), [].into());
     assert_eq!(due(state, NOW.plus(Millis(FETCH_TIMEOUT.0 - 1))), [].into());
     assert_eq!(due(state, NOW.plus(FETCH_TIMEOUT)), [digest(1)].into());
@@ -185,10 +185,10 @@ fn other_nodes_fetch_a_blob_if_the_preferred_node_times_out() {
     copy(&mut checked, digest(1), next[0]);
     let later = NOW.plus(FETCH_TIMEOUT);
     assert_eq!(
-        lacking.due(&checked.state, other[0], &[].into(), later),
+        missing_copies.due(&checked.state, other[0], &[].into(), later),
         [].into()
     );
-    assert!(lacking.is_empty());
+    assert!(missing_copies.is_empty());
     assert_eq!(
         copies::stored_on(&checked.state, next[0]),
         [digest(1)].into()

@@ -18,7 +18,7 @@ use crate::{
 };
 
 fn cluster(nodes: u64) -> Fleet {
-    Fleet::of(nodes, &[("web", count(1, |_| ()))])
+    Fleet::at_level_1(nodes, &[("web", count(1, |_| ()))])
 }
 
 /// Creates the build `bNUMBER`, which needs no step.
@@ -33,7 +33,7 @@ fn build(fleet: &mut Fleet, number: u64, with_release: bool) {
     }));
 }
 
-fn named<'a>(fleet: &'a mut Fleet, name: &str) -> &'a mut Build {
+fn build_named<'a>(fleet: &'a mut Fleet, name: &str) -> &'a mut Build {
     let builds = &mut fleet.checked.state.builds;
     let id = builds.values().find(|b| b.name == name).unwrap().id.clone();
     builds.get_mut(&id).unwrap()
@@ -54,7 +54,7 @@ fn expired(retention: &mut Retention, fleet: &Fleet) -> Vec<String> {
 }
 
 #[test]
-fn an_id_gives_its_index() {
+fn the_log_index_can_be_recovered_from_a_build_id() {
     for index in [0, 1, 26, 123_456_789, 26_u64.pow(10) - 1] {
         assert_eq!(BuildId::from_index(index).index(), index);
     }
@@ -69,7 +69,7 @@ fn a_build_expires_with_its_last_release() {
         fleet.advance(1);
     }
     build(&mut fleet, 21, true);
-    // The active build and b0, which never had a release, are older.
+    // The active build and b0, which never had a release, are older than b1 but are kept.
     assert_eq!(expired(&mut retention, &fleet), ["b1"]);
 }
 
@@ -85,13 +85,13 @@ fn a_recent_build_outlives_its_releases() {
 fn the_last_twenty_without_a_release_are_kept_whatever_their_timestamps() {
     let mut fleet = cluster(1);
     (1..=22).for_each(|number| build(&mut fleet, number, false));
-    named(&mut fleet, "b1").created = Time(u64::MAX);
+    build_named(&mut fleet, "b1").created = Time(u64::MAX);
     assert_eq!(expired(&mut Retention::default(), &fleet), ["b2", "b1"]);
 }
 
 #[test]
 fn running_builds_are_kept() {
-    // Each waits for its second copy.
+    // With two nodes, each build stays in the running state until it has a second copy.
     let mut fleet = cluster(2);
     (1..=22).for_each(|number| build(&mut fleet, number, false));
     assert!(expired(&mut Retention::default(), &fleet).is_empty());
@@ -101,17 +101,17 @@ fn running_builds_are_kept() {
 fn layers_are_kept_while_a_step_runs() {
     let mut fleet = cluster(1);
     (1..=22).for_each(|number| build(&mut fleet, number, false));
-    add_layer(named(&mut fleet, "b1"));
+    add_layer(build_named(&mut fleet, "b1"));
     assert_eq!(expired(&mut Retention::default(), &fleet), ["b2", "b1"]);
     fleet.commit(source("step", 50));
-    named(&mut fleet, "step").app = crate::common::app("other");
+    build_named(&mut fleet, "step").app = crate::common::app("other");
     assert_eq!(expired(&mut Retention::default(), &fleet), ["b2"]);
 }
 
 #[test]
 fn a_layer_is_available_from_the_local_disk_or_a_reachable_node() {
     let mut fleet = cluster(2);
-    add_layer(named(&mut fleet, "aaaa111"));
+    add_layer(build_named(&mut fleet, "aaaa111"));
     let available = |fleet: &Fleet, node, on_disk| {
         !copies::available_layers(&fleet.checked.state, fleet.node(node), |_| on_disk).is_empty()
     };
@@ -131,7 +131,7 @@ fn frontends_and_steps_avoid_a_full_disk() {
     assert_eq!(fleet.events_with("moves from"), 0);
     fleet.commit(source("step", 50));
     fleet.plan();
-    let worker = named(&mut fleet, "step").step.unwrap().node;
+    let worker = build_named(&mut fleet, "step").step.unwrap().node;
     assert_eq!(worker, Some(fleet.node(2)));
 }
 

@@ -17,12 +17,12 @@ fn id(number: u64) -> CommitId {
     CommitId::parse(&format!("{number:040}")).unwrap()
 }
 
-/// The build of commit N is named `cN`.
+/// A cluster with the app `shop`. The build of commit N is named `cN`.
 struct Shop(Fleet);
 
 impl Shop {
     fn tracking(action: Action) -> Self {
-        let mut shop = Self(Fleet::of(2, &[("web", web())]));
+        let mut shop = Self(Fleet::at_level_1(2, &[("web", web())]));
         shop.change(GitChange::Track(prod().name, branch("main"), action))
             .unwrap();
         shop
@@ -62,7 +62,7 @@ impl Shop {
         .unwrap();
     }
 
-    /// A build is complete with its second copy.
+    /// Completes a build by recording its second copy.
     fn complete(&mut self, number: u64) {
         let (digest, node) = (digest(100 + number), self.0.node(2));
         self.0.commit(Command::RecordCopy { digest, node });
@@ -90,7 +90,7 @@ fn a_slow_build_of_an_older_commit_is_never_deployed() {
 }
 
 #[test]
-fn only_the_newest_push_during_a_rollout_follows_it() {
+fn of_the_pushes_during_a_rollout_only_the_newest_is_deployed() {
     let mut shop = Shop::tracking(Action::Deploy);
     for number in 1..=3 {
         shop.push("main", number);
@@ -103,7 +103,7 @@ fn only_the_newest_push_during_a_rollout_follows_it() {
 }
 
 #[test]
-fn a_push_without_a_build_leaves_the_branch_to_the_one_before() {
+fn a_push_whose_build_is_destroyed_is_dropped_in_favour_of_the_previous_push() {
     let mut shop = Shop::tracking(Action::Deploy);
     shop.push("main", 1);
     shop.push("main", 2);
@@ -168,9 +168,9 @@ fn untracked_branches_are_bounded_and_not_deployed() {
     }
     shop.complete(3);
     assert_eq!(shop.0.active(), "aaaa111");
-    let kept = |name| shop.repository().tip(&branch(name)).is_some();
+    let exists = |name| shop.repository().tip(&branch(name)).is_some();
     assert_eq!(
-        ["main", "topic/2", "topic/3"].map(kept),
+        ["main", "topic/2", "topic/3"].map(exists),
         [true, false, true]
     );
 }
@@ -245,11 +245,11 @@ fn urls_and_branches_cannot_be_options_paths_or_commands() {
         "git@-oX:shop",
         "host:-x",
         "host:a b",
-        "https://hush@host/shop",
-        "ssh://git:hush@host/shop",
-        "https://host/shop?token=hush",
+        "https://s3cret@host/shop",
+        "ssh://git:s3cret@host/shop",
+        "https://host/shop?token=s3cret",
     ] {
-        assert!(!format!("{:?}", Remote::parse(url, "").expect_err(url)).contains("hush"));
+        assert!(!format!("{:?}", Remote::parse(url, "").expect_err(url)).contains("s3cret"));
     }
     let key = |text| Remote::parse("host:shop", text).map(|remote| remote.host_key.unwrap());
     assert_eq!(

@@ -18,7 +18,7 @@ use crate::common::{Fleet, app, change, count, drain, environment, prod, removal
 
 /// Nodes with one core each, and a service `task` without frontends.
 fn cluster(nodes: u64) -> Fleet {
-    let mut fleet = Fleet::of(nodes, &[("task", count(0, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(nodes, &[("task", count(0, |_| {}))]);
     for node in fleet.nodes() {
         let facts = Facts {
             cpu_millicores: 1000,
@@ -129,7 +129,7 @@ fn jobs_wait_for_capacity_and_record_their_exit_status() {
 
 #[test]
 fn an_old_worker_gets_no_jobs() {
-    let mut fleet = Fleet::of(1, &[("task", count(0, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(1, &[("task", count(0, |_| {}))]);
     let id = submit(&mut fleet, "active", |_| {}).unwrap();
     assert_eq!(get(&fleet, id).node, None);
     skip(&mut fleet, job::START_DEADLINE);
@@ -196,7 +196,7 @@ fn a_drain_waits_for_jobs_until_its_deadline() {
     fleet.commit(drain(node, true));
     fleet.advance(5);
     assert_eq!(
-        fleet.left(1),
+        fleet.remaining_on(1),
         ["task-1 of shop/prod is a job and runs until it ends"]
     );
     assert_eq!(refusal(&mut fleet, removal(node)), Code::InUse);
@@ -210,21 +210,21 @@ fn a_drain_waits_for_jobs_until_its_deadline() {
 }
 
 #[test]
-fn a_recovery_starts_no_job_again() {
+fn a_recovery_does_not_start_any_job_a_second_time() {
     let mut fleet = cluster(3);
     fleet.commit(Command::InitCluster {
         id: "c1".into(),
         name: "demo".into(),
         domain: "localhost".into(),
     });
-    let (kept, removed) = (start(&mut fleet, |_| {}), start(&mut fleet, |_| {}));
+    let (on_survivor, on_removed_node) = (start(&mut fleet, |_| {}), start(&mut fleet, |_| {}));
     let pending = submit(&mut fleet, "active", |_| {}).unwrap();
     fleet.commit(Command::RecoverCluster(Recovered {
         log_epoch: 1,
         survivor: fleet.node(1),
     }));
     assert_eq!(
-        [kept, removed, pending].map(|id| status(&fleet, id)),
+        [on_survivor, on_removed_node, pending].map(|id| status(&fleet, id)),
         [Status::Running, Status::Failed, Status::Failed]
     );
 }
@@ -293,9 +293,9 @@ fn a_frequent_timer_displaces_only_its_own_history() {
         let id = start(&mut fleet, |spec| spec.origin = origin.clone());
         report(&mut fleet, id, Phase::Failed, Some(0));
     }
-    let kept: Vec<_> = fleet.checked.state.jobs.all().map(|job| job.id.0).collect();
-    assert_eq!(kept.len(), job::KEPT_PER_GROUP + 1);
-    assert_eq!(kept[..2], [1, 5]);
+    let job_ids: Vec<_> = fleet.checked.state.jobs.all().map(|job| job.id.0).collect();
+    assert_eq!(job_ids.len(), job::KEPT_PER_GROUP + 1);
+    assert_eq!(job_ids[..2], [1, 5]);
     assert_eq!(fleet.events_with("often"), 0);
 }
 

@@ -20,20 +20,21 @@ fn ids(frontends: &[Frontend]) -> Vec<FrontendId> {
     frontends.iter().map(|frontend| frontend.id).collect()
 }
 
-/// A singleton cannot wait for a silent ingress: the service would be down for all other ingresses.
+/// A singleton must not wait for an ingress that does not respond: the service would be down for
+/// all other ingresses.
 #[test]
 fn a_silent_ingress_does_not_delay_the_replacement_of_a_singleton() {
-    let silent = |mut service: Service| {
+    let without_port = |mut service: Service| {
         service.port = None;
         service
     };
     let services = [
         ("job", singleton()),
-        ("mail", silent(count(1, |_| {}))),
+        ("mail", without_port(count(1, |_| {}))),
         ("web", count(2, |_| {})),
     ];
-    let mut fleet = Fleet::of(5, &services);
-    let empty = (1..=5).find(|n| fleet.left(*n).is_empty()).unwrap();
+    let mut fleet = Fleet::at_level_1(5, &services);
+    let empty = (1..=5).find(|n| fleet.remaining_on(*n).is_empty()).unwrap();
     fleet.silence(empty);
     fleet.advance(20);
     assert_eq!(fleet.lease(empty), Lease::Lost);
@@ -56,7 +57,7 @@ fn a_silent_ingress_does_not_delay_the_replacement_of_a_singleton() {
 
 #[test]
 fn old_frontends_that_stop_slowly_cause_no_rollback() {
-    let mut fleet = Fleet::of(2, &[("web", count(2, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(2, &[("web", count(2, |_| {}))]);
     fleet.slow_stops = true;
     fleet.promote("bbbb222", &[("web", count(2, |_| {}))]);
     fleet.advance(DEADLINE.0 / 1_000 - 10);
@@ -78,7 +79,7 @@ fn a_singleton_may_take_long_to_end() {
             service.termination_grace = Millis::seconds(900);
         })
     };
-    let mut fleet = Fleet::of(2, &[("job", slow())]);
+    let mut fleet = Fleet::at_level_1(2, &[("job", slow())]);
     fleet.slow_stops = true;
     fleet.promote("bbbb222", &[("job", slow())]);
     fleet.advance(890);
@@ -97,18 +98,19 @@ fn a_rollback_waits_for_frontends_that_stop_slowly() {
         slow(&mut service);
         service
     };
-    let mut fleet = Fleet::of(2, &[("job", job())]);
+    let mut fleet = Fleet::at_level_1(2, &[("job", job())]);
     fleet.promote("bbbb222", &[("job", job())]);
     while !matches!(fleet.phase(), Phase::Guarding { .. }) {
         fleet.advance(1);
     }
     roll_back_slowly(&mut fleet, "job", 1);
 
-    // Only the old frontends are slow here, and the second one is stopping.
-    let full = |service: &mut Service| service.deployment.maximum = 100;
-    let mut fleet = Fleet::of(3, &[("web", count(3, slow))]);
+    // Only the old frontends stop slowly here. The rollback begins while the second of them is
+    // stopping.
+    let no_surge = |service: &mut Service| service.deployment.maximum = 100;
+    let mut fleet = Fleet::at_level_1(3, &[("web", count(3, slow))]);
     let old = ids(&fleet.healthy("web"));
-    fleet.promote("bbbb222", &[("web", count(3, full))]);
+    fleet.promote("bbbb222", &[("web", count(3, no_surge))]);
     while fleet.healthy("web").iter().all(|f| old.contains(&f.id)) {
         fleet.advance(1);
     }
@@ -134,10 +136,11 @@ fn roll_back_slowly(fleet: &mut Fleet, service: &str, count: usize) {
     assert_eq!(fleet.healthy(service).len(), count);
 }
 
-/// Recycling is off by default, so only a restart or a drain replaces an unhealthy frontend.
+/// By default, unhealthy frontends are not replaced automatically, so only a restart or a drain
+/// replaces one.
 #[test]
 fn an_unhealthy_frontend_blocks_neither_restart_nor_drain() {
-    let mut fleet = Fleet::of(3, &[("web", count(3, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(3, &[("web", count(3, |_| {}))]);
     let before = fleet.healthy("web");
     fleet.unhealthy.insert(before[2].id);
     fleet.advance(3);
@@ -164,10 +167,11 @@ fn an_unhealthy_frontend_blocks_neither_restart_nor_drain() {
     assert_eq!(fleet.healthy("web").len(), 3);
 }
 
-/// A backoff of one second is no reason to run below the count.
+/// While a failed frontend waits one second for its replacement, a drained one keeps running, so
+/// that the count is kept.
 #[test]
-fn a_replaced_frontend_stays_while_another_slot_is_in_backoff() {
-    let mut fleet = Fleet::of(4, &[("web", count(3, |_| {}))]);
+fn a_replaced_frontend_stays_while_another_one_is_in_backoff() {
+    let mut fleet = Fleet::at_level_1(4, &[("web", count(3, |_| {}))]);
     let before = fleet.healthy("web");
     fleet.commit(drain(before[0].node, true));
     fleet.plan();
@@ -186,14 +190,18 @@ fn a_replaced_frontend_stays_while_another_slot_is_in_backoff() {
 #[test]
 fn a_lost_node_does_not_block_a_release_with_agents() {
     let services = [("agent", agent()), ("web", count(2, |_| {}))];
-    let mut fleet = Fleet::of(3, &services);
+    let mut fleet = Fleet::at_level_1(3, &services);
     let before = ids(&fleet.healthy("agent"));
     fleet.silence(1);
     fleet.advance(30);
     assert_eq!(fleet.lease(1), Lease::Lost);
     fleet.reconnect(1);
     fleet.advance(60);
-    assert_eq!(ids(&fleet.healthy("agent")), before, "they run on");
+    assert_eq!(
+        ids(&fleet.healthy("agent")),
+        before,
+        "the agents keep running"
+    );
 
     fleet.silence(1);
     fleet.advance(30);
@@ -220,15 +228,15 @@ fn a_lost_node_does_not_block_a_release_with_agents() {
 #[test]
 fn agents_whose_nodes_are_all_lost_start_when_one_returns() {
     let pinned = |service: &mut Service| {
-        service.node_selector = [("zone".to_owned(), "there".to_owned())].into();
+        service.node_selector = [("zone".to_owned(), "special".to_owned())].into();
     };
-    let mut only = agent();
-    pinned(&mut only);
-    let services = [("agent", only), ("web", count(2, |_| {}))];
-    let mut fleet = Fleet::of(3, &services);
+    let mut pinned_agent = agent();
+    pinned(&mut pinned_agent);
+    let services = [("agent", pinned_agent), ("web", count(2, |_| {}))];
+    let mut fleet = Fleet::at_level_1(3, &services);
     assert!(fleet.healthy("agent").is_empty());
     let label = NodeChange::SetLabels {
-        set: [("zone".to_owned(), "there".to_owned())].into(),
+        set: [("zone".to_owned(), "special".to_owned())].into(),
         unset: [].into(),
     };
     fleet.commit(change(fleet.node(3), label));
@@ -254,7 +262,7 @@ fn a_rollback_works_when_the_old_count_allows_no_surge() {
         service.deployment.minimum = 100;
         service.deployment.maximum = 150;
     };
-    let mut fleet = Fleet::of(3, &[("web", count(1, tight))]);
+    let mut fleet = Fleet::at_level_1(3, &[("web", count(1, tight))]);
     fleet.promote("bbbb222", &[("web", count(2, tight))]);
     while !matches!(fleet.phase(), Phase::Guarding { .. }) {
         fleet.advance(1);
@@ -273,7 +281,7 @@ fn a_rollback_works_when_the_old_count_allows_no_surge() {
 
 #[test]
 fn agents_are_restarted_one_after_another() {
-    let mut fleet = Fleet::of(3, &[("agent", agent())]);
+    let mut fleet = Fleet::at_level_1(3, &[("agent", agent())]);
     let before = ids(&fleet.healthy("agent"));
     fleet.restart("agent");
     for _ in 0..30 {
@@ -288,8 +296,8 @@ fn agents_are_restarted_one_after_another() {
 
 /// The other agents keep running while the first one crashes or its replacement fails to start.
 #[test]
-fn a_restarted_agent_that_fails_lets_no_other_stop() {
-    let mut fleet = Fleet::of(3, &[("agent", agent())]);
+fn a_failure_during_the_restart_of_an_agent_keeps_the_other_agents_running() {
+    let mut fleet = Fleet::at_level_1(3, &[("agent", agent())]);
     let before = fleet.healthy("agent");
     fleet.restart("agent");
     // No ingress has confirmed the withdrawal yet.
@@ -324,7 +332,7 @@ fn a_singleton_is_restarted_only_if_its_replacement_can_be_placed() {
         service.requests.cpu_millicores = Some(1_000);
         service.node_selector = [("zone".to_owned(), "z1".to_owned())].into();
     });
-    let mut fleet = Fleet::of(2, &[("job", pinned)]);
+    let mut fleet = Fleet::at_level_1(2, &[("job", pinned)]);
     let facts = Facts {
         cpu_millicores: 1_000,
         ..Facts::default()
@@ -360,7 +368,7 @@ fn a_singleton_is_restarted_only_if_its_replacement_can_be_placed() {
 fn the_count_of_an_agent_cannot_be_set() {
     let mut everywhere = agent();
     everywhere.scale = None;
-    let mut fleet = Fleet::of(3, &[("agent", everywhere), ("web", web())]);
+    let mut fleet = Fleet::at_level_1(3, &[("agent", everywhere), ("web", web())]);
     let before = ids(&fleet.healthy("agent"));
     fleet.commit(Command::SetDesired {
         environment: prod(),
@@ -385,17 +393,17 @@ fn the_count_of_an_agent_cannot_be_set() {
         cpu_millicores: None,
         memory_bytes: None,
     };
-    let refused = fleet.checked.commit(fleet.now, Command::Scale(scale));
-    let refused = refused.unwrap_err();
-    assert_eq!(refused.code, Code::InvalidValue);
-    assert!(refused.to_string().starts_with("agent is an agent: "));
+    let rejection = fleet.checked.commit(fleet.now, Command::Scale(scale));
+    let rejection = rejection.unwrap_err();
+    assert_eq!(rejection.code, Code::InvalidValue);
+    assert!(rejection.to_string().starts_with("agent is an agent: "));
 }
 
 /// A node has two ingress processes while one is replaced, and the old one may report last. Until
 /// every process must have reported, a frontend without known requests may still be busy.
 #[test]
 fn a_new_leader_waits_for_all_ingresses_before_it_stops_a_frontend() {
-    let mut fleet = Fleet::of(2, &[("web", count(1, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(2, &[("web", count(1, |_| {}))]);
     let before = fleet.healthy("web")[0].id;
     fleet.observations = Observations {
         since: fleet.now,

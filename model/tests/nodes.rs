@@ -13,24 +13,24 @@ use crate::common::{Fleet, agent, change, count, drain, prod, registration, remo
 
 #[test]
 fn a_single_frontend_is_replaced_before_it_stops() {
-    let mut fleet = Fleet::of(2, &[("web", count(1, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(2, &[("web", count(1, |_| {}))]);
     assert_eq!(fleet.spread("web"), [1, 0]);
     fleet.commit(drain(NodeId(1), true));
     fleet.plan();
     assert_eq!(fleet.spread("web"), [1, 1], "the replacement starts first");
     assert_eq!(
-        fleet.left(1),
+        fleet.remaining_on(1),
         ["web-1 of shop/prod waits for web-2 on n2 to be healthy"]
     );
     fleet.settle();
     assert_eq!(fleet.spread("web"), [0, 1]);
     assert_eq!(fleet.events_with("node n1 is drained"), 1);
-    assert_eq!(fleet.left(1), [""; 0]);
+    assert_eq!(fleet.remaining_on(1), [""; 0]);
 }
 
 #[test]
 fn a_singleton_stops_first() {
-    let mut fleet = Fleet::of(2, &[("job", singleton())]);
+    let mut fleet = Fleet::at_level_1(2, &[("job", singleton())]);
     fleet.commit(drain(NodeId(1), true));
     for _ in 0..20 {
         fleet.advance(1);
@@ -44,7 +44,7 @@ fn a_singleton_stops_first() {
 
 #[test]
 fn a_restarted_singleton_never_overlaps_with_its_replacement() {
-    let mut fleet = Fleet::of(2, &[("job", singleton()), ("web", count(3, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(2, &[("job", singleton()), ("web", count(3, |_| {}))]);
     fleet.commit(Command::Restart {
         environment: prod(),
         service: Some("job".to_owned()),
@@ -67,13 +67,13 @@ fn a_frontend_that_cannot_move_is_reported_with_a_hint() {
         ("job", pinned(singleton())),
         ("web", pinned(count(1, |_| {}))),
     ];
-    let mut fleet = Fleet::of(2, &services);
+    let mut fleet = Fleet::at_level_1(2, &services);
     fleet.commit(drain(NodeId(1), true));
     fleet.settle();
     let refusals = "1 are being drained, 1 do not match its node selector";
     let help = "label another node: fleet node labels set NODE zone=z1";
     assert_eq!(
-        fleet.left(1),
+        fleet.remaining_on(1),
         [
             format!(
                 "job-1 of shop/prod is a singleton that no other node can take: {refusals}; {help}"
@@ -99,7 +99,7 @@ fn a_frontend_that_cannot_move_is_reported_with_a_hint() {
 
 #[test]
 fn a_drain_stops_agents_last_and_only_on_its_node() {
-    let mut fleet = Fleet::of(3, &[("agent", agent()), ("web", count(3, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(3, &[("agent", agent()), ("web", count(3, |_| {}))]);
     let others: Vec<_> = fleet.checked.state.frontends.values().cloned().collect();
     fleet.commit(drain(NodeId(1), true));
     fleet.plan();
@@ -121,7 +121,7 @@ fn the_deadline_of_a_drain_stops_the_remaining_frontends() {
     let pinned = count(1, |web| {
         web.node_selector = [("zone".to_owned(), "z1".to_owned())].into();
     });
-    let mut fleet = Fleet::of(2, &[("web", pinned)]);
+    let mut fleet = Fleet::at_level_1(2, &[("web", pinned)]);
     let deadline = Some(Millis::seconds(20));
     fleet.commit(change(NodeId(1), NodeChange::Drain { deadline }));
     fleet.advance(19);
@@ -134,7 +134,7 @@ fn the_deadline_of_a_drain_stops_the_remaining_frontends() {
 
 #[test]
 fn a_short_outage_moves_nothing() {
-    let mut fleet = Fleet::of(3, &[("web", count(3, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(3, &[("web", count(3, |_| {}))]);
     let before = fleet.checked.state.frontends.clone();
     fleet.silence(2);
     fleet.advance(10);
@@ -148,8 +148,8 @@ fn a_short_outage_moves_nothing() {
 
 #[test]
 fn the_quarantine_of_a_flapping_node_doubles() {
-    let mut fleet = Fleet::of(2, &[("web", count(1, |_| {}))]);
-    let mut holds = Vec::new();
+    let mut fleet = Fleet::at_level_1(2, &[("web", count(1, |_| {}))]);
+    let mut quarantine_seconds = Vec::new();
     for _ in 0..4 {
         fleet.silence(2);
         fleet.advance(17);
@@ -159,17 +159,18 @@ fn the_quarantine_of_a_flapping_node_doubles() {
         let node = &fleet.checked.state.nodes[&fleet.node(2)];
         assert_eq!(node.lease, Lease::Ready);
         let until = node.quarantined_until();
-        holds.push(until.map_or(0, |until| until.since(node.returned_at.unwrap()).0 / 1_000));
+        quarantine_seconds
+            .push(until.map_or(0, |until| until.since(node.returned_at.unwrap()).0 / 1_000));
     }
-    assert_eq!(holds, [0, 30, 60, 120]);
+    assert_eq!(quarantine_seconds, [0, 30, 60, 120]);
     // The drain of the other node must wait until the quarantine ends.
     fleet.commit(drain(NodeId(1), true));
     fleet.advance(100);
     assert_eq!(fleet.spread("web"), [1, 0]);
     assert!(
-        fleet.left(1)[0].contains("quarantined"),
+        fleet.remaining_on(1)[0].contains("quarantined"),
         "{:?}",
-        fleet.left(1)
+        fleet.remaining_on(1)
     );
     fleet.advance(30);
     assert_eq!(fleet.spread("web"), [0, 1]);
@@ -185,9 +186,9 @@ fn the_quarantine_of_a_flapping_node_doubles() {
 
 #[test]
 fn replacements_are_throttled_after_a_mass_failure() {
-    let mut fleet = Fleet::of(6, &[("web", count(90, |_| {}))]);
-    let wide = |fleet: &Fleet| fleet.spread("web").iter().sum::<usize>();
-    assert_eq!(wide(&fleet), 90);
+    let mut fleet = Fleet::at_level_1(6, &[("web", count(90, |_| {}))]);
+    let total_frontends = |fleet: &Fleet| fleet.spread("web").iter().sum::<usize>();
+    assert_eq!(total_frontends(&fleet), 90);
     for number in 4..=6 {
         fleet.silence(number);
     }
@@ -196,21 +197,25 @@ fn replacements_are_throttled_after_a_mass_failure() {
         fleet.events_with("3 of 6 workers were lost within 1 min"),
         1
     );
-    let first = wide(&fleet);
+    let first = total_frontends(&fleet);
     assert!((45..=55).contains(&first), "{first} run");
     fleet.advance(5);
-    assert!(wide(&fleet) <= 55, "{} run", wide(&fleet));
+    assert!(
+        total_frontends(&fleet) <= 55,
+        "{} run",
+        total_frontends(&fleet)
+    );
     fleet.advance(60);
     assert!(
-        wide(&fleet) > first + 20,
+        total_frontends(&fleet) > first + 20,
         "replacements continue: {}",
-        wide(&fleet)
+        total_frontends(&fleet)
     );
 }
 
 #[test]
 fn one_lost_node_is_replaced_at_once() {
-    let mut fleet = Fleet::of(4, &[("web", count(80, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(4, &[("web", count(80, |_| {}))]);
     fleet.silence(4);
     fleet.advance(17);
     assert_eq!(fleet.spread("web").iter().sum::<usize>(), 80);
@@ -218,26 +223,26 @@ fn one_lost_node_is_replaced_at_once() {
 
 #[test]
 fn a_node_that_is_still_needed_cannot_leave() {
-    let mut fleet = Fleet::of(2, &[("web", count(2, |_| {}))]);
-    let refused = |fleet: &mut Fleet, command| {
-        let answer = fleet.checked.commit(fleet.now, command);
-        answer.unwrap_err().to_string()
+    let mut fleet = Fleet::at_level_1(2, &[("web", count(2, |_| {}))]);
+    let rejection_of = |fleet: &mut Fleet, command| {
+        let result = fleet.checked.commit(fleet.now, command);
+        result.unwrap_err().to_string()
     };
     let second = fleet.node(2);
     assert_eq!(
-        refused(&mut fleet, removal(second)),
+        rejection_of(&mut fleet, removal(second)),
         "1 frontends run on node n2"
     );
     fleet.commit(change(NodeId(1), NodeChange::Vote(Vote::Never)));
     let last = "no control node but n2 may vote, and a cluster needs one that does";
     for requested in [NodeChange::Vote(Vote::Never), NodeChange::Leave] {
-        assert_eq!(refused(&mut fleet, change(second, requested)), last);
+        assert_eq!(rejection_of(&mut fleet, change(second, requested)), last);
     }
     fleet.commit(change(NodeId(1), NodeChange::Vote(Vote::Automatic)));
     fleet.commit(change(second, NodeChange::Leave));
     let last = "node n1 is the last control node; with it the cluster would end";
     assert_eq!(
-        refused(&mut fleet, change(NodeId(1), NodeChange::Leave)),
+        rejection_of(&mut fleet, change(NodeId(1), NodeChange::Leave)),
         last
     );
     fleet.settle();
@@ -254,7 +259,7 @@ fn a_node_that_is_still_needed_cannot_leave() {
 
 #[test]
 fn a_node_that_joins_gets_its_share_one_move_at_a_time() {
-    let mut fleet = Fleet::of(2, &[("web", count(6, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(2, &[("web", count(6, |_| {}))]);
     assert_eq!(fleet.spread("web"), [3, 3]);
     fleet.commit(Command::RegisterNode(registration(4, None)));
     fleet.advance(55);
@@ -263,10 +268,10 @@ fn a_node_that_joins_gets_its_share_one_move_at_a_time() {
         [3, 3, 0],
         "rebalancing waits for the settle time"
     );
-    let mut widest = 0;
+    let mut peak_count = 0;
     for _ in 0..60 {
         fleet.advance(1);
-        widest = widest.max(fleet.spread("web").iter().sum());
+        peak_count = peak_count.max(fleet.spread("web").iter().sum());
         let healthy = fleet
             .checked
             .state
@@ -275,17 +280,17 @@ fn a_node_that_joins_gets_its_share_one_move_at_a_time() {
             .filter(|f| f.healthy());
         assert!(healthy.count() >= 6, "a replacement starts first");
     }
-    assert_eq!(widest, 7, "one at a time");
-    // The first is alone in its zone; the others share one.
+    assert_eq!(peak_count, 7, "one at a time");
+    // The first node is alone in its zone; the other two share a zone.
     assert_eq!(fleet.spread("web"), [3, 2, 1]);
     assert_eq!(fleet.events_with("to spread web better"), 1);
 }
 
 #[test]
 fn a_returning_zone_is_refilled_at_the_configured_rate() {
-    let mut fleet = Fleet::of(3, &[("web", count(8, |_| {}))]);
+    let mut fleet = Fleet::at_level_1(3, &[("web", count(8, |_| {}))]);
     let before = fleet.spread("web");
-    assert_eq!(before, [2, 4, 2], "the second is a zone of its own");
+    assert_eq!(before, [2, 4, 2], "the second node is alone in its zone");
     fleet.silence(2);
     fleet.advance(20);
     assert_eq!(fleet.spread("web"), [4, 0, 4]);

@@ -17,15 +17,15 @@ proptest! {
 
     #[test]
     fn no_order_of_commands_breaks_an_invariant(
-        moves in proptest::collection::vec(moves::one(), 1..80),
+        moves in proptest::collection::vec(moves::any_move(), 1..80),
         upgrade in proptest::option::weighted(0.7, 0..10_usize),
     ) {
         let mut run = Run::new();
-        for (number, one) in moves.into_iter().enumerate() {
+        for (number, next_move) in moves.into_iter().enumerate() {
             if upgrade == Some(number) {
                 run.checked.raise(run.checked.state.now);
             }
-            run.make(one);
+            run.execute(next_move);
         }
         run.checked.replay();
     }

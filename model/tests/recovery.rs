@@ -119,8 +119,8 @@ fn a_restored_cluster_has_one_node_and_places_all_frontends_again() {
     };
     checked.settle(&observations, Time(20));
     assert_eq!(checked.state.frontends.len(), frontends);
-    let newest = checked.state.frontends.keys().min().unwrap();
-    assert!(newest.0 > frontends as u64, "ids are not reused");
+    let lowest_id = checked.state.frontends.keys().min().unwrap();
+    assert!(lowest_id.0 > frontends as u64, "ids are not reused");
     // The command may be repeated after a crash, and is then rejected.
     assert_eq!(
         checked.commit(Time(21), restored(1)).unwrap_err().code,
@@ -144,9 +144,9 @@ fn an_upload_of_the_same_content_brings_a_lost_build_back() {
 }
 
 #[test]
-fn the_survivor_keeps_what_runs_on_it_and_on_pure_workers() {
+fn a_recovery_keeps_the_frontends_of_the_survivor_and_of_worker_only_nodes() {
     let mut checked = cluster();
-    let kept: Vec<FrontendId> = checked
+    let retained: Vec<FrontendId> = checked
         .state
         .frontends
         .values()
@@ -183,7 +183,7 @@ fn the_survivor_keeps_what_runs_on_it_and_on_pure_workers() {
         .map(|node| node.name.as_str())
         .collect();
     assert_eq!(names, ["n3", "n4"]);
-    assert!(kept.iter().all(|id| state.frontends.contains_key(id)));
+    assert!(retained.iter().all(|id| state.frontends.contains_key(id)));
     // The survivor has the last replica of one build. The other build had its only replica on a
     // removed node.
     assert!(!matches!(
@@ -246,26 +246,30 @@ fn backups_follow_their_schedule_and_retention() {
             hash: "ab".to_owned(),
         },
     };
-    let unasked = checked.commit(Time(20), taken(20, 1)).unwrap_err();
-    assert_eq!(unasked.code, Code::Stale);
+    let without_schedule = checked.commit(Time(20), taken(20, 1)).unwrap_err();
+    assert_eq!(without_schedule.code, Code::Stale);
     for (bad, why) in [
         (set(59, 1, None), "too often"),
         (set(40_000_000, 1, None), "too rarely"),
         (set(60, 0, None), "none kept"),
         (set(60, 1, Some("backups")), "relative"),
     ] {
-        let refused = checked.commit(Time(20), bad).unwrap_err();
-        assert_eq!(refused.code, Code::InvalidValue, "{why}");
+        let rejection = checked.commit(Time(20), bad).unwrap_err();
+        assert_eq!(rejection.code, Code::InvalidValue, "{why}");
     }
     checked.commit(Time(20), set(60, 2, None)).unwrap();
     for (at, node) in [(100, 1), (200, 1), (300, 1), (400, 3)] {
         checked.commit(Time(at), taken(at, node)).unwrap();
     }
-    let kept: Vec<_> = checked.state.backups.taken.iter().map(|t| t.at.0).collect();
-    assert_eq!(kept, [200, 300, 400], "two of each node");
+    let retained: Vec<_> = checked.state.backups.taken.iter().map(|t| t.at.0).collect();
+    assert_eq!(retained, [200, 300, 400], "two backups are kept per node");
     assert_eq!(checked.state.backups.due(), Some(Time(60_400)));
     let late = checked.commit(Time(401), taken(400, 1)).unwrap_err();
-    assert_eq!(late.code, Code::Stale, "two leaders record one backup");
+    assert_eq!(
+        late.code,
+        Code::Stale,
+        "a second leader must not record the same backup again"
+    );
     checked.commit(Time(402), set(60, 2, None)).unwrap();
     assert_eq!(
         checked.state.backups.due(),

@@ -110,8 +110,8 @@ fn a_suspect_node_with_frontends_is_not_removed() {
     let suspect = mark(&checked, Lease::Ready, Lease::Suspect);
     checked.commit(Time(40), suspect).unwrap();
     let remove = removal(NodeId(1));
-    let refused = checked.commit(Time(41), remove.clone()).unwrap_err();
-    assert_eq!(refused.code.as_str(), "IN_USE");
+    let rejection = checked.commit(Time(41), remove.clone()).unwrap_err();
+    assert_eq!(rejection.code.as_str(), "IN_USE");
     let lost = mark(&checked, Lease::Suspect, Lease::Lost);
     checked.commit(Time(42), lost).unwrap();
     checked.commit(Time(43), remove).unwrap();
@@ -249,21 +249,21 @@ fn an_environment_that_is_being_destroyed_cannot_become_the_default() {
     let default = Command::SetDefaultEnvironment {
         environment: staging,
     };
-    let refused = checked.commit(Time(14), default).unwrap_err();
-    assert_eq!(refused.code.as_str(), "DESTROYING");
+    let rejection = checked.commit(Time(14), default).unwrap_err();
+    assert_eq!(rejection.code.as_str(), "DESTROYING");
 }
 
 #[test]
 fn a_reactivated_release_is_not_its_own_predecessor() {
     let (mut checked, mut observations) = active();
-    let facts = IngressObservation {
+    let ingress = IngressObservation {
         last_seen: Time(40),
         applied: u64::MAX,
         ..IngressObservation::default()
     };
     observations
         .ingresses
-        .insert(NodeId(1), [(1, facts)].into());
+        .insert(NodeId(1), [(1, ingress)].into());
     let key = environment("shop/prod");
     checked.settle(&observations, Time(40));
     let deactivate = Command::Deactivate {

@@ -1,4 +1,6 @@
 //! A request id that arrives again: a retry, or a different request.
+//!
+//! A fingerprint is a hash of the request. Format level 1, that of fleet 0.1.0, does not store it.
 
 use fleet_model::{
     Command, Entry, Outcome, Rejection, State, Time, command::Code, format::FormatLevel,
@@ -28,7 +30,7 @@ fn a_different_request_is_rejected_and_a_retry_still_gets_the_first_answer() {
     let first = create(&mut state, "shop", Some(1));
     let reused = create(&mut state, "blog", Some(2));
     assert_eq!(reused.unwrap_err().code, Code::RequestIdReused);
-    // The fingerprint decides, not the command.
+    // Requests are compared by fingerprint, not by command.
     assert_eq!(create(&mut state, "blog", Some(1)), first);
     assert_eq!(create(&mut state, "shop", None), first);
     assert_eq!(state.apps.len(), 1);
@@ -36,11 +38,11 @@ fn a_different_request_is_rejected_and_a_retry_still_gets_the_first_answer() {
 
 #[test]
 fn level_1_ignores_fingerprints() {
-    let [mut with, mut without] = [FormatLevel::V1; 2].map(at_level);
-    let first = create(&mut without, "shop", None);
-    assert_eq!(create(&mut with, "shop", Some(1)), first);
-    assert_eq!(with, without);
-    assert_eq!(create(&mut with, "blog", Some(2)), first);
-    with.format = FormatLevel::V2;
-    assert_eq!(create(&mut with, "shop", Some(1)), first);
+    let [mut with_fingerprint, mut without_fingerprint] = [FormatLevel::V1; 2].map(at_level);
+    let first = create(&mut without_fingerprint, "shop", None);
+    assert_eq!(create(&mut with_fingerprint, "shop", Some(1)), first);
+    assert_eq!(with_fingerprint, without_fingerprint);
+    assert_eq!(create(&mut with_fingerprint, "blog", Some(2)), first);
+    with_fingerprint.format = FormatLevel::V2;
+    assert_eq!(create(&mut with_fingerprint, "shop", Some(1)), first);
 }

@@ -16,7 +16,7 @@ fn fleet() -> Fleet {
         ("admin", without_port),
         ("web", count(2, |_| ())),
     ];
-    Fleet::of(2, &services)
+    Fleet::at_level_1(2, &services)
 }
 
 fn resolve(fleet: &Fleet, key: &str, name: &str) -> Result<String, Code> {

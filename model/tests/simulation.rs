@@ -38,7 +38,8 @@ fn simulate(seeds: impl Iterator<Item = u64>, faults: Faults) {
     }
     eprintln!("{faults:?}: {total:?}");
     let counts = [
-        // Most activations switch immediately, because the release is already warm.
+        // Most activations switch immediately, because all frontends of the release are already
+        // healthy.
         total.switches + total.warm_switches,
         total.stops,
         total.requests,

@@ -1,5 +1,5 @@
-//! Singletons: when a replacement may be placed, and that a worker kills its singletons before it
-//! is marked as lost.
+//! Singletons, services of which two instances must never run at once: when a replacement may be
+//! placed, and that a worker kills its singletons before it is marked as lost.
 
 use fleet_model::{
     Command, Time,
@@ -58,16 +58,16 @@ fn healthy() -> (Checked, Observations, Frontend) {
     }
     let observations = reports_of(&[1, 2], Time(10));
     checked.settle(&observations, Time(10));
-    let placed = only(&checked);
+    let placed = only_frontend(&checked);
     let report = observed(&placed, Phase::Healthy);
     checked.commit(Time(20), report).unwrap();
     checked.settle(&observations, Time(20));
-    let placed = only(&checked);
+    let placed = only_frontend(&checked);
     (checked, observations, placed)
 }
 
 fn reports_of(nodes: &[u64], at: Time) -> Observations {
-    let facts = IngressObservation {
+    let ingress = IngressObservation {
         last_seen: at,
         applied: u64::MAX,
         ..IngressObservation::default()
@@ -77,13 +77,13 @@ fn reports_of(nodes: &[u64], at: Time) -> Observations {
         workers: nodes.iter().map(|node| (NodeId(*node), at)).collect(),
         ingresses: nodes
             .iter()
-            .map(|node| (NodeId(*node), [(1, facts.clone())].into()))
+            .map(|node| (NodeId(*node), [(1, ingress.clone())].into()))
             .collect(),
         ..Observations::default()
     }
 }
 
-fn only(checked: &Checked) -> Frontend {
+fn only_frontend(checked: &Checked) -> Frontend {
     let all: Vec<_> = checked.state.frontends.values().collect();
     let [one] = all.as_slice() else {
         panic!("one frontend expected: {all:#?}")
@@ -124,9 +124,9 @@ fn a_lost_singleton_is_replaced_and_never_runs_again() {
     let lost_at = silent_at.plus(LOST_AFTER);
     observations.workers.insert(elsewhere, lost_at);
     checked.settle(&observations, lost_at);
-    let gone = &checked.state.frontends[&first.id];
+    let lost_frontend = &checked.state.frontends[&first.id];
     assert_eq!(
-        (gone.observed.phase, gone.desired),
+        (lost_frontend.observed.phase, lost_frontend.desired),
         (Phase::Lost, Desired::Stop)
     );
     let [second] = others(&checked, first.id)[..] else {
@@ -141,7 +141,7 @@ fn a_lost_singleton_is_replaced_and_never_runs_again() {
     let report = observed(&first, Phase::Stopped);
     checked.commit(lost_at, report).unwrap();
     checked.settle(&observations, lost_at);
-    assert_eq!(only(&checked).id, second);
+    assert_eq!(only_frontend(&checked).id, second);
 }
 
 #[test]
@@ -155,7 +155,11 @@ fn a_drained_singleton_ends_before_its_replacement_is_placed() {
         checked.settle(&observations, Time(now));
         assert!(others(&checked, first.id).is_empty(), "at {now}");
     }
-    assert_eq!(only(&checked).desired, Desired::Stop, "it is told to stop");
+    assert_eq!(
+        only_frontend(&checked).desired,
+        Desired::Stop,
+        "it is told to stop"
+    );
     for phase in [Phase::Stopping, Phase::Stopped] {
         assert!(others(&checked, first.id).is_empty(), "before {phase}");
         checked
@@ -163,7 +167,7 @@ fn a_drained_singleton_ends_before_its_replacement_is_placed() {
             .unwrap();
         checked.settle(&observations, Time(17_100));
     }
-    let second = only(&checked);
+    let second = only_frontend(&checked);
     assert_ne!((second.id, second.node), (first.id, first.node));
 }
 
@@ -174,7 +178,8 @@ fn a_delayed_lease_expiry_is_stale_if_the_worker_was_ready_since() {
     let suspect = checked.mark(node, Lease::Ready, Lease::Suspect);
     checked.commit(Time(4_000), suspect).unwrap();
     let late = checked.mark(node, Lease::Suspect, Lease::Lost);
-    // The worker becomes ready, which may confirm its singleton lease, and then suspect again.
+    // The worker becomes ready, which may allow it to keep its singletons running, and then suspect
+    // again.
     for (from, to) in [
         (Lease::Suspect, Lease::Ready),
         (Lease::Ready, Lease::Suspect),
@@ -190,7 +195,7 @@ fn a_delayed_lease_expiry_is_stale_if_the_worker_was_ready_since() {
             .as_str(),
         "STALE"
     );
-    assert_eq!(only(&checked).observed.phase, Phase::Healthy);
+    assert_eq!(only_frontend(&checked).observed.phase, Phase::Healthy);
 }
 
 /// The worker counts from when it sent the last confirmed heartbeat, and the leader from when it
@@ -204,20 +209,20 @@ fn a_singleton_is_killed_before_its_worker_is_marked_as_lost() {
     for (worker_rate, leader_rate) in rates.iter().flat_map(|w| rates.map(|l| (*w, l))) {
         // The worker sends a heartbeat every second until the partition. The last confirmations may
         // be lost.
-        for (delay, unconfirmed, cut) in cuts() {
+        for (delay, unconfirmed, partition_at) in partition_scenarios() {
             let period = 1_000 * 1_000 / worker_rate;
-            let beats: Vec<u64> = (0..)
+            let heartbeats: Vec<u64> = (0..)
                 .map(|n| n * period)
-                .take_while(|at| *at <= cut)
+                .take_while(|at| *at <= partition_at)
                 .collect();
-            let received = beats[beats.len() - 1] + delay;
-            let sent = beats[beats.len().saturating_sub(1 + unconfirmed)];
-            let dead = sent + SINGLETONS_KILLED_AFTER.0 * 1_000 / worker_rate;
+            let received = heartbeats[heartbeats.len() - 1] + delay;
+            let sent = heartbeats[heartbeats.len().saturating_sub(1 + unconfirmed)];
+            let killed_at = sent + SINGLETONS_KILLED_AFTER.0 * 1_000 / worker_rate;
             let lost = received + silence.0 * 1_000 / leader_rate;
-            let margin = lost.cast_signed() - dead.cast_signed();
+            let margin = lost.cast_signed() - killed_at.cast_signed();
             assert!(
                 margin > 0,
-                "{worker_rate} {leader_rate} {delay} {cut}: {margin}"
+                "{worker_rate} {leader_rate} {delay} {partition_at}: {margin}"
             );
             smallest = smallest.min(margin);
         }
@@ -226,7 +231,7 @@ fn a_singleton_is_killed_before_its_worker_is_marked_as_lost() {
 }
 
 /// Returns combinations of network delay, lost confirmations and partition time.
-fn cuts() -> impl Iterator<Item = (u64, usize, u64)> {
+fn partition_scenarios() -> impl Iterator<Item = (u64, usize, u64)> {
     let delays = [0, 1, 200, 2_900, 9_000];
     let unconfirmed = [0, 1, 3];
     let moments = (5_000..6_100).step_by(37);
@@ -234,7 +239,7 @@ fn cuts() -> impl Iterator<Item = (u64, usize, u64)> {
         let moments = moments.clone();
         unconfirmed.into_iter().flat_map(move |lost| {
             let moments = moments.clone();
-            moments.map(move |cut| (delay, lost, cut))
+            moments.map(move |partition_at| (delay, lost, partition_at))
         })
     })
 }

@@ -65,7 +65,7 @@ fn a_key_without_shell_access_can_only_push() {
 }
 
 #[test]
-fn a_restricted_key_does_not_open_a_later_app_with_the_same_name() {
+fn a_restricted_key_has_no_access_to_a_later_app_with_the_same_name() {
     let mut checked = cluster();
     add(&mut checked, key("alice", "a", Some("shop/prod"))).unwrap();
     assert_eq!(log_in(&checked, "www.prod.shop").unwrap().target, "www");

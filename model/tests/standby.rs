@@ -1,4 +1,8 @@
-//! The guard period: old frontends on standby, and how soon a failure is detected.
+//! Automatic rollback, and how soon a failure is detected.
+//!
+//! The guard period is the time after a rolling update in which a failure still causes a rollback.
+//! Standby frontends are those of the old release that keep running without traffic, for a fast
+//! rollback.
 
 use fleet_model::{
     Command,
@@ -33,7 +37,7 @@ fn incoming(fleet: &Fleet) -> ReleaseId {
 }
 
 /// Promotes a second release up to its guard period. Returns the first one's frontends of `web`.
-fn guard(fleet: &mut Fleet, services: &[(&str, Service)]) -> Vec<FrontendId> {
+fn promote_until_guarding(fleet: &mut Fleet, services: &[(&str, Service)]) -> Vec<FrontendId> {
     let old = ids(fleet, "web");
     fleet.promote("bbbb222", services);
     fleet.settle();
@@ -48,21 +52,21 @@ fn guard(fleet: &mut Fleet, services: &[(&str, Service)]) -> Vec<FrontendId> {
 fn guarding() -> (Fleet, Vec<FrontendId>) {
     let services = [("web", count(2, |_| ()))];
     let mut fleet = Fleet::latest(2, &services);
-    let old = guard(&mut fleet, &services);
+    let old = promote_until_guarding(&mut fleet, &services);
     (fleet, old)
 }
 
 /// Reports one second of responses for a release, and returns whether the guard period has ended.
-fn second(fleet: &mut Fleet, release: &ReleaseId, failed: u64, all: u64) -> bool {
+fn report_second(fleet: &mut Fleet, release: &ReleaseId, failed: u64, all: u64) -> bool {
     fleet.advance(1);
     let key = LoadedKey {
         environment: prod(),
         release: release.clone(),
     };
-    let (state, counted) = (&fleet.checked.state, ResponseCounts { all, failed });
+    let (state, counts) = (&fleet.checked.state, ResponseCounts { all, failed });
     let wakes = fleet
         .observations
-        .count_responses(state, key, counted, fleet.now);
+        .count_responses(state, key, counts, fleet.now);
     assert_eq!(wakes, failed > 0);
     fleet.plan();
     !matches!(fleet.phase(), Phase::Guarding { .. })
@@ -73,7 +77,7 @@ fn old_frontends_run_without_traffic_until_the_guard_ends() {
     let worker = count(1, |service| service.port = None);
     let services = [("web", count(2, |_| ())), ("worker", worker)];
     let mut fleet = Fleet::latest(2, &services);
-    let old = guard(&mut fleet, &services);
+    let old = promote_until_guarding(&mut fleet, &services);
     assert_eq!(ids(&fleet, "web").len(), 4);
     assert_eq!(
         ids(&fleet, "worker").len(),
@@ -100,7 +104,7 @@ fn a_crash_routes_back_without_starting_a_frontend() {
 }
 
 #[test]
-fn the_entry_that_reports_the_last_crash_routes_back() {
+fn the_log_entry_of_the_last_crash_also_routes_to_the_old_frontends() {
     let (mut fleet, old) = guarding();
     let release = incoming(&fleet);
     fleet.crash_one(&release);
@@ -109,7 +113,7 @@ fn the_entry_that_reports_the_last_crash_routes_back() {
 }
 
 #[test]
-fn a_rollback_during_the_guard_is_one_entry() {
+fn a_rollback_during_the_guard_period_takes_one_log_entry() {
     let (mut fleet, old) = guarding();
     fleet.commit(Command::Rollback {
         environment: prod(),
@@ -146,7 +150,7 @@ fn a_later_rollback_is_complete_when_traffic_has_switched() {
 fn the_maximum_limits_the_standby() {
     let services = [("web", count(4, |web| web.deployment.maximum = 150))];
     let mut fleet = Fleet::latest(2, &services);
-    guard(&mut fleet, &services);
+    promote_until_guarding(&mut fleet, &services);
     assert_eq!(ids(&fleet, "web").len(), 6);
     let warning = "2 of 4 old frontends of web stay on standby because deployment.maximum is 150 %";
     assert_eq!(fleet.events_with(warning), 1);
@@ -165,7 +169,7 @@ fn no_more_old_frontends_stop_than_the_capacity_requires() {
     };
     let node = NodeId(1);
     fleet.commit(Command::RecordFacts { node, facts });
-    guard(&mut fleet, &services);
+    promote_until_guarding(&mut fleet, &services);
     assert_eq!((ids(&fleet, "web").len(), routed(&fleet).len()), (7, 4));
     let warning = "3 of 4 old frontends of web stay on standby because the cluster has no free";
     assert_eq!(fleet.events_with(warning), 1);
@@ -175,7 +179,7 @@ fn no_more_old_frontends_stop_than_the_capacity_requires() {
 fn too_few_old_frontends_do_not_get_all_traffic() {
     let services = [("web", count(10, |web| web.deployment.maximum = 110))];
     let mut fleet = Fleet::latest(2, &services);
-    guard(&mut fleet, &services);
+    promote_until_guarding(&mut fleet, &services);
     fleet.commit(Command::CancelRollout {
         environment: prod(),
     });
@@ -187,10 +191,10 @@ fn sudden_errors_are_detected_by_the_second_report_however_long_it_ran_well() {
     let (mut fleet, old) = guarding();
     let release = incoming(&fleet);
     for _ in 0..25 {
-        assert!(!second(&mut fleet, &release, 0, 200));
+        assert!(!report_second(&mut fleet, &release, 0, 200));
     }
-    assert!(!second(&mut fleet, &release, 9, 200));
-    assert!(second(&mut fleet, &release, 200, 200));
+    assert!(!report_second(&mut fleet, &release, 9, 200));
+    assert!(report_second(&mut fleet, &release, 200, 200));
     assert_eq!(routed(&fleet), old);
     assert_eq!(
         fleet.events_with("209 of 400 responses were server errors"),
@@ -200,7 +204,8 @@ fn sudden_errors_are_detected_by_the_second_report_however_long_it_ran_well() {
 
 #[test]
 fn errors_are_compared_with_those_of_the_old_release() {
-    // Failures and responses per second of the old release and of the new one; is it rolled back?
+    // Columns: failures and responses per second of the old release, the same for the new one, and
+    // whether it is rolled back.
     for (old, new, expected) in [
         ((0, 1000), (60, 1000), true),
         ((0, 1000), (50, 1000), false),
@@ -214,10 +219,10 @@ fn errors_are_compared_with_those_of_the_old_release() {
             .outgoing
             .clone()
             .unwrap();
-        assert!(!second(&mut fleet, &outgoing, old.0, old.1));
+        assert!(!report_second(&mut fleet, &outgoing, old.0, old.1));
         let release = incoming(&fleet);
         assert_eq!(
-            second(&mut fleet, &release, new.0, new.1),
+            report_second(&mut fleet, &release, new.0, new.1),
             expected,
             "{old:?} {new:?}"
         );
@@ -232,8 +237,8 @@ fn an_outage_that_began_before_the_deploy_does_not_roll_it_back() {
         .clone()
         .unwrap();
     for (failed, all) in [(0, 1_000_000), (100, 100), (100, 100)] {
-        second(&mut fleet, &outgoing, failed, all);
+        report_second(&mut fleet, &outgoing, failed, all);
     }
     let release = incoming(&fleet);
-    assert!(!second(&mut fleet, &release, 100, 100));
+    assert!(!report_second(&mut fleet, &release, 100, 100));
 }

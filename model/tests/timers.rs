@@ -43,7 +43,7 @@ fn with_timers(frontends: u32, timers: &[(&str, Timer)]) -> Arc<Manifest> {
 
 /// Three nodes, on which `timers` became active during minute 1.
 pub fn cluster(frontends: u32, timers: &[(&str, Timer)]) -> Fleet {
-    let mut fleet = Fleet::of(3, &[("web", count(frontends, |_| ()))]);
+    let mut fleet = Fleet::at_level_1(3, &[("web", count(frontends, |_| ()))]);
     fleet.commit(Command::RaiseFormatLevel {
         level: FormatLevel::V2,
         confirmed: fleet.nodes().into_iter().collect(),
@@ -181,12 +181,13 @@ fn invalid_schedules_are_explained() {
 #[test]
 fn a_variable_can_supply_the_schedule() {
     let manifest = with_timers(0, &[("tick", timer("${AT} * * * *"))]);
-    let with = |value: &str| manifest.interpolate(&imbl::OrdMap::unit("AT".into(), value.into()));
+    let interpolate_with =
+        |value: &str| manifest.interpolate(&imbl::OrdMap::unit("AT".into(), value.into()));
     assert_eq!(
-        with("5").unwrap(),
+        interpolate_with("5").unwrap(),
         *with_timers(0, &[("tick", timer("5 * * * *"))])
     );
-    let error = with("secret").unwrap_err();
+    let error = interpolate_with("secret").unwrap_err();
     assert!(error.contains("invalid minute") && !error.contains("secret"));
 }
 
@@ -204,7 +205,7 @@ fn a_deploy_neither_repeats_nor_drops_a_run() {
     for before in (0..800).step_by(100) {
         let mut fleet = every_minute();
         fleet.now = Time(2 * MINUTE - before);
-        // The new timer was last due before the deploy.
+        // The timer `new` was last due before the deploy, so it must not run.
         let timers = [("tick", timer("* * * * *")), ("new", timer("1 * * * *"))];
         deploy(&mut fleet, "cccc333", with_timers(2, &timers));
         plan_at(&mut fleet, 2 * MINUTE + 5_000);
@@ -239,7 +240,7 @@ fn only_times_at_which_the_release_is_active_run() {
 }
 
 #[test]
-fn after_an_outage_the_latest_time_runs() {
+fn after_an_outage_only_the_latest_missed_time_runs() {
     let mut fleet = every_minute();
     plan_at(&mut fleet, 10 * MINUTE + 30_000);
     assert_eq!(minutes(&fleet), [10]);
@@ -279,7 +280,7 @@ fn clock_steps_repeat_no_run_and_do_not_stop_timers() {
 }
 
 #[test]
-fn manual_runs_obey_forbid_and_leave_the_schedule() {
+fn manual_runs_obey_forbid_and_do_not_affect_the_schedule() {
     let forbid = Timer {
         concurrency: Concurrency::Forbid,
         ..timer("* * * * *")
@@ -310,7 +311,7 @@ fn a_run_beyond_the_job_limit_is_skipped_as_a_whole() {
 }
 
 #[test]
-fn crontab_fe_runs_on_each_node_of_the_service() {
+fn a_per_node_timer_runs_on_each_node_of_its_service() {
     let each = Timer {
         parallelism: Parallelism::EachNode,
         ..timer("@daily")

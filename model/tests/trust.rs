@@ -17,11 +17,11 @@ use crate::common::{Checked, digest, registration, removal};
 /// A cluster with one node and an authority, at time 1000.
 fn cluster() -> Checked {
     let mut checked = Checked::new();
-    let found = TrustChange::Init {
+    let init = TrustChange::Init {
         authority: authority(1),
         operator: digest(1),
     };
-    change(&mut checked, 1000, found).unwrap();
+    change(&mut checked, 1000, init).unwrap();
     let first_node = Command::RegisterNode(registration(1, Some(1)));
     checked.commit(Time(1000), first_node).unwrap();
     checked
@@ -62,8 +62,8 @@ fn join(number: u64, id: &str, secret: u64) -> TrustChange {
     }
 }
 
-fn code(answer: Result<Outcome, Rejection>) -> Option<Code> {
-    answer.err().map(|rejection| rejection.code)
+fn code(result: Result<Outcome, Rejection>) -> Option<Code> {
+    result.err().map(|rejection| rejection.code)
 }
 
 #[test]
@@ -87,15 +87,15 @@ fn wrong_unknown_expired_and_used_tokens_get_the_same_rejection() {
     change(&mut checked, 1000, token("once", &Role::ALL, 1, 500)).unwrap();
     change(&mut checked, 1000, token("later", &Role::ALL, 1, 500)).unwrap();
     change(&mut checked, 1100, join(2, "once", 7)).unwrap();
-    let mut answers = vec![
+    let mut results = vec![
         change(&mut checked, 1100, join(3, "later", 8)),
         change(&mut checked, 1100, join(3, "never", 7)),
         change(&mut checked, 1100, join(3, "once", 7)),
         change(&mut checked, 1500, join(3, "later", 7)),
     ];
-    assert!(answers.iter().all(Result::is_err));
-    answers.dedup();
-    assert_eq!(answers.len(), 1, "{answers:?}");
+    assert!(results.iter().all(Result::is_err));
+    results.dedup();
+    assert_eq!(results.len(), 1, "{results:?}");
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_clock_that_is_behind_does_not_extend_a_token() {
 }
 
 #[test]
-fn a_token_is_for_its_roles_and_a_refused_join_does_not_spend_it() {
+fn a_token_is_limited_to_its_roles_and_a_refused_join_does_not_use_it_up() {
     let mut checked = cluster();
     change(&mut checked, 1000, token("a", &[Role::Worker], 1, 500)).unwrap();
     let refused = change(&mut checked, 1000, join(2, "a", 7)).unwrap_err();
@@ -132,10 +132,10 @@ fn a_repeated_request_joins_once_and_keeps_the_first_key() {
     if let TrustChange::Join { key, .. } = &mut other {
         *key = digest(66);
     }
-    let answer = checked.request(Time(1000), Some("join-1"), first).unwrap();
+    let result = checked.request(Time(1000), Some("join-1"), first).unwrap();
     let again = Command::Trust(Box::new(other));
     let repeated = checked.request(Time(1000), Some("join-1"), again).unwrap();
-    assert_eq!(answer, repeated);
+    assert_eq!(result, repeated);
     let certificate: Vec<_> = checked.state.trust.node_certificates.values().collect();
     assert!(
         certificate
@@ -152,7 +152,7 @@ fn a_repeated_request_joins_once_and_keeps_the_first_key() {
 #[test]
 fn invalid_tokens_are_rejected_and_expired_ones_are_removed() {
     let mut checked = cluster();
-    for odd in [
+    for invalid in [
         token("a", &[], 1, 500),
         token("a", &Role::ALL, 0, 500),
         token("a", &Role::ALL, 1001, 500),
@@ -160,7 +160,7 @@ fn invalid_tokens_are_rejected_and_expired_ones_are_removed() {
         token("a", &Role::ALL, 1, 8 * 86_400_000),
     ] {
         assert_eq!(
-            code(change(&mut checked, 1000, odd)),
+            code(change(&mut checked, 1000, invalid)),
             Some(Code::InvalidValue)
         );
     }
@@ -180,7 +180,7 @@ fn invalid_tokens_are_rejected_and_expired_ones_are_removed() {
 }
 
 #[test]
-fn a_removed_node_may_not_call_and_one_that_is_not_known_yet_may() {
+fn a_removed_node_is_rejected_but_one_that_is_not_known_yet_is_accepted() {
     let mut checked = cluster();
     change(&mut checked, 1000, token("a", &Role::ALL, 1, 500)).unwrap();
     let joined = change(&mut checked, 1000, join(2, "a", 7)).unwrap().index;
@@ -193,7 +193,7 @@ fn a_removed_node_may_not_call_and_one_that_is_not_known_yet_may() {
 }
 
 /// Three nodes with certificates from the first authority.
-fn three() -> (Checked, Vec<NodeId>) {
+fn three_nodes() -> (Checked, Vec<NodeId>) {
     let mut checked = cluster();
     change(&mut checked, 1000, token("a", &Role::ALL, 2, 500)).unwrap();
     for number in [2, 3] {
@@ -240,10 +240,10 @@ fn settle(checked: &mut Checked) -> Option<Stage> {
 
 #[test]
 fn an_authority_is_dropped_only_when_no_live_node_needs_it() {
-    let (mut checked, nodes) = three();
+    let (mut checked, nodes) = three_nodes();
     let authority = authority(2);
-    let begun = change(&mut checked, 1000, TrustChange::Rotate { authority }).unwrap();
-    let (old, new) = (1, begun.index);
+    let rotation_start = change(&mut checked, 1000, TrustChange::Rotate { authority }).unwrap();
+    let (old, new) = (1, rotation_start.index);
     let twice = TrustChange::Rotate {
         authority: self::authority(3),
     };
@@ -274,7 +274,7 @@ fn an_authority_is_dropped_only_when_no_live_node_needs_it() {
 
 #[test]
 fn a_rotation_waits_for_suspect_nodes_but_not_for_lost_ones() {
-    let (mut checked, nodes) = three();
+    let (mut checked, nodes) = three_nodes();
     settle(&mut checked);
     let authority = authority(2);
     let new = change(&mut checked, 1000, TrustChange::Rotate { authority }).unwrap();

@@ -1,4 +1,5 @@
-//! The size limit of the variables of a release.
+//! The size limit of the variables of a release. At format level 1, that of fleet 0.1.0, `apply`
+//! does not enforce it.
 
 use fleet_model::{
     Command, Time,
@@ -28,14 +29,14 @@ fn unset(name: &str) -> VariableChange {
 
 fn apply(shop: &mut Checked, change: VariableChange) -> Result<(), Code> {
     let environment = environment("shop/prod");
-    let answer = shop.commit(
+    let result = shop.commit(
         Time(1),
         Command::SetVariables {
             environment,
             change,
         },
     );
-    answer.map(drop).map_err(|rejection| rejection.code)
+    result.map(drop).map_err(|rejection| rejection.code)
 }
 
 fn shop(level: FormatLevel, tenths: usize) -> Checked {

@@ -13,13 +13,15 @@ use crate::{
 const MIN_INTERVAL: Millis = Millis::seconds(60);
 const MAX_INTERVAL: Millis = Millis::seconds(12 * 3_600);
 
-/// Without `Retry-After`, and after an error that is not temporary (RFC 9773, 4.3.3).
+/// The interval when the server sends no `Retry-After`, and after a permanent error (RFC 9773,
+/// 4.3.3).
 const DEFAULT_INTERVAL: Millis = Millis::seconds(6 * 3_600);
 
 /// Temporary errors in a row that are retried with backoff.
 const QUICK_RETRIES: u32 = 4;
 
-/// A server that suggests the past for every new certificate must not cause a loop of orders.
+/// The minimum age of a certificate at renewal. Without it, a server that always suggests a time in
+/// the past would cause a loop of orders.
 const MIN_AGE: Millis = Millis::seconds(3_600);
 
 /// The `suggestedWindow`. Like the validity of a certificate, it does not move when cluster time is corrected.
@@ -32,7 +34,8 @@ pub struct RenewalWindow {
 }
 
 impl RenewalWindow {
-    /// A time in the window that is the same on every node. A wrong window cannot let the certificate expire.
+    /// Returns a time in the window that is the same on every node. It is capped, so that a wrong
+    /// window cannot let the certificate expire.
     pub(super) fn renewal(self, certificate: &Certificate, issued: &Issued) -> Time {
         let offset = jitter_within(&certificate.name, issued.begins, self.end.since(self.start));
         let lifetime = issued.ends().since(issued.begins);
@@ -56,7 +59,7 @@ pub fn query_interval(failures: u32, retry_after: Millis) -> Millis {
 }
 
 impl Certificate {
-    /// Its content, if the ACME server that it is ordered from has issued it.
+    /// Returns the current content if it was issued by the configured ACME server.
     #[must_use]
     pub fn issued_by_acme(&self) -> Option<&Issued> {
         let managed = self.managed.as_deref()?;

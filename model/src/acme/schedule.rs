@@ -28,8 +28,8 @@ pub(crate) fn names_that_fit(
     names: BTreeSet<&String>,
     issued: Option<&Issued>,
 ) -> BTreeSet<String> {
-    let has = |name: &&String| issued.is_some_and(|issued| issued.covers(name));
-    let (old, new): (Vec<_>, Vec<_>) = names.into_iter().partition(has);
+    let is_covered = |name: &&String| issued.is_some_and(|issued| issued.covers(name));
+    let (old, new): (Vec<_>, Vec<_>) = names.into_iter().partition(is_covered);
     let all = old.into_iter().chain(new);
     all.take(MAX_NAMES).cloned().collect()
 }

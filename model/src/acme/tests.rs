@@ -50,8 +50,8 @@ fn renewal_handles_empty_and_extreme_lifetimes() {
 fn an_old_certificate_is_renewed_after_half_of_its_remaining_time() {
     let late = renewal("shop", &issued(0, 90 * DAY), Time(80 * DAY));
     assert_eq!(late, Time(85 * DAY));
-    let over = renewal("shop", &issued(0, 90 * DAY), Time(99 * DAY));
-    assert_eq!(over, Time(99 * DAY));
+    let after_expiry = renewal("shop", &issued(0, 90 * DAY), Time(99 * DAY));
+    assert_eq!(after_expiry, Time(99 * DAY));
 }
 
 #[test]

@@ -18,7 +18,7 @@ pub struct BuildOrder {
     pub app: String,
     #[wire(4)]
     pub source: Artefact,
-    /// Run in order, after the images are made.
+    /// The commands run in this order, after the images are built or pulled.
     #[wire(5)]
     pub commands: Vec<BuildCommand>,
     /// The modification time of every file in the artefact.
@@ -52,7 +52,7 @@ pub struct ImageOrder {
     /// The services that run the image, for the log.
     #[wire(1)]
     pub services: Vec<String>,
-    /// `None` makes the build fail.
+    /// The source of the image. If it is `None`, the build fails.
     #[wire(flatten, with = with::optional_oneof)]
     pub input: Option<ImageInput>,
     /// The values of the Dockerfile's secrets.

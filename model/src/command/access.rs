@@ -118,7 +118,7 @@ fn create(state: &mut State, name: &Arc<str>, actor: &Arc<str>) -> Result<Detail
 }
 
 fn destroy(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rejection> {
-    changeable(state, name)?;
+    writable_whitelist(state, name)?;
     let users: Vec<String> = state
         .environments_with_whitelist(name)
         .map(ToString::to_string)
@@ -143,7 +143,7 @@ fn allow(
     network: Network,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let whitelist = changeable(state, name)?;
+    let whitelist = writable_whitelist(state, name)?;
     if whitelist.rules.contains(&network) {
         return Err(Rejection::new(
             Code::AlreadyExists,
@@ -160,7 +160,7 @@ fn allow(
         )));
     }
     whitelist.rules.insert(network);
-    changed(
+    publish_change(
         state,
         name,
         format!("whitelist {name} allows {network}"),
@@ -175,31 +175,34 @@ fn revoke(
     network: Network,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let whitelist = changeable(state, name)?;
+    let whitelist = writable_whitelist(state, name)?;
     if !whitelist.rules.remove(&network) {
-        let refused = Rejection::new(
+        let rejection = Rejection::new(
             Code::UnknownRule,
             format!("whitelist {name} has no rule {network}"),
         );
         return Err(
             match whitelist.rules.iter().find(|rule| rule.covers(&network)) {
-                Some(rule) => refused.hint(format!("its rule {rule} allows that, and more")),
-                None => refused.hint(format!("see its rules: fleet whitelist describe {name}")),
+                Some(rule) => rejection.hint(format!("its rule {rule} allows that, and more")),
+                None => rejection.hint(format!("see its rules: fleet whitelist describe {name}")),
             },
         );
     }
-    let still = whitelist.rules.iter().find(|rule| rule.covers(&network));
-    let message = match still {
+    let covering_rule = whitelist.rules.iter().find(|rule| rule.covers(&network));
+    let message = match covering_rule {
         Some(rule) => format!("whitelist {name} has no rule {network} any more; {rule} allows it"),
         None => format!("whitelist {name} does not allow {network} any more"),
     };
-    changed(state, name, message, actor);
+    publish_change(state, name, message, actor);
     Ok(Detail::Done)
 }
 
 /// Returns a whitelist unless it is unknown or read-only.
-fn changeable<'a>(state: &'a mut State, name: &str) -> Result<&'a mut Whitelist, Rejection> {
-    known(state, name)?;
+fn writable_whitelist<'a>(
+    state: &'a mut State,
+    name: &str,
+) -> Result<&'a mut Whitelist, Rejection> {
+    check_exists(state, name)?;
     match state.whitelists.get_mut(name) {
         Some(whitelist) if !whitelist.read_only => Ok(whitelist),
         _ => Err(
@@ -209,7 +212,7 @@ fn changeable<'a>(state: &'a mut State, name: &str) -> Result<&'a mut Whitelist,
     }
 }
 
-fn known(state: &State, name: &str) -> Result<(), Rejection> {
+fn check_exists(state: &State, name: &str) -> Result<(), Rejection> {
     if state.whitelists.contains_key(name) {
         return Ok(());
     }
@@ -223,7 +226,7 @@ fn known(state: &State, name: &str) -> Result<(), Rejection> {
 }
 
 /// Updates the routes of the environments that use a whitelist, and records the event.
-fn changed(state: &mut State, name: &str, message: String, actor: &Arc<str>) {
+fn publish_change(state: &mut State, name: &str, message: String, actor: &Arc<str>) {
     let users: Vec<EnvironmentKey> = state.environments_with_whitelist(name).cloned().collect();
     for key in &users {
         state.reroute(key);
@@ -238,7 +241,7 @@ pub(super) fn choose(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     reference::environment(state, key)?;
-    known(state, name)?;
+    check_exists(state, name)?;
     let chosen = ("whitelist", name);
     settings::choose(state, key, chosen, actor, |settings, name| {
         settings.whitelist = name;
@@ -251,25 +254,25 @@ fn limit(
     (all, address, body): (LimitChange, LimitChange, Option<u64>),
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let mut changed = reference::environment(state, key)?.settings.requests;
-    changed.all = limited(changed.all, all)?;
-    changed.address = limited(changed.address, address)?;
+    let mut limits = reference::environment(state, key)?.settings.requests;
+    limits.all = apply_limit_change(limits.all, all)?;
+    limits.address = apply_limit_change(limits.address, address)?;
     if let Some(bytes) = body {
-        changed.body = Some(bytes).filter(|bytes| *bytes > 0);
+        limits.body = Some(bytes).filter(|bytes| *bytes > 0);
     }
-    settings::change(state, key, |settings| settings.requests = changed)?;
+    settings::change(state, key, |settings| settings.requests = limits)?;
     state.reroute(key);
-    let parts = [("", changed.all), (" of each address", changed.address)]
+    let parts = [("", limits.all), (" of each address", limits.address)]
         .map(|(scope, limit)| format!("requests{scope} {}", describe_limit(limit)));
     let mut parts = parts.join(", ");
-    if let Some(bytes) = changed.body {
+    if let Some(bytes) = limits.body {
         parts += &format!(", bodies up to {bytes} bytes");
     }
     settings::record(state, key, parts, actor);
     Ok(Detail::Done)
 }
 
-fn limited(before: Limit, change: LimitChange) -> Result<Limit, Rejection> {
+fn apply_limit_change(before: Limit, change: LimitChange) -> Result<Limit, Rejection> {
     let LimitChange { in_flight, rate } = change;
     let numbers = [
         in_flight,

@@ -13,7 +13,8 @@ use crate::{
     rollout::Phase,
 };
 
-/// From the planner: the next step of a rollout.
+/// Applies the next step of a rollout. `assumed` is the rollout's revision when the step was
+/// planned; if it has changed, the step is rejected as stale.
 pub(super) fn advance(
     state: &mut State,
     key: &EnvironmentKey,

@@ -168,7 +168,8 @@ pub(super) fn set_default_environment(
     Ok(Detail::Done)
 }
 
-/// From the planner: removes a destroyed environment that is now empty, and its app if that is being deleted.
+/// From the planner: removes a destroyed environment that is now empty, and its app if that is
+/// being deleted. `assumed` is the environment's revision when this was planned.
 pub(super) fn remove_environment(
     state: &mut State,
     key: &EnvironmentKey,

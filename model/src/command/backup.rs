@@ -79,7 +79,7 @@ fn check(schedule: &Schedule) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Records a result from the leader. `at` is the time at which it found the backup due.
+/// Records a result from the leader. `at` is the time at which the leader found the backup due.
 pub(super) fn record(
     state: &mut State,
     node: NodeId,
@@ -91,12 +91,12 @@ pub(super) fn record(
         FormatLevel::V1 => at,
         _ => at.min(state.now),
     };
-    let overtaken = state
+    let superseded = state
         .backups
         .last
         .as_ref()
         .is_some_and(|last| last.at >= at);
-    if state.backups.schedule.is_none() || overtaken {
+    if state.backups.schedule.is_none() || superseded {
         return Err(Rejection::stale("the schedule of backups"));
     }
     let Some(name) = state.nodes.get(&node).map(|node| node.name.clone()) else {
@@ -139,15 +139,15 @@ fn trim(state: &mut State) {
         .as_ref()
         .map_or(MAX_KEPT, |schedule| schedule.keep);
     let taken = &mut state.backups.taken;
-    let mut newer = std::collections::BTreeMap::<NodeId, u32>::new();
-    let mut kept: Vec<BackupFile> = Vec::new();
+    let mut count_per_node = std::collections::BTreeMap::<NodeId, u32>::new();
+    let mut retained: Vec<BackupFile> = Vec::new();
     for backup in taken.drain(..).rev() {
-        let count = newer.entry(backup.node).or_default();
+        let count = count_per_node.entry(backup.node).or_default();
         *count += 1;
-        if *count <= keep && kept.len() < MAX_KEPT as usize {
-            kept.push(backup);
+        if *count <= keep && retained.len() < MAX_KEPT as usize {
+            retained.push(backup);
         }
     }
-    kept.reverse();
-    *taken = kept;
+    retained.reverse();
+    *taken = retained;
 }

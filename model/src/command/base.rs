@@ -1,8 +1,9 @@
 //! What the next release of an environment is based on: the active release plus the changes that
 //! were not promoted yet (docs/rollout.md).
 //!
-//! The base is stored as `Environment::variables` and the build of `Environment::newest`. At format
-//! level 1 it is always the release that was created last, so nothing here has an effect.
+//! This base is stored as `Environment::variables` and the build of `Environment::newest`. At
+//! format level 1 (the behaviour of fleet 0.1.0) it is always the release that was created last, so
+//! nothing here has an effect.
 
 use crate::{
     State,
@@ -12,7 +13,8 @@ use crate::{
     rollout::Phase,
 };
 
-/// `incoming` is about to become active: pending changes move on top of it.
+/// Records that `incoming` is about to become active, and reapplies the pending changes on top of
+/// it.
 pub(super) fn activate(state: &mut State, incoming: &ReleaseId) {
     let now = state.now;
     let Some(new) = state.releases.get(incoming).filter(|_| state.is_v2()) else {
@@ -22,7 +24,7 @@ pub(super) fn activate(state: &mut State, incoming: &ReleaseId) {
     let environment = state.environments.get(&key).cloned();
     let old = environment
         .as_ref()
-        .and_then(|e| running(state, e).cloned());
+        .and_then(|e| current_release(state, e).cloned());
     if let (Some(environment), Some(old)) = (environment, old.filter(|old| old.id != new.id)) {
         rebase(state, &environment, &old, &new);
         let older = new.served.is_some() && new.id.index() < old.id.index();
@@ -35,7 +37,7 @@ pub(super) fn activate(state: &mut State, incoming: &ReleaseId) {
     }
 }
 
-/// The release is no longer active.
+/// Records that the release is no longer active.
 pub(super) fn deactivate(state: &mut State, outgoing: &ReleaseId) {
     let now = state.is_v2().then_some(state.now);
     if let Some(release) = state.releases.get_mut(outgoing) {
@@ -43,14 +45,15 @@ pub(super) fn deactivate(state: &mut State, outgoing: &ReleaseId) {
     }
 }
 
-/// The release is active again because its successor was rolled back during the guard period.
+/// Records that the release is active again, because its successor was rolled back during the
+/// checks after the deploy.
 pub(super) fn restore(state: &mut State, outgoing: &ReleaseId) {
     if let Some(release) = state.releases.get_mut(outgoing) {
         (release.deactivated, release.outcome) = (None, None);
     }
 }
 
-/// A release that failed before has loaded now.
+/// Clears the failure of a release that has now loaded successfully.
 pub(super) fn clear_failure(state: &mut State, id: &ReleaseId) {
     if let Some(release) = state.releases.get_mut(id) {
         release
@@ -78,13 +81,13 @@ fn rebase(state: &mut State, environment: &Environment, old: &Release, new: &Rel
     for name in differing(&old.variables, &environment.variables) {
         copy(&mut variables, &environment.variables, name);
     }
-    let provider = if newest.build == old.build {
+    let build_source = if newest.build == old.build {
         new
     } else {
         newest
     };
-    let provider = provider.clone();
-    set(state, &environment.key, &provider, variables);
+    let build_source = build_source.clone();
+    set_base(state, &environment.key, &build_source, variables);
 }
 
 /// Records that a release failed or was reverted, and takes its changes out of the base.
@@ -92,7 +95,7 @@ pub(super) fn discard(state: &mut State, id: &ReleaseId, outcome: Outcome) {
     let Some(bad) = state.releases.get(id).filter(|_| state.is_v2()).cloned() else {
         return;
     };
-    // A cancelled return to a good release does not mark that release as bad.
+    // Cancelling a switch back to a release that has served well does not mark that release as bad.
     if outcome == Outcome::Failed || bad.served.is_none() || bad.deactivated == Some(state.now) {
         set_outcome(state, id, outcome);
     }
@@ -100,33 +103,38 @@ pub(super) fn discard(state: &mut State, id: &ReleaseId, outcome: Outcome) {
         return;
     };
     // Without a good release, keep the failed code as the base so that a variable can fix it.
-    let (Some(good), Some(newest)) = (running(state, environment), newest(state, environment))
-    else {
+    let (Some(good), Some(newest)) = (
+        current_release(state, environment),
+        newest(state, environment),
+    ) else {
         return;
     };
-    let kept = variables_before_build(state, &bad).filter(|_| bad.build != good.build);
+    let preset_variables = variables_before_build(state, &bad).filter(|_| bad.build != good.build);
     let mut variables = environment.variables.clone();
     for name in differing(&good.variables, &bad.variables) {
         let value = bad.variables.get(name);
         let changed_since = environment.variables.get(name) != value;
-        if !changed_since && kept.is_none_or(|kept| kept.get(name) != value) {
+        if !changed_since
+            && preset_variables.is_none_or(|preset_variables| preset_variables.get(name) != value)
+        {
             copy(&mut variables, &good.variables, name);
         }
     }
-    let provider = if newest.build == bad.build {
+    let build_source = if newest.build == bad.build {
         good
     } else {
         newest
     };
-    let provider = provider.clone();
-    set(state, &bad.environment, &provider, variables);
+    let build_source = build_source.clone();
+    set_base(state, &bad.environment, &build_source, variables);
 }
 
 /// The variables that were already set when the new build of a release was made. They were set on
 /// purpose, often for that code, so they stay pending when the code fails.
 fn variables_before_build<'a>(state: &'a State, release: &Release) -> Option<&'a Variables> {
-    let same = |r: &&Release| r.environment == release.environment && r.build == release.build;
-    let first = state.releases.values().filter(same);
+    let has_same_build =
+        |r: &&Release| r.environment == release.environment && r.build == release.build;
+    let first = state.releases.values().filter(has_same_build);
     let first = first.min_by_key(|r| r.id.index())?;
     first.served.is_none().then_some(&first.variables)
 }
@@ -147,9 +155,12 @@ pub(super) fn remove_build(state: &mut State, key: &EnvironmentKey, build: &Buil
         return;
     };
     let used = newest(state, environment).is_some_and(|r| r.build.as_ref() == Some(build));
-    if let Some(good) = running(state, environment).filter(|_| used).cloned() {
+    if let Some(good) = current_release(state, environment)
+        .filter(|_| used)
+        .cloned()
+    {
         let variables = environment.variables.clone();
-        set(state, key, &good, variables);
+        set_base(state, key, &good, variables);
     }
 }
 
@@ -165,16 +176,16 @@ pub(super) fn discard_known_failures(state: &mut State) {
     }
 }
 
-/// Sets the base to the build of `provider` with `variables`, and prefers a release that has both.
-fn set(state: &mut State, key: &EnvironmentKey, provider: &Release, variables: Variables) {
-    let has_both = |r: &&Release| r.build == provider.build && r.variables == variables;
+/// Sets the base to the build of `build_source` with `variables`, and prefers a release that has both.
+fn set_base(state: &mut State, key: &EnvironmentKey, build_source: &Release, variables: Variables) {
+    let has_both = |r: &&Release| r.build == build_source.build && r.variables == variables;
     let pending = || {
         let all = state.releases.values();
         let usable = all.filter(|r| r.environment == *key && r.outcome.is_none());
         usable.filter(has_both).max_by_key(|r| r.id.index())
     };
-    let newest = Some(provider).filter(has_both).or_else(pending);
-    let newest = newest.unwrap_or(provider).id.clone();
+    let newest = Some(build_source).filter(has_both).or_else(pending);
+    let newest = newest.unwrap_or(build_source).id.clone();
     if let Some(environment) = state.environments.get_mut(key) {
         environment.newest = Some(newest);
         environment.variables = variables;
@@ -196,7 +207,7 @@ fn copy(to: &mut Variables, from: &Variables, name: &std::sync::Arc<str>) {
 }
 
 /// The active release; in a deactivated environment, the one that was active last.
-fn running<'a>(state: &'a State, environment: &Environment) -> Option<&'a Release> {
+fn current_release<'a>(state: &'a State, environment: &Environment) -> Option<&'a Release> {
     match (&environment.active, &environment.previous) {
         (Some(id), _) | (None, Previous::Release(id)) => state.releases.get(id),
         (None, _) => None,

@@ -77,7 +77,7 @@ pub(super) fn create(
         }
     };
     let id = BuildId::from_index(state.index);
-    let described = describe(&new.name, &new.message);
+    let default_description = describe(&new.name, &new.message);
     let step = !new.manifest.source_steps().is_empty()
         || new.images.iter().any(|image| image.image.is_none());
     let layers = layers_of(state, &new.images, &new.layers, new.replica)?;
@@ -115,8 +115,8 @@ pub(super) fn create(
             .get(&key)
             .map(|environment| environment.variables.clone())
             .unwrap_or_default();
-        let description = new.description.unwrap_or(described);
-        release::make(state, &key, Some(id.clone()), variables, description, actor)
+        let description = new.description.unwrap_or(default_description);
+        release::create(state, &key, Some(id.clone()), variables, description, actor)
     });
     Ok(Detail::Build {
         id,
@@ -245,7 +245,7 @@ pub(super) fn add_copy(state: &mut State, digest: &Digest, node: NodeId) -> u32 
     let ids: Vec<_> = state
         .builds
         .values()
-        .filter(|build| build.blobs().any(|(kept, ..)| kept == digest))
+        .filter(|build| build.blobs().any(|(blob, ..)| blob == digest))
         .map(|build| build.id.clone())
         .collect();
     revive(state, digest, node);
@@ -260,7 +260,7 @@ pub(super) fn add_copy(state: &mut State, digest: &Digest, node: NodeId) -> u32 
 }
 
 fn add_replica(build: &mut Build, digest: &Digest, node: NodeId) {
-    for (_, replicas) in build.replicas_mut().filter(|(kept, _)| *kept == digest) {
+    for (_, replicas) in build.replicas_mut().filter(|(blob, _)| *blob == digest) {
         replicas.insert(node);
     }
 }
@@ -286,17 +286,17 @@ pub(super) fn destroy(
     state.builds.remove(&build.id);
     // Its releases can never be loaded again. The newest one of each environment stays, because it
     // is the base for the next change of variables.
-    let kept: Vec<_> = state
+    let newest_releases: Vec<_> = state
         .environments_of(app)
         .filter_map(|e| e.newest.clone())
         .collect();
-    let dead: Vec<_> = state
+    let unloadable: Vec<_> = state
         .releases
         .values()
-        .filter(|r| r.build.as_ref() == Some(&build.id) && !kept.contains(&r.id))
+        .filter(|r| r.build.as_ref() == Some(&build.id) && !newest_releases.contains(&r.id))
         .map(|r| r.id.clone())
         .collect();
-    for release in dead {
+    for release in unloadable {
         state.releases.remove(&release);
     }
     state.record_for_app(
@@ -362,14 +362,14 @@ fn check_counts(manifest: &Manifest) -> Result<(), Rejection> {
 
 /// A build's name becomes part of host names.
 fn check_name(name: &str) -> Result<(), Rejection> {
-    let fits = (1..=40).contains(&name.len())
+    let valid = (1..=40).contains(&name.len())
         && name
             .bytes()
             .all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'))
         && !name.starts_with('-')
         && !name.ends_with('-')
         && !matches!(name, "active" | "previous");
-    if fits {
+    if valid {
         return Ok(());
     }
     Err(

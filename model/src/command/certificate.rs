@@ -130,9 +130,9 @@ fn add(state: &mut State, new: NewCertificate, actor: &Arc<str>) -> Result<Detai
     };
     let days = days_until(new.issued.ends(), state.now);
     let message = format!("certificate {name} {verb}: {}", describe_expiry(days));
-    let first = has_no_content(state, &name);
+    let is_first_content = has_no_content(state, &name);
     put(state, &name, new.issued);
-    if first {
+    if is_first_content {
         reroute_users(state, &name);
     }
     state.record(Kind::Certificate, actor, None, &*name, message);
@@ -183,14 +183,14 @@ pub(super) fn reroute_users(state: &mut State, name: &str) {
 
 /// Checks the name of a certificate or whitelist. It need not be a DNS label.
 pub(super) fn check_name(kind: &str, name: &str) -> Result<(), Rejection> {
-    let tail =
+    let is_allowed =
         |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '.' | '_');
     let problem = match name.chars().next() {
         None => "is empty",
         Some(c) if !c.is_ascii_lowercase() && !c.is_ascii_digit() => {
             "must begin with a lowercase letter or a digit"
         }
-        Some(_) if !name.chars().all(tail) => {
+        Some(_) if !name.chars().all(is_allowed) => {
             "may hold only lowercase letters, digits, dashes, dots and underscores"
         }
         Some(_) if name.len() > 63 => "is too long",
@@ -271,7 +271,7 @@ pub(super) fn put(state: &mut State, name: &Arc<str>, issued: Issued) {
         name: name.clone(),
         created: created.unwrap_or(state.now),
         uploaded: state.now,
-        route_version: changed(state),
+        route_version: bump_route_version(state),
         issued: Some(Arc::new(issued)),
         warned: None,
         managed: None,
@@ -280,7 +280,7 @@ pub(super) fn put(state: &mut State, name: &Arc<str>, issued: Issued) {
 }
 
 /// Starts a new route version for a TLS change, and returns it.
-pub(super) fn changed(state: &mut State) -> u64 {
+pub(super) fn bump_route_version(state: &mut State) -> u64 {
     state.route_version += 1;
     state.tls.route_version = state.route_version;
     state.route_version
@@ -290,7 +290,7 @@ fn remove(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rej
     if name == SELF_SIGNED {
         return Err(self_signed_is_read_only("be removed"));
     }
-    known(state, name)?;
+    check_exists(state, name)?;
     let users: Vec<String> = state.served_by(name).map(|e| e.key.to_string()).collect();
     if let Some(first) = state.served_by(name).next() {
         let key = &first.key;
@@ -305,13 +305,13 @@ fn remove(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rej
         .hint(hint));
     }
     state.certificates.remove(name);
-    changed(state);
+    bump_route_version(state);
     let message = format!("certificate {name} removed");
     state.record(Kind::Certificate, actor, None, name, message);
     Ok(Detail::Done)
 }
 
-fn known(state: &State, name: &str) -> Result<(), Rejection> {
+fn check_exists(state: &State, name: &str) -> Result<(), Rejection> {
     if state.certificates.contains_key(name) {
         return Ok(());
     }
@@ -360,7 +360,7 @@ fn ticket(state: &mut State, sealed: Arc<[u8]>, assumed: u64) -> Result<Detail, 
     keys.push(key);
     let surplus = keys.len().saturating_sub(TICKET_KEYS);
     keys.drain(..surplus);
-    changed(state);
+    bump_route_version(state);
     Ok(Detail::Done)
 }
 
@@ -390,7 +390,7 @@ fn warn(state: &mut State, name: &str, days: u32, assumed: u64) -> Result<Detail
 pub(super) fn reset_after_restore(state: &mut State) {
     acme::reset_after_restore(state);
     state.tls.tickets.keys.clear();
-    let route_version = changed(state);
+    let route_version = bump_route_version(state);
     if let Some(self_signed) = state.certificates.get_mut(SELF_SIGNED) {
         self_signed.issued = None;
         self_signed.route_version = route_version;
@@ -404,7 +404,7 @@ pub(super) fn choose(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     reference::environment(state, key)?;
-    known(state, name)?;
+    check_exists(state, name)?;
     let chosen = ("certificate", name);
     settings::choose(state, key, chosen, actor, |settings, name| {
         settings.certificate = name;

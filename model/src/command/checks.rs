@@ -58,7 +58,7 @@ pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(
     let (app, name) = (&key.app, &key.name);
     let cancel = format!("fleet apps cancel -e {name} -a {app}");
     let describe = format!("fleet env describe {name} -a {app}");
-    let (doing, hint) = match rollout.phase {
+    let (progress, hint) = match rollout.phase {
         _ if !state.is_v2() => (rollout.phase.as_str(), format!("watch it: {describe}")),
         Phase::Guarding { until, .. } if until > state.now => (
             "being checked",
@@ -76,7 +76,7 @@ pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(
             format!("it ends by itself; to see what it waits for: {describe}"),
         ),
     };
-    let message = format!("{what} in environment {name} is {doing}");
+    let message = format!("{what} in environment {name} is {progress}");
     Err(Rejection::new(Code::RolloutInProgress, message).hint(hint))
 }
 

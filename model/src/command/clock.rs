@@ -45,7 +45,8 @@ impl Shift {
     }
 }
 
-/// Timers measure elapsed time, so they move with a step in either direction.
+/// Shifts the times that measure a duration, such as deadlines and delays. They move with a step in
+/// either direction.
 fn shift_timers(state: &mut State, shift: Shift) {
     shift.apply([&mut state.balance.not_before]);
     update(&mut state.nodes, |node| {
@@ -129,12 +130,12 @@ fn shift_schedules(state: &mut State, shift: Shift) {
     );
     shift.apply(state.backups.last.as_mut().map(|last| &mut last.at));
     update(&mut state.environments, |environment| {
-        // A deletion must not hide lines that are written later.
+        // The cutoff for deleted logs must not be in the future, where it would hide new lines.
         let deleted = &mut environment.settings.logs.deleted_until;
         update(deleted, |until| *until = shift.to.min(*until));
     });
     update(&mut state.certificates, |certificate| {
-        // The time of renewal is never before this.
+        // Renewal is never scheduled before `uploaded`, so a future value would delay it.
         certificate.uploaded = certificate.uploaded.min(shift.to);
         // A premature expiry warning must not suppress the real one.
         if let Some(warned) = certificate.warned.take() {

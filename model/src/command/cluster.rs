@@ -1,4 +1,7 @@
 //! Initialises the cluster and changes its global settings.
+//!
+//! The format level is the version of the stored format. It is raised once all control nodes
+//! support the new one.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -39,13 +39,13 @@ pub(super) fn refuse_if_taken(
             return Err(Rejection::new(Code::InvalidValue, message).hint(hint));
         }
         if let Some(owner) = owner(state, key, domain) {
-            return Err(taken(domain, service, owner));
+            return Err(domain_in_use(domain, service, owner));
         }
     }
     Ok(())
 }
 
-fn taken(domain: &str, service: &ServiceName, owner: &EnvironmentKey) -> Rejection {
+fn domain_in_use(domain: &str, service: &ServiceName, owner: &EnvironmentKey) -> Rejection {
     let EnvironmentKey { app, name } = owner;
     Rejection::new(
         Code::InUse,
@@ -76,7 +76,9 @@ fn owner<'a>(state: &'a State, key: &EnvironmentKey, domain: &str) -> Option<&'a
             state
                 .loaded_in(&other.key)
                 .filter(|(loaded, _)| releases.contains(&&loaded.release))
-                .any(|(_, loaded)| domains(&loaded.manifest).any(|(_, theirs)| theirs == domain))
+                .any(|(_, loaded)| {
+                    domains(&loaded.manifest).any(|(_, other_domain)| other_domain == domain)
+                })
         })
         .map(|other| &other.key)
         .next()

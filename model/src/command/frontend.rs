@@ -1,4 +1,7 @@
 //! Places, withdraws, stops and removes frontends.
+//!
+//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
+//! incarnation counts the frontends that were placed in it.
 
 use fleet_wire::Wire;
 
@@ -153,7 +156,8 @@ fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
     })
 }
 
-/// From the planner: starts to move a frontend for rebalancing.
+/// From the planner: starts to move a frontend for rebalancing. `assumed` is the frontend's
+/// revision when the move was planned.
 pub(super) fn relocate(
     state: &mut State,
     id: FrontendId,
@@ -202,7 +206,7 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
             stale += 1;
             continue;
         };
-        let taken = match action {
+        let was_applied = match action {
             Action::Withdraw { why } if current.desired == Desired::Run => {
                 if current.routable() {
                     rerouted.push(current.loaded.environment.clone());
@@ -234,7 +238,11 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
             }
             Action::Withdraw { .. } | Action::Stop { .. } | Action::Forget => false,
         };
-        if taken { applied += 1 } else { stale += 1 }
+        if was_applied {
+            applied += 1
+        } else {
+            stale += 1
+        }
     }
     rerouted.sort();
     rerouted.dedup();
@@ -288,8 +296,8 @@ pub(super) fn record(state: &mut State, frontend: &Frontend, message: String) {
 /// Marks a frontend of a lost node. If it was healthy, it stays in the route table until its
 /// replacement is healthy: it may still be running, and the ingress detects whether it responds.
 ///
-/// A singleton is also set to stop. Its worker has killed it by now, and it must never run again,
-/// because its replacement may start after this log entry.
+/// The desired state of a singleton is also set to `Stop`. Its worker has killed it by now, and it
+/// must never run again, because its replacement may start after this log entry.
 pub(super) fn lose(state: &mut State, id: FrontendId, node: &str) {
     let (now, index) = (state.now, state.index);
     let Some(frontend) = state

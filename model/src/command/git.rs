@@ -18,7 +18,7 @@ use crate::{
     reference,
 };
 
-/// Characters of an error in an event.
+/// The maximum number of characters of an error message in an event.
 const MAX_ERROR: usize = 1000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -52,7 +52,7 @@ pub enum GitChange {
         #[wire(3)]
         push: Option<Push>,
     },
-    /// From a webhook.
+    /// From a webhook: fetch this branch from the remote.
     #[wire(10)]
     RequestFetch(BranchName),
     /// A fetch has ended.
@@ -158,7 +158,8 @@ pub(super) fn forget_environment(state: &mut State, key: &EnvironmentKey) {
     }
 }
 
-/// A command adds at most one untracked branch.
+/// Removes the oldest untracked branch if there are too many. One is enough, because a command adds
+/// at most one.
 fn evict(repository: &mut Repository) {
     let oldest = repository
         .untracked()
@@ -246,13 +247,15 @@ impl Edit<'_> {
         self.repository.remote = remote;
     }
 
-    fn pin_host_key(&mut self, seen: Remote) -> Result<(), Rejection> {
+    fn pin_host_key(&mut self, fetched_remote: Remote) -> Result<(), Rejection> {
         let current = self.repository.remote.as_ref();
-        if !current.is_some_and(|remote| remote.url == seen.url && remote.host_key.is_none()) {
+        if !current
+            .is_some_and(|remote| remote.url == fetched_remote.url && remote.host_key.is_none())
+        {
             return Err(Rejection::stale("the repository"));
         }
-        self.record(format!("host key of {} stored", seen.url));
-        self.repository.remote = Some(seen);
+        self.record(format!("host key of {} stored", fetched_remote.url));
+        self.repository.remote = Some(fetched_remote);
         Ok(())
     }
 

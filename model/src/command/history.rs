@@ -13,8 +13,8 @@ use crate::{
 };
 
 impl CachedResponse {
-    /// Returns the response to a later request with the same id. Without both fingerprints, it
-    /// counts as a retry.
+    /// Returns the response to a later request with the same id. The fingerprints (hashes of the
+    /// requests) must match; if either is missing, the request counts as a retry.
     pub(super) fn repeat(
         &self,
         fingerprint: Option<RequestFingerprint>,
@@ -38,14 +38,14 @@ impl State {
         &mut self,
         request: RequestId,
         fingerprint: Option<RequestFingerprint>,
-        answer: &Result<Outcome, Rejection>,
+        response: &Result<Outcome, Rejection>,
     ) {
-        let answered = CachedResponse {
+        let cached = CachedResponse {
             index: self.index,
-            result: answer.clone(),
+            result: response.clone(),
             fingerprint: fingerprint.filter(|_| self.is_v2()),
         };
-        self.requests.insert(request.clone(), answered.into());
+        self.requests.insert(request.clone(), cached.into());
         self.request_order.insert(self.index, request);
         while self.request_order.len() > MAX_CACHED_RESPONSES {
             let Some((oldest, request)) = self.request_order.get_min().cloned() else {
@@ -98,7 +98,8 @@ impl State {
         }
     }
 
-    /// The user to store in a release or rollout. Format level 1 has no such field.
+    /// Returns the user to store in a release or rollout. It is empty at format level 1, because
+    /// fleet 0.1.0 has no such field.
     pub(super) fn stored_user(&self, actor: &Arc<str>) -> Arc<str> {
         match self.is_v2() {
             true => actor.clone(),

@@ -27,14 +27,14 @@ pub enum JobCommand {
     Run {
         #[wire(1)]
         spec: Box<JobSpec>,
-        /// As typed, for example `active`.
+        /// The release as the user typed it, for example `active`.
         #[wire(2)]
         release: String,
     },
     /// Stops a job, or a frontend, which is then replaced.
     #[wire(2)]
     Stop(FrontendId),
-    /// From the planner.
+    /// From the planner: assigns jobs to nodes.
     #[wire(3)]
     Place(#[wire(1)] Vec<(FrontendId, NodeId)>),
     /// From the planner: these jobs have reached a deadline.
@@ -58,7 +58,7 @@ pub(super) fn apply(
     }
 }
 
-/// `apply` returns `None` for an item that is out of date.
+/// Calls `apply` for each item and counts the results. `apply` returns `None` for a stale item.
 fn batch<T>(items: Vec<T>, apply: impl FnMut(T) -> Option<()>) -> Result<Detail, Rejection> {
     let total = items.len() as u32;
     match items.into_iter().filter_map(apply).count() as u32 {
@@ -123,7 +123,7 @@ pub(super) fn create(
     };
     state.next_frontend += 1;
     if job.timer().is_none() {
-        // Without the command, which can contain secrets.
+        // The event omits the command, which can contain secrets.
         record(
             state,
             &job,
@@ -215,7 +215,8 @@ pub(super) fn forget_node(state: &mut State, node: NodeId) {
     }
 }
 
-/// After a restore or a recovery, a pending job may have run in the part of the log that is lost.
+/// Cancels the jobs that have not started. After a restore or a recovery, such a job may already
+/// have run in the part of the log that is lost.
 pub(super) fn cancel_pending(state: &mut State) {
     for job in state.jobs.clone().active() {
         if job.started.is_none() {
@@ -272,7 +273,7 @@ fn update(state: &mut State, mut job: Job) {
 fn end(state: &mut State, mut job: Job, exit: Option<Exit>, reason: String) {
     let at = state.now;
     let end = End { at, exit, reason };
-    // Routine runs of timers would displace all other events.
+    // Successful timer runs get no event, because they would displace all other events.
     if job.timer().is_none() || !end.is_success() {
         record(state, &job, &system_actor(), &end.to_string());
     }

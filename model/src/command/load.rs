@@ -1,4 +1,7 @@
 //! Loads and unloads releases.
+//!
+//! `assumed` is the revision on which the sender based a command. If it has changed, the command is
+//! rejected as stale.
 
 use std::sync::Arc;
 
@@ -85,7 +88,7 @@ pub(super) fn load(
 /// A loaded release can be loaded again only if it failed or is being unloaded.
 fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded, Rejection> {
     let label = state.stored_label(&loaded.release, &loaded.name);
-    let already = Rejection::new(
+    let already_loaded = Rejection::new(
         Code::AlreadyLoaded,
         format!("release {label} is already loaded in {}", key.name),
     );
@@ -97,8 +100,8 @@ fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded
             format!("release {label} is just being unloaded from {}", key.name),
         )
         .hint("load it when it is gone: fleet env describe shows it")),
-        LoadedStatus::Active if state.is_v2() => Err(already),
-        _ => Err(already.hint(format!(
+        LoadedStatus::Active if state.is_v2() => Err(already_loaded),
+        _ => Err(already_loaded.hint(format!(
             "activate it: fleet env {} activate {}",
             key.name,
             reference::exact(state, loaded)

@@ -52,7 +52,7 @@ pub(super) fn change(
         ("OTLP", &mut logs.otlp, change.otlp),
     ] {
         let Some(new) = new else { continue };
-        // Lines that wait for a mistyped URL go to the corrected one.
+        // Keep `since`, so that lines that are queued for a mistyped URL go to the corrected one.
         let since = current.as_ref().map_or(state.now, |old| old.since);
         *current = new.map(|new| Collector { since, ..new });
         let status = if current.is_some() {

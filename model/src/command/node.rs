@@ -118,8 +118,8 @@ pub(super) fn register(
 
 /// Checks that the name and address are printable and have no spaces.
 fn validate(requested: &Registration) -> Result<(), Rejection> {
-    let fits = |text: &str| plain(text, 253);
-    let (what, text, flag) = match (fits(&requested.name), fits(&requested.address)) {
+    let is_valid = |text: &str| is_printable_word(text, 253);
+    let (what, text, flag) = match (is_valid(&requested.name), is_valid(&requested.address)) {
         (false, _) => ("name", &requested.name, "--name NAME"),
         (_, false) => ("address", &requested.address, "--advertise HOST:PORT"),
         (true, true) => return Ok(()),
@@ -133,8 +133,8 @@ fn validate(requested: &Registration) -> Result<(), Rejection> {
 
 /// Changes a worker's lease. The frontends of a lost worker are marked as lost.
 ///
-/// The revision check rejects a delayed command: a worker that became ready since may have had its
-/// singleton lease confirmed.
+/// A delayed command is rejected because the node's revision is no longer `assumed`: the worker may
+/// have become ready since, and have been allowed to keep its singletons running.
 pub(super) fn mark(
     state: &mut State,
     id: NodeId,
@@ -198,8 +198,8 @@ fn count_flap(node: &mut Node, from: Lease, now: Time) {
             node.returned_at = Some(now);
         }
         (_, Lease::Lost) => {
-            let steady = |back: Time| now.since(back) >= FLAP_RESET_AFTER;
-            if node.returned_at.is_some_and(steady) {
+            let was_stable = |returned: Time| now.since(returned) >= FLAP_RESET_AFTER;
+            if node.returned_at.is_some_and(was_stable) {
                 node.flap_count = 0;
             }
         }
@@ -222,7 +222,7 @@ pub(super) fn record_facts(
 }
 
 /// Whether `text` is one word of printable ASCII.
-fn plain(text: &str, max_len: usize) -> bool {
+fn is_printable_word(text: &str, max_len: usize) -> bool {
     (1..=max_len).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 

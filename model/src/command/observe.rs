@@ -1,4 +1,7 @@
 //! Applies the reports of workers.
+//!
+//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Failures
+//! are counted per slot, across the frontends that occupy it.
 
 use std::collections::BTreeSet;
 

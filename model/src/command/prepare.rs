@@ -1,4 +1,9 @@
 //! Prepares a release to run: its manifest, name and initial counts.
+//!
+//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
+//! incarnation counts the frontends that were placed in it. The format level is the version of the
+//! stored format and of the rules for applying commands. Level 1 (`!is_v2()`) must behave exactly
+//! like fleet 0.1.0.
 
 use std::sync::Arc;
 
@@ -39,7 +44,7 @@ pub(super) fn release_of(
     }
     let description = super::build::describe(&build.name, &build.message);
     let variables = environment.variables.clone();
-    release::make(
+    release::create(
         state,
         &environment.key,
         Some(build.id.clone()),
@@ -108,7 +113,7 @@ fn manifest_of(
     {
         return Err(Rejection::new(Code::Unsupported, message));
     }
-    // Builds of stored format 1 may name an image or a Dockerfile, and have no images.
+    // A build made by fleet 0.1.0 may name an image or a Dockerfile, but contains no images.
     for (name, service) in &build.manifest.services {
         let needs_image = service.image.is_some() || service.command.is_none();
         if needs_image && build.image_of(name).is_none() {
@@ -151,7 +156,8 @@ fn manifest_of(
         .map_err(|message| Rejection::new(Code::InvalidValue, message))
 }
 
-/// `8ef9d2f`, or `8ef9d2f-2` and so on while that is taken in this environment.
+/// Returns the build's name, such as `8ef9d2f`. If this environment already uses it, returns the
+/// first free one of `8ef9d2f-2`, `8ef9d2f-3` and so on.
 fn free_name(state: &State, key: &EnvironmentKey, build: &str) -> String {
     let taken = |name: &str| state.loaded_in(key).any(|(_, loaded)| loaded.name == name);
     std::iter::once(build.to_owned())

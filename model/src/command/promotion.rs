@@ -1,4 +1,8 @@
 //! Promotions: rolling updates from the active release to another, with automatic rollback.
+//!
+//! The guard period is the time after a rolling update in which a failure still causes a rollback.
+//! Standby frontends are those of the old release that keep running without traffic, for a fast
+//! rollback.
 
 mod reverse;
 mod steps;
@@ -45,7 +49,7 @@ pub(super) fn promote(
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?.clone();
     refuse_if_destroying(&environment)?;
-    let release = wanted(state, &environment, requested, actor)?;
+    let release = resolve_release(state, &environment, requested, actor)?;
     if let Some(in_progress) = in_progress(state, &environment, &release) {
         return Ok(in_progress);
     }
@@ -58,7 +62,7 @@ pub(super) fn promote(
 
 /// Resolves the argument of `promote`: a release by id, the newest build with a git name, or `None`
 /// for the pending changes.
-fn wanted(
+fn resolve_release(
     state: &mut State,
     environment: &Environment,
     requested: Option<&str>,
@@ -99,16 +103,23 @@ fn pending(state: &mut State, environment: &Environment, actor: &Arc<str>) -> Op
     let active = state.releases.get(environment.active.as_ref()?)?;
     let (key, after) = (&environment.key, environment.variables.clone());
     let description = variables::describe(&active.variables, &after);
-    Some(release::make(state, key, build, after, description, actor))
+    Some(release::create(
+        state,
+        key,
+        build,
+        after,
+        description,
+        actor,
+    ))
 }
 
 /// Returns the promotion in progress if it is for the same release, so that a client can reattach.
 fn in_progress(state: &State, environment: &Environment, release: &ReleaseId) -> Option<Detail> {
     let rollout = state.rollouts.get(&environment.key)?;
-    let ahead = matches!(rollout.phase, Phase::Rolling | Phase::Guarding { .. });
+    let is_advancing = matches!(rollout.phase, Phase::Rolling | Phase::Guarding { .. });
     let same = rollout.is_promotion_of(release, environment.active.as_ref());
     let loaded = state.loaded.get(&rollout.incoming_key()?)?;
-    (ahead && same).then(|| Detail::Rollout {
+    (is_advancing && same).then(|| Detail::Rollout {
         id: rollout.id,
         release: Some(release.clone()),
         name: loaded.name.clone(),
@@ -127,7 +138,7 @@ fn promote_active(
         return super::scale::restart(state, key, None, actor);
     }
     let label = state.stored_label(release, release);
-    // Format level 1 keeps the wording of the released version.
+    // Format level 1 must store exactly the same text as fleet 0.1.0.
     let again = if state.is_v2() { "again" } else { "anew" };
     Err(Rejection::new(
         Code::AlreadyActive,
@@ -225,7 +236,7 @@ fn start(
         key.name
     );
     state.record(Kind::Rollout, actor, Some(key), release.as_str(), message);
-    status(state, key, "Running", "Pending");
+    record_app_status(state, key, "Running", "Pending");
     Ok(Detail::Rollout {
         id,
         release: Some(release.clone()),
@@ -233,7 +244,7 @@ fn start(
     })
 }
 
-/// Whether the release is the copy that a rollback made of one that ran well.
+/// Whether a rollback created this release as a copy of one that had served without failure.
 fn is_known_good(state: &State, release: &ReleaseId) -> bool {
     let source = state.releases.get(release);
     let source = source.and_then(|copy| state.releases.get(copy.rollback_of.as_ref()?));
@@ -241,7 +252,7 @@ fn is_known_good(state: &State, release: &ReleaseId) -> bool {
 }
 
 /// Copies the times of the last scaling changes from the outgoing release, so that a promotion does
-/// not reset the grace period.
+/// not reset the autoscaler's grace period.
 fn inherited_history(
     loaded: &Loaded,
     outgoing: Option<&Loaded>,
@@ -312,15 +323,19 @@ fn max_stop_time(
     ending: Option<&Loaded>,
     settings: &Settings,
 ) -> Millis {
-    let of = |(name, count): (&ServiceName, &u32)| {
+    let service_stop_time = |(name, count): (&ServiceName, &u32)| {
         let old = ending?.manifest.services.get(name)?;
         let deployment = incoming.manifest.services.get(name)?.deployment;
         let drain = old.drain.unwrap_or(settings.drain);
-        let each = drain.0.saturating_add(old.termination_grace.0);
-        let stop_time = bounds(deployment, *count).stop_rounds();
-        Some(Millis(each.saturating_mul(u64::from(stop_time))))
+        let time_per_round = drain.0.saturating_add(old.termination_grace.0);
+        let rounds = bounds(deployment, *count).stop_rounds();
+        Some(Millis(time_per_round.saturating_mul(u64::from(rounds))))
     };
-    targets.iter().filter_map(of).max().unwrap_or_default()
+    targets
+        .iter()
+        .filter_map(service_stop_time)
+        .max()
+        .unwrap_or_default()
 }
 
 /// Returns the number of slots that failed within the last guard period.
@@ -333,8 +348,8 @@ fn recent_failures(state: &State, loaded: &Loaded, environment: &Environment) ->
     u32::try_from(loaded.slots.values().filter(recent).count()).unwrap_or(u32::MAX)
 }
 
-/// Records a status change of the app in Convox's format.
-fn status(state: &mut State, key: &EnvironmentKey, from: &str, to: &str) {
+/// Records a status change of the app, in the format of Convox, whose commands fleet accepts.
+fn record_app_status(state: &mut State, key: &EnvironmentKey, from: &str, to: &str) {
     let message = format!("Status: {from} => {to}");
     state.record(Kind::Rollout, &system_actor(), Some(key), "app", message);
 }

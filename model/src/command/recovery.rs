@@ -1,4 +1,5 @@
-//! Starts a new log epoch: restores a backup, or recovers from the last control node.
+//! Starts a new Raft log, with a higher log epoch: restores a backup, or recovers from the last
+//! control node.
 //!
 //! Either command is the first of its log. It removes the former control nodes, because they may
 //! have continued the old log, which must not mix with the new one.
@@ -157,7 +158,7 @@ pub(super) fn recover(
         .collect();
     state.cluster.log_epoch = log_epoch;
     super::timer::skip_to_now(state);
-    skip_numbers(state);
+    advance_counters(state);
     state.record(
         Kind::Cluster,
         actor,
@@ -180,7 +181,7 @@ pub(super) fn recover(
 }
 
 /// Advances the counters in the state. The log index is advanced when the new log is created.
-fn skip_numbers(state: &mut State) {
+fn advance_counters(state: &mut State) {
     state.route_version += RECOVERY_ID_GAP;
     state.next_frontend += RECOVERY_ID_GAP;
     state.next_event += RECOVERY_ID_GAP;

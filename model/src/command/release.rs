@@ -17,7 +17,7 @@ use crate::{
 pub const KEPT_RELEASES: usize = 20;
 
 /// Creates a release and makes it the base of the next one.
-pub(super) fn make(
+pub(super) fn create(
     state: &mut State,
     key: &EnvironmentKey,
     build: Option<BuildId>,
@@ -27,7 +27,7 @@ pub(super) fn make(
 ) -> ReleaseId {
     let id = insert(state, key, build, variables, description, actor);
     set_base(state, key, &id);
-    collect(state, key);
+    delete_old(state, key);
     id
 }
 
@@ -79,11 +79,11 @@ pub(super) fn create_from(
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?.clone();
     refuse_if_destroying(&environment)?;
-    let build = found(state, &reference::release(state, &environment, build_from)?)?.build;
+    let build = find_release(state, &reference::release(state, &environment, build_from)?)?.build;
     let variables = reference::release(state, &environment, variables_from)?;
-    let variables = found(state, &variables)?.variables;
+    let variables = find_release(state, &variables)?.variables;
     let description = "created-from".to_owned();
-    let release = make(state, key, build, variables, description.clone(), actor);
+    let release = create(state, key, build, variables, description.clone(), actor);
     state.record(
         Kind::Release,
         actor,
@@ -97,14 +97,14 @@ pub(super) fn create_from(
     })
 }
 
-/// The copy that a rollback promotes.
+/// Creates the copy of `source` that a rollback promotes.
 pub(super) fn copy(
     state: &mut State,
     key: &EnvironmentKey,
     source: &ReleaseId,
     actor: &Arc<str>,
 ) -> Result<ReleaseId, Rejection> {
-    let original = found(state, source)?;
+    let original = find_release(state, source)?;
     let label = state.stored_label(source, source);
     let description = match state.is_v2() {
         true => format!("rollback to {label}"),
@@ -121,16 +121,17 @@ pub(super) fn copy(
     if !state.is_v2() {
         set_base(state, key, &copy);
     } else if let Some(copy) = state.releases.get_mut(&copy) {
-        // It becomes the base when it becomes active, together with the pending changes.
+        // The copy becomes the base of the next release only when it becomes active. The pending
+        // changes are then applied on top of it.
         copy.rollback_of = Some(source.clone());
     }
-    collect(state, key);
+    delete_old(state, key);
     let message = format!("release {copy} is a copy of {label}");
     state.record(Kind::Release, actor, Some(key), copy.as_str(), message);
     Ok(copy)
 }
 
-fn found(state: &State, id: &ReleaseId) -> Result<Release, Rejection> {
+fn find_release(state: &State, id: &ReleaseId) -> Result<Release, Rejection> {
     let release = state.releases.get(id).cloned();
     release.ok_or_else(|| Rejection::new(Code::UnknownRelease, format!("there is no release {id}")))
 }
@@ -145,15 +146,15 @@ pub(super) fn served(state: &mut State, release: Option<&ReleaseId>) {
 
 /// Deletes the oldest releases of an environment, except those that are loaded, active, newest,
 /// previous, in a rollout or used by a job.
-pub(super) fn collect(state: &mut State, key: &EnvironmentKey) {
-    let (mut served, mut never) = (Vec::new(), Vec::new());
+pub(super) fn delete_old(state: &mut State, key: &EnvironmentKey) {
+    let (mut served, mut never_served) = (Vec::new(), Vec::new());
     for release in state.releases.values().filter(|r| r.environment == *key) {
         match release.served {
             Some(at) => served.push((at, release.created, release.id.clone())),
-            None => never.push((release.created, release.created, release.id.clone())),
+            None => never_served.push((release.created, release.created, release.id.clone())),
         }
     }
-    for mut releases in [served, never] {
+    for mut releases in [served, never_served] {
         releases.sort();
         let surplus = releases.len().saturating_sub(KEPT_RELEASES);
         for (_, _, release) in releases.into_iter().take(surplus) {

@@ -26,7 +26,7 @@ use crate::{
 /// A step of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Advance {
-    /// The incoming release is warm: make it active.
+    /// The incoming release is warm (all its frontends are healthy): make it active.
     #[wire(4)]
     Switch,
     /// Every live ingress confirmed the route version.
@@ -43,7 +43,7 @@ pub enum Advance {
     /// Promotion: the incoming release has replaced the outgoing one.
     #[wire(9)]
     Settle,
-    /// Promotion: the guard period has ended.
+    /// Promotion: the guard period, in which a failure still causes a rollback, has ended.
     #[wire(10)]
     Guarded,
     #[wire(11)]
@@ -91,8 +91,8 @@ pub(super) fn activate(
     let label = state.stored_label(&incoming.release, &name);
     let message = format!("release {label} is being activated in {}", key.name);
     state.record(Kind::Rollout, actor, Some(key), name.clone(), message);
-    // A warm release is switched to in this log entry. One that is loading continues in
-    // `loading_ended`.
+    // If all frontends of the release are healthy, traffic switches in this log entry. If it is
+    // still loading, the activation continues in `loading_ended`.
     if !loading && (now || warm_up::of(state, &incoming).is_warm()) {
         switch(state, key)?;
     } else if !loading {
@@ -282,7 +282,7 @@ pub(super) fn switch(state: &mut State, key: &EnvironmentKey) -> Result<(), Reje
     let Some(rollout) = state.rollouts.get(key).cloned() else {
         return Err(Rejection::stale("the rollout"));
     };
-    move_pointer(state, key, &rollout)?;
+    set_active_release(state, key, &rollout)?;
     touch(state, key);
     let route_version = state.reroute(key);
     set_phase(state, key, Phase::Switching { route_version })?;
@@ -301,7 +301,7 @@ pub(super) fn switch(state: &mut State, key: &EnvironmentKey) -> Result<(), Reje
 }
 
 /// Makes the incoming release the active one, and the outgoing release the previous one.
-pub(super) fn move_pointer(
+pub(super) fn set_active_release(
     state: &mut State,
     key: &EnvironmentKey,
     rollout: &Rollout,
@@ -336,8 +336,8 @@ pub(super) fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollou
         .and_then(|key| state.loaded.get(&key))
         .map(|loaded| state.stored_label(&loaded.release, &loaded.name));
     if let Some(outgoing) = rollout.outgoing_key() {
-        let leaving = state.loaded.get(&outgoing).map(|loaded| &loaded.status);
-        if leaving == Some(&LoadedStatus::Deactivating) {
+        let outgoing_status = state.loaded.get(&outgoing).map(|loaded| &loaded.status);
+        if outgoing_status == Some(&LoadedStatus::Deactivating) {
             set_status(state, &outgoing, LoadedStatus::Running);
         }
     }
@@ -369,9 +369,9 @@ pub(super) fn fail(
     };
     set_phase(state, key, failed)?;
     if let Some(incoming) = rollout.incoming_key() {
-        let warming = state.loaded.get(&incoming).map(|loaded| &loaded.status);
-        let loading = warming == Some(&LoadedStatus::Loading);
-        if warming == Some(&LoadedStatus::Activating) || loading {
+        let incoming_status = state.loaded.get(&incoming).map(|loaded| &loaded.status);
+        let loading = incoming_status == Some(&LoadedStatus::Loading);
+        if incoming_status == Some(&LoadedStatus::Activating) || loading {
             if !loading {
                 set_status(state, &incoming, LoadedStatus::Running);
             }

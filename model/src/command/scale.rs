@@ -29,10 +29,10 @@ pub struct Scale {
     pub min: Option<u32>,
     #[wire(5)]
     pub max: Option<u32>,
-    /// Per frontend.
+    /// The CPU of each frontend.
     #[wire(6)]
     pub cpu_millicores: Option<u32>,
-    /// Per frontend.
+    /// The memory of each frontend.
     #[wire(7)]
     pub memory_bytes: Option<u64>,
 }
@@ -55,7 +55,7 @@ pub(super) fn scale(
         .get(&active)
         .ok_or_else(|| Rejection::stale("the release"))?;
     let service = service_of(loaded, &scale.service)?;
-    refuse_if_agent_is_counted(loaded, &service, &scale)?;
+    refuse_count_for_agent(loaded, &service, &scale)?;
     let before = environment.settings.scale.get(&service).copied();
     let bounds = loaded.bounds(&service, &environment.settings);
     let scaling = new_scaling(&scale, before.unwrap_or_default(), bounds)?;
@@ -99,14 +99,14 @@ pub(super) fn scale(
     Ok(Detail::Done)
 }
 
-fn refuse_if_agent_is_counted(
+fn refuse_count_for_agent(
     loaded: &Loaded,
     service: &ServiceName,
     scale: &Scale,
 ) -> Result<(), Rejection> {
     let spec = loaded.manifest.services.get(service);
-    let counted = scale.count.or(scale.min).or(scale.max).is_some();
-    if !(counted && spec.is_some_and(|service| service.agent)) {
+    let sets_count = scale.count.or(scale.min).or(scale.max).is_some();
+    if !(sets_count && spec.is_some_and(|service| service.agent)) {
         return Ok(());
     }
     Err(Rejection::new(

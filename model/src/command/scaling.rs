@@ -87,7 +87,8 @@ pub(super) fn set(
 }
 
 /// Returns the policy that a setting belongs to. Changing the setting also selects that policy,
-/// because it would otherwise have no effect and users may not know that there are two.
+/// because the setting would otherwise have no effect and users may not know that there are two
+/// policies.
 fn policy_for(requested: AutoscalingChange) -> PolicyKind {
     match requested {
         AutoscalingChange::Thresholds { .. }
@@ -108,10 +109,10 @@ fn apply(
     requested: AutoscalingChange,
     key: &EnvironmentKey,
 ) -> Result<String, Rejection> {
-    let verb =
+    let usage_hint =
         |usage: &str| format!("fleet env autoscaling {usage}").replace("ENV", key.name.as_str());
     let refuse = |message: String, usage: &str| {
-        Err(Rejection::new(Code::InvalidValue, message).hint(verb(usage)))
+        Err(Rejection::new(Code::InvalidValue, message).hint(usage_hint(usage)))
     };
     let Autoscaling {
         policy,
@@ -176,7 +177,7 @@ fn apply(
             let before = std::mem::replace(policy, kind);
             format!("autoscaling policy {before} -> {kind}")
         }
-        AutoscalingChange::Targets(changes) => retarget(target, changes, &verb)?,
+        AutoscalingChange::Targets(changes) => retarget(target, changes, &usage_hint)?,
         AutoscalingChange::Cooldown(cooldown) => {
             if cooldown > MAX_COOLDOWN {
                 return refuse(
@@ -198,7 +199,7 @@ const MAX_REQUESTS: u32 = 1_000_000;
 fn retarget(
     target: &mut Target,
     requested: TargetsChange,
-    verb: &dyn Fn(&str) -> String,
+    usage_hint: &dyn Fn(&str) -> String,
 ) -> Result<String, Rejection> {
     let TargetsChange {
         cpu_percent,
@@ -237,16 +238,16 @@ fn retarget(
         parts.push(format!("{name} {} -> {}", show(*value), show(change)));
         *value = change;
     }
-    let left = [
+    let remaining_targets = [
         next.cpu_percent,
         next.memory_percent,
         next.rps,
         next.concurrency,
     ];
-    if left.iter().all(Option::is_none) {
+    if remaining_targets.iter().all(Option::is_none) {
         let hint = format!(
             "choose the other policy instead: {}",
-            verb("policy ENV step")
+            usage_hint("policy ENV step")
         );
         let message = "there would be no target left for a count to follow";
         return Err(Rejection::new(Code::InvalidValue, message).hint(hint));
@@ -304,8 +305,8 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
         loaded.revision = index;
     }
     let message = format!("{service} {}", decision.line());
-    let past = state.loaded.get_mut(&key)?.scaling.entry(service);
-    past.or_default().record(decision);
+    let history = state.loaded.get_mut(&key)?.scaling.entry(service);
+    history.or_default().record(decision);
     let environment = key.environment;
     state.record(
         Kind::Scaling,
@@ -317,8 +318,8 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
     Some(())
 }
 
-/// Raises the target counts of a promotion and of its rollback. The counts that it keeps healthy
-/// and waits for do not change ([`crate::rollout::AutoscaledCounts`]).
+/// Raises the target counts of a promotion and of its rollback. The number of frontends that the
+/// promotion keeps healthy and waits for does not change ([`crate::rollout::AutoscaledCounts`]).
 fn grow_promotion(state: &mut State, key: &LoadedKey, service: &ServiceName, more: u32) {
     let index = state.index;
     let Some(rollout) = state.rollouts.get(&key.environment) else {
@@ -350,7 +351,8 @@ fn grow_promotion(state: &mut State, key: &LoadedKey, service: &ServiceName, mor
     }
     let target = roll.targets.get(service).copied();
     rollout.revision = index;
-    // The guard period has no rolling steps, so set the count directly.
+    // The rolling update is over and the release is only being monitored, so no further step would
+    // apply the target. Set the count directly.
     if guarding
         && let Some(loaded) = state.loaded.get_mut(key)
         && let (Some(count), Some(target)) = (loaded.desired.get_mut(service), target)

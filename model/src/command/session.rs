@@ -1,4 +1,4 @@
-//! Records sessions as events.
+//! Records interactive sessions, such as `fleet exec`, as events.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ pub struct NewSession {
     pub action: String,
 }
 
-/// Returns the process, so that a retry uses the same one even if its service has changed.
+/// Records the event. The result names the process, so that a retry uses the same one even if its
+/// service has changed.
 pub(super) fn record(
     state: &mut State,
     session: &NewSession,

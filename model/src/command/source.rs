@@ -1,4 +1,7 @@
 //! Assigns build steps to workers and records their results.
+//!
+//! `assumed` is the revision on which the sender based a command. If it has changed, the command is
+//! rejected as stale.
 
 use fleet_wire::Wire;
 
@@ -68,17 +71,17 @@ pub(super) fn assign(
     assumed: u64,
     node: NodeId,
 ) -> Result<Detail, Rejection> {
-    let (build, step) = due(state, id)?;
+    let (build, step) = pending_step_of(state, id)?;
     if build.revision != assumed {
         return Err(stale(build));
     }
-    let fit = state
+    let worker = state
         .nodes
         .get(&node)
         .filter(|node| node.has(Role::Worker) && node.lease == Lease::Ready && !node.draining);
     let steps = state.builds.values().filter_map(Build::pending_step);
     let busy = steps.filter(|step| step.node == Some(node)).count() >= STEPS_PER_NODE;
-    let Some(fit) = fit.filter(|_| !busy) else {
+    let Some(worker) = worker.filter(|_| !busy) else {
         return Err(Rejection::stale(format_args!("node {node}")));
     };
     let attempt = step.attempt + 1;
@@ -86,8 +89,11 @@ pub(super) fn assign(
         return Err(stale(build));
     }
     let lost = step.node.map(|node| name_of(state, node));
-    let again = lost.map_or_else(String::new, |lost| format!(", because {lost} was lost"));
-    let message = format!("build step of {} runs on {}{again}", build.name, fit.name);
+    let retry_reason = lost.map_or_else(String::new, |lost| format!(", because {lost} was lost"));
+    let message = format!(
+        "build step of {} runs on {}{retry_reason}",
+        build.name, worker.name
+    );
     change(state, id, message, |build, now| {
         build.builder = build.needs(BUILDER).then_some(node);
         build.step = Some(BuildStep {
@@ -105,7 +111,7 @@ pub(super) fn fail(
     assumed: u64,
     reason: &str,
 ) -> Result<Detail, Rejection> {
-    let (build, _) = due(state, id)?;
+    let (build, _) = pending_step_of(state, id)?;
     if build.revision != assumed {
         return Err(stale(build));
     }
@@ -126,17 +132,17 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
         images,
         layers,
     } = report;
-    let (build, step) = due(state, &id)?;
+    let (build, step) = pending_step_of(state, &id)?;
     if (step.node, step.attempt) != (Some(node), attempt) {
         return Err(stale(build));
     }
     if !state.nodes.contains_key(&replica) {
         return Err(unknown_node(replica));
     }
-    let mut made = None;
+    let mut images_and_layers = None;
     if !matches!(end, Built::Failed { .. }) {
         match with_images(state, build, images, &layers, replica) {
-            Ok(complete) => made = Some(complete),
+            Ok(complete) => images_and_layers = Some(complete),
             Err(reason) => {
                 let output = Vec::new();
                 end = Built::Failed { reason, output };
@@ -168,8 +174,8 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
             size,
             replicas: imbl::OrdSet::unit(replica),
         });
-        if let Some(made) = made {
-            (build.images, build.layers) = made;
+        if let Some(images_and_layers) = images_and_layers {
+            (build.images, build.layers) = images_and_layers;
         }
         match end {
             Built::Images => build.step = None,
@@ -189,19 +195,19 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
     Ok(Detail::Done)
 }
 
-/// The images and layers of a build once `made` has taken the place of its pending images.
+/// Returns the images and layers of a build after `reported` has replaced its pending images.
 fn with_images(
     state: &State,
     build: &Build,
-    made: Vec<Image>,
+    reported: Vec<Image>,
     layers: &[(Digest, u64)],
     replica: NodeId,
 ) -> Result<(Vec<BuildImage>, Vec<Blob>), String> {
     let mut images = build.images.clone();
-    let mut made = made.into_iter();
+    let mut reported = reported.into_iter();
     for pending in images.iter_mut().filter(|image| image.image.is_none()) {
         let missing = || format!("the worker reported no image for {}", pending.source);
-        pending.image = Some(made.next().ok_or_else(missing)?);
+        pending.image = Some(reported.next().ok_or_else(missing)?);
     }
     let layers = builds::layers_of(state, &images, layers, replica);
     Ok((images, layers.map_err(|missing| missing.message)?))
@@ -227,7 +233,10 @@ fn with_output(mut reason: String, output: &[String]) -> String {
 }
 
 /// The build, if its step has not ended.
-fn due<'a>(state: &'a State, id: &BuildId) -> Result<(&'a Build, BuildStep), Rejection> {
+fn pending_step_of<'a>(
+    state: &'a State,
+    id: &BuildId,
+) -> Result<(&'a Build, BuildStep), Rejection> {
     let build = state.builds.get(id);
     build
         .and_then(|build| Some((build, *build.pending_step()?)))
@@ -238,13 +247,13 @@ fn change(
     state: &mut State,
     id: &BuildId,
     message: String,
-    how: impl FnOnce(&mut Build, crate::Time),
+    edit: impl FnOnce(&mut Build, crate::Time),
 ) {
     let (now, index) = (state.now, state.index);
     let Some(build) = state.builds.get_mut(id) else {
         return;
     };
-    how(build, now);
+    edit(build, now);
     build.updated = now;
     build.revision = index;
     let (app, name) = (build.app.clone(), build.name.clone());

@@ -85,7 +85,8 @@ fn validate(state: &State, key: &SshKey) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// A later environment with the same name must not inherit the access.
+/// Removes a destroyed environment from all keys, so that a later one with the same name does not
+/// inherit the access.
 pub(super) fn forget_environment(state: &mut State, environment: &EnvironmentKey) {
     for (fingerprint, mut key) in state.ssh_keys.clone() {
         if key

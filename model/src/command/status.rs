@@ -14,11 +14,11 @@ pub(super) fn change_status(
     key: &LoadedKey,
     next: LoadedStatus,
 ) -> Result<(), Rejection> {
-    let fits = state
+    let is_valid = state
         .loaded
         .get(key)
         .is_some_and(|loaded| loaded.status.may_become(&next));
-    if !fits {
+    if !is_valid {
         return Err(Rejection::stale(format_args!("release {}", key.release)));
     }
     set_status(state, key, next);

@@ -1,4 +1,5 @@
-//! Starts the runs of timers and moves their cursors.
+//! Starts the runs of timers and moves their cursors. A cursor is the time up to which a schedule
+//! has been processed.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -18,7 +19,8 @@ use crate::{
 /// The longest that a timer pauses after the clock was set back. cron has the same limit.
 const MAX_PAUSE: Millis = Millis::seconds(3 * 3600);
 
-/// A timer whose command hangs must leave room for the other jobs of its environment.
+/// The maximum number of unfinished jobs of one timer, so that a command that hangs cannot use up
+/// the job limit of its environment.
 const MAX_OVERLAPPING_JOBS: usize = MAX_ACTIVE_PER_ENVIRONMENT / 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,7 +134,7 @@ fn fire(
     Ok(Detail::Done)
 }
 
-/// A time can be due again after [`rewind`].
+/// Whether a job exists for this scheduled time. A time can become due again after [`rewind`].
 fn has_run(state: &State, key: &EnvironmentKey, name: &TimerName, time: Time) -> bool {
     state.jobs.all().any(|job| {
         matches!(job.spec.origin, Origin::Timer { scheduled, .. } if scheduled == Some(time))
@@ -236,8 +238,8 @@ fn record(state: &mut State, key: &EnvironmentKey, name: &TimerName, what: &str,
     );
 }
 
-/// Call just before `incoming` becomes the active release. A timer with the same name and schedule
-/// continues, so a deploy neither repeats nor drops a run. The others start now.
+/// Updates the timers just before `incoming` becomes the active release. A timer with the same name
+/// and schedule continues, so a deploy neither repeats nor drops a run. The others start now.
 pub(super) fn activate(state: &mut State, incoming: &LoadedKey) {
     let key = &incoming.environment;
     let Some(loaded) = state.loaded.get(incoming) else {
@@ -264,12 +266,14 @@ pub(super) fn activate(state: &mut State, incoming: &LoadedKey) {
     }
 }
 
-/// After the clock was set back: a clock that was a month ahead must not stop timers for a month.
+/// Resets the cursors that are far in the future after the clock was set back. Otherwise a clock
+/// that was a month ahead would stop timers for a month.
 pub(super) fn rewind(state: &mut State) {
     reset_cursors(state, |cursor, now| cursor.since(now) > MAX_PAUSE);
 }
 
-/// After a restore or recovery: the lost part of the log may have run the times up to now.
+/// Skips all scheduled times up to now. After a restore or recovery, they may already have run in
+/// the lost part of the log.
 pub(super) fn skip_to_now(state: &mut State) {
     reset_cursors(state, |cursor, now| cursor < now);
 }

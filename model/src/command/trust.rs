@@ -133,9 +133,9 @@ impl Token {
     /// Compares the digests in constant time.
     #[must_use]
     pub fn matches(&self, presented: &PresentedToken) -> bool {
-        let (ours, theirs) = (self.digest.as_str(), presented.digest.as_str());
-        let pairs = ours.bytes().zip(theirs.bytes());
-        pairs.fold(0, |seen, (a, b)| seen | (a ^ b)) == 0
+        let (expected, actual) = (self.digest.as_str(), presented.digest.as_str());
+        let pairs = expected.bytes().zip(actual.bytes());
+        pairs.fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
     }
 }
 
@@ -275,7 +275,7 @@ fn join(
 ) -> Result<Detail, Rejection> {
     // Check the token first, so that other errors reveal no node names to an unauthenticated
     // client.
-    spend(state, presented, &registration.roles)?;
+    use_token(state, presented, &registration.roles)?;
     let registration = Registration {
         id: None,
         ..registration
@@ -287,7 +287,7 @@ fn join(
     Ok(detail)
 }
 
-fn spend(
+fn use_token(
     state: &mut State,
     presented: &PresentedToken,
     roles: &BTreeSet<Role>,
@@ -320,7 +320,7 @@ fn spend(
 }
 
 fn issue(state: &mut State, node: NodeId, key: Digest, expires: Time) -> Result<Detail, Rejection> {
-    known(state, node)?;
+    check_node_exists(state, node)?;
     let certificate = state.trust.node_certificates.get(&node);
     let certificate = NodeCertificate {
         key,
@@ -340,7 +340,7 @@ fn confirm(
     issuer: u64,
     trusted_authorities: BTreeSet<u64>,
 ) -> Result<Detail, Rejection> {
-    known(state, node)?;
+    check_node_exists(state, node)?;
     if let Some(certificate) = state.trust.node_certificates.get_mut(&node) {
         certificate.issuer = issuer;
         certificate.trusted_authorities = trusted_authorities;
@@ -348,7 +348,7 @@ fn confirm(
     Ok(Detail::Done)
 }
 
-fn known(state: &State, node: NodeId) -> Result<(), Rejection> {
+fn check_node_exists(state: &State, node: NodeId) -> Result<(), Rejection> {
     match state.nodes.contains_key(&node) {
         true => Ok(()),
         false => Err(Rejection::new(

@@ -36,8 +36,9 @@ pub struct VariableChange {
 pub const MAX_VARIABLES: usize = 500;
 /// The maximum size of one value. The kernel's limit is 128 KiB; larger data belongs in a file.
 pub const MAX_VALUE_BYTES: usize = 64 * 1024;
-/// Names and values of one release together. They fit into one log entry (512 KiB), so one call can
-/// copy them, and are far below the limits of `execve` (2 MiB) and of gRPC clients (4 MiB).
+/// The maximum total size of the names and values of one release. It fits into one log entry (512
+/// KiB), so one call can copy all variables, and is far below the limits of `execve` (2 MiB) and of
+/// gRPC clients (4 MiB).
 const MAX_TOTAL_BYTES: usize = 500 * 1024;
 
 /// The maximum number of masked names.
@@ -50,7 +51,8 @@ pub(super) fn set(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let fork = Fork::new(state, key, change)?;
-    // Level 1 has no such limit, and its entries must apply in the same way on every version.
+    // Fleet 0.1.0 (format level 1) has no such limit, and log entries of that level must have the
+    // same result on every version.
     if state.is_v2() {
         fork.check_size(key)?;
     }
@@ -65,7 +67,7 @@ pub(super) fn set(
         .and_then(|id| state.releases.get(id)?.build.clone());
     let active = &reference::environment(state, key)?.active;
     let forked_inactive = base.filter(|id| active.as_ref() != Some(id));
-    let release = release::make(state, key, build, after, description.clone(), actor);
+    let release = release::create(state, key, build, after, description.clone(), actor);
     // The event has only the names, because the values may be secrets.
     state.record(
         Kind::Release,
@@ -147,8 +149,9 @@ impl Fork {
         })
     }
 
-    /// A release that was stored before the limit existed may change as long as it does not grow.
-    /// No other command needs this check: they copy the variables of an existing release.
+    /// Checks the total size. A release that was stored before the limit existed may change as long
+    /// as it does not grow. Other commands need no such check, because they copy the variables of
+    /// an existing release.
     fn check_size(&self, key: &EnvironmentKey) -> Result<(), Rejection> {
         let size = total_bytes(&self.after);
         if size <= MAX_TOTAL_BYTES.max(total_bytes(&self.before)) {
@@ -281,11 +284,11 @@ fn invalid_name(name: &str, problem: &str) -> Rejection {
 
 fn name_problem(name: &str) -> Option<&'static str> {
     // No shell can name `spring.profiles.active`, but frameworks read such settings.
-    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
     if name.is_empty() {
         Some("is empty")
     } else if name.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '.' | '-'))
-        || !name.chars().all(fits)
+        || !name.chars().all(is_allowed)
     {
         Some("is not the name of a variable")
     } else if name.len() > 255 {

@@ -106,10 +106,11 @@ mod slot_list {
     }
 }
 
-/// The history of a slot across the frontends that occupied it.
+/// The history of a slot: one numbered position of a service, like the ordinal of a StatefulSet
+/// pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Slot {
-    /// The incarnation of its newest frontend, counted from 1.
+    /// The number of frontends that have been placed in the slot.
     #[wire(3)]
     pub incarnation: u64,
     /// The number of consecutive failures.

@@ -1,4 +1,5 @@
-//! The level that each command needs, and when the level of a cluster may be raised.
+//! The format level that each command needs, and when the level of a cluster may be raised. The
+//! level is the version of the stored format; level 1 is that of fleet 0.1.0.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::{
 };
 
 impl Command {
-    /// The lowest level that carries this command with all its fields.
+    /// Returns the lowest level that can encode this command with all its fields.
     #[must_use]
     pub fn format_level(&self) -> FormatLevel {
         match self {

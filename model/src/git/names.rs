@@ -1,4 +1,4 @@
-//! Text that becomes an argument of `git` or `ssh`.
+//! Validated branch names, commit ids and remotes. They become arguments of `git` or `ssh`.
 
 use std::{fmt, sync::Arc};
 
@@ -90,7 +90,7 @@ impl fmt::Display for CommitId {
 pub struct Remote {
     #[wire(1)]
     pub url: String,
-    /// `TYPE BASE64`.
+    /// The SSH host key, as `TYPE BASE64`.
     #[wire(2)]
     pub host_key: Option<String>,
 }
@@ -141,7 +141,7 @@ fn is_url(url: &str) -> bool {
 
 fn parse_host_key(text: &str) -> Option<String> {
     let words: Vec<&str> = text.split_whitespace().collect();
-    // The encoding starts with the length of the type's name as 32 bits.
+    // An SSH key starts with the 32-bit length of its type name, which is `AAAA` in base64.
     let is_key = |pair: &&[&str]| {
         consists_of(pair[0], "-@.") && pair[1].starts_with("AAAA") && consists_of(pair[1], "+/=")
     };

@@ -16,8 +16,8 @@ use crate::{
 /// The value of `build.manifest` for a plain process next to a Dockerfile.
 const NO_DOCKERFILE: &str = "none";
 
-/// Distinct images of one build. They are committed in one log entry.
-const MOST_IMAGES: usize = 64;
+/// The maximum number of distinct images of one build. They must fit in one log entry.
+const MAX_IMAGES: usize = 64;
 
 /// The paths in a source archive, in the form that [`source_path`] returns.
 pub trait SourceTree {
@@ -78,8 +78,9 @@ pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
     selection
 }
 
-/// Keeps a build of plain processes at format level 1 where possible. Of the runtime options they
-/// use only `streams_requests` and the directory, whose default is the root.
+/// Removes the options that plain processes do not use, so that the build can be stored at format
+/// level 1 (that of fleet 0.1.0). Plain processes use only `streams_requests` and the directory,
+/// whose default is the root.
 fn omit_unused_options(manifest: &mut Manifest) {
     for service in manifest.services.values_mut() {
         let directory = service.runtime.directory.take();
@@ -164,13 +165,13 @@ impl Selector<'_> {
         &mut images[position]
     }
 
-    fn reference(&self, written: &str) -> Result<ImageSource, Rejection> {
-        self.require(names_in(written), &format!("image {written}"))?;
-        let reference = self.fill_in(written);
+    fn reference(&self, template: &str) -> Result<ImageSource, Rejection> {
+        self.require(names_in(template), &format!("image {template}"))?;
+        let reference = self.fill_in(template);
         Ok(ImageSource::Registry { reference })
     }
 
-    /// `None` for a plain process.
+    /// Returns the Dockerfile of the service, or `None` for a plain process.
     fn dockerfile(
         &mut self,
         name: &ServiceName,
@@ -249,8 +250,9 @@ impl Selector<'_> {
         args
     }
 
-    /// Version 0.1.0 ran every service as a plain process in the root of the source, and recorded no
-    /// directory. An upgrade must not change that, so it lasts until the service's `build` changes.
+    /// Whether the service must stay a plain process. Version 0.1.0 ran every service that way, in
+    /// the root of the source, and recorded no directory. An upgrade keeps this behaviour until the
+    /// service's `build` changes.
     fn predates_images(&self, name: &ServiceName, service: &Service) -> bool {
         let builds = self.state.builds_newest_first(&self.input.environment.app);
         let last = builds
@@ -294,9 +296,9 @@ impl Selector<'_> {
             notices,
             ..
         } = &mut self.selection;
-        if images.len() > MOST_IMAGES {
+        if images.len() > MAX_IMAGES {
             let message = format!(
-                "the build has {} images; the limit is {MOST_IMAGES}",
+                "the build has {} images; the limit is {MAX_IMAGES}",
                 images.len()
             );
             problems.push(invalid(
@@ -304,10 +306,10 @@ impl Selector<'_> {
                 "split the app, or share images between services",
             ));
         }
-        if let Some(given) = &self.input.options.source
-            && images.iter().all(|image| image.source != *given)
+        if let Some(requested) = &self.input.options.source
+            && images.iter().all(|image| image.source != *requested)
         {
-            let message = format!("no service would run {given}: each has its own `image`");
+            let message = format!("no service would run {requested}: each has its own `image`");
             problems.push(invalid(
                 message,
                 "remove `image` from a service, or omit --image",
@@ -328,7 +330,7 @@ fn check_workers(state: &State, images: &[BuildImage]) -> Vec<Rejection> {
     if images.is_empty() || workers.iter().any(|node| node.facts.is_none()) {
         return Vec::new();
     }
-    let lacking = |capability: &str, action: &str, packages: &str| {
+    let missing_capability = |capability: &str, action: &str, packages: &str| {
         if workers.iter().any(|node| node.supports(capability)) {
             return None;
         }
@@ -346,13 +348,13 @@ fn check_workers(state: &State, images: &[BuildImage]) -> Vec<Rejection> {
     };
     let mut problems = Vec::new();
     if images.iter().any(|image| image.source.needs() == BUILDER) {
-        problems.extend(lacking(
+        problems.extend(missing_capability(
             BUILDER,
             "build a Dockerfile",
             "buildah runc catatonit nftables",
         ));
     }
-    problems.extend(lacking(
+    problems.extend(missing_capability(
         CONTAINERS,
         "run containers",
         "runc catatonit nftables",

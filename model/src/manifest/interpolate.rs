@@ -22,11 +22,11 @@ impl Manifest {
                 .map_err(|problem| format!("{problem} (service {name})"))?;
         }
         for (name, timer) in &mut manifest.timers {
-            let written = timer.schedule.as_str();
-            if names_in(written).next().is_some() {
-                timer.schedule = Schedule::parse(&substitute(written, variables)).map_err(|error| {
+            let template = timer.schedule.as_str();
+            if names_in(template).next().is_some() {
+                timer.schedule = Schedule::parse(&substitute(template, variables)).map_err(|error| {
                     format!(
-                        "with the variables of this release, schedule {written:?} of timer {name} \
+                        "with the variables of this release, schedule {template:?} of timer {name} \
                          {error}"
                     )
                 })?;
@@ -68,7 +68,7 @@ fn next(text: &str) -> Option<(&str, &str, &str)> {
         let inner = &text[begin + 2..];
         let end = inner.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
         match end.map(|end| inner.split_at(end)) {
-            Some((name, suffix)) if is_name(name) && suffix.starts_with('}') => {
+            Some((name, suffix)) if is_variable_name(name) && suffix.starts_with('}') => {
                 return Some((&text[..begin], name, &suffix[1..]));
             }
             _ => from = begin + 2,
@@ -76,7 +76,7 @@ fn next(text: &str) -> Option<(&str, &str, &str)> {
     }
 }
 
-fn is_name(name: &str) -> bool {
+fn is_variable_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
 }
 
@@ -116,7 +116,7 @@ fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), Strin
     path("startupProbe.path", startup, variables)?;
     list("domain", &mut service.domains, variables, check::domain)?;
     let restricted = !service.whitelist.is_empty();
-    let written = service.whitelist.join(", ");
+    let template = service.whitelist.join(", ");
     list(
         "whitelist",
         &mut service.whitelist,
@@ -126,7 +126,7 @@ fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), Strin
     // An empty whitelist would allow all clients.
     if restricted && service.whitelist.is_empty() {
         return Err(format!(
-            "whitelist {written:?} names no network with the variables of this release"
+            "whitelist {template:?} names no network with the variables of this release"
         ));
     }
     let image = service.image.as_mut().into_iter();
@@ -161,10 +161,10 @@ fn defaults(declared: &mut Declared, variables: &Variables) {
 }
 
 fn path(key: &str, path: Option<&mut String>, variables: &Variables) -> Result<(), String> {
-    let Some(written) = path else { return Ok(()) };
-    let text = substitute(written, variables);
-    check::health_path(&text).map_err(|requirement| invalid(key, written, requirement))?;
-    *written = text;
+    let Some(template) = path else { return Ok(()) };
+    let text = substitute(template, variables);
+    check::health_path(&text).map_err(|requirement| invalid(key, template, requirement))?;
+    *template = text;
     Ok(())
 }
 
@@ -176,14 +176,14 @@ fn list(
     check: fn(&str) -> Result<(), Requirement>,
 ) -> Result<(), String> {
     let mut result = Vec::with_capacity(items.len());
-    for written in &*items {
-        let text = substitute(written, variables);
+    for template in &*items {
+        let text = substitute(template, variables);
         for item in text
             .split(',')
             .map(str::trim)
             .filter(|item| !item.is_empty())
         {
-            check(item).map_err(|requirement| invalid(key, written, requirement))?;
+            check(item).map_err(|requirement| invalid(key, template, requirement))?;
             result.push(item.to_owned());
         }
     }
@@ -191,8 +191,8 @@ fn list(
     Ok(())
 }
 
-fn invalid(key: &str, written: &str, requirement: Requirement) -> String {
-    format!("with the variables of this release, {key} {written:?} is of no use: it {requirement}")
+fn invalid(key: &str, template: &str, requirement: Requirement) -> String {
+    format!("with the variables of this release, {key} {template:?} is of no use: it {requirement}")
 }
 
 #[cfg(test)]
@@ -259,9 +259,9 @@ mod tests {
             ("HOSTS", "a.org, b.org"),
             ("NETWORK", "10.0.0.0/8"),
         ]);
-        let filled = manifest(service()).interpolate(&set).unwrap();
-        assert_eq!(filled.text, "${A}");
-        let web = filled.services.values().next().unwrap();
+        let substituted = manifest(service()).interpolate(&set).unwrap();
+        assert_eq!(substituted.text, "${A}");
+        let web = substituted.services.values().next().unwrap();
         assert_eq!(web.health.path.as_deref(), Some("/up"));
         assert_eq!(web.domains, ["a.org", "b.org", "shop.example.org"]);
         assert_eq!(web.whitelist, ["10.0.0.0/8"]);

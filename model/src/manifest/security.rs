@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use fleet_wire::Wire;
 
-/// The default value is that of a service without the key.
+/// The security settings of a container. The default applies to a service without
+/// `securityContext`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct SecurityContext {
     /// The frontend fails if its user is root.

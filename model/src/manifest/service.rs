@@ -75,7 +75,7 @@ pub struct Service {
     /// The time from SIGTERM to SIGKILL.
     #[wire(8)]
     pub termination_grace: Millis,
-    /// The maximum time from withdrawal to SIGTERM, for requests in flight.
+    /// The maximum time from the removal from the route table to SIGTERM, for requests in flight.
     #[wire(24)]
     pub drain: Option<Millis>,
     /// How long the ingress waits for a response.
@@ -125,7 +125,8 @@ mod inline_command {
     }
 }
 
-/// Settings that need format level 2. Most apply either to plain processes or to containers.
+/// Settings that fleet 0.1.0 cannot store, so they need format level 2. Most apply either to plain
+/// processes or to containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct RuntimeOptions {
     /// Where in the artefact a plain process starts; `None` is the root. Set when the build is created.
@@ -151,7 +152,7 @@ pub struct RuntimeOptions {
 /// A command to run.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Run {
-    /// A command line for `/bin/sh -c`, as in Convox.
+    /// A command line for `/bin/sh -c`.
     #[wire(1)]
     Shell(String),
     /// An argument list, executed without a shell.
@@ -219,8 +220,8 @@ impl Manifest {
     #[must_use]
     pub fn source_steps(&self) -> Vec<SourceStep<'_>> {
         let mut steps: Vec<SourceStep<'_>> = Vec::new();
-        for (service, of) in &self.services {
-            let Some(build) = &of.build else { continue };
+        for (service, spec) in &self.services {
+            let Some(build) = &spec.build else { continue };
             let Some(command) = &build.command else {
                 continue;
             };

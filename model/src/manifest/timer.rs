@@ -7,7 +7,7 @@ use fleet_wire::{Field, Fields, Value, Wire, Writer};
 use super::Run;
 use crate::{ids::ServiceName, timer::Schedule};
 
-/// Timers of one build, including those from crontabs.
+/// The maximum number of timers of one build, including those from crontabs.
 pub const MAX_TIMERS: usize = 100;
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -19,14 +19,14 @@ pub struct Timer {
     /// Whether `${NAME}` in the words of the command is replaced. A crontab leaves that to its shell.
     #[wire(7)]
     pub expand: bool,
-    /// Provides the code, variables, limits and placement rules.
+    /// The service that provides the code, variables, limits and placement rules.
     #[wire(3)]
     pub service: ServiceName,
     #[wire(4)]
     pub concurrency: Concurrency,
     #[wire(5)]
     pub parallelism: Parallelism,
-    /// Assignments of a crontab. They override the variables of the release.
+    /// The variable assignments of a crontab. They override the variables of the release.
     #[wire(6)]
     pub variables: BTreeMap<String, String>,
 }
@@ -66,7 +66,7 @@ pub enum Parallelism {
     EachNode,
 }
 
-/// An optional count.
+/// Encodes `Count` as an optional number. An absent field means `EachNode`.
 impl Field for Parallelism {
     fn write_field(&self, number: u32, out: &mut Writer) {
         if let Self::Count(count) = self {

@@ -30,8 +30,8 @@ impl Manifest {
         all
     }
 
-    /// Why version 0.1.0 refuses a service. Rejections are stored in the state, so at format level 1
-    /// the text must be exactly that version's.
+    /// Returns why version 0.1.0 refuses a service. Rejections are stored in the state, so while
+    /// the cluster uses that version's format (level 1), the text must be exactly the same.
     pub(crate) fn unsupported_service_at_v1(&self) -> Option<String> {
         self.services.iter().find_map(|(name, service)| {
             let problem = match (&service.image, &service.command) {

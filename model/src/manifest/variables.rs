@@ -1,8 +1,8 @@
 //! Selects the variables that a service receives.
 //!
-//! As in Convox, a service receives only the variables declared at the top of the manifest or in
-//! its own entry; `"*"` declares all. Unlike in Convox, if the manifest declares none at all, every
-//! service receives every variable.
+//! As in Convox, whose manifest format fleet accepts, a service receives only the variables
+//! declared at the top of the manifest or in its own entry; `"*"` declares all. Unlike in Convox,
+//! if the manifest declares none at all, every service receives every variable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,20 +38,20 @@ impl Manifest {
             return BTreeMap::new();
         };
         let declared = self.declared_for(service);
-        let mut given: BTreeMap<String, String> = declared
+        let mut result: BTreeMap<String, String> = declared
             .iter()
             .filter_map(|(name, default)| Some(((*name).to_owned(), (*default)?.to_owned())))
             .collect();
         let everything = self.environment.everything
             || service.environment.everything
             || self.declares_nothing();
-        let named: BTreeSet<&str> = service.runs().flat_map(super::Run::names).collect();
-        let reaching = variables.iter().filter(|(name, _)| {
-            everything || declared.contains_key(&***name) || named.contains(&***name)
+        let referenced: BTreeSet<&str> = service.runs().flat_map(super::Run::names).collect();
+        let passed = variables.iter().filter(|(name, _)| {
+            everything || declared.contains_key(&***name) || referenced.contains(&***name)
         });
-        given.extend(reaching.map(|(name, value)| (name.to_string(), value.to_string())));
-        given.retain(|name, _| !SYSTEM_VARIABLES.contains(&name.as_str()));
-        given
+        result.extend(passed.map(|(name, value)| (name.to_string(), value.to_string())));
+        result.retain(|name, _| !SYSTEM_VARIABLES.contains(&name.as_str()));
+        result
     }
 
     /// Returns the declared names with their defaults. The service's override the top-level ones.
@@ -117,9 +117,9 @@ mod tests {
             .collect()
     }
 
-    fn given(manifest: &Manifest, service: &str, set: &[(&str, &str)]) -> String {
-        let given = manifest.variables_of(&name(service), &variables(set));
-        let pairs: Vec<_> = given.iter().map(|(k, v)| format!("{k}={v}")).collect();
+    fn format_variables(manifest: &Manifest, service: &str, set: &[(&str, &str)]) -> String {
+        let result = manifest.variables_of(&name(service), &variables(set));
+        let pairs: Vec<_> = result.iter().map(|(k, v)| format!("{k}={v}")).collect();
         pairs.join(" ")
     }
 
@@ -140,12 +140,23 @@ mod tests {
         ];
         for ([top, web, job], [for_web, for_job]) in cases {
             let manifest = manifest(top, web, job);
-            assert_eq!(given(&manifest, "web", &set), for_web, "{top:?} {web:?}");
-            assert_eq!(given(&manifest, "job", &set), for_job, "{top:?} {job:?}");
+            assert_eq!(
+                format_variables(&manifest, "web", &set),
+                for_web,
+                "{top:?} {web:?}"
+            );
+            assert_eq!(
+                format_variables(&manifest, "job", &set),
+                for_job,
+                "{top:?} {job:?}"
+            );
         }
-        assert_eq!(given(&manifest(&[], &[], &[]), "mail", &set), "");
-        let named = [("NAMED", "5"), ("OTHER", "6")];
-        assert_eq!(given(&manifest(&["A"], &[], &[]), "web", &named), "NAMED=5");
+        assert_eq!(format_variables(&manifest(&[], &[], &[]), "mail", &set), "");
+        let referenced = [("NAMED", "5"), ("OTHER", "6")];
+        assert_eq!(
+            format_variables(&manifest(&["A"], &[], &[]), "web", &referenced),
+            "NAMED=5"
+        );
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::{
     status::Problem,
 };
 
-/// What is explained.
+/// The object that `fleet why` explains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     Everything,
@@ -128,7 +128,7 @@ impl Subject {
     }
 }
 
-/// `web-7 on node-2 is unhealthy: ...`
+/// Describes a frontend, as in `web-7 on node-2 is unhealthy: ...`.
 pub(super) fn describe(state: &State, frontend: &Frontend) -> String {
     let node = state.nodes.get(&frontend.node);
     let node = node.map_or("a removed node", |node| &node.name);

@@ -19,7 +19,7 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
     if state.managed().next().is_none() {
         return;
     }
-    let served = served(state);
+    let environments_by_certificate = environments_by_certificate(state);
     let mut due: Vec<(Time, &Certificate)> = Vec::new();
     let mut in_progress = 0;
     for (certificate, managed) in state.managed() {
@@ -29,8 +29,11 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
                 advance(certificate, managed, order, ingresses, draft);
             }
             None => {
-                let served = served.get(&*certificate.name).into_iter().flatten();
-                let at = state.order_due_for(certificate, served.copied());
+                let environments_by_certificate = environments_by_certificate
+                    .get(&*certificate.name)
+                    .into_iter()
+                    .flatten();
+                let at = state.order_due_for(certificate, environments_by_certificate.copied());
                 due.extend(at.map(|at| (at, certificate)));
             }
         }
@@ -50,15 +53,18 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
 }
 
 /// Groups the environments by certificate in one pass.
-fn served(state: &State) -> BTreeMap<&str, Vec<&Environment>> {
-    let mut served = BTreeMap::<_, Vec<_>>::new();
+fn environments_by_certificate(state: &State) -> BTreeMap<&str, Vec<&Environment>> {
+    let mut environments_by_certificate = BTreeMap::<_, Vec<_>>::new();
     for environment in state.environments.values() {
         let certificate = environment.settings.certificate.as_str();
         if certificate != SELF_SIGNED {
-            served.entry(certificate).or_default().push(environment);
+            environments_by_certificate
+                .entry(certificate)
+                .or_default()
+                .push(environment);
         }
     }
-    served
+    environments_by_certificate
 }
 
 fn advance(

@@ -67,13 +67,13 @@ pub fn next(state: &State) -> Option<&Frontend> {
         let services = loaded.manifest.services.iter();
         let movable = services.filter(|(_, service)| !service.singleton && !service.agent);
         movable
-            .filter(|(name, _)| settled(state, key, name))
-            .find_map(|(name, service)| spread.better(key, name, service))
+            .filter(|(name, _)| is_settled(state, key, name))
+            .find_map(|(name, service)| spread.find_movable(key, name, service))
     })
 }
 
 /// Whether a service has exactly its desired count of healthy frontends.
-fn settled(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
+fn is_settled(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
     let wanted = state
         .loaded
         .get(key)
@@ -105,50 +105,61 @@ impl<'a> Spread<'a> {
     }
 
     /// Returns a frontend of the service for which another node is strictly better.
-    fn better(
+    fn find_movable(
         &self,
         key: &LoadedKey,
         name: &ServiceName,
         service: &Service,
     ) -> Option<&'a Frontend> {
         let state = self.state;
-        let here: Vec<&Frontend> = state
+        let healthy_frontends: Vec<&Frontend> = state
             .frontends_of(key)
             .filter(|f| f.service == *name && f.healthy())
             .collect();
-        let mut on: BTreeMap<NodeId, u32> = BTreeMap::new();
+        let mut per_node: BTreeMap<NodeId, u32> = BTreeMap::new();
         let mut zones: BTreeMap<&str, u32> = BTreeMap::new();
-        for node in here.iter().filter_map(|f| state.nodes.get(&f.node)) {
-            *on.entry(node.id).or_default() += 1;
+        for node in healthy_frontends
+            .iter()
+            .filter_map(|f| state.nodes.get(&f.node))
+        {
+            *per_node.entry(node.id).or_default() += 1;
             *zones.entry(node.zone().unwrap_or_default()).or_default() += 1;
         }
         // Scores `node` without counting the frontend itself, which is on `from`.
         let score = |node: &Node, from: &Node| -> Score {
             let same = u32::from(node.id == from.id);
-            let at = on.get(&node.id).copied().unwrap_or(0) - same;
+            let on_node = per_node.get(&node.id).copied().unwrap_or(0) - same;
             let in_zone = match node.zone() {
-                None => at,
+                None => on_node,
                 Some(zone) => {
                     let same = u32::from(from.zone() == Some(zone));
                     zones.get(zone).copied().unwrap_or(0) - same
                 }
             };
             let total = self.total.get(&node.id).copied().unwrap_or(0) - same;
-            (placement::affinity(Some(service), node), in_zone, at, total)
+            (
+                placement::affinity(Some(service), node),
+                in_zone,
+                on_node,
+                total,
+            )
         };
-        let sources: BTreeSet<NodeId> = on.keys().copied().collect();
-        let takes = |node: &&Node| placement::admits(state, key, name, node.id);
-        let targets: Vec<&Node> = state.nodes.values().filter(takes).collect();
+        let sources: BTreeSet<NodeId> = per_node.keys().copied().collect();
+        let accepts = |node: &&Node| placement::admits(state, key, name, node.id);
+        let targets: Vec<&Node> = state.nodes.values().filter(accepts).collect();
         let source = sources.iter().find(|source| {
             let from = state.nodes.get(*source);
             from.is_some_and(|from| {
-                let now = score(from, from);
+                let current_score = score(from, from);
                 let others = targets.iter().filter(|node| node.id != from.id);
                 others
                     .map(|node| score(node, from))
-                    .any(|score| score < now)
+                    .any(|score| score < current_score)
             })
         })?;
-        here.into_iter().rev().find(|f| f.node == *source)
+        healthy_frontends
+            .into_iter()
+            .rev()
+            .find(|f| f.node == *source)
     }
 }

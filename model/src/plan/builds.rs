@@ -28,12 +28,12 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
     for (build, step) in due {
         let deadline = build.created.plus(STEP_DEADLINE);
         if deadline <= draft.now {
-            let why = overdue(state, step);
+            let why = timeout_reason(state, step);
             fail(build, why, draft);
             continue;
         }
         draft.wake(deadline);
-        match step.node.map(|node| (node, alive(state, node))) {
+        match step.node.map(|node| (node, unless_lost(state, node))) {
             Some((_, Some(node))) => wait(build, step, building(node), draft),
             Some((lost, None)) if step.attempt >= STEP_ATTEMPTS => {
                 let lost = name(state, lost);
@@ -57,14 +57,15 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
 }
 
 /// Returns the worker unless it is lost. A suspect worker may return at any moment.
-fn alive(state: &State, node: NodeId) -> Option<&Node> {
+fn unless_lost(state: &State, node: NodeId) -> Option<&Node> {
     state
         .nodes
         .get(&node)
         .filter(|node| node.lease != Lease::Lost)
 }
 
-/// In order of priority: disk space, the layer cache of the app, fewest frontends, oldest node.
+/// The score of a worker; lower is better. In order of priority: disk space, the layer cache of the
+/// app, fewest frontends, oldest node.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
     disk_full: bool,
@@ -80,13 +81,13 @@ fn choose(
     running: &BTreeMap<NodeId, usize>,
     full_disks: &BTreeSet<NodeId>,
 ) -> Result<NodeId, Vec<Refusal>> {
-    let mut refused: BTreeMap<&'static str, u32> = BTreeMap::new();
+    let mut refusal_counts: BTreeMap<&'static str, u32> = BTreeMap::new();
     let mut best: Option<Score> = None;
     let earlier = state.builds_newest_first(&build.app);
     let cache = earlier.iter().find_map(|earlier| earlier.builder);
     for node in state.nodes_with(Role::Worker) {
-        if let Some(why) = unfit(node, build, running) {
-            *refused.entry(why).or_default() += 1;
+        if let Some(why) = refusal_reason(node, build, running) {
+            *refusal_counts.entry(why).or_default() += 1;
             continue;
         }
         let score = Score {
@@ -100,7 +101,7 @@ fn choose(
         }
     }
     let refusals = || {
-        refused
+        refusal_counts
             .into_iter()
             .map(|(why, nodes)| Refusal { nodes, why })
     };
@@ -108,7 +109,11 @@ fn choose(
         .ok_or_else(|| refusals().collect())
 }
 
-fn unfit(node: &Node, build: &Build, running: &BTreeMap<NodeId, usize>) -> Option<&'static str> {
+fn refusal_reason(
+    node: &Node,
+    build: &Build,
+    running: &BTreeMap<NodeId, usize>,
+) -> Option<&'static str> {
     if node.lease != Lease::Ready {
         Some("not ready")
     } else if node.draining {
@@ -133,7 +138,7 @@ fn building(node: &Node) -> Reason {
     }
 }
 
-fn overdue(state: &State, step: &BuildStep) -> String {
+fn timeout_reason(state: &State, step: &BuildStep) -> String {
     match step.node {
         Some(node) => format!(
             "its step had not ended on {} after {STEP_DEADLINE}",

@@ -1,7 +1,9 @@
 //! How cluster time follows the leader's wall clock (docs/clocks.md).
 //!
-//! Cluster time is what entries are stamped with and plans are made at. It advances with the
-//! monotonic clock, and is stepped only as decided here.
+//! Cluster time is the time of log entries and plans. It advances with the monotonic clock, and is
+//! stepped only as decided here.
+//!
+//! Format level 1 is the stored format of fleet 0.1.0, which has no command to step the time.
 
 use super::Observations;
 use crate::{
@@ -13,7 +15,7 @@ use crate::{
 /// the error of NTP and the duration of a commit, and well below the leases.
 pub const TOLERANCE: Millis = Millis::seconds(2);
 
-/// What the leader must do before it plans. [`Observations::restart`] follows either.
+/// What the leader must do before it plans. In both cases it then calls [`Observations::restart`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Adjustment {
     /// Set its own cluster time forward, without a log entry.
@@ -26,14 +28,16 @@ pub enum Adjustment {
 #[must_use]
 pub fn adjustment(state: &State, now: Time, wall: Option<Time>) -> Option<Adjustment> {
     if now < state.now {
-        // Otherwise every timer would be late by the difference.
+        // The log is ahead of this leader. Without catching up, every timer would be late by the
+        // difference.
         return Some(Adjustment::Advance(state.now));
     }
     let wall = wall.filter(|wall| wall.distance(now) > TOLERANCE)?;
     if state.format_level() >= FormatLevel::V2 {
         return Some(Adjustment::Step(wall));
     }
-    // Level 1 cannot move timers or go back.
+    // At level 1 the time cannot go back, and deadlines cannot be shifted, so advance only if none
+    // is pending.
     (wall > now && !has_deadline(state)).then_some(Adjustment::Advance(wall))
 }
 

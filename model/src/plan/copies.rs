@@ -48,11 +48,11 @@ pub fn wanted(state: &State) -> usize {
 pub fn to_fetch(state: &State, node: NodeId) -> BTreeSet<Digest> {
     let wanted = wanted(state);
     let is_next = |(digest, replicas): &(&Digest, &OrdSet<NodeId>)| {
-        let lacks = wanted.saturating_sub(replicas.len());
-        let mut next = preferred_replicas(state, digest, replicas).take(lacks);
+        let shortfall = wanted.saturating_sub(replicas.len());
+        let mut next = preferred_replicas(state, digest, replicas).take(shortfall);
         next.any(|next| next == node)
     };
-    let due = lacking(state, node).filter(is_next);
+    let due = missing_on(state, node).filter(is_next);
     due.map(|(digest, _)| digest.clone()).collect()
 }
 
@@ -76,7 +76,7 @@ impl MissingCopies {
             .flat_map(|full| to_fetch(state, *full))
             .collect();
         let before = std::mem::take(&mut self.0);
-        for (digest, _) in lacking(state, node) {
+        for (digest, _) in missing_on(state, node) {
             let since = before.get(digest).map_or(now, |since| now.min(*since));
             if now.since(since) >= FETCH_TIMEOUT || skipped.contains(digest) {
                 due.insert(digest.clone());
@@ -109,7 +109,7 @@ pub fn only_on(state: &State, node: NodeId) -> impl Iterator<Item = &Build> {
 }
 
 /// Returns the under-replicated blobs that `node` lacks, with their replicas.
-fn lacking(state: &State, node: NodeId) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
+fn missing_on(state: &State, node: NodeId) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
     let wanted = wanted(state);
     needed(state).filter(move |(_, replicas)| replicas.len() < wanted && !replicas.contains(&node))
 }
@@ -119,18 +119,19 @@ fn needed(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
     state.builds.values().flat_map(|build| {
         let failed = matches!(build.status, BuildStatus::Failed { .. });
         // A failed build needs only its log.
-        let kept = build
+        let blobs = build
             .blobs()
             .skip(if failed { build.content().count() } else { 0 });
-        kept.map(|(digest, _, replicas)| (digest, replicas))
+        blobs.map(|(digest, _, replicas)| (digest, replicas))
     })
 }
 
 /// Returns the size and replicas of a blob, if a build refers to it.
 #[must_use]
 pub fn known<'a>(state: &'a State, digest: &Digest) -> Option<(u64, &'a OrdSet<NodeId>)> {
-    let kept = state.builds.values().flat_map(Build::blobs);
-    kept.filter(|(kept, ..)| *kept == digest)
+    let blobs = state.builds.values().flat_map(Build::blobs);
+    blobs
+        .filter(|(other, ..)| *other == digest)
         .map(|(_, size, replicas)| (size, replicas))
         .next()
 }
@@ -165,8 +166,8 @@ pub fn available_layers(
 /// Returns every blob that a build refers to.
 #[must_use]
 pub fn referenced(state: &State) -> BTreeSet<Digest> {
-    let kept = state.builds.values().flat_map(Build::blobs);
-    kept.map(|(digest, ..)| digest.clone()).collect()
+    let blobs = state.builds.values().flat_map(Build::blobs);
+    blobs.map(|(digest, ..)| digest.clone()).collect()
 }
 
 fn preferred_replicas<'a>(

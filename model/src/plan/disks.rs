@@ -11,7 +11,8 @@ use crate::{
     time::Millis,
 };
 
-/// No event wakes the planner when space is freed.
+/// How often a plan is repeated while a disk is full, because no event wakes the planner when space
+/// is freed.
 const RECHECK: Millis = Millis::seconds(5);
 
 pub(super) fn any_worker_full(state: &State, full_disks: &BTreeSet<NodeId>) -> bool {

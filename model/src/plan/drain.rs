@@ -65,13 +65,13 @@ pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
             WaitReason::Job
         },
     });
-    live.map(|frontend| of(state, frontend))
+    live.map(|frontend| describe(state, frontend))
         .chain(jobs)
         .collect()
 }
 
 /// Describes one frontend of a draining node.
-pub(super) fn of(state: &State, frontend: &Frontend) -> Remaining {
+pub(super) fn describe(state: &State, frontend: &Frontend) -> Remaining {
     Remaining {
         frontend: frontend.id,
         name: frontend.name(),
@@ -111,7 +111,7 @@ fn wait_reason(state: &State, frontend: &Frontend) -> WaitReason {
     WaitReason::Stuck {
         singleton: service.is_some_and(|service| service.singleton),
         refusals,
-        unblock: unblock(state, frontend, service),
+        unblock: unblock_hint(state, frontend, service),
     }
 }
 
@@ -121,14 +121,14 @@ fn service<'a>(state: &'a State, frontend: &Frontend) -> Option<&'a Service> {
 }
 
 /// Returns a hint that tells the operator how to unblock the move.
-fn unblock(state: &State, frontend: &Frontend, service: Option<&Service>) -> String {
-    let pinned = service.map(|service| &service.node_selector);
-    let elsewhere = |selector: &std::collections::BTreeMap<String, String>| {
+fn unblock_hint(state: &State, frontend: &Frontend, service: Option<&Service>) -> String {
+    let required_labels = service.map(|service| &service.node_selector);
+    let matches_other_node = |selector: &std::collections::BTreeMap<String, String>| {
         let mut others = state.nodes.values().filter(|n| n.id != frontend.node);
         others.any(|node| selector.iter().all(|(k, v)| node.labels.get(k) == Some(v)))
     };
-    match pinned.filter(|selector| !selector.is_empty()) {
-        Some(selector) if !elsewhere(selector) => {
+    match required_labels.filter(|selector| !selector.is_empty()) {
+        Some(selector) if !matches_other_node(selector) => {
             let words: Vec<String> = selector.iter().map(|(k, v)| format!("{k}={v}")).collect();
             let words = words.join(" ");
             format!("label another node: fleet node labels set NODE {words}")

@@ -1,4 +1,5 @@
-//! The guard: compares a promoted release with the one that it replaces.
+//! Compares a promoted release with the one that it replaces, during the rolling update and the
+//! guard period that follows it.
 //!
 //! The new release is rolled back if more of its frontends fail than those of the old release did in
 //! the same time, or if its share of failed responses is clearly higher. Responses that this leader
@@ -13,7 +14,8 @@ use crate::{
     time::Millis,
 };
 
-/// Fewer responses are no evidence: one failure in twenty is already [`TOLERANCE`].
+/// The minimum number of responses for a comparison. With fewer, a single failure would already
+/// exceed [`TOLERANCE`].
 const MIN_RESPONSES: u64 = 20;
 /// Percentage points by which the share of failed responses may exceed the old release's.
 const TOLERANCE: u64 = 5;
@@ -21,7 +23,7 @@ const TOLERANCE: u64 = 5;
 /// The window of the test for sudden failure. Ingresses report every second, so it holds two reports
 /// of each, and a release that starts to fail all requests is detected within this time.
 const WINDOW: Millis = Millis(1_500);
-/// Fewer failures in the window may be chance.
+/// The minimum number of failures in the window. Fewer may occur by chance.
 const WINDOW_FAILURES: u64 = 10;
 /// As [`TOLERANCE`], for the window, where the share varies much more.
 const WINDOW_TOLERANCE: u64 = 25;
@@ -38,7 +40,8 @@ pub struct ResponseCounts {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Responses {
     total: ResponseCounts,
-    /// The reports of the last [`WINDOW`] in which it had traffic. Kept only during a promotion.
+    /// The reports of the last [`WINDOW`] in which the release had traffic. Kept only during a
+    /// promotion.
     recent: Vec<(Time, ResponseCounts)>,
 }
 
@@ -48,24 +51,24 @@ impl Observations {
         &mut self,
         state: &State,
         key: LoadedKey,
-        counted: ResponseCounts,
+        counts: ResponseCounts,
         now: Time,
     ) -> bool {
         let rollout = state.rollouts.get(&key.environment);
         let promoting = rollout.is_some_and(|rollout| rollout.concerns(&key.release));
         let responses = self.responses.entry(key).or_default();
-        responses.total = responses.total.plus(counted);
+        responses.total = responses.total.plus(counts);
         if !promoting {
             responses.recent = Vec::new();
-        } else if counted.all > 0 {
+        } else if counts.all > 0 {
             let recent = &mut responses.recent;
             recent.retain(|(at, _)| at.distance(now) < WINDOW);
             match recent.last_mut() {
-                Some((at, sum)) if *at == now => *sum = sum.plus(counted),
-                _ => recent.push((now, counted)),
+                Some((at, sum)) if *at == now => *sum = sum.plus(counts),
+                _ => recent.push((now, counts)),
             }
         }
-        promoting && counted.failed > 0
+        promoting && counts.failed > 0
     }
 }
 
@@ -88,13 +91,14 @@ impl ResponseCounts {
 impl Responses {
     fn since(&self, start: Time) -> ResponseCounts {
         let reports = self.recent.iter().filter(|(at, _)| *at >= start);
-        reports.fold(ResponseCounts::default(), |sum, (_, counted)| {
-            sum.plus(*counted)
+        reports.fold(ResponseCounts::default(), |sum, (_, counts)| {
+            sum.plus(*counts)
         })
     }
 
-    /// What a successor is compared with. If this release was failing when it was replaced, the cause
-    /// is probably not in the code, and going back would not help.
+    /// Returns the counts that a successor is compared with: the recent ones if this release was
+    /// failing when it was replaced, else the total. Such failures are probably not caused by the
+    /// code, so a rollback would not help.
     fn baseline(&self, start: Time) -> ResponseCounts {
         let last = self.since(start);
         match last.failed >= WINDOW_FAILURES && last.exceeds(self.total, 0) {
@@ -105,7 +109,7 @@ impl Responses {
 }
 
 /// Why the release must be rolled back during the guard period, if it must.
-pub(super) fn breach(
+pub(super) fn rollback_reason(
     state: &State,
     observations: &Observations,
     rollout: &Rollout,
@@ -121,8 +125,8 @@ pub(super) fn breach(
     }
     sudden_errors(observations, rollout).or_else(|| {
         let (new, old) = responses(observations, rollout)?;
-        let worse = new.total.all >= MIN_RESPONSES && old.all >= MIN_RESPONSES;
-        (worse && new.total.exceeds(old, TOLERANCE)).then(|| describe(new.total, old))
+        let enough_responses = new.total.all >= MIN_RESPONSES && old.all >= MIN_RESPONSES;
+        (enough_responses && new.total.exceeds(old, TOLERANCE)).then(|| describe(new.total, old))
     })
 }
 

@@ -26,7 +26,7 @@ pub struct Ingresses<'a> {
 struct Ingress<'a> {
     id: NodeId,
     name: &'a str,
-    facts: Option<&'a IngressObservation>,
+    observation: Option<&'a IngressObservation>,
     /// The time of its last report, or of the leader's election.
     last_seen: Time,
 }
@@ -38,18 +38,19 @@ impl<'a> Ingresses<'a> {
         for node in state.nodes_with(Role::Ingress) {
             // A node without a report counts as one process that has confirmed nothing.
             let reported = observations.ingresses.get(&node.id).into_iter().flatten();
-            let mut processes: Vec<_> = reported.map(|(_, facts)| Some(facts)).collect();
+            let mut processes: Vec<_> =
+                reported.map(|(_, observation)| Some(observation)).collect();
             if processes.is_empty() {
                 processes.push(None);
             }
-            for facts in processes {
-                let last_seen = facts.map_or(observations.since, |facts| {
-                    facts.last_seen.max(observations.since)
+            for observation in processes {
+                let last_seen = observation.map_or(observations.since, |observation| {
+                    observation.last_seen.max(observations.since)
                 });
                 let ingress = Ingress {
                     id: node.id,
                     name: &node.name,
-                    facts,
+                    observation,
                     last_seen,
                 };
                 let silence = now.since(last_seen);
@@ -84,8 +85,8 @@ impl<'a> Ingresses<'a> {
     pub fn busy(&self, frontend: FrontendId) -> bool {
         let busy = |ingress: &Ingress| {
             ingress
-                .facts
-                .is_some_and(|facts| facts.busy.contains(&frontend))
+                .observation
+                .is_some_and(|observation| observation.busy.contains(&frontend))
         };
         self.live.iter().chain(&self.silent).any(busy)
     }
@@ -104,8 +105,8 @@ impl<'a> Ingresses<'a> {
     pub fn in_flight_before(&self, environment: &EnvironmentKey, route_version: u64) -> bool {
         let oldest = |ingress: &Ingress| {
             ingress
-                .facts
-                .and_then(|facts| facts.outdated.get(environment))
+                .observation
+                .and_then(|observation| observation.outdated.get(environment))
                 .copied()
         };
         self.live
@@ -118,18 +119,19 @@ impl<'a> Ingresses<'a> {
     /// older table.
     #[must_use]
     pub fn silent_unconfirmed(&self, route_version: u64) -> Vec<NodeName> {
-        let holds = |ingress: &&Ingress| {
+        let may_use_old_table = |ingress: &&Ingress| {
             ingress.applied() < route_version
                 && self.now.since(ingress.last_seen) < SILENT_INGRESS_HOLD
         };
-        names(self.silent.iter().filter(holds))
+        names(self.silent.iter().filter(may_use_old_table))
     }
 
     /// Returns the nodes whose ingress may send requests: live ones, and silent ones within
     /// [`SILENT_INGRESS_HOLD`].
     pub fn expected(&self) -> impl Iterator<Item = NodeId> {
-        let held = |ingress: &&Ingress<'_>| self.now.since(ingress.last_seen) < SILENT_INGRESS_HOLD;
-        let silent = self.silent.iter().filter(held);
+        let may_be_up =
+            |ingress: &&Ingress<'_>| self.now.since(ingress.last_seen) < SILENT_INGRESS_HOLD;
+        let silent = self.silent.iter().filter(may_be_up);
         self.live.iter().chain(silent).map(|ingress| ingress.id)
     }
 
@@ -154,7 +156,8 @@ impl<'a> Ingresses<'a> {
 
 impl Ingress<'_> {
     fn applied(&self) -> u64 {
-        self.facts.map_or(0, |facts| facts.applied)
+        self.observation
+            .map_or(0, |observation| observation.applied)
     }
 }
 

@@ -45,7 +45,7 @@ fn next_check(lease: Lease, silence: Millis) -> Option<Millis> {
 
 /// Returns the new state of a lease, if it must change.
 fn next_state(lease: Lease, seen: bool, silence: Millis) -> Option<Lease> {
-    let should = if silence >= LOST_AFTER {
+    let expected_state = if silence >= LOST_AFTER {
         Lease::Lost
     } else if !seen {
         return None;
@@ -54,17 +54,17 @@ fn next_state(lease: Lease, seen: bool, silence: Millis) -> Option<Lease> {
     } else {
         Lease::Ready
     };
-    let changed = match (lease, should) {
+    let changed = match (lease, expected_state) {
         // A node that has never connected has no frontends to lose.
         (Lease::New, Lease::Suspect | Lease::Lost) => false,
         // Only a fresh heartbeat changes a lost lease.
         (Lease::Lost, Lease::Suspect) => false,
-        // Never skip Suspect, however late the plan runs. While a worker is Ready in the log, its
-        // singleton lease can be confirmed, so it must not become Lost directly.
+        // Never skip Suspect, however late the plan runs. While a worker is Ready in the log, it
+        // may be allowed to keep its singletons running, so it must not become Lost directly.
         (Lease::Ready, Lease::Lost) => return Some(Lease::Suspect),
         (from, to) => from != to,
     };
-    changed.then_some(should)
+    changed.then_some(expected_state)
 }
 
 #[cfg(test)]
@@ -106,7 +106,7 @@ mod tests {
             assert_eq!(
                 next_state(lease, seen, Millis(silence)),
                 expected,
-                "{lease:?} heard={seen} silent for {silence} ms"
+                "{lease:?} has_heartbeat={seen} silent for {silence} ms"
             );
         }
     }

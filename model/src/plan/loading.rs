@@ -1,4 +1,7 @@
 //! Detects releases that have finished loading, failed to load, or finished unloading.
+//!
+//! A slot is one numbered position of a service. Failures are counted per slot, across the
+//! frontends that occupy it.
 
 use super::{Draft, warm_up};
 use crate::{
@@ -54,7 +57,7 @@ fn loading(
     let deadline = loaded.since.plus(LOAD_DEADLINE);
     if deadline <= draft.now {
         return Some(LoadResult::Failed {
-            reason: overdue(state, key, loaded, draft.now),
+            reason: timeout_reason(state, key, loaded, draft.now),
         });
     }
     draft.wake(deadline);
@@ -95,7 +98,7 @@ pub(super) fn with_cause(what: String, slot: &Slot) -> String {
     reason
 }
 
-fn overdue(state: &State, key: &LoadedKey, loaded: &Loaded, now: Time) -> String {
+fn timeout_reason(state: &State, key: &LoadedKey, loaded: &Loaded, now: Time) -> String {
     let progress = warm_up::of(state, key);
     let failed = loaded
         .slots

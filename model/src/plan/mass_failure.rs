@@ -34,9 +34,9 @@ impl Throttle {
 
     /// Truncates `missing` to the remaining budget.
     pub(super) fn limit(&mut self, missing: &mut Vec<u32>) {
-        let held = missing.split_off(missing.len().min(self.budget as usize));
+        let postponed = missing.split_off(missing.len().min(self.budget as usize));
         self.budget -= missing.len() as u32;
-        self.held_back += held.len() as u32;
+        self.held_back += postponed.len() as u32;
     }
 
     pub(super) fn report(self, draft: &mut Draft) {

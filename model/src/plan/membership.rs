@@ -85,11 +85,11 @@ pub fn next(state: &State, membership: &Membership) -> Option<Change> {
         return Some(Change::SetVoters(wanted));
     }
     let stays: BTreeSet<NodeId> = members(state).map(|node| node.id).collect();
-    let gone = |id: &&NodeId| !stays.contains(id);
+    let has_left = |id: &&NodeId| !stays.contains(id);
     membership
         .learners
         .iter()
-        .find(gone)
+        .find(has_left)
         .map(|id| Change::Remove(*id))
 }
 
@@ -117,10 +117,11 @@ pub fn reachability_changes(state: &State, membership: &Membership) -> Vec<Comma
         .collect()
 }
 
-/// The command that records the address that a node reports, if it has changed.
+/// Returns the command that records the address that a node reports, if it has changed.
 ///
 /// `member_address` is the node's address in the Raft membership, if it is a member. That address
-/// is verified and changes first, so a copy of a running control node cannot change the record.
+/// is verified and changes first, so a machine with a cloned disk of a running control node cannot
+/// change the record.
 #[must_use]
 pub fn address_change(
     node: &Node,
@@ -159,14 +160,14 @@ impl Membership {
 #[must_use]
 pub fn voters(state: &State, membership: &Membership) -> BTreeSet<NodeId> {
     let votes = |node: &&Node| membership.voters.contains(&node.id);
-    let able = |node: &&Node| votes(node) || membership.caught_up(node.id);
-    let willing = || members(state).filter(|node| node.vote != Vote::Never);
-    let candidates: Vec<&Node> = willing().filter(able).collect();
+    let is_eligible = |node: &&Node| votes(node) || membership.caught_up(node.id);
+    let not_demoted = || members(state).filter(|node| node.vote != Vote::Never);
+    let candidates: Vec<&Node> = not_demoted().filter(is_eligible).collect();
     let promoted = candidates.iter().filter(|n| n.vote == Vote::Always).count();
     let target = target(candidates.len()).max(promoted);
     let chosen = choose(&candidates, target, membership);
     // Keep the current voters while a learner is catching up to replace one.
-    let catching_up = willing().any(|node| {
+    let catching_up = not_demoted().any(|node| {
         membership.learners.contains(&node.id)
             && membership.responds(node.id)
             && !membership.caught_up(node.id)
@@ -191,22 +192,23 @@ pub fn target(control: usize) -> usize {
 /// Chooses `count` voters. In order of priority: promoted, reachable, in a zone with few voters,
 /// and already voting, which avoids needless changes.
 fn choose(candidates: &[&Node], count: usize, membership: &Membership) -> BTreeSet<NodeId> {
-    let mut left: Vec<&Node> = candidates.to_vec();
+    let mut remaining: Vec<&Node> = candidates.to_vec();
     let mut chosen: Vec<&Node> = Vec::new();
     while chosen.len() < count {
         let rank = |node: &&Node| {
-            let same = |other: &&&Node| node.zone().is_some() && other.zone() == node.zone();
+            let in_same_zone =
+                |other: &&&Node| node.zone().is_some() && other.zone() == node.zone();
             (
                 node.vote != Vote::Always,
                 node.unreachable_since.is_some(),
-                chosen.iter().filter(same).count(),
+                chosen.iter().filter(in_same_zone).count(),
                 !membership.voters.contains(&node.id),
                 node.id,
             )
         };
-        let best = left.iter().copied().min_by_key(rank);
+        let best = remaining.iter().copied().min_by_key(rank);
         let Some(best) = best else { break };
-        left.retain(|node| node.id != best.id);
+        remaining.retain(|node| node.id != best.id);
         chosen.push(best);
     }
     chosen.iter().map(|node| node.id).collect()
@@ -216,8 +218,9 @@ fn choose(candidates: &[&Node], count: usize, membership: &Membership) -> BTreeS
 fn successor(state: &State, membership: &Membership, wanted: &BTreeSet<NodeId>) -> Option<NodeId> {
     let leader = membership.leader?;
     let node = state.nodes.get(&leader);
-    let goes = node.is_none_or(|node| node.draining || node.leaving) || !wanted.contains(&leader);
-    if !goes {
+    let must_step_down =
+        node.is_none_or(|node| node.draining || node.leaving) || !wanted.contains(&leader);
+    if !must_step_down {
         return None;
     }
     best_successor(state, membership, |id| wanted.contains(&id))
@@ -232,13 +235,13 @@ pub fn best_successor(
     admits: impl Fn(NodeId) -> bool,
 ) -> Option<NodeId> {
     let stays = |node: &Node| !node.draining && !node.leaving && node.unreachable_since.is_none();
-    let fit = |id: &NodeId| {
+    let is_suitable = |id: &NodeId| {
         Some(*id) != membership.leader
             && admits(*id)
             && membership.caught_up(*id)
             && state.nodes.get(id).is_some_and(stays)
     };
-    let others = membership.voters.iter().copied().filter(fit);
+    let others = membership.voters.iter().copied().filter(is_suitable);
     others.min_by_key(|id| (membership.behind.get(id).copied(), *id))
 }
 

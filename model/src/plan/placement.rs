@@ -40,7 +40,8 @@ pub struct Tally<'a> {
 /// Lower is better. The fields are in order of priority.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
-    /// Not a filter: the frontend can still start there if its artefact is cached.
+    /// A full disk does not exclude the node, because the frontend can still start there if its
+    /// artefact is cached.
     disk_full: bool,
     /// The sum of the weights of the matching affinity labels.
     affinity: Reverse<u32>,
@@ -106,7 +107,8 @@ const FILTERS: [Filter; 12] = [
         "do not have the architecture of its image",
     ),
     (
-        // Workers of 0.1.0 ignore the directory. Only they do not report this capability at all.
+        // Workers of version 0.1.0 ignore the directory. They are recognised by not reporting the
+        // containers capability at all, not even as missing.
         |c| {
             let directory = c.service.and_then(|s| s.runtime.directory.as_deref());
             directory.is_none_or(str::is_empty) || c.node.capability(CONTAINERS).is_some()
@@ -136,10 +138,10 @@ pub(crate) fn awaited(state: &State, loaded: &Loaded, service: &ServiceName, wan
         return wanted;
     }
     let available = agent_nodes(state, loaded, service).filter(|node| {
-        let held_back = node
+        let quarantined = node
             .quarantined_until()
             .is_some_and(|until| until > state.now);
-        matches!(node.lease, Lease::Ready | Lease::Suspect) && !held_back
+        matches!(node.lease, Lease::Ready | Lease::Suspect) && !quarantined
     });
     wanted.min(u32::try_from(available.count()).unwrap_or(u32::MAX))
 }
@@ -180,7 +182,7 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
         service: entry,
         images: &images(state, loaded, service),
         fits: match capacity::request(state, loaded, service) {
-            nothing if nothing == Resources::default() => (true, true),
+            no_request if no_request == Resources::default() => (true, true),
             request => Requested::on(state, node.id).has_capacity(node, request),
         },
         occupied: entry.is_some_and(|entry| entry.agent)
@@ -402,9 +404,9 @@ fn nodes_with_artefact(state: &State, key: &LoadedKey) -> BTreeSet<NodeId> {
 
 /// Returns the sum of the weights of the matching affinity labels. Higher sums sort first.
 pub(super) fn affinity(service: Option<&Service>, node: &Node) -> Reverse<u32> {
-    let drawn = service.into_iter().flat_map(|s| &s.node_affinity);
+    let preferences = service.into_iter().flat_map(|s| &s.node_affinity);
     Reverse(
-        drawn
+        preferences
             .filter(|to| node.labels.get(&to.label) == Some(&to.value))
             .fold(0, |sum, to| sum.saturating_add(to.weight)),
     )

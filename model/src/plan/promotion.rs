@@ -1,4 +1,8 @@
 //! Plans the steps of promotions, including the rollback of a release that fails.
+//!
+//! A promotion is a rolling update. The guard period is the time after a rolling update in which a
+//! failure still causes a rollback. Standby frontends are those of the old release that keep
+//! running without traffic, for a fast rollback.
 
 use super::{
     Draft, Observations, guard,
@@ -40,9 +44,10 @@ pub(super) fn next(
 }
 
 /// Whether the replacement is complete: live ingresses have confirmed it and requests have drained.
-/// Frontends that keep running for a silent ingress are not waited for.
-fn done(state: &State, rollout: &Rollout, ingresses: &Ingresses<'_>) -> bool {
-    let held = |frontend: &Frontend| match frontend.desired {
+/// Frontends that keep running only because an unresponsive ingress may still use them are not
+/// waited for.
+fn is_replacement_done(state: &State, rollout: &Rollout, ingresses: &Ingresses<'_>) -> bool {
+    let need_not_stop = |frontend: &Frontend| match frontend.desired {
         Desired::Run => true,
         Desired::Withdrawn { route_version } => {
             ingresses.unconfirmed(route_version).is_empty()
@@ -58,7 +63,7 @@ fn done(state: &State, rollout: &Rollout, ingresses: &Ingresses<'_>) -> bool {
                 frontend.loaded.environment == rollout.environment
                     && Some(&frontend.loaded.release) == leaving
             })
-            .all(|frontend| !frontend.is_live() || held(frontend))
+            .all(|frontend| !frontend.is_live() || need_not_stop(frontend))
 }
 
 fn rolling(
@@ -91,7 +96,9 @@ fn rolling(
     }
     // A rollback does not wait until the frontends of the bad release have ended.
     let known_good = rollout.roll().is_some_and(|roll| roll.known_good);
-    if done(state, rollout, ingresses) || known_good && rolling::replaced(state, rollout) {
+    if is_replacement_done(state, rollout, ingresses)
+        || known_good && rolling::replaced(state, rollout)
+    {
         return Some(Advance::Settle);
     }
     if rollout.deadline <= draft.now {
@@ -99,7 +106,7 @@ fn rolling(
         if rolling::replaced(state, rollout) {
             return Some(Advance::Settle);
         }
-        return revert(overdue(state, rollout, loaded, draft));
+        return revert(timeout_reason(state, rollout, loaded, draft));
     }
     draft.wake(rollout.deadline);
     report_progress(state, rollout, draft);
@@ -125,7 +132,7 @@ fn failed_slot(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
         .map(|((service, _), slot)| (service, slot))
 }
 
-fn overdue(state: &State, rollout: &Rollout, loaded: &Loaded, draft: &Draft) -> String {
+fn timeout_reason(state: &State, rollout: &Rollout, loaded: &Loaded, draft: &Draft) -> String {
     let (healthy, wanted) = rolling::progress(state, rollout);
     let after = draft.now.since(rollout.started);
     let mut reason = format!("{healthy} of {wanted} frontends were healthy after {after}");
@@ -140,8 +147,8 @@ fn overdue(state: &State, rollout: &Rollout, loaded: &Loaded, draft: &Draft) -> 
     reason
 }
 
-/// Every live ingress must confirm the switch, even without a guard period. Until then, it may not
-/// know a host that only the incoming release has.
+/// Plans the guard period. Every live ingress must confirm the switch, even if the period is zero,
+/// because until then the ingress may not know a host that only the incoming release has.
 fn guarding(
     state: &State,
     observations: &Observations,
@@ -152,9 +159,9 @@ fn guarding(
 ) -> Option<Advance> {
     // Without a guard period, nothing is checked.
     if rollout.since < until
-        && let Some(breach) = guard::breach(state, observations, rollout)
+        && let Some(failure_reason) = guard::rollback_reason(state, observations, rollout)
     {
-        return revert(breach);
+        return revert(failure_reason);
     }
     if draft.now < until {
         draft.wake(until);
@@ -175,18 +182,18 @@ fn reverting(
     draft: &mut Draft,
 ) -> Option<Advance> {
     // The outgoing release may be broken too, so the rollback ends at its deadline.
-    if done(state, rollout, ingresses) || rollout.deadline <= draft.now {
+    if is_replacement_done(state, rollout, ingresses) || rollout.deadline <= draft.now {
         return Some(Advance::Reverted);
     }
     draft.wake(rollout.deadline);
     let (healthy, wanted) = rolling::progress(state, rollout);
     let cause = reason.lines().next().unwrap_or_default().to_owned();
-    let back = Reason::Reverting {
+    let wait_reason = Reason::Reverting {
         healthy,
         wanted,
         cause,
     };
-    wait(rollout, back, draft);
+    wait(rollout, wait_reason, draft);
     if let Some(outgoing) = rollout.outgoing_key()
         && let Some(loaded) = state.loaded.get(&outgoing)
     {

@@ -8,7 +8,8 @@
 //!
 //! [`step`] returns the next changes and runs again after each one. New frontends start while the
 //! maximum allows it. Old ones stop as new ones become healthy, except those that fit on
-//! [`standby`]. The healthy count falls below `count` only if the maximum allows no surge.
+//! [`standby`]: they keep running without traffic, for a fast rollback. The healthy count falls
+//! below `count` only if the maximum allows no surge.
 //!
 //! Frontends that autoscaling adds ([`crate::rollout::AutoscaledCounts`]) raise the maximum but not
 //! the minimum, and the update does not wait for them. A rollback swaps the two releases.
@@ -44,7 +45,7 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
         return Vec::new();
     };
     let mut changes = Vec::new();
-    let arrived = direction.arrived(state);
+    let target_is_healthy = direction.target_is_healthy(state);
     let displaced = match direction.reverting || direction.from.target_counts.is_empty() {
         true => 0,
         false => standby::displaced(state, rollout),
@@ -74,7 +75,7 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
         let kept = if target == 0 {
             // The service exists only in the old release. It stops once the new release is
             // complete.
-            if arrived { 0 } else { from.desired }
+            if target_is_healthy { 0 } else { from.desired }
         } else {
             bounds.floor().saturating_sub(to.healthy)
         };
@@ -93,12 +94,12 @@ pub fn replaced(state: &State, rollout: &Rollout) -> bool {
     let Some(direction) = Direction::of(state, rollout) else {
         return true;
     };
-    let left = |service: &ServiceName| {
+    let is_scaled_down = |service: &ServiceName| {
         let tally = direction.from.tally(state, service);
         let retained = direction.from.target(service);
         tally.desired <= retained && tally.kept <= retained
     };
-    direction.arrived(state) && direction.services().iter().all(left)
+    direction.target_is_healthy(state) && direction.services().iter().all(is_scaled_down)
 }
 
 /// Returns how many more frontends of a service the maximum allows, over both releases. Placement
@@ -139,7 +140,7 @@ pub fn progress(state: &State, rollout: &Rollout) -> (u32, u32) {
 struct Direction<'a> {
     from: Side<'a>,
     to: Side<'a>,
-    rolled_out: Option<&'a Loaded>,
+    incoming_release: Option<&'a Loaded>,
     reverting: bool,
 }
 
@@ -149,7 +150,7 @@ impl<'a> Direction<'a> {
         let incoming = rollout.incoming_key();
         let outgoing = rollout.outgoing_key();
         // The percentages are those of the incoming release, also in a rollback.
-        let rolled_out = incoming.as_ref().and_then(|key| state.loaded.get(key));
+        let incoming_release = incoming.as_ref().and_then(|key| state.loaded.get(key));
         let empty = OrdMap::new;
         let reverting = matches!(rollout.phase, Phase::Reverting { .. });
         let (from, to) = if reverting {
@@ -177,28 +178,32 @@ impl<'a> Direction<'a> {
         Some(Self {
             from,
             to,
-            rolled_out,
+            incoming_release,
             reverting,
         })
     }
 
     fn services(&self) -> BTreeSet<ServiceName> {
-        let of = |side: &Side<'_>| {
+        let service_names = |side: &Side<'_>| {
             let desired = side.loaded.iter().flat_map(|loaded| loaded.desired.keys());
             desired
                 .chain(side.target_counts.keys())
                 .cloned()
                 .collect::<Vec<_>>()
         };
-        of(&self.from).into_iter().chain(of(&self.to)).collect()
+        service_names(&self.from)
+            .into_iter()
+            .chain(service_names(&self.to))
+            .collect()
     }
 
-    /// Excludes what autoscaling added, so that a full cluster does not block the update.
+    /// Returns the bounds without the frontends that autoscaling added, so that a full cluster does
+    /// not block the update.
     fn bounds(&self, service: &ServiceName) -> Bounds {
         self.bounds_of(service, self.to.base(service))
     }
 
-    /// Includes what autoscaling added.
+    /// Returns the maximum including the frontends that autoscaling added.
     fn maximum(&self, service: &ServiceName) -> u32 {
         self.bounds_of(service, self.to.target(service)).maximum
     }
@@ -209,7 +214,7 @@ impl<'a> Direction<'a> {
             service.map(|service| service.deployment)
         };
         let deployment = self
-            .rolled_out
+            .incoming_release
             .and_then(spec)
             .or_else(|| self.from.loaded.and_then(spec))
             .unwrap_or_default();
@@ -225,7 +230,7 @@ impl<'a> Direction<'a> {
         bounds
     }
 
-    fn arrived(&self, state: &State) -> bool {
+    fn target_is_healthy(&self, state: &State) -> bool {
         self.to
             .target_counts
             .keys()
@@ -252,9 +257,9 @@ impl<'a> Side<'a> {
     ) -> Self {
         let loaded = key.as_ref().and_then(|key| state.loaded.get(key));
         let base = |(name, target): (&ServiceName, &u32)| {
-            let began = target.saturating_sub(autoscaled.get(name).copied().unwrap_or(0));
-            let awaited = |loaded| placement::awaited(state, loaded, name, began);
-            (name.clone(), loaded.map_or(began, awaited))
+            let initial = target.saturating_sub(autoscaled.get(name).copied().unwrap_or(0));
+            let awaited = |loaded| placement::awaited(state, loaded, name, initial);
+            (name.clone(), loaded.map_or(initial, awaited))
         };
         let bases = target_counts.iter().map(base).collect();
         Self {

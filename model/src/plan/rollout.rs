@@ -126,8 +126,8 @@ fn draining(
 ) -> Option<Advance> {
     let drain = state.environments.get(&rollout.environment)?.settings.drain;
     let until = rollout.since.plus(drain);
-    // All live ingresses had confirmed when the drain began. Unconfirmed ones have not yet reported
-    // to a new leader.
+    // All live ingresses had confirmed when the drain began. Any that count as unconfirmed now have
+    // not yet reported to a new leader.
     let unconfirmed = ingresses.unconfirmed(route_version);
     let in_flight = ingresses.in_flight_before(&rollout.environment, route_version);
     if until <= draft.now || unconfirmed.is_empty() && !in_flight {

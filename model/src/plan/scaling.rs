@@ -24,13 +24,13 @@ pub(super) fn plan(
     if observations.signals.is_empty() {
         return;
     }
-    let mut seen = BTreeSet::new();
+    let mut evaluated = BTreeSet::new();
     let mut items = Vec::new();
     for ((loaded, service), _) in observations.signals.due() {
-        let key = counted(state, loaded);
-        // Two releases of a promotion have one count.
+        let key = release_to_scale(state, loaded);
+        // The two releases of a promotion share one count, so it is decided only once.
         let shared = state.is_rolling(&key.environment);
-        if shared && !seen.insert((key.clone(), service.clone())) {
+        if shared && !evaluated.insert((key.clone(), service.clone())) {
             continue;
         }
         if let Ok(subject) = Subject::of(state, observations, ingresses, &key, service, draft.now) {
@@ -57,7 +57,7 @@ fn to_commit(subject: Subject<'_>, service: &ServiceName) -> Option<Rescale> {
 
 /// Returns the release to scale for the load of `loaded`. If a promotion is scaling `loaded` down,
 /// this is the other release.
-fn counted(state: &State, loaded: &LoadedKey) -> LoadedKey {
+fn release_to_scale(state: &State, loaded: &LoadedKey) -> LoadedKey {
     let promotion = state
         .rollouts
         .get(&loaded.environment)

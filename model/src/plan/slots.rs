@@ -1,5 +1,6 @@
-//! Reconciles frontends with the desired counts. Each slot from 1 to the count has a healthy or
-//! starting frontend, and higher slots are empty.
+//! Reconciles frontends with the desired counts. A slot is one numbered position of a service, like
+//! the ordinal of a StatefulSet pod. Each slot from 1 to the count has a healthy or starting
+//! frontend, and higher slots are empty.
 
 mod draining;
 mod restart;
@@ -34,7 +35,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             continue;
         };
         if !loaded.status.wants_frontends() {
-            dismiss(state, key, loaded, draft);
+            stop_all(state, key, loaded, draft);
             continue;
         }
         let rollout = state
@@ -138,13 +139,13 @@ impl Reconciler<'_> {
         let wanted = self.wanted(service);
         let empty = Group::default();
         let group = self.state.group(self.key, service).unwrap_or(&empty);
-        let turn = restart::turn(self, service, group, draft);
+        let restart_slot = restart::current_slot(self, service, group, draft);
         let mut surplus = Surplus::of(group, wanted);
         let mut missing = Vec::new();
         let mut slots: BTreeSet<u32> = group
             .unsettled()
             .chain(group.vacant(wanted))
-            .chain(turn.map(|turn| turn.slot))
+            .chain(restart_slot.map(|restart_slot| restart_slot.slot))
             .chain(self.moving(service))
             .collect();
         let kind = self.loaded.manifest.services.get(service);
@@ -157,9 +158,9 @@ impl Reconciler<'_> {
         }
         for slot in slots.into_iter().filter(|slot| *slot <= wanted) {
             let occupants = self.occupants(group, slot);
-            let restarting = turn.filter(|turn| turn.slot == slot);
-            if let Some(turn) = restarting.filter(|turn| turn.stop_first) {
-                turn.dismiss(&occupants, draft);
+            let restarting = restart_slot.filter(|restart_slot| restart_slot.slot == slot);
+            if let Some(restart_slot) = restarting.filter(|restart_slot| restart_slot.stop_first) {
+                restart_slot.stop_outdated(&occupants, draft);
                 continue;
             }
             let must_wait =
@@ -177,7 +178,7 @@ impl Reconciler<'_> {
         for slot in group.beyond(wanted).rev() {
             for frontend in self.occupants(group, slot).into_iter().rev() {
                 if surplus.allows(frontend, || 0) {
-                    leave(frontend, "the count shrank", draft);
+                    shut_down(frontend, "the count shrank", draft);
                 } else if self.may_stay(service, frontend) {
                     substitutes += 1;
                 }
@@ -187,13 +188,14 @@ impl Reconciler<'_> {
         missing
     }
 
-    /// Returns the number of slots that will not have a healthy frontend soon: theirs is unhealthy
-    /// and not recycled, or its replacement keeps failing or has no node.
+    /// Returns the number of slots that will not have a healthy frontend soon: their frontend is
+    /// unhealthy and is not replaced automatically, or its replacement keeps failing or has no
+    /// node.
     fn stuck_slots(&self, service: &ServiceName, now: Time) -> u32 {
         let Some(group) = self.state.group(self.key, service) else {
             return 0;
         };
-        let has_place = LazyCell::new(|| {
+        let can_place = LazyCell::new(|| {
             let rollout = self.state.rollouts.get(&self.key.environment);
             rollout
                 .filter(|rollout| rollout.concerns(&self.key.release))
@@ -213,7 +215,7 @@ impl Reconciler<'_> {
             match best {
                 Some(phase) if phase <= Phase::Healthy => false,
                 Some(Phase::Unhealthy) if !self.environment.settings.recycling => true,
-                _ => fails(*slot) || !*has_place,
+                _ => fails(*slot) || !*can_place,
             }
         };
         let unsettled = group
@@ -232,7 +234,7 @@ impl Reconciler<'_> {
 }
 
 /// Stops all frontends of a release that is unloading or has failed.
-fn dismiss(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
+fn stop_all(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
     let why = if matches!(loaded.status, crate::environment::LoadedStatus::Unloading) {
         "its release is unloaded"
     } else {
@@ -242,7 +244,7 @@ fn dismiss(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
         .frontends_of(key)
         .filter(|f| f.desired == Desired::Run)
     {
-        leave(frontend, why, draft);
+        shut_down(frontend, why, draft);
     }
 }
 
@@ -272,7 +274,7 @@ impl Surplus {
 fn reconcile_slot(
     reconciler: &Reconciler<'_>,
     occupants: &[&Frontend],
-    restarting: Option<restart::Turn>,
+    restarting: Option<restart::RestartSlot>,
     surplus: &mut Surplus,
     draft: &mut Draft,
 ) -> bool {
@@ -285,7 +287,7 @@ fn reconcile_slot(
             .get(&f.node)
             .is_none_or(|node| node.draining)
             || reconciler.state.is_moving(f)
-            || restarting.is_some_and(|turn| turn.outdated(f))
+            || restarting.is_some_and(|restart_slot| restart_slot.outdated(f))
     };
     // A frontend that has been replaced does not wait for slots that are stuck.
     let now = draft.now;
@@ -314,12 +316,12 @@ fn reconcile_slot(
         match frontend.observed.phase {
             phase if phase.has_ended() => forget(frontend, draft),
             Phase::Unhealthy if recycling => {
-                leave(frontend, "it is unhealthy and recycling is ON", draft);
+                shut_down(frontend, "it is unhealthy and recycling is ON", draft);
             }
             _ if best.is_some_and(|b| b.id != frontend.id && b.healthy() && !being_replaced(b))
                 && surplus.allows(frontend, || stuck(frontend)) =>
             {
-                leave(frontend, "another has taken its slot", draft);
+                shut_down(frontend, "another has taken its slot", draft);
             }
             _ => {}
         }
@@ -404,7 +406,7 @@ fn place(
 }
 
 /// Withdraws a frontend that may have requests in flight, and stops any other immediately.
-fn leave(frontend: &Frontend, why: &str, draft: &mut Draft) {
+fn shut_down(frontend: &Frontend, why: &str, draft: &mut Draft) {
     let never_served = frontend.observed.phase < Phase::Healthy && !frontend.observed.served;
     let why = why.to_owned();
     let action = if frontend.observed.phase.has_ended() {

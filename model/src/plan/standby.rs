@@ -1,5 +1,5 @@
-//! Frontends of the outgoing release that keep running without traffic until a promotion is
-//! complete, so that a rollback only changes routes (docs/rollout.md).
+//! Standby frontends: those of the outgoing release that keep running without traffic until a
+//! promotion is complete, so that a rollback only changes routes (docs/rollout.md).
 //!
 //! Their desired state stays `Run`: [`super::rolling`] keeps their count, and the route table omits
 //! them.
@@ -34,8 +34,8 @@ pub(super) fn counts(roll: &Roll) -> OrdMap<ServiceName, u32> {
     roll.standby.keys().filter_map(count).collect()
 }
 
-/// How many frontends of the incoming release wait for CPU or memory. The same number
-/// on standby must stop.
+/// Returns how many frontends of the incoming release wait for CPU or memory. The same number of
+/// standby frontends must stop.
 pub(super) fn displaced(state: &State, rollout: &Rollout) -> u32 {
     let Some((key, loaded)) = loaded(state, rollout.incoming_key()) else {
         return 0;
@@ -72,7 +72,8 @@ pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> boo
         Phase::Rolling => target > 0 && new >= target,
         Phase::Guarding { .. } => target == 0 || new > 0,
         _ => {
-            // Too few old frontends would be overloaded.
+            // During a rollback, bypass the new frontends only when enough old ones are routable to
+            // carry the load.
             let spec = state.loaded.get(key).map(|l| &l.manifest.services);
             let spec = spec.and_then(|services| services.get(service));
             let deployment = spec.map(|s| s.deployment).unwrap_or_default();
@@ -81,7 +82,8 @@ pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> boo
     }
 }
 
-/// One warning for each service that could not keep all its old frontends for the guard period.
+/// Returns one warning for each service that could not keep all its old frontends while the new
+/// release is being checked (the guard period).
 #[must_use]
 pub fn warnings(state: &State, rollout: &Rollout) -> Vec<String> {
     let guarded = matches!(rollout.phase, Phase::Guarding { until, .. } if until > rollout.since);

@@ -6,20 +6,20 @@ use crate::{
 };
 
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
-    // Until then, a new leader may lack the report that a job has ended.
-    let informed = observations.since.plus(LOST_AFTER);
+    // Until this time, a new leader may lack the report that a job has ended.
+    let reports_complete_at = observations.since.plus(LOST_AFTER);
     for key in state.timers.keys() {
         for timer in timer::active(state, key) {
             let Some(first) = timer.next() else { continue };
             if draft.now < first {
                 draft.wake(first);
-            } else if draft.now < informed
+            } else if draft.now < reports_complete_at
                 && timer.spec.concurrency == Concurrency::Forbid
                 && timer::running(state, key, timer.name.as_str())
                     .next()
                     .is_some()
             {
-                draft.wake(informed);
+                draft.wake(reports_complete_at);
             } else {
                 draft.commands.push(Command::Timer(TimerCommand::Fire {
                     environment: key.clone(),

@@ -76,12 +76,12 @@ pub fn counts(
         .desired
         .iter()
         .map(|(service, own)| {
-            let carried = outgoing
+            let outgoing_count = outgoing
                 .and_then(|o| o.desired.get(service))
                 .copied()
                 .unwrap_or(0);
             let bounds = loaded.bounds(service, settings);
-            (service.clone(), bounds.clamp(carried.max(*own)))
+            (service.clone(), bounds.clamp(outgoing_count.max(*own)))
         })
         .collect()
 }

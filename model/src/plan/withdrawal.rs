@@ -1,4 +1,5 @@
-//! Stops withdrawn frontends and removes those that have ended.
+//! Stops withdrawn frontends (those removed from the route table), and removes those that have
+//! ended.
 //!
 //! A frontend is stopped only after every live ingress has confirmed a route table without it, and
 //! its requests have ended or exceeded the drain time.
@@ -86,7 +87,7 @@ fn wait(
     let busy = ingresses.busy(frontend.id);
     let idle_from = if busy {
         drained_at
-    } else if may_be_sent_to(state, frontend) {
+    } else if may_have_been_routed(state, frontend) {
         ingresses.all_known_at().min(drained_at)
     } else {
         draft.now
@@ -113,24 +114,24 @@ fn wait(
     None
 }
 
-/// Returns the silent ingresses for which a withdrawn frontend keeps running. Singletons and agents
-/// do not wait: their replacement cannot start before they stop, so one dead ingress would take the
-/// service down.
+/// Returns the unresponsive ingresses for which a withdrawn frontend keeps running. Singletons and
+/// agents do not wait: their replacement cannot start before they stop, so one dead ingress would
+/// take the service down.
 pub(super) fn stays_up_for(
     state: &State,
     ingresses: &Ingresses<'_>,
     frontend: &Frontend,
     route_version: u64,
 ) -> Vec<NodeName> {
-    let awaited = placement::stops_first(state, &frontend.loaded, &frontend.service);
-    if awaited || !may_be_sent_to(state, frontend) {
+    let blocks_replacement = placement::stops_first(state, &frontend.loaded, &frontend.service);
+    if blocks_replacement || !may_have_been_routed(state, frontend) {
         return Vec::new();
     }
     ingresses.silent_unconfirmed(route_version)
 }
 
-/// Whether it may have been in a route table.
-fn may_be_sent_to(state: &State, frontend: &Frontend) -> bool {
+/// Whether the frontend may have been in a route table.
+fn may_have_been_routed(state: &State, frontend: &Frontend) -> bool {
     let loaded = state.loaded.get(&frontend.loaded);
     let service = loaded.and_then(|loaded| loaded.manifest.services.get(&frontend.service));
     frontend.observed.address.is_some() && service.is_none_or(Service::public)

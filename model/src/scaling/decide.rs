@@ -1,4 +1,6 @@
 //! The scaling decision, a pure function of its input.
+//!
+//! A [`Hold`] is a reason to leave the count unchanged.
 
 mod step;
 mod target;

@@ -220,26 +220,27 @@ impl ScalingHistory {
         self.decisions.push_back(decision);
     }
 
-    /// Whether a decision is committed to the history. Changes always are. A hold is recorded only
-    /// if its reason is new, and at most once a minute. [`Hold::Steady`] is recorded only after
-    /// another kind of hold.
+    /// Whether a decision is committed to the history. Changes always are. A hold (a decision
+    /// without a change) is recorded only if its reason is new, and at most once a minute.
+    /// [`Hold::Steady`] is recorded only after another kind of hold.
     #[must_use]
     pub fn should_record(&self, decision: &Decision) -> bool {
         let Cause::Held(hold) = decision.cause else {
             return true;
         };
         let last = self.last();
-        let quiet = matches!(
+        let is_routine = matches!(
             hold,
             Hold::Steady | Hold::Filling { .. } | Hold::NothingReady
         );
         match last {
-            None => !quiet,
+            None => !is_routine,
             Some(last) => {
-                let obstacle = matches!(last.cause, Cause::Held(before) if before != Hold::Steady);
+                let was_blocked =
+                    matches!(last.cause, Cause::Held(before) if before != Hold::Steady);
                 let interval_passed = decision.at.since(last.at) >= MIN_HOLD_INTERVAL;
                 let is_new = !last.cause.is_same_kind(decision.cause);
-                interval_passed && is_new && (obstacle && hold == Hold::Steady || !quiet)
+                interval_passed && is_new && (was_blocked && hold == Hold::Steady || !is_routine)
             }
         }
     }

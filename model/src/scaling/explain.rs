@@ -78,10 +78,13 @@ pub fn explain(
     service: &ServiceName,
     now: Time,
 ) -> Option<Explanation> {
-    let of = state.loaded.get(loaded)?;
+    let release = state.loaded.get(loaded)?;
     let settings = &state.environments.get(&loaded.environment)?.settings;
-    let desired = *of.desired.get(service)?;
-    let size = Size::of(of.requests(service, settings), of.limits(service, settings));
+    let desired = *release.desired.get(service)?;
+    let size = Size::of(
+        release.requests(service, settings),
+        release.limits(service, settings),
+    );
     let ready = state
         .group(loaded, service)
         .map_or(0, |group| group.healthy());
@@ -99,7 +102,7 @@ pub fn explain(
     let (frontends, ingresses) = coverage.unwrap_or_default();
     let group = state.group(loaded, service);
     let ready_ids = group.into_iter().flat_map(|group| group.ready());
-    let history = of.scaling.get(service);
+    let history = release.scaling.get(service);
     Some(Explanation {
         frontends,
         ingresses,
@@ -107,8 +110,8 @@ pub fn explain(
             .filter_map(|id| observations.signals.last_usage(id))
             .max(),
         last_traffic: observations.signals.last_traffic(),
-        policy: super::policy_of(of, service, settings),
-        bounds: of.bounds(service, settings),
+        policy: super::policy_of(release, service, settings),
+        bounds: release.bounds(service, settings),
         size,
         desired,
         ready,
@@ -124,11 +127,14 @@ pub fn explain(
 }
 
 fn measures(signals: &ServiceSignals, size: Size, ready: u32, now: Time) -> Vec<Measure> {
-    let of = |window: Millis| {
+    let means_over = |window: Millis| {
         let totals = signals.over(window, now);
         move |signal: Signal| mean(signal, &totals, size, window, ready)
     };
-    let (fast, slow) = (of(Target::FAST_WINDOW), of(Target::SLOW_WINDOW));
+    let (fast, slow) = (
+        means_over(Target::FAST_WINDOW),
+        means_over(Target::SLOW_WINDOW),
+    );
     Signal::ALL
         .into_iter()
         .filter_map(|signal| {
@@ -144,7 +150,7 @@ fn measures(signals: &ServiceSignals, size: Size, ready: u32, now: Time) -> Vec<
 /// Returns the mean per ready frontend, in thousandths of the signal's unit; `None` if the signal
 /// does not apply.
 fn mean(signal: Signal, totals: &Totals, size: Size, window: Millis, ready: u32) -> Option<u64> {
-    let (amount, times, divided) = match signal {
+    let (amount, numerator, denominator) = match signal {
         Signal::Cpu => (
             totals.cpu_usec,
             100_000,
@@ -158,18 +164,18 @@ fn mean(signal: Signal, totals: &Totals, size: Size, window: Millis, ready: u32)
         Signal::InFlight => (totals.in_flight_ms, 1000, 1),
     };
     let time = u128::from(window.0.max(1)) * u128::from(ready.max(1));
-    let value = u128::from(amount) * times / (divided * time);
+    let value = u128::from(amount) * numerator / (denominator * time);
     Some(u64::try_from(value).unwrap_or(u64::MAX))
 }
 
 fn point((at, totals): (Time, Totals)) -> Point {
     const LENGTH_MS: u64 = 10_000;
-    let second = |amount: u64| amount.saturating_mul(1000) / (LENGTH_MS / 1000);
+    let per_second = |amount: u64| amount.saturating_mul(1000) / (LENGTH_MS / 1000);
     Point {
         at,
         cpu_millicores: totals.cpu_usec / LENGTH_MS,
-        requests: second(totals.requests),
-        errors: second(totals.errors),
+        requests: per_second(totals.requests),
+        errors: per_second(totals.errors),
         in_flight: totals.in_flight_ms.saturating_mul(1000) / LENGTH_MS,
         frontends: totals.reported_ms.saturating_mul(1000) / LENGTH_MS,
     }

@@ -32,7 +32,7 @@ impl fmt::Display for Decision {
             self.reading(f, reading)?;
         }
         write!(f, "; {} ready", self.ready)?;
-        // That hold already includes the number.
+        // The text of `MissingFrontendReports` already includes the number of missing reports.
         let included = matches!(self.cause, Cause::Held(Hold::MissingFrontendReports { .. }));
         if self.unreported > 0 && !included {
             write!(f, ", {} of them unheard", self.unreported)?;

@@ -113,9 +113,9 @@ pub struct Target {
 }
 
 impl Target {
-    /// The window outside bursts. Knative's 60 s lag 30 s behind a rise; in simulations, 20 s halve
-    /// the time without enough capacity for 2 % more frontends (ADR 0011). It must be a multiple of
-    /// 10 s, the resolution of the history beyond one minute.
+    /// The window outside bursts. Knative's window of 60 s lags 30 s behind a rise in load. In
+    /// simulations, 20 s halves the time without enough capacity and costs 2 % more frontends (ADR
+    /// 0011). It must be a multiple of 10 s, the resolution of the history beyond one minute.
     pub const SLOW_WINDOW: Millis = Millis::seconds(20);
     /// The window during a burst, and for [`Self::SLOW_WINDOW`] after the burst increased the
     /// count.

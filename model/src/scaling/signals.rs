@@ -1,5 +1,5 @@
-//! The leader's store of the metrics that agents and ingresses report. It is not replicated, so a
-//! new leader starts without any.
+//! The leader's store of the metrics that node agents and ingresses report. It is not replicated,
+//! so a new leader starts without any.
 //!
 //! Its size is bounded: it keeps the last counters of each frontend, fixed windows for each service
 //! ([`ServiceSignals`]), and the time of the last report of each ingress process. All collections
@@ -26,7 +26,7 @@ pub type ServiceKey = (LoadedKey, ServiceName);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrontendUsage {
     pub frontend: FrontendId,
-    /// By the node's clock.
+    /// The time of the measurement, by the node's clock.
     pub sampled: Time,
     /// CPU time since its start, in microseconds: a counter.
     pub cpu_usec: u64,
@@ -47,9 +47,10 @@ pub struct FrontendTraffic {
     pub server_errors: u64,
     /// Attempts without a response.
     pub connection_errors: u64,
-    /// At the time of the report.
+    /// The requests in flight at the time of the report.
     pub in_flight: u64,
-    /// Buckets (`fleet.internal.FrontendLoad`) and counts.
+    /// The latency histogram: pairs of a bucket number (see `fleet.internal.FrontendLoad`) and a
+    /// count.
     pub latency: Vec<(u32, u32)>,
 }
 
@@ -107,8 +108,8 @@ impl Sample {
     /// node's clock jumped, or if this sample is too old.
     fn is_superseded_by(&self, later: &Self) -> bool {
         let elapsed = later.at.since(self.at);
-        let counted = later.cpu_usec.checked_sub(self.cpu_usec);
-        counted.is_some_and(|usec| is_possible(usec, elapsed)) || elapsed > MAX_USAGE_GAP
+        let cpu_increase = later.cpu_usec.checked_sub(self.cpu_usec);
+        cpu_increase.is_some_and(|usec| is_possible(usec, elapsed)) || elapsed > MAX_USAGE_GAP
     }
 }
 
@@ -152,11 +153,11 @@ impl Signals {
     /// Records the report of an agent. Unknown frontends and those of other nodes are ignored.
     pub fn usage(&mut self, state: &State, node: NodeId, at: Time, samples: &[FrontendUsage]) {
         for sample in samples {
-            self.take(state, node, at, sample);
+            self.record_sample(state, node, at, sample);
         }
     }
 
-    fn take(&mut self, state: &State, node: NodeId, at: Time, usage: &FrontendUsage) {
+    fn record_sample(&mut self, state: &State, node: NodeId, at: Time, usage: &FrontendUsage) {
         let before = self.frontends.get(&usage.frontend).copied();
         let service = match before {
             Some(before) => before.service,
@@ -306,16 +307,16 @@ impl Signals {
     /// Removes frontends and ingresses that no longer exist, and services that are no longer
     /// autoscaled.
     pub fn forget(&mut self, state: &State) {
-        let gone = |id: &FrontendId| !state.frontends.contains_key(id);
-        let frontends: Vec<FrontendId> = self.frontends.keys().copied().filter(gone).collect();
+        let is_gone = |id: &FrontendId| !state.frontends.contains_key(id);
+        let frontends: Vec<FrontendId> = self.frontends.keys().copied().filter(is_gone).collect();
         for frontend in frontends {
             self.frontends.remove(&frontend);
         }
-        let gone = |(loaded, service): &ServiceKey| !is_elastic(state, loaded, service);
+        let is_gone = |(loaded, service): &ServiceKey| !is_elastic(state, loaded, service);
         let services: Vec<ServiceKey> = self
             .numbers
             .keys()
-            .filter(|key| gone(key))
+            .filter(|key| is_gone(key))
             .cloned()
             .collect();
         for service in services {
@@ -432,8 +433,8 @@ impl Signals {
     pub fn size(&self) -> usize {
         let services: usize = self.services.values().map(|s| s.signals.size()).sum();
         let entry = size_of::<(FrontendId, Sample)>();
-        let named = size_of::<(ServiceKey, u32)>() + size_of::<ServiceKey>();
-        services + 2 * (self.frontends.len() * entry + self.services.len() * named)
+        let key_size = size_of::<(ServiceKey, u32)>() + size_of::<ServiceKey>();
+        services + 2 * (self.frontends.len() * entry + self.services.len() * key_size)
     }
 }
 
@@ -465,9 +466,9 @@ fn between(before: &Sample, after: &Sample) -> Option<(Time, Totals)> {
     let drift = elapsed.0.abs_diff(after.at.since(before.at).0);
     let possible = is_possible(cpu_usec, elapsed);
     // A counter that dropped and then recovered does not indicate CPU use.
-    let returned = before.cpu_usec < before.max_usec && after.cpu_usec >= before.max_usec;
+    let counter_recovered = before.cpu_usec < before.max_usec && after.cpu_usec >= before.max_usec;
     let late = elapsed > MAX_USAGE_GAP || drift > MAX_DRIFT.0;
-    if !forward || late || !possible || returned {
+    if !forward || late || !possible || counter_recovered {
         return None;
     }
     let memory_kib = after.memory_bytes / 1024;

@@ -93,7 +93,7 @@ impl<'a> Subject<'a> {
             .services
             .get(service)
             .ok_or(Unscaled::Gone)?;
-        let counted = *loaded.desired.get(service).ok_or(Unscaled::Gone)?;
+        let own_count = *loaded.desired.get(service).ok_or(Unscaled::Gone)?;
         let bounds = loaded.bounds(service, settings);
         if spec.agent {
             return Err(Unscaled::Agent);
@@ -116,17 +116,19 @@ impl<'a> Subject<'a> {
                 None
             }
         };
-        let desired = promotion.map_or(Some(counted), |promotion| {
+        let desired = promotion.map_or(Some(own_count), |promotion| {
             promotion.target_counts()?.get(service).copied()
         });
         let mut groups = vec![state.group(key, service)];
         let mut signals = observations.signals.of(key, service).map(Cow::Borrowed);
         if let Some(other) = &other {
             groups.push(state.group(other, service));
-            let theirs = observations.signals.of(other, service);
-            signals = match (signals, theirs) {
-                (Some(ours), Some(theirs)) => Some(Cow::Owned(ours.with(theirs))),
-                (ours, theirs) => ours.or(theirs.map(Cow::Borrowed)),
+            let other_signals = observations.signals.of(other, service);
+            signals = match (signals, other_signals) {
+                (Some(own_signals), Some(other_signals)) => {
+                    Some(Cow::Owned(own_signals.with(other_signals)))
+                }
+                (own_signals, other_signals) => own_signals.or(other_signals.map(Cow::Borrowed)),
             };
         }
         let signals = signals.ok_or(Unscaled::NoSamples)?;
@@ -224,11 +226,11 @@ fn frontends(
         coverage.expected += group.healthy();
         let fresh = group.ready().filter(|id| {
             // A frontend that has just become ready is not yet expected to have a report.
-            let young = || {
+            let just_became_ready = || {
                 let frontend = state.frontends.get(id);
                 frontend.is_some_and(|f| now.since(f.observed.since) <= MAX_SAMPLE_AGE)
             };
-            observations.signals.is_fresh(*id, now) || young()
+            observations.signals.is_fresh(*id, now) || just_became_ready()
         });
         coverage.fresh += u32::try_from(fresh.count()).unwrap_or(u32::MAX);
     }

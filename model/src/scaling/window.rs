@@ -26,20 +26,20 @@ pub struct Totals {
 
 impl Totals {
     fn add(&mut self, other: &Self) {
-        self.each(other, u64::saturating_add);
+        self.combine(other, u64::saturating_add);
     }
 
-    fn take(&mut self, other: &Self) {
-        self.each(other, u64::saturating_sub);
+    fn subtract(&mut self, other: &Self) {
+        self.combine(other, u64::saturating_sub);
     }
 
-    fn each(&mut self, other: &Self, with: impl Fn(u64, u64) -> u64) {
-        self.reported_ms = with(self.reported_ms, other.reported_ms);
-        self.cpu_usec = with(self.cpu_usec, other.cpu_usec);
-        self.memory_kib_ms = with(self.memory_kib_ms, other.memory_kib_ms);
-        self.requests = with(self.requests, other.requests);
-        self.errors = with(self.errors, other.errors);
-        self.in_flight_ms = with(self.in_flight_ms, other.in_flight_ms);
+    fn combine(&mut self, other: &Self, op: impl Fn(u64, u64) -> u64) {
+        self.reported_ms = op(self.reported_ms, other.reported_ms);
+        self.cpu_usec = op(self.cpu_usec, other.cpu_usec);
+        self.memory_kib_ms = op(self.memory_kib_ms, other.memory_kib_ms);
+        self.requests = op(self.requests, other.requests);
+        self.errors = op(self.errors, other.errors);
+        self.in_flight_ms = op(self.in_flight_ms, other.in_flight_ms);
     }
 
     /// Returns the totals multiplied by `part / whole`, rounded down.
@@ -75,7 +75,8 @@ const SECOND: u64 = 1000;
 const TEN: u64 = 10 * SECOND;
 /// All sources should have reported within this time after the first one. Earlier gaps are ignored.
 pub(super) const CONNECT_TIME: Millis = Millis::seconds(10);
-/// One more than the windows need, because the current bucket is incomplete and not read.
+/// The numbers of 1 s and 10 s buckets: one more than the windows need, because the current bucket
+/// is incomplete and not read.
 const SECONDS: usize = 61;
 const TENS: usize = 37;
 
@@ -109,14 +110,14 @@ impl ServiceSignals {
         let mut start = from.0.max(to.0.saturating_sub(Self::RETENTION.0));
         let skipped = start - from.0;
         if skipped > 0 {
-            remainder.take(&totals.share(skipped, length));
+            remainder.subtract(&totals.share(skipped, length));
             done = skipped;
         }
         while length > 0 && start / SECOND < to.0 / SECOND {
             let end = (start / SECOND + 1) * SECOND;
             let part = totals.share(end - start, length);
             self.put(Time(start), &part);
-            remainder.take(&part);
+            remainder.subtract(&part);
             done += end - start;
             start = end;
         }
@@ -147,7 +148,8 @@ impl ServiceSignals {
     pub fn mark_usage_missing(&mut self, at: Time) {
         let first = *self.first_usage.get_or_insert(at);
         if at.since(first) <= CONNECT_TIME {
-            // Agents connect to a new leader one by one. The windows begin with the last.
+            // Node agents connect to a new leader one by one. The windows begin when the last has
+            // connected.
             self.first_usage = Some(first.max(at));
         }
         self.usage_complete_since =
@@ -213,7 +215,8 @@ impl ServiceSignals {
         let mut sum = self.clone();
         sum.seconds.merge(&other.seconds);
         sum.tens.merge(&other.tens);
-        // A release without samples has no ready frontends, so the other's times apply.
+        // A release without samples has no ready frontends, so the times of the other release
+        // apply.
         sum.first_usage = earliest(self.first_usage, other.first_usage);
         sum.usage_complete_since = earliest(self.usage_complete_since, other.usage_complete_since);
         sum.latency.merge(&other.latency);
@@ -264,8 +267,8 @@ impl Ring {
         let number = at.0 / self.width;
         if number > self.newest {
             let passed = (number - self.newest).min(self.buckets.len() as u64);
-            for forgotten in 0..passed {
-                let slot = self.slot(number - forgotten);
+            for offset in 0..passed {
+                let slot = self.slot(number - offset);
                 self.buckets[slot] = Totals::default();
             }
             self.newest = number;
@@ -302,12 +305,12 @@ impl Ring {
         amount: impl Fn(&Totals) -> u64,
     ) -> u64 {
         let end = now.0 / self.width;
-        let long = window.0 / self.width;
+        let window_buckets = window.0 / self.width;
         let (mut sum, mut peak) = (0_u64, 0);
         for number in end.saturating_sub(within.0 / self.width)..end {
             sum = sum.saturating_add(amount(&self.at(number)));
             peak = peak.max(sum);
-            if let Some(first) = (number + 1).checked_sub(long)
+            if let Some(first) = (number + 1).checked_sub(window_buckets)
                 && first >= end.saturating_sub(within.0 / self.width)
             {
                 sum = sum.saturating_sub(amount(&self.at(first)));
@@ -372,23 +375,23 @@ impl Latency {
 
     fn quantile(&self, now: Time, percent: u64) -> Option<u64> {
         let minute = now.0 / MINUTE;
-        let counted: &[&[u32]] = match minute.checked_sub(self.minute) {
+        let histograms: &[&[u32]] = match minute.checked_sub(self.minute) {
             Some(0) => &[&self.current, &self.before],
             Some(1) => &[&self.current],
             _ => &[],
         };
-        let total: u64 = counted
+        let total: u64 = histograms
             .iter()
             .flat_map(|c| c.iter())
             .map(|c| u64::from(*c))
             .sum();
         let mut remaining = (total * percent).div_ceil(100);
-        let of = |bucket: usize| -> u64 {
-            let counts = counted.iter().filter_map(|c| c.get(bucket));
+        let count_in = |bucket: usize| -> u64 {
+            let counts = histograms.iter().filter_map(|c| c.get(bucket));
             counts.map(|count| u64::from(*count)).sum()
         };
         for bucket in 0..LATENCY_BUCKETS as usize {
-            let count = of(bucket);
+            let count = count_in(bucket);
             if count > 0 && count >= remaining {
                 return Some(upper_bound(bucket as u64));
             }

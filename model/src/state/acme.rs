@@ -14,13 +14,14 @@ impl State {
     /// Returns the ACME certificates with their ACME state.
     pub fn managed(&self) -> impl Iterator<Item = (&Certificate, &Managed)> {
         let all = self.certificates.values();
-        all.filter_map(|one| one.managed.as_deref().map(|managed| (one, managed)))
+        all.filter_map(|cert| cert.managed.as_deref().map(|managed| (cert, managed)))
     }
 
     /// Returns the orders in progress.
     pub fn orders(&self) -> impl Iterator<Item = (&Certificate, &Managed, &Order)> {
-        self.managed()
-            .filter_map(|(one, managed)| managed.order.as_ref().map(|order| (one, managed, order)))
+        self.managed().filter_map(|(cert, managed)| {
+            managed.order.as_ref().map(|order| (cert, managed, order))
+        })
     }
 
     /// Returns the challenge responses that ingresses must serve.
@@ -38,13 +39,13 @@ impl State {
     pub fn wanted_names<'a>(
         &'a self,
         certificate: &Certificate,
-        served: impl Iterator<Item = &'a Environment>,
+        users: impl Iterator<Item = &'a Environment>,
     ) -> BTreeSet<String> {
-        let named = certificate.managed.as_deref().map(|m| &m.domains);
-        if let Some(named) = named.filter(|named| !named.is_empty()) {
-            return named.clone();
+        let configured = certificate.managed.as_deref().map(|m| &m.domains);
+        if let Some(configured) = configured.filter(|configured| !configured.is_empty()) {
+            return configured.clone();
         }
-        names_that_fit(self.active_domains(served), certificate.issued.as_deref())
+        names_that_fit(self.active_domains(users), certificate.issued.as_deref())
     }
 
     /// Returns the last error of a certificate, or a warning if its environments have more domains
@@ -69,9 +70,9 @@ impl State {
     /// Returns the domains of the active releases, without wildcards.
     fn active_domains<'a>(
         &'a self,
-        served: impl Iterator<Item = &'a Environment>,
+        users: impl Iterator<Item = &'a Environment>,
     ) -> BTreeSet<&'a String> {
-        let active = served.flat_map(|environment| {
+        let active = users.flat_map(|environment| {
             let of_active = |release| environment.active.as_ref() == Some(release);
             self.loaded_in(&environment.key)
                 .filter(move |(key, _)| of_active(&key.release))
@@ -100,8 +101,8 @@ impl State {
             return valid;
         };
         let covers_all = |hosts: &BTreeSet<String>| hosts.iter().all(|host| issued.covers(host));
-        let renews = managed.replace_at(certificate, issued) <= self.now;
-        let blocks_others = renews || !covers_all(&valid);
+        let renewal_due = managed.replace_at(certificate, issued) <= self.now;
+        let blocks_others = renewal_due || !covers_all(&valid);
         let drops_covered_host = wanted
             .intersection(&managed.refused)
             .any(|host| issued.covers(host));
@@ -122,13 +123,13 @@ impl State {
     pub(crate) fn order_due_for<'a>(
         &'a self,
         certificate: &Certificate,
-        served: impl Iterator<Item = &'a Environment>,
+        users: impl Iterator<Item = &'a Environment>,
     ) -> Option<Time> {
         let managed = certificate.managed.as_deref()?;
         if managed.order.is_some() {
             return None;
         }
-        let wanted = self.wanted_names(certificate, served);
+        let wanted = self.wanted_names(certificate, users);
         if wanted.is_empty() {
             return None;
         }
@@ -167,7 +168,9 @@ impl State {
         })
     }
 
-    /// The certificates to query. None at format level 1: storing a window would raise the level.
+    /// Returns the certificates whose renewal window must be queried. There are none at format
+    /// level 1 (that of fleet 0.1.0), because storing a window would raise the level and prevent a
+    /// downgrade.
     pub fn needs_renewal_info(&self, now: Time) -> impl Iterator<Item = (&Certificate, &Managed)> {
         self.managed().filter(move |(certificate, _)| {
             let issued = certificate.issued_by_acme();

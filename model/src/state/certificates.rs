@@ -16,12 +16,12 @@ impl State {
         }
         let hosts = route::environment(self, key)?.hosts;
         let hosts = hosts.into_keys().filter(|host| !host.starts_with("*."));
-        let (given, own): (Vec<_>, Vec<_>) =
+        let (generated, own): (Vec<_>, Vec<_>) =
             hosts.partition(|host| self.is_under_cluster_domain(host));
         match own.is_empty() {
             false => own.into_iter().find(|host| !issued.covers(host)),
-            true if given.iter().any(|host| issued.covers(host)) => None,
-            true => given.into_iter().next(),
+            true if generated.iter().any(|host| issued.covers(host)) => None,
+            true => generated.into_iter().next(),
         }
     }
 
@@ -29,9 +29,9 @@ impl State {
     /// self-signed one until that is issued.
     #[must_use]
     pub fn certificate_of<'a>(&self, environment: &'a Environment) -> &'a str {
-        let named = environment.settings.certificate.as_str();
-        match self.certificates.get(named) {
-            Some(certificate) if certificate.issued.is_some() => named,
+        let configured = environment.settings.certificate.as_str();
+        match self.certificates.get(configured) {
+            Some(certificate) if certificate.issued.is_some() => configured,
             _ => SELF_SIGNED,
         }
     }
@@ -55,8 +55,8 @@ impl State {
             return true;
         };
         let lifetime = issued.expires.since(issued.begins);
-        let fits = issued.names.contains(&self.cluster.domain);
-        !fits || now >= issued.begins.plus(Millis(lifetime.0 / 3 * 2))
+        let covers_domain = issued.names.contains(&self.cluster.domain);
+        !covers_domain || now >= issued.begins.plus(Millis(lifetime.0 / 3 * 2))
     }
 
     /// Returns the environments that are configured to use a certificate.

@@ -1,4 +1,5 @@
-//! Queries about the format level.
+//! Queries about the format level: the version of the stored format and of the rules for applying
+//! commands.
 
 use crate::{State, format::FormatLevel};
 

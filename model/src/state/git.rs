@@ -7,7 +7,7 @@ use crate::{
 };
 
 impl State {
-    /// Empty for an app that has never used Git.
+    /// Returns the Git state of an app. It is empty for an app that has never used Git.
     #[must_use]
     pub fn repository(&self, app: &AppName) -> Repository {
         self.repositories.get(app).cloned().unwrap_or_default()

@@ -2,6 +2,8 @@
 //!
 //! It is updated with every change of a frontend, so that the planner examines only the slots that
 //! need attention.
+//!
+//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod.
 
 use imbl::{OrdMap, OrdSet};
 

@@ -19,7 +19,8 @@ impl State {
         let next = self.next_release(environment).map(|next| &next.id) == id;
         match release.outcome {
             _ if environment.active.as_ref() == id => Status::Active,
-            // Level 1 does not record failures, so a failed release would look pending.
+            // Format level 1 (that of fleet 0.1.0) does not record failures, so a failed release
+            // would look pending.
             _ if !self.is_v2() => Status::Inactive,
             _ if incoming => Status::Pending,
             Some(outcome) => Status::Ended(outcome),
@@ -58,7 +59,8 @@ impl State {
         }
     }
 
-    /// [`State::label`] for text that `apply` stores. Level 1 must store the single name `v1`.
+    /// Returns [`State::label`] for text that `apply` stores. At format level 1 it returns the
+    /// argument `v1` instead, the name that fleet 0.1.0 stores.
     pub(crate) fn stored_label(&self, id: &ReleaseId, v1: impl ToString) -> String {
         match self.is_v2() {
             true => self.label(id),

@@ -10,7 +10,8 @@ impl State {
         rollout.is_some_and(|rollout| !rollout.phase.has_ended())
     }
 
-    /// Returns the guard period of a promotion. It is zero for a first or known good release.
+    /// Returns the guard period of a promotion, in which a failure still causes a rollback. It is
+    /// zero for a first release, and for a rollback to a release that ran well.
     #[must_use]
     pub fn guard_period(&self, rollout: &Rollout) -> Millis {
         let guarded =

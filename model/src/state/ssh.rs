@@ -24,7 +24,8 @@ impl State {
     /// Decides whether a client may start or continue a session as `user`.
     ///
     /// # Errors
-    /// If not. A restricted key does not learn which other environments exist.
+    /// If access is denied. The error does not reveal to a restricted key which other environments
+    /// exist.
     pub fn authorize_ssh(
         &self,
         fingerprint: &str,

@@ -13,13 +13,14 @@ use crate::{
     time::Millis,
 };
 
-/// A report that is older is ignored.
+/// Reports that are older than this are ignored.
 const REPORT_LIFETIME: Millis = Millis::seconds(10);
 
 /// A problem that returns within this time keeps its age, as it does after a change of leader.
 const RECURRENCE: Millis = Millis::seconds(10);
 
-/// Far more than the error of NTP or the transit time of a report.
+/// A clock that is off by this much is a problem. It is far more than the error of NTP or the
+/// transit time of a report.
 const MAX_CLOCK_OFFSET: Millis = Millis::seconds(5);
 
 /// What a control node observes directly.
@@ -27,7 +28,7 @@ const MAX_CLOCK_OFFSET: Millis = Millis::seconds(5);
 pub struct View {
     pub own: NodeId,
     pub leader: Option<NodeId>,
-    /// Used on the leader only.
+    /// The replication status of each member. Used on the leader only.
     pub followers: BTreeMap<NodeId, Follower>,
     /// Nodes whose ingress has a session. Used on the leader only.
     pub ingresses: BTreeSet<NodeId>,
@@ -36,9 +37,10 @@ pub struct View {
 /// The reports that a control node has received. Every `now` is a reading of a monotonic clock.
 #[derive(Debug, Default)]
 pub struct Monitor {
-    /// With the time of arrival.
+    /// The latest report of each process, with its time of arrival.
     reports: BTreeMap<(NodeId, Source), (Report, Millis)>,
-    /// Version 0.1.0 sends no reports, so only an agent that has sent one can be missed.
+    /// The nodes whose agent has sent a report. Only these can be reported as silent, because
+    /// version 0.1.0 sends no reports.
     agents: BTreeSet<NodeId>,
     progress: Progress,
     /// The age of each condition, and when it was last seen.
@@ -85,8 +87,9 @@ impl Monitor {
             .or_else(|| self.report(node, Source::Agent, now))
     }
 
-    /// Milliseconds by which each clock is ahead of the median, so that a node with a wrong clock
-    /// does not blame the others. Of two medians, the one nearer to the leader's clock counts.
+    /// Returns the milliseconds by which each clock is ahead of the median. With the median, a
+    /// wrong local clock does not make the others look wrong. Of two medians, the one nearer to the
+    /// leader's clock counts.
     #[must_use]
     pub fn clock_offsets(&self, state: &State, view: &View, now: Millis) -> BTreeMap<NodeId, i64> {
         let clock = |id: &NodeId| {
@@ -119,21 +122,21 @@ impl Monitor {
                 age: Millis(0),
             });
         }
-        let leads = view.leader == Some(view.own);
-        if !leads {
+        let is_leader = view.leader == Some(view.own);
+        if !is_leader {
             self.progress = Progress::default();
         }
         let isolated = |p: &Problem| (p.node, p.kind) == (Some(view.own), ProblemKind::NoQuorum);
         let leaderless = view.leader.is_none() || found.iter().any(isolated);
         for node in state.nodes.values().filter(|node| !node.leaving) {
             let is_peer = node.has(Role::Control) && node.id != view.own;
-            if is_peer && leads {
+            if is_peer && is_leader {
                 found.extend(self.replication(node, view, now));
             } else if is_peer && leaderless && self.report(node.id, Source::Control, now).is_none()
             {
                 found.push(not_following(node, &self.why_silent(node, now)));
             }
-            if leads && node.has(Role::Ingress) && !view.ingresses.contains(&node.id) {
+            if is_leader && node.has(Role::Ingress) && !view.ingresses.contains(&node.id) {
                 let detail = "its ingress is not connected to the leader";
                 found.push(Problem::new(node.id, ProblemKind::IngressLost, detail));
             }
@@ -145,12 +148,13 @@ impl Monitor {
         self.past_grace(found, now)
     }
 
-    /// Only the leader may report problems of other nodes.
+    /// Returns the problems in the received reports. Only the leader may report problems of other
+    /// nodes.
     fn reported(&self, state: &State, view: &View, now: Millis) -> Vec<Problem> {
         let mut found = Vec::new();
         for &(sender, source) in self.reports.keys() {
-            let leads = view.leader == Some(sender) && source == Source::Control;
-            let accepted = |node| (leads || node == sender) && state.nodes.contains_key(&node);
+            let is_leader = view.leader == Some(sender) && source == Source::Control;
+            let accepted = |node| (is_leader || node == sender) && state.nodes.contains_key(&node);
             let report = self.report(sender, source, now).unwrap_or_default();
             let problems = report.problems.into_iter();
             found.extend(problems.filter(|problem| problem.node.is_some_and(accepted)));
@@ -207,11 +211,11 @@ impl Monitor {
         found.sort_by_key(|problem| (problem.node, problem.kind));
         found.dedup_by_key(|problem| (problem.node, problem.kind));
         let mut previous = std::mem::take(&mut self.ages);
-        previous.retain(|_, (_, seen)| between(*seen, now) < RECURRENCE);
+        previous.retain(|_, (_, last_seen)| between(*last_seen, now) < RECURRENCE);
         for problem in &mut found {
             let key = (problem.node, problem.kind);
-            if let Some((age, seen)) = previous.remove(&key) {
-                let age = Millis(age.0.saturating_add(between(seen, now).0));
+            if let Some((age, last_seen)) = previous.remove(&key) {
+                let age = Millis(age.0.saturating_add(between(last_seen, now).0));
                 problem.age = problem.age.max(age);
             }
             self.ages.insert(key, (problem.age, now));

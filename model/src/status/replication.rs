@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::GRACE;
 use crate::{ids::NodeId, time::Millis};
 
-/// A member that makes progress may be this many entries behind: the distance between snapshots.
+/// A member that makes progress may be this many entries behind. It equals the number of entries
+/// between two snapshots.
 const MAX_LAG: u64 = 10_000;
 
 /// Replication to one member, as the leader sees it.

@@ -12,7 +12,8 @@ use crate::Time;
 
 const MAX_LENGTH: usize = 512;
 const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
-/// croner searches up to the year 5000. From here, it quickly finds out that a date does not exist.
+/// The start of the search that checks whether a schedule is ever due. The croner crate searches up
+/// to the year 5000, so a late start quickly detects a date that does not exist.
 const LAST_CENTURY: DateTime = datetime(4900, 1, 1, 0, 0, 0, 0);
 const FIELDS: [&str; 5] = [
     "minute (0-59)",
@@ -33,7 +34,8 @@ fleet_wire::text_value!(Schedule, |schedule| schedule.text, |text| Some(
     Self::unchecked(text.to_owned())
 ));
 
-/// It does not quote the schedule, which may contain the value of a variable.
+/// Why a schedule is invalid. The message does not quote the schedule, which may contain the value
+/// of a variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSchedule {
     #[error("is longer than {MAX_LENGTH} bytes")]
@@ -54,8 +56,8 @@ impl Schedule {
         let fields: Vec<&str> = text.split_whitespace().collect();
         let cron = match fields[..] {
             [word] if word.starts_with('@') => compile(&fields).ok_or(InvalidSchedule::Shortcut),
-            // The sixth field is the year of Amazon's syntax. Without its mandatory `?`, the author
-            // probably means seconds in the first field.
+            // A sixth field is accepted as the year of AWS cron syntax, which requires a `?`.
+            // Without one, the author probably meant seconds in the first field, so it is rejected.
             [_, _, _, _, _] | [_, _, "?", _, _, "*"] | [_, _, _, _, "?", "*"] => {
                 compile(&fields[..5]).ok_or_else(|| invalid_field(&fields))
             }
@@ -100,7 +102,7 @@ fn compile(fields: &[&str]) -> Option<Cron> {
     parser.parse(&fields.join(" ")).ok()
 }
 
-/// The errors of croner do not name the field.
+/// Finds the invalid field by parsing each one alone, because the errors of croner do not name it.
 fn invalid_field(fields: &[&str]) -> InvalidSchedule {
     let invalid = (0..FIELDS.len()).find(|&index| {
         let mut alone = ["*"; FIELDS.len()];

@@ -36,13 +36,13 @@ fn unused_accounts_are_evicted_at_the_limit() {
 #[test]
 fn an_account_respects_the_rate_limit_for_orders() {
     let mut fixture = Fixture::new();
-    let many = ORDERS_PER_WINDOW + 10;
-    for number in 0..many {
+    let order_count = ORDERS_PER_WINDOW + 10;
+    for number in 0..order_count {
         fixture.request(&format!("shop-{number}"), &["shop.test"]);
     }
     let first = fixture.now;
     let mut times = Vec::new();
-    while times.len() < usize::try_from(many).unwrap() {
+    while times.len() < usize::try_from(order_count).unwrap() {
         fixture.settle();
         let state = &fixture.checked.state;
         let in_progress: Vec<_> = state.orders().map(|(c, _, _)| c.name.clone()).collect();

@@ -61,13 +61,13 @@ impl Fixture {
             ..Observations::default()
         };
         for (node, applied) in self.checked.state.nodes.keys().zip(self.applied) {
-            let facts = IngressObservation {
+            let ingress = IngressObservation {
                 last_seen: self.now,
                 applied,
                 ..IngressObservation::default()
             };
             observations.workers.insert(*node, self.now);
-            observations.ingresses.insert(*node, [(1, facts)].into());
+            observations.ingresses.insert(*node, [(1, ingress)].into());
         }
         observations
     }

@@ -1,4 +1,5 @@
-//! Renewal windows that the ACME server suggests.
+//! Renewal windows that the ACME server suggests. They need format level 2, because fleet 0.1.0
+//! (level 1) cannot store them.
 
 use std::ops::Range;
 
@@ -35,7 +36,7 @@ fn suggestion(fixture: &Fixture, days: Range<u64>) -> AcmeChange {
 }
 
 #[test]
-fn the_window_decides_but_causes_neither_a_loop_nor_an_expiry() {
+fn renewal_follows_the_window_but_is_neither_immediate_nor_after_expiry() {
     let mut fixture = issued(FormatLevel::V2);
     for (days, expected) in [
         (1_010..1_012, 1_010 * DAY..=1_012 * DAY),

@@ -5,7 +5,7 @@ use fleet_model::time::Millis;
 use super::fixture::Fixture;
 
 #[test]
-fn a_placed_order_is_retried_until_its_deadline_and_another_only_briefly() {
+fn a_placed_order_is_retried_until_its_deadline_and_an_unplaced_one_only_briefly() {
     let mut fixture = Fixture::new();
     fixture.request("shop", &["shop.test"]);
     fixture.settle();

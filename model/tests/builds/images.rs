@@ -1,4 +1,6 @@
 //! Images: which services get one, which workers make and run it, and how layers are shared.
+//!
+//! Images need format level 2. Level 1 is the stored format of fleet 0.1.0, which has none.
 
 use fleet_model::{
     command::{RegistryChange, VariableChange},
@@ -29,26 +31,26 @@ impl SourceTree for Files<'_> {
 }
 
 impl Shop {
-    fn with(capabilities: [&[&str]; 3]) -> Self {
+    fn with_capabilities(capabilities: [&[&str]; 3]) -> Self {
         let mut shop = Self::new();
         shop.commit(Command::RaiseFormatLevel {
             level: FormatLevel::V2,
             confirmed: [1, 2, 3].map(NodeId).into(),
         });
         for (node, names) in (1..).zip(capabilities) {
-            shop.equip(node, names);
+            shop.set_capabilities(node, names);
         }
         shop
     }
 
-    fn equip(&mut self, node: u64, names: &[&str]) {
+    fn set_capabilities(&mut self, node: u64, names: &[&str]) {
         let capability = |name: &&str| Capability {
             name: (*name).to_owned(),
             enforced: names.contains(name),
             detail: "missing".to_owned(),
         };
         let facts = Facts {
-            capabilities: BOTH.iter().map(capability).collect(),
+            capabilities: ALL_CAPABILITIES.iter().map(capability).collect(),
             ..Facts::default()
         };
         self.commit(Command::RecordFacts {
@@ -105,7 +107,7 @@ impl Shop {
     }
 }
 
-const BOTH: &[&str] = &[CONTAINERS, BUILDER];
+const ALL_CAPABILITIES: &[&str] = &[CONTAINERS, BUILDER];
 
 fn built(path: &str, file: &str) -> Service {
     let build = manifest::Build {
@@ -144,12 +146,13 @@ fn services_with_the_same_source_share_an_image() {
         ("script", built("api", "Dockerfile")),
         ("web", web()),
     ];
-    let selection = Shop::with([BOTH; 3]).select(&services, &["Dockerfile", "api/a", "docker/api"]);
+    let selection = Shop::with_capabilities([ALL_CAPABILITIES; 3])
+        .select(&services, &["Dockerfile", "api/a", "docker/api"]);
     assert_eq!(problems(&selection), [""; 0]);
     let images = selection
         .images
         .iter()
-        .map(|of| format!("{}: {}", of.source, of.users().join(" ")));
+        .map(|image_entry| format!("{}: {}", image_entry.source, image_entry.users().join(" ")));
     assert_eq!(
         images.collect::<Vec<_>>(),
         ["docker/api: api", "postgres:16: db", "Dockerfile: job web"]
@@ -166,7 +169,8 @@ fn all_problems_are_reported_together() {
         ("e", Service::default()),
         ("f", built("web", "Dockerfile")),
     ];
-    let selection = Shop::with([&[CONTAINERS]; 3]).select(&services, &["web/Dockerfile"]);
+    let selection =
+        Shop::with_capabilities([&[CONTAINERS]; 3]).select(&services, &["web/Dockerfile"]);
     let expected = [
         "service a: the build directory nowhere is not in the source",
         "service b: build.path \"..\" leads out of the source",
@@ -179,8 +183,8 @@ fn all_problems_are_reported_together() {
 }
 
 #[test]
-fn a_service_from_before_images_stays_as_it_is_until_its_build_changes() {
-    let mut shop = Shop::with([BOTH; 3]);
+fn a_service_built_by_an_old_version_stays_a_plain_process_until_its_build_changes() {
+    let mut shop = Shop::with_capabilities([ALL_CAPABILITIES; 3]);
     shop.commit(build_of("aaaa111", 1));
     shop.copy(1);
     let name = shop
@@ -191,15 +195,24 @@ fn a_service_from_before_images_stays_as_it_is_until_its_build_changes() {
         .next()
         .unwrap()
         .as_str();
-    let unnamed = shop.select(&[(name, web())], &["Dockerfile"]);
-    assert_eq!((unnamed.images.len(), unnamed.notices.len()), (0, 1));
-    let named = shop.select(&[(name, built(".", "Dockerfile"))], &["Dockerfile"]);
-    assert_eq!((named.images.len(), named.notices.len()), (1, 0));
+    let without_build_key = shop.select(&[(name, web())], &["Dockerfile"]);
+    assert_eq!(
+        (
+            without_build_key.images.len(),
+            without_build_key.notices.len()
+        ),
+        (0, 1)
+    );
+    let with_build_key = shop.select(&[(name, built(".", "Dockerfile"))], &["Dockerfile"]);
+    assert_eq!(
+        (with_build_key.images.len(), with_build_key.notices.len()),
+        (1, 0)
+    );
 }
 
 #[test]
 fn a_new_plain_process_starts_in_its_directory_and_uses_a_dockerfile_once_there_is_one() {
-    let mut shop = Shop::with([BOTH; 3]);
+    let mut shop = Shop::with_capabilities([ALL_CAPABILITIES; 3]);
     let services = [("web", built("./web", "Dockerfile"))];
     let manifest = shop.select(&services, &["web/app.py"]).manifest;
     let service = manifest.services.values().next().unwrap();
@@ -243,7 +256,10 @@ fn a_build_needs_format_level_2_only_for_what_it_uses() {
 fn an_old_build_that_names_an_image_is_refused_as_its_format_level_requires() {
     let v1 = r#"service "web" cannot run image "nginx" yet: images come with a later version"#;
     let v2 = "build aaaa111 has no image for service web";
-    for (mut shop, expected) in [(Shop::new(), v1), (Shop::with([BOTH; 3]), v2)] {
+    for (mut shop, expected) in [
+        (Shop::new(), v1),
+        (Shop::with_capabilities([ALL_CAPABILITIES; 3]), v2),
+    ] {
         let Command::CreateBuild(new) = build_of("aaaa111", 1) else {
             unreachable!()
         };
@@ -254,15 +270,15 @@ fn an_old_build_that_names_an_image_is_refused_as_its_format_level_requires() {
             environment: environment("shop/prod"),
             reference: "aaaa111".to_owned(),
         };
-        let refused = shop.checked.commit(shop.now, command).unwrap_err();
-        assert_eq!(refused.message, expected);
+        let rejection = shop.checked.commit(shop.now, command).unwrap_err();
+        assert_eq!(rejection.message, expected);
     }
 }
 
 #[test]
 fn a_process_in_a_subdirectory_is_not_placed_on_an_old_worker() {
     let mut shop = Shop::new();
-    shop.equip(3, &[]);
+    shop.set_capabilities(3, &[]);
     let mut service = web();
     service.runtime.directory = Some("web".to_owned());
     let Command::CreateBuild(new) = build_of("aaaa111", 1) else {
@@ -283,7 +299,7 @@ fn a_process_in_a_subdirectory_is_not_placed_on_an_old_worker() {
 
 #[test]
 fn arguments_take_variables_and_unset_ones_are_omitted() {
-    let mut shop = Shop::with([BOTH; 3]);
+    let mut shop = Shop::with_capabilities([ALL_CAPABILITIES; 3]);
     shop.commit(Command::SetVariables {
         environment: environment("shop/prod"),
         change: VariableChange {
@@ -304,20 +320,20 @@ fn arguments_take_variables_and_unset_ones_are_omitted() {
 
 #[test]
 fn a_build_goes_to_a_builder_and_prefers_the_one_with_the_cache() {
-    let mut shop = Shop::with([&[], &[CONTAINERS], BOTH]);
+    let mut shop = Shop::with_capabilities([&[], &[CONTAINERS], ALL_CAPABILITIES]);
     shop.start("aaaa111", web());
     assert_eq!(shop.runs_on("aaaa111").0, Some(NodeId(3)));
     shop.finish("aaaa111", &[10], &[10]);
     shop.start("bbbb222", pulled("nginx"));
     assert_eq!(shop.runs_on("bbbb222").0, Some(NodeId(2)));
-    shop.equip(1, BOTH);
+    shop.set_capabilities(1, ALL_CAPABILITIES);
     shop.start("cccc333", web());
     assert_eq!(shop.runs_on("cccc333").0, Some(NodeId(3)));
 }
 
 #[test]
 fn layers_are_copied_once_and_kept_while_any_build_has_them() {
-    let mut shop = Shop::with([BOTH; 3]);
+    let mut shop = Shop::with_capabilities([ALL_CAPABILITIES; 3]);
     shop.start("aaaa111", web());
     shop.finish("aaaa111", &[10, 11], &[10, 11]);
     shop.copy(10);
@@ -333,9 +349,9 @@ fn layers_are_copied_once_and_kept_while_any_build_has_them() {
         app: app("shop"),
         reference: "aaaa111".to_owned(),
     });
-    let kept =
+    let is_stored =
         [10, 11, 12].map(|layer| copies::known(&shop.checked.state, &digest(layer)).is_some());
-    assert_eq!(kept, [true, false, true]);
+    assert_eq!(is_stored, [true, false, true]);
     shop.finish("cccc333", &[10, 11], &[]);
     let status = &shop.build("cccc333").status;
     assert!(matches!(status, BuildStatus::Failed { reason } if reason.contains("build again")));
@@ -344,7 +360,7 @@ fn layers_are_copied_once_and_kept_while_any_build_has_them() {
 #[test]
 fn containers_are_placed_only_on_nodes_that_run_them() {
     for agent in [false, true] {
-        let mut shop = Shop::with([&[], BOTH, &[]]);
+        let mut shop = Shop::with_capabilities([&[], ALL_CAPABILITIES, &[]]);
         shop.start("aaaa111", Service { agent, ..web() });
         shop.finish("aaaa111", &[10], &[10]);
         shop.copy(10);
@@ -411,7 +427,7 @@ fn all_problems_of_a_service_are_reported() {
         .insert("TOKEN".into());
     service.runtime.init_image = Some("${INIT}".into());
     service.runtime.security_error = Some("runAsUser is wrong".into());
-    let selection = Shop::with([BOTH; 3]).select(&[("web", service)], &[]);
+    let selection = Shop::with_capabilities([ALL_CAPABILITIES; 3]).select(&[("web", service)], &[]);
     let expected = ["INIT", "TOKEN", "absent is not in the source", "runAsUser"];
     assert_eq!(selection.problems.len(), expected.len());
     for (problem, text) in selection.problems.iter().zip(expected) {

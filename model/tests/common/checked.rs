@@ -1,4 +1,7 @@
 //! A state that checks all invariants after every command.
+//!
+//! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
+//! incarnation counts the frontends that were placed in it.
 
 mod rolling;
 
@@ -80,26 +83,26 @@ impl Checked {
         };
         let before = self.state.clone();
         self.log.push(entry.clone());
-        let answer = self.state.apply(entry.clone());
+        let result = self.state.apply(entry.clone());
         let after = &self.state;
-        let context = format!("after {:?}: {answer:?}", entry.command);
+        let context = format!("after {:?}: {result:?}", entry.command);
         assert_eq!(check::violations(after), Vec::<String>::new(), "{context}");
         assert_eq!(after.index, entry.index);
         match entry.command {
             Command::SetClock { to } => assert_eq!(after.now, to),
             _ => assert_eq!(after.now, before.now.max(entry.time), "time ran backwards"),
         }
-        if answer.is_err() {
+        if result.is_err() {
             rejection_has_no_effect(&before, after, &context);
         }
         route_changes_are_versioned(&before, after, &context);
-        // A step moves the end of `Guarding`, which is not a transition.
+        // A clock step moves the end time in `Guarding`, which is not a phase transition.
         if !matches!(entry.command, Command::SetClock { .. }) {
             statuses_follow_their_table(&before, after, &context);
         }
         self.frontends_only_move_forward(&before, &context);
-        self.a_retry_gets_the_first_answer(&entry, &before, &answer);
-        answer
+        self.check_retry_gets_first_response(&entry, &before, &result);
+        result
     }
 
     /// Plans and applies commands until a plan is empty.
@@ -131,7 +134,8 @@ impl Checked {
             Command::Move { frontend, .. } => Some(*frontend),
             _ => None,
         };
-        // The loss of a node can break the bounds, and the planner only records it.
+        // The loss of a node can break the bounds of a rolling update. A lease change only records
+        // that loss, so it is exempt.
         let is_lease_change = matches!(command, Command::MarkNode { .. });
         if self.commit(now, command).is_err() {
             return;
@@ -162,21 +166,21 @@ impl Checked {
         assert_eq!(again, self.state, "the log was replayed to another state");
     }
 
-    fn a_retry_gets_the_first_answer(
+    fn check_retry_gets_first_response(
         &mut self,
         entry: &Entry,
         before: &State,
-        answer: &Result<Outcome, Rejection>,
+        result: &Result<Outcome, Rejection>,
     ) {
         let Some(request) = &entry.request else {
             return;
         };
         match self.responses.get(request) {
             None => {
-                self.responses.insert(request.clone(), answer.clone());
+                self.responses.insert(request.clone(), result.clone());
             }
             Some(first) => {
-                assert_eq!(answer, first, "a retry got a different response");
+                assert_eq!(result, first, "a retry got a different response");
                 let mut expected = before.clone();
                 expected.index = self.state.index;
                 expected.now = self.state.now;
@@ -194,7 +198,7 @@ impl Checked {
         for (id, frontend) in &self.state.frontends {
             let Some(was) = before.frontends.get(id) else {
                 assert!(*id > self.newest_frontend, "{id} was reused {context}");
-                placed_where_one_was_missing(before, frontend, context);
+                check_placement(before, frontend, context);
                 self.newest_frontend = *id;
                 let slot = (
                     frontend.loaded.clone(),
@@ -226,7 +230,7 @@ impl Checked {
 
 /// A frontend is placed only on a ready node, and only in a slot that is empty or whose frontend is
 /// being replaced.
-fn placed_where_one_was_missing(before: &State, placed: &Frontend, context: &str) {
+fn check_placement(before: &State, placed: &Frontend, context: &str) {
     let node = before.nodes.get(&placed.node);
     let ready = node.is_some_and(|node| node.lease == Lease::Ready && !node.draining);
     assert!(ready, "{} was placed on {node:?} {context}", placed.name());
@@ -247,12 +251,12 @@ fn placed_where_one_was_missing(before: &State, placed: &Frontend, context: &str
         .get(&placed.loaded)
         .and_then(|loaded| loaded.manifest.services.get(&placed.service))
         .is_some_and(|service| service.singleton);
-    let runs = |f: &&Frontend| {
+    let is_live_singleton = |f: &&Frontend| {
         singleton
             && (&f.loaded, &f.service, f.slot) == (&placed.loaded, &placed.service, placed.slot)
             && f.is_live()
     };
-    let second = before.frontends.values().find(runs);
+    let second = before.frontends.values().find(is_live_singleton);
     assert_eq!(second, None, "a second {} {context}", placed.name());
     let occupant = before.frontends.values().find(stays);
     assert!(
@@ -306,9 +310,12 @@ fn statuses_follow_their_table(before: &State, after: &State, context: &str) {
             continue;
         };
         // Unloading the active release passes through Deactivating within one command.
-        let passed = was.status == LoadedStatus::Active && loaded.status == LoadedStatus::Unloading;
+        let via_deactivating =
+            was.status == LoadedStatus::Active && loaded.status == LoadedStatus::Unloading;
         assert!(
-            was.status == loaded.status || passed || was.status.may_become(&loaded.status),
+            was.status == loaded.status
+                || via_deactivating
+                || was.status.may_become(&loaded.status),
             "{key:?}: {:?} became {:?} {context}",
             was.status,
             loaded.status
@@ -354,8 +361,8 @@ fn counts_are_kept(before: &State, after: &State, context: &str) {
         }
         for (service, wanted) in &loaded.desired {
             // Singletons and agents stop first, and the deadline of a drain overrides the count.
-            let described = loaded.manifest.services.get(service);
-            if described.is_some_and(|s| s.singleton || s.agent) || forced(after) {
+            let spec = loaded.manifest.services.get(service);
+            if spec.is_some_and(|s| s.singleton || s.agent) || any_drain_is_forced(after) {
                 continue;
             }
             let (was, is) = (healthy(before, key, service), healthy(after, key, service));
@@ -380,36 +387,37 @@ fn counts_are_kept(before: &State, after: &State, context: &str) {
 /// Whether each withdrawn healthy frontend has a healthy successor in its slot, and one remains for
 /// each slot that is not stuck.
 fn only_replaced(before: &State, after: &State, key: &LoadedKey, service: &ServiceName) -> bool {
-    let of = |state: &State| -> Vec<Frontend> {
+    let wanted_frontends = |state: &State| -> Vec<Frontend> {
         let all = state.frontends_of(key).filter(|f| f.service == *service);
         all.filter(|f| f.desired == Desired::Run).cloned().collect()
     };
-    let (was, is) = (of(before), of(after));
-    let succeeded = |gone: &Frontend| {
-        let successor = |f: &Frontend| f.slot == gone.slot && f.id > gone.id && f.healthy();
+    let (was, is) = (wanted_frontends(before), wanted_frontends(after));
+    let has_successor = |withdrawn: &Frontend| {
+        let successor =
+            |f: &Frontend| f.slot == withdrawn.slot && f.id > withdrawn.id && f.healthy();
         is.iter().any(successor)
     };
     let stays = |f: &&Frontend| is.iter().any(|now| now.id == f.id && now.healthy());
-    let mut gone = was.iter().filter(|f| f.healthy() && !stays(f));
+    let mut withdrawn = was.iter().filter(|f| f.healthy() && !stays(f));
 
     let loaded = &before.loaded[key];
     let rolling = before.rollouts.get(&key.environment);
     // `rolling::bounds_hold` checks the counts during a promotion.
-    let has_place = !rolling.is_some_and(|rollout| rollout.concerns(&key.release))
+    let can_place = !rolling.is_some_and(|rollout| rollout.concerns(&key.release))
         && placement::refusals(before, key, service).is_empty();
     let viable = |slot: &u32| {
         let occupants = || was.iter().filter(|f| f.slot == *slot && f.is_live());
         let failures = loaded.slots.get(&(service.clone(), *slot));
         let fails = failures.is_some_and(|slot| slot.failures >= START_ATTEMPTS);
         occupants().any(|f| f.observed.phase <= Phase::Healthy)
-            || occupants().next().is_none() && has_place && !fails
+            || occupants().next().is_none() && can_place && !fails
     };
     let viable = (1..=loaded.desired[service]).filter(viable).count();
-    gone.all(succeeded) && is.iter().filter(|f| f.healthy()).count() >= viable
+    withdrawn.all(has_successor) && is.iter().filter(|f| f.healthy()).count() >= viable
 }
 
 /// Whether the deadline of any drain has passed.
-fn forced(state: &State) -> bool {
+fn any_drain_is_forced(state: &State) -> bool {
     let mut nodes = state.nodes.values();
     nodes.any(|node| node.drain_is_forced(state.now))
 }

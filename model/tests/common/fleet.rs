@@ -9,7 +9,7 @@ use fleet_model::{
     ids::{EnvironmentKey, FrontendId, NodeId, ReleaseId},
     manifest::{Manifest, Scale, Service},
     node::Lease,
-    plan::{IngressObservation, Observations, drain as drained},
+    plan::{IngressObservation, Observations, drain},
     rollout,
     time::Millis,
 };
@@ -30,8 +30,8 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// At format level 1.
-    pub fn of(nodes: u64, services: &[(&str, Service)]) -> Self {
+    /// Creates a cluster at format level 1, which behaves like fleet 0.1.0.
+    pub fn at_level_1(nodes: u64, services: &[(&str, Service)]) -> Self {
         let mut fleet = Self {
             checked: Checked::new(),
             now: Time(1_000),
@@ -55,9 +55,9 @@ impl Fleet {
         fleet
     }
 
-    /// At the latest format level.
+    /// Creates a cluster at the latest format level.
     pub fn latest(nodes: u64, services: &[(&str, Service)]) -> Self {
-        let mut fleet = Self::of(nodes, services);
+        let mut fleet = Self::at_level_1(nodes, services);
         fleet.checked.raise(fleet.now);
         fleet
     }
@@ -207,14 +207,14 @@ impl Fleet {
         let state = &self.checked.state;
         for node in state.nodes.keys().filter(|n| !self.silent.contains(n)) {
             self.observations.workers.insert(*node, self.now);
-            let facts = IngressObservation {
+            let ingress = IngressObservation {
                 last_seen: self.now,
                 applied: state.route_version,
                 ..IngressObservation::default()
             };
             self.observations
                 .ingresses
-                .insert(*node, [(1, facts)].into());
+                .insert(*node, [(1, ingress)].into());
         }
     }
 
@@ -239,7 +239,7 @@ impl Fleet {
             (Desired::Stop, _) => (!self.slow_stops).then_some(Phase::Stopped),
             (Desired::Withdrawn { .. }, _) => None,
             (Desired::Run, was) => {
-                // It has to be healthy before it can be unhealthy.
+                // A frontend must have been healthy before it can become unhealthy.
                 let unhealthy = self.unhealthy.contains(&frontend.id) && was >= Phase::Healthy;
                 let is = if unhealthy {
                     Phase::Unhealthy
@@ -265,12 +265,12 @@ impl Fleet {
 
     /// How many frontends of a service run on each node.
     pub fn spread(&self, service: &str) -> Vec<usize> {
-        let here = |node: &NodeId| {
+        let count_on = |node: &NodeId| {
             let on = self.checked.state.frontends_on(*node);
             on.filter(|f| f.service.as_str() == service && f.is_live())
                 .count()
         };
-        self.nodes().iter().map(here).collect()
+        self.nodes().iter().map(count_on).collect()
     }
 
     pub fn lease(&self, number: usize) -> Lease {
@@ -282,8 +282,8 @@ impl Fleet {
         events.filter(|event| event.message.contains(what)).count()
     }
 
-    pub fn left(&self, number: usize) -> Vec<String> {
-        let left = drained::remaining(&self.checked.state, self.node(number));
+    pub fn remaining_on(&self, number: usize) -> Vec<String> {
+        let left = drain::remaining(&self.checked.state, self.node(number));
         left.iter().map(ToString::to_string).collect()
     }
 }

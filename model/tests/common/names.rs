@@ -18,7 +18,7 @@ pub fn service(name: &str) -> ServiceName {
     ServiceName::parse(name).unwrap()
 }
 
-/// `shop/prod`
+/// Parses an environment key such as `shop/prod`.
 pub fn environment(key: &str) -> EnvironmentKey {
     let (app_name, name) = key.split_once('/').unwrap();
     EnvironmentKey {
@@ -54,7 +54,7 @@ pub fn manifest(services: &[(&str, Service)]) -> Arc<Manifest> {
     })
 }
 
-/// A node `n<number>` with all roles; `id` only for the first.
+/// Returns the registration of a node `n<number>` with all roles. Only the first node has an `id`.
 pub fn registration(number: u64, id: Option<u64>) -> Registration {
     Registration {
         name: format!("n{number}"),

@@ -2,7 +2,7 @@
 
 mod strategies;
 
-pub use strategies::one;
+pub use strategies::any_move;
 
 use fleet_model::{
     Command, Time,
@@ -126,9 +126,9 @@ impl Run {
         run
     }
 
-    pub fn make(&mut self, one: Move) {
+    pub fn execute(&mut self, next_move: Move) {
         self.send_heartbeats();
-        match one {
+        match next_move {
             Move::Command(command) => drop(self.checked.commit(self.now, command)),
             Move::Mark(node, from, to) => {
                 let mark = self.checked.mark(node, from, to);
@@ -174,14 +174,14 @@ impl Run {
                 let (node, now) = (self.node(node), self.now);
                 let applied = self.checked.state.route_version;
                 if let Some(node) = node {
-                    let facts = IngressObservation {
+                    let ingress = IngressObservation {
                         last_seen: now,
                         applied,
                         ..IngressObservation::default()
                     };
                     self.observations
                         .ingresses
-                        .insert(node, [(1, facts)].into());
+                        .insert(node, [(1, ingress)].into());
                 }
             }
             Move::Wait(millis) => self.now = self.now.plus(Millis(millis)),
@@ -305,8 +305,8 @@ impl Run {
             layers: Vec::new(),
         };
         let stale = step.node.is_none() || attempts_ago > 0 && step.attempt > 0;
-        let answer = self.checked.commit(self.now, Command::ReportBuild(report));
-        assert!(!stale || answer.is_err(), "a stale report was accepted");
+        let result = self.checked.commit(self.now, Command::ReportBuild(report));
+        assert!(!stale || result.is_err(), "a stale report was accepted");
     }
 
     fn decide(&mut self, which: Index, planned: PlannerCommand) {
@@ -315,7 +315,7 @@ impl Run {
             PlannerCommand::Confirmed => Some(Advance::Confirmed),
             PlannerCommand::Drained => Some(Advance::Drained),
             PlannerCommand::Fail => Some(Advance::Fail {
-                reason: "of the test".to_owned(),
+                reason: "injected by the test".to_owned(),
             }),
             PlannerCommand::Running | PlannerCommand::LoadFailed | PlannerCommand::Gone => None,
         };
@@ -339,7 +339,7 @@ impl Run {
                 PlannerCommand::Running => LoadResult::Running,
                 PlannerCommand::Gone => LoadResult::Gone,
                 _ => LoadResult::Failed {
-                    reason: "of the test".to_owned(),
+                    reason: "injected by the test".to_owned(),
                 },
             };
             Command::SettleLoaded {

@@ -149,14 +149,14 @@ impl World {
     /// Promotes the second release and runs until the rollout ends. Returns `false` if it was
     /// rejected, which must happen exactly when the bounds allow no step.
     fn promote(&mut self, health: Health) -> bool {
-        let answer = self.checked.commit(self.now, promote("bbbb222"));
+        let result = self.checked.commit(self.now, promote("bbbb222"));
         // The manifest fixes both counts, so the environment's bounds do not apply.
         let possible = bounds(self.shape.deployment, self.shape.next).allow_replacement();
-        match answer {
+        match result {
             Ok(_) => assert!(possible, "{:?}", self.shape),
-            Err(refused) => {
-                assert!(!possible, "{refused}: {:?}", self.shape);
-                assert_eq!(refused.code, Code::InvalidValue);
+            Err(rejection) => {
+                assert!(!possible, "{rejection}: {:?}", self.shape);
+                assert_eq!(rejection.code, Code::InvalidValue);
                 return false;
             }
         }
@@ -186,14 +186,14 @@ impl World {
         let state = &self.checked.state;
         for node in state.nodes.keys() {
             self.observations.workers.insert(*node, self.now);
-            let facts = IngressObservation {
+            let ingress = IngressObservation {
                 last_seen: self.now,
                 applied: state.route_version,
                 ..IngressObservation::default()
             };
             self.observations
                 .ingresses
-                .insert(*node, [(1, facts)].into());
+                .insert(*node, [(1, ingress)].into());
         }
     }
 

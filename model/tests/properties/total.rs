@@ -53,8 +53,8 @@ fn a_manifest_with_invalid_counts_is_rejected() {
         (u32::MAX, 0, u32::MAX),
         (u32::MAX, u32::MAX, u32::MAX),
     ] {
-        let answer = cluster().commit(Time(2), build_scaled(count, min, max));
-        let rejection = answer.expect_err("it was accepted");
+        let result = cluster().commit(Time(2), build_scaled(count, min, max));
+        let rejection = result.expect_err("it was accepted");
         assert_eq!(
             rejection.code.as_str(),
             "INVALID_VALUE",
@@ -89,8 +89,8 @@ fn the_id_of_the_first_node_is_never_reused() {
     let mut checked = Checked::new();
     let chosen = Command::RegisterNode(registration(1, Some(3)));
     // The log is at index 1, so the id 3 could be assigned again later.
-    let answer = checked.commit(Time(1), chosen);
-    assert!(answer.is_err(), "{answer:?}");
+    let result = checked.commit(Time(1), chosen);
+    assert!(result.is_err(), "{result:?}");
     for number in 2..5 {
         let _ = checked.commit(Time(1), Command::RegisterNode(registration(number, None)));
     }

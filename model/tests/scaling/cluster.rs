@@ -43,10 +43,10 @@ pub fn prod() -> EnvironmentKey {
 impl Cluster {
     /// Three nodes, limits 2 to 20, and `aaaa111` active with two healthy frontends.
     pub fn new() -> Self {
-        Self::with(web())
+        Self::with_service(web())
     }
 
-    pub fn with(spec: Service) -> Self {
+    pub fn with_service(spec: Service) -> Self {
         let mut cluster = Self {
             checked: Checked::new(),
             observations: Observations::default(),
@@ -62,7 +62,7 @@ impl Cluster {
             cpu_usec: BTreeMap::new(),
             in_flight: BTreeMap::new(),
         };
-        cluster.lead();
+        cluster.elect_leader();
         for number in 1..=cluster.nodes {
             cluster.commit(Command::RegisterNode(registration(
                 number,
@@ -79,12 +79,12 @@ impl Cluster {
         cluster.build("aaaa111", 1, spec);
         cluster.promote("aaaa111");
         cluster.seconds(45);
-        assert_eq!(cluster.count(), 2, "it begins with two");
+        assert_eq!(cluster.count(), 2, "the service starts with two frontends");
         cluster
     }
 
     /// Simulates a new leader, which has no observations.
-    pub fn lead(&mut self) {
+    pub fn elect_leader(&mut self) {
         self.signals = Signals::new(self.now);
         self.observations = Observations {
             since: self.now,
@@ -93,8 +93,8 @@ impl Cluster {
     }
 
     pub fn commit(&mut self, command: Command) {
-        let answer = self.checked.commit(self.now, command);
-        assert!(answer.is_ok(), "{answer:?}");
+        let result = self.checked.commit(self.now, command);
+        assert!(result.is_ok(), "{result:?}");
     }
 
     pub fn build(&mut self, name: &str, number: u64, spec: Service) {
@@ -152,7 +152,7 @@ impl Cluster {
     }
 
     /// Runs until `done`, for at most `max` seconds, and returns the seconds elapsed.
-    pub fn until(&mut self, max: u64, done: impl Fn(&Self) -> bool) -> u64 {
+    pub fn run_until(&mut self, max: u64, done: impl Fn(&Self) -> bool) -> u64 {
         for passed in 0..max {
             if done(self) {
                 return passed;
@@ -245,12 +245,12 @@ impl Cluster {
             // the requests sent are those served plus the growth of the queue.
             let traffic: Vec<FrontendTraffic> = serving()
                 .map(|(frontend, ..)| {
-                    let answered = share / 10 / self.nodes;
+                    let served = share / 10 / self.nodes;
                     let first = node == NodeId(1);
-                    let sent = (answered + in_flight).saturating_sub(before[frontend]);
+                    let sent = (served + in_flight).saturating_sub(before[frontend]);
                     FrontendTraffic {
                         frontend: *frontend,
-                        requests: if first { sent } else { answered },
+                        requests: if first { sent } else { served },
                         server_errors: 0,
                         connection_errors: 0,
                         in_flight: if first { in_flight } else { 0 },
@@ -266,7 +266,7 @@ impl Cluster {
     }
 
     pub fn plan(&mut self) {
-        let facts = IngressObservation {
+        let ingress = IngressObservation {
             last_seen: self.now,
             applied: self.checked.state.route_version,
             ..IngressObservation::default()
@@ -274,7 +274,7 @@ impl Cluster {
         let nodes = || (1..=self.nodes).map(NodeId);
         self.observations.workers = nodes().map(|node| (node, self.now)).collect();
         self.observations.ingresses = nodes()
-            .map(|node| (node, [(1, facts.clone())].into()))
+            .map(|node| (node, [(1, ingress.clone())].into()))
             .collect();
         self.signals.forget(&self.checked.state);
         self.observations.signals = self.signals.snapshot(self.now);

@@ -219,14 +219,14 @@ proptest! {
         let (min, max) = input.range();
         prop_assert!((min..=max).contains(&decision.to), "{decision:?}");
         prop_assert_eq!(decision.from, input.desired);
-        let moved = decision.to.cmp(&decision.from);
+        let direction = decision.to.cmp(&decision.from);
         let expected = match decision.cause {
             Cause::Grew => std::cmp::Ordering::Greater,
             Cause::Shrank => std::cmp::Ordering::Less,
             Cause::Held(_) => std::cmp::Ordering::Equal,
-            Cause::Bounded => moved,
+            Cause::Bounded => direction,
         };
-        prop_assert_eq!(moved, expected);
+        prop_assert_eq!(direction, expected);
         prop_assert!(decision.line().contains("bounds"));
         prop_assert_eq!(decision, input.decide(), "the decision is not deterministic");
     }
@@ -240,9 +240,9 @@ proptest! {
         prop_assert!(input.ready > 0);
         prop_assert!(decision.to >= 1, "autoscaling never scales to zero");
         prop_assert_eq!(input.gates.shrink, None);
-        let complete = |coverage: Coverage, of: u32, window: Millis| {
+        let complete = |coverage: Coverage, expected_sources: u32, window: Millis| {
             let since = |time: Option<Time>| time.map(|time| input.now.since(time));
-            coverage.fresh >= of && since(coverage.first).min(since(coverage.complete_since)) >= Some(window)
+            coverage.fresh >= expected_sources && since(coverage.first).min(since(coverage.complete_since)) >= Some(window)
         };
         let all = input.frontends.expected.max(input.ready);
         match input.policy {
@@ -291,12 +291,12 @@ proptest! {
     /// Missing reports never cause a lower count than complete ones.
     #[test]
     fn missing_reports_never_lower_the_count(input in input(), fresh in 0..12_u32) {
-        let less = Input {
+        let with_fewer_reports = Input {
             frontends: Coverage { fresh: fresh.min(input.frontends.fresh), ..input.frontends },
             ..input.clone()
         };
-        let (all, less) = (input.decide(), less.decide());
-        prop_assert!(less.to >= all.to || all.to > all.from, "{all:?}\n{less:?}");
+        let (all, with_fewer_reports) = (input.decide(), with_fewer_reports.decide());
+        prop_assert!(with_fewer_reports.to >= all.to || all.to > all.from, "{all:?}\n{with_fewer_reports:?}");
     }
 }
 
@@ -305,7 +305,7 @@ proptest! {
 fn the_generator_covers_every_kind_of_decision() {
     use proptest::{strategy::ValueTree as _, test_runner::TestRunner};
     let mut runner = TestRunner::deterministic();
-    let mut seen = std::collections::BTreeMap::new();
+    let mut cause_counts = std::collections::BTreeMap::new();
     for _ in 0..20_000 {
         let input = input().new_tree(&mut runner).unwrap().current();
         let cause = match input.decide().cause {
@@ -313,7 +313,7 @@ fn the_generator_covers_every_kind_of_decision() {
             cause => format!("{cause:?}"),
         };
         let (name, _) = cause.split_once(' ').unwrap_or((&cause, ""));
-        *seen
+        *cause_counts
             .entry((name.to_owned(), input.policy.kind()))
             .or_insert(0) += 1;
     }
@@ -335,12 +335,12 @@ fn the_generator_covers_every_kind_of_decision() {
         ("NothingReady", "step"),
         ("Rollout", "target"),
     ] {
-        let times = seen
+        let times = cause_counts
             .iter()
             .find(|((c, p), _)| c == cause && p.as_str() == policy);
         assert!(
             times.is_some_and(|(_, times)| *times >= 3),
-            "{cause} of {policy}: {seen:#?}"
+            "{cause} of {policy}: {cause_counts:#?}"
         );
     }
 }

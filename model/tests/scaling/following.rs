@@ -22,10 +22,14 @@ fn a_tenfold_load_is_scaled_for_within_three_seconds_plus_startup() {
     assert_eq!(cluster.count(), 2);
     cluster.demand = 2_000;
     let start_up = cluster.start_up.0 / 1000;
-    let took = cluster.until(30, |cluster| cluster.healthy() > 2);
-    assert!(took <= 3 + start_up, "{took} s: {:#?}", cluster.lines());
-    let took = cluster.until(60, |cluster| cluster.healthy() >= 9);
-    assert!(took <= 10, "{took} s: {:#?}", cluster.lines());
+    let elapsed = cluster.run_until(30, |cluster| cluster.healthy() > 2);
+    assert!(
+        elapsed <= 3 + start_up,
+        "{elapsed} s: {:#?}",
+        cluster.lines()
+    );
+    let elapsed = cluster.run_until(60, |cluster| cluster.healthy() >= 9);
+    assert!(elapsed <= 10, "{elapsed} s: {:#?}", cluster.lines());
 }
 
 /// The load needs 9.3 frontends at the target. Two saturated frontends cannot show that, and
@@ -37,13 +41,13 @@ fn saturated_frontends_are_scaled_up_in_quick_steps() {
     cluster.target(70);
     cluster.seconds(120);
     cluster.demand = 6_500;
-    let took = cluster.until(30, |cluster| cluster.count() > 2);
-    assert!(took <= 7, "{took} s: {:#?}", cluster.lines());
+    let elapsed = cluster.run_until(30, |cluster| cluster.count() > 2);
+    assert!(elapsed <= 7, "{elapsed} s: {:#?}", cluster.lines());
     assert_eq!(cluster.count(), 4);
-    let took = cluster.until(120, |cluster| cluster.healthy() >= 9);
-    assert!(took <= 60, "{took} s: {:#?}", cluster.lines());
+    let elapsed = cluster.run_until(120, |cluster| cluster.healthy() >= 9);
+    assert!(elapsed <= 60, "{elapsed} s: {:#?}", cluster.lines());
     cluster.seconds(100);
-    // 72 % of each is within the tolerance of 70 %.
+    // Each of the nine frontends uses 72 %, which is within the tolerance of the 70 % target.
     assert_eq!(cluster.count(), 9, "{:#?}", cluster.lines());
 }
 
@@ -52,14 +56,14 @@ fn a_low_load_scales_down_to_the_minimum_after_the_cooldown() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.demand = 1_900;
-    cluster.until(240, |cluster| cluster.count() == 4);
+    cluster.run_until(240, |cluster| cluster.count() == 4);
     cluster.seconds(100);
     cluster.demand = 100;
-    let took = cluster.until(900, |cluster| cluster.count() < 4);
-    assert!((290..=370).contains(&took), "{took} s");
+    let elapsed = cluster.run_until(900, |cluster| cluster.count() < 4);
+    assert!((290..=370).contains(&elapsed), "{elapsed} s");
     // The peak of the cooldown decays over the length of one window.
-    let took = cluster.until(900, |cluster| cluster.count() == 2);
-    assert!(took <= 60, "{took} s");
+    let elapsed = cluster.run_until(900, |cluster| cluster.count() == 2);
+    assert!(elapsed <= 60, "{elapsed} s");
     let last = cluster.decisions().pop().unwrap();
     assert_eq!(last.cause, Cause::Shrank);
     assert_eq!(
@@ -80,18 +84,24 @@ fn step_adds_and_removes_by_its_rates_and_not_within_the_grace_period() {
     let mut cluster = Cluster::new();
     cluster.policy(PolicyKind::Step);
     cluster.demand = 20_000;
-    let took = cluster.until(400, |cluster| cluster.count() > 2);
-    assert!(took >= 90, "the window is two minutes: {took}");
+    let elapsed = cluster.run_until(400, |cluster| cluster.count() > 2);
+    assert!(elapsed >= 90, "the window is two minutes: {elapsed}");
     assert_eq!(cluster.count(), 3);
-    let took = cluster.until(400, |cluster| cluster.count() > 3);
-    assert!(took >= 295, "the grace period is five minutes: {took}");
+    let elapsed = cluster.run_until(400, |cluster| cluster.count() > 3);
+    assert!(
+        elapsed >= 295,
+        "the grace period is five minutes: {elapsed}"
+    );
     assert_eq!(cluster.count(), 4);
     cluster.demand = 0;
-    let took = cluster.until(900, |cluster| cluster.count() < 4);
-    assert!(took >= 295, "the window is six minutes: {took}");
+    let elapsed = cluster.run_until(900, |cluster| cluster.count() < 4);
+    assert!(elapsed >= 295, "the window is six minutes: {elapsed}");
     assert_eq!(cluster.count(), 3);
-    let took = cluster.until(900, |cluster| cluster.count() < 3);
-    assert!(took >= 295, "the grace period is five minutes: {took}");
+    let elapsed = cluster.run_until(900, |cluster| cluster.count() < 3);
+    assert!(
+        elapsed >= 295,
+        "the grace period is five minutes: {elapsed}"
+    );
     cluster.seconds(900);
     assert_eq!(cluster.count(), 2, "the minimum");
 }
@@ -102,13 +112,13 @@ fn an_oscillating_load_keeps_the_count_of_its_peaks() {
     for period in [4, 10, 12, 60, 120] {
         let mut cluster = Cluster::new();
         cluster.target(50);
-        let mut settled = 0;
+        let mut changes_at_half_time = 0;
         for second in 0..1200_u64 {
             let angle = (second % period) as f64 / period as f64 * std::f64::consts::TAU;
             cluster.demand = (1_500.0 + 900.0 * angle.sin()) as u64;
             cluster.second();
             if second == 600 {
-                settled = cluster.changes();
+                changes_at_half_time = cluster.changes();
             }
         }
         let changes = cluster.changes();
@@ -119,7 +129,7 @@ fn an_oscillating_load_keeps_the_count_of_its_peaks() {
         );
         assert_eq!(
             changes,
-            settled,
+            changes_at_half_time,
             "still changing at {period} s: {:#?}",
             cluster.lines()
         );
@@ -132,7 +142,7 @@ fn missing_agent_reports_prevent_scaling_down_until_they_resume() {
     cluster.target(50);
     cluster.set(AutoscalingChange::Cooldown(Millis::seconds(60)));
     cluster.demand = 1_900;
-    cluster.until(240, |cluster| cluster.count() == 4);
+    cluster.run_until(240, |cluster| cluster.count() == 4);
     cluster.seconds(120);
     let muted = {
         let frontends = cluster.checked.state.frontends.values();
@@ -142,15 +152,22 @@ fn missing_agent_reports_prevent_scaling_down_until_they_resume() {
     cluster.demand = 100;
     cluster.seconds(600);
     assert_eq!(cluster.count(), 4, "missing data lowers nothing");
-    let held = cluster.decisions().pop().unwrap();
+    let last_decision = cluster.decisions().pop().unwrap();
     assert!(
-        matches!(held.cause, Cause::Held(Hold::MissingFrontendReports { reported, expected: 4 }) if reported < 4),
-        "{held:?}"
+        matches!(last_decision.cause, Cause::Held(Hold::MissingFrontendReports { reported, expected: 4 }) if reported < 4),
+        "{last_decision:?}"
     );
-    assert!(held.line().contains("frontends were heard of lately"));
+    assert!(
+        last_decision
+            .line()
+            .contains("frontends were heard of lately")
+    );
     cluster.muted_agents.clear();
-    let took = cluster.until(300, |cluster| cluster.count() == 2);
-    assert!(took >= 55, "the gap must leave the window first: {took}");
+    let elapsed = cluster.run_until(300, |cluster| cluster.count() == 2);
+    assert!(
+        elapsed >= 55,
+        "the gap must leave the window first: {elapsed}"
+    );
 }
 
 /// The load of frontends without reports is extrapolated, and the decision states this.
@@ -159,19 +176,23 @@ fn missing_agent_reports_do_not_prevent_scaling_up() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.demand = 1_900;
-    cluster.until(240, |cluster| cluster.count() == 4);
+    cluster.run_until(240, |cluster| cluster.count() == 4);
     cluster.seconds(60);
-    let mut of_node = std::collections::BTreeMap::<_, u32>::new();
+    let mut count_by_node = std::collections::BTreeMap::<_, u32>::new();
     for frontend in cluster.checked.state.frontends.values() {
-        *of_node.entry(frontend.node).or_default() += 1;
+        *count_by_node.entry(frontend.node).or_default() += 1;
     }
-    let muted = *of_node.iter().max_by_key(|(_, count)| **count).unwrap().0;
+    let muted = *count_by_node
+        .iter()
+        .max_by_key(|(_, count)| **count)
+        .unwrap()
+        .0;
     cluster.muted_agents.insert(muted);
     cluster.seconds(60);
     assert_eq!(cluster.count(), 4, "missing reports alone change nothing");
     cluster.demand = 3_000;
-    let took = cluster.until(60, |cluster| cluster.count() >= 6);
-    assert!(took <= 45, "{took} s");
+    let elapsed = cluster.run_until(60, |cluster| cluster.count() >= 6);
+    assert!(elapsed <= 45, "{elapsed} s");
     cluster.seconds(120);
     assert_eq!(cluster.count(), 6, "{:#?}", cluster.lines());
     let lines = cluster.lines();
@@ -198,16 +219,16 @@ fn by_requests(rps: u32) -> Cluster {
 fn missing_ingress_reports_prevent_scaling_down_by_requests() {
     let mut cluster = by_requests(40);
     cluster.demand = 2_000;
-    cluster.until(300, |cluster| cluster.count() >= 4);
+    cluster.run_until(300, |cluster| cluster.count() >= 4);
     cluster.seconds(120);
     let before = cluster.count();
     cluster.muted_ingresses.insert(fleet_model::ids::NodeId(2));
     cluster.demand = 100;
     cluster.seconds(300);
     assert_eq!(cluster.count(), before);
-    let held = cluster.decisions().pop().unwrap();
+    let last_decision = cluster.decisions().pop().unwrap();
     assert_eq!(
-        held.cause,
+        last_decision.cause,
         Cause::Held(Hold::MissingIngressReports {
             reported: 2,
             expected: 3
@@ -215,12 +236,12 @@ fn missing_ingress_reports_prevent_scaling_down_by_requests() {
     );
     cluster.muted_ingresses.clear();
     // The ingress has reported before, so the pause is a gap and does not restart the windows.
-    cluster.until(5, |cluster| {
+    cluster.run_until(5, |cluster| {
         let last = cluster.decisions().pop().unwrap();
         matches!(last.cause, Cause::Held(Hold::Gap { .. }))
     });
     assert_eq!(cluster.count(), before);
-    cluster.until(300, |cluster| cluster.count() == 2);
+    cluster.run_until(300, |cluster| cluster.count() == 2);
 }
 
 #[test]
@@ -232,8 +253,8 @@ fn a_gap_in_ingress_reports_does_not_delay_scaling_up() {
     cluster.seconds(20);
     cluster.muted_ingresses.clear();
     cluster.demand = 2_000;
-    let took = cluster.until(10, |cluster| cluster.count() > 2);
-    assert!(took <= 3, "scaling up took {took} s");
+    let elapsed = cluster.run_until(10, |cluster| cluster.count() > 2);
+    assert!(elapsed <= 3, "scaling up took {elapsed} s");
 }
 
 #[test]
@@ -242,23 +263,23 @@ fn a_new_leader_neither_repeats_an_increase_nor_scales_down() {
     cluster.target(50);
     cluster.start_up = Millis::seconds(30);
     cluster.demand = 1_600;
-    cluster.until(60, |cluster| cluster.count() > 2);
+    cluster.run_until(60, |cluster| cluster.count() > 2);
     let autoscaled = cluster.count();
-    cluster.lead();
+    cluster.elect_leader();
     for _ in 0..20 {
         cluster.second();
         // The two ready frontends are saturated, but the starting ones already count as capacity.
         assert_eq!(cluster.count(), autoscaled, "{:#?}", cluster.lines());
     }
-    cluster.until(200, |cluster| cluster.healthy() >= 4);
+    cluster.run_until(200, |cluster| cluster.healthy() >= 4);
     cluster.demand = 100;
-    cluster.lead();
+    cluster.elect_leader();
     let before = cluster.count();
     for _ in 0..290 {
         cluster.second();
         assert_eq!(cluster.count(), before, "the windows are not filled");
     }
-    cluster.until(300, |cluster| cluster.count() == 2);
+    cluster.run_until(300, |cluster| cluster.count() == 2);
 }
 
 #[test]
@@ -266,11 +287,11 @@ fn a_new_leader_respects_the_grace_period() {
     let mut cluster = Cluster::new();
     cluster.policy(PolicyKind::Step);
     cluster.demand = 20_000;
-    cluster.until(400, |cluster| cluster.count() > 2);
+    cluster.run_until(400, |cluster| cluster.count() > 2);
     cluster.seconds(60);
-    cluster.lead();
-    let took = cluster.until(400, |cluster| cluster.count() > 3);
-    assert!(took >= 235, "{took} s: {:#?}", cluster.lines());
+    cluster.elect_leader();
+    let elapsed = cluster.run_until(400, |cluster| cluster.count() > 3);
+    assert!(elapsed >= 235, "{elapsed} s: {:#?}", cluster.lines());
     assert_eq!(cluster.count(), 4);
 }
 
@@ -279,14 +300,14 @@ fn unplaceable_frontends_are_reported_and_placed_once_there_is_capacity() {
     use fleet_model::report::Reason;
     let mut spec = crate::common::web();
     spec.requests.cpu_millicores = Some(1000);
-    let mut cluster = Cluster::with(spec);
+    let mut cluster = Cluster::with_service(spec);
     // Three nodes of two cores each.
     for node in 1..=3 {
         cluster.commit(facts(node, 2_000));
     }
     cluster.target(25);
     cluster.demand = 1_950;
-    cluster.until(120, |cluster| cluster.count() >= 8);
+    cluster.run_until(120, |cluster| cluster.count() >= 8);
     cluster.seconds(20);
     assert_eq!(cluster.healthy(), 6);
     let wanted = cluster.count();
@@ -307,7 +328,7 @@ fn unplaceable_frontends_are_reported_and_placed_once_there_is_capacity() {
         )
     );
     cluster.commit(facts(2, 8_000));
-    cluster.until(30, |cluster| cluster.healthy() == wanted);
+    cluster.run_until(30, |cluster| cluster.healthy() == wanted);
 }
 
 fn facts(node: u64, cpu_millicores: u64) -> fleet_model::Command {
@@ -357,15 +378,15 @@ fn an_unchanged_count_is_explained() {
     assert_eq!((last.frontends, last.cpu_millicores), (2_000, 200));
     assert!(steady.p95_usec.is_some());
     cluster.demand = 2_000;
-    cluster.until(200, |cluster| cluster.count() == 4);
-    cluster.lead();
+    cluster.run_until(200, |cluster| cluster.count() == 4);
+    cluster.elect_leader();
     cluster.seconds(20);
-    let young = explain(&cluster);
+    let after_election = explain(&cluster);
     assert!(
-        young
+        after_election
             .next
             .starts_with("no change (4 frontends): the windows are not filled yet"),
         "{}",
-        young.next
+        after_election.next
     );
 }

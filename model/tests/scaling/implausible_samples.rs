@@ -120,7 +120,7 @@ proptest! {
         let mut cluster = Cluster::new();
         cluster.target(50);
         cluster.demand = 2_000;
-        cluster.until(200, |cluster| cluster.count() == 4);
+        cluster.run_until(200, |cluster| cluster.count() == 4);
         cluster.seconds(20);
         for (after, fault) in faults {
             cluster.seconds(after);
@@ -140,7 +140,7 @@ fn a_clock_that_is_set_back_restarts_the_windows() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.demand = 2_000;
-    cluster.until(200, |cluster| cluster.count() == 4);
+    cluster.run_until(200, |cluster| cluster.count() == 4);
     cluster.seconds(30);
     cluster.now = Time(cluster.now.0 - 3_600_000);
     for _ in 0..400 {

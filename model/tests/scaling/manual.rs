@@ -37,8 +37,8 @@ fn a_manual_count_stays_for_the_cooldown_and_then_follows_the_load() {
         reference: None,
         count: 8,
     });
-    let took = cluster.until(900, |cluster| cluster.count() < 8);
-    assert!((295..=310).contains(&took), "{took} s");
+    let elapsed = cluster.run_until(900, |cluster| cluster.count() < 8);
+    assert!((295..=310).contains(&elapsed), "{elapsed} s");
     assert_eq!(cluster.count(), 2);
 }
 
@@ -66,7 +66,7 @@ fn new_limits_apply_immediately_and_cap_the_count() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.demand = 4_000;
-    cluster.until(300, |cluster| cluster.count() == 8);
+    cluster.run_until(300, |cluster| cluster.count() == 8);
     cluster.commit(Command::SetLimits {
         environment: prod(),
         limits: Limits { min: 2, max: 5 },
@@ -74,10 +74,10 @@ fn new_limits_apply_immediately_and_cap_the_count() {
     assert_eq!(cluster.count(), 5);
     cluster.seconds(120);
     assert_eq!(cluster.count(), 5);
-    let held = cluster.lines().pop().unwrap();
+    let last_line = cluster.lines().pop().unwrap();
     assert!(
-        held.starts_with("held at 5: the load asks for more than the maximum"),
-        "{held}"
+        last_line.starts_with("held at 5: the load asks for more than the maximum"),
+        "{last_line}"
     );
 }
 
@@ -86,10 +86,10 @@ fn a_deploy_keeps_the_count() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.demand = 2_000;
-    cluster.until(300, |cluster| cluster.count() == 4);
+    cluster.run_until(300, |cluster| cluster.count() == 4);
     cluster.build("bbbb222", 2, crate::common::web());
     cluster.promote("bbbb222");
-    cluster.until(120, |cluster| cluster.active().1.name == "bbbb222");
+    cluster.run_until(120, |cluster| cluster.active().1.name == "bbbb222");
     assert_eq!(cluster.count(), 4);
     cluster.seconds(60);
     assert_eq!(cluster.count(), 4, "{:#?}", cluster.lines());
@@ -105,7 +105,7 @@ fn invalid_settings_are_rejected() {
             ..TargetsChange::default()
         })
     };
-    let wrong = [
+    let invalid_changes = [
         AutoscalingChange::Thresholds {
             down_percent: 80,
             up_percent: 80,
@@ -127,17 +127,17 @@ fn invalid_settings_are_rejected() {
         targets(Some(Some(0)), None),
         targets(Some(None), None),
     ];
-    for change in wrong {
+    for change in invalid_changes {
         let before = cluster.checked.state.environments[&prod()].settings.clone();
         let requested = Command::SetAutoscaling {
             environment: prod(),
             change,
         };
-        let refused = cluster.checked.commit(cluster.now, requested).unwrap_err();
-        assert_eq!(refused.code, Code::InvalidValue, "{change:?}");
+        let rejection = cluster.checked.commit(cluster.now, requested).unwrap_err();
+        assert_eq!(rejection.code, Code::InvalidValue, "{change:?}");
         assert_eq!(cluster.checked.state.environments[&prod()].settings, before);
     }
-    for right in [
+    for valid_change in [
         AutoscalingChange::Thresholds {
             down_percent: 10,
             up_percent: 60,
@@ -152,7 +152,7 @@ fn invalid_settings_are_rejected() {
         targets(Some(None), Some(Some(100))),
         AutoscalingChange::Cooldown(Millis(0)),
     ] {
-        cluster.set(right);
+        cluster.set(valid_change);
     }
     let last = cluster.checked.state.events.values().next_back().unwrap();
     assert_eq!(last.message, "autoscaling cooldown 5 min -> 0 ms");

@@ -1,4 +1,6 @@
 //! The memory of autoscaling is bounded.
+//!
+//! A hold is a decision to leave the count unchanged.
 
 use fleet_model::{
     State, Time,
@@ -105,27 +107,27 @@ fn the_last_decisions_are_kept_and_holds_are_recorded_once() {
         unreported: 0,
         readings: Vec::new(),
     };
-    let held = |at, hold| decision(at, 2, Cause::Held(hold));
+    let hold_at = |at, hold| decision(at, 2, Cause::Held(hold));
     assert!(
-        !history.should_record(&held(1, Hold::Steady)),
+        !history.should_record(&hold_at(1, Hold::Steady)),
         "a steady count is not recorded"
     );
     let missing = |reported| Hold::MissingFrontendReports {
         reported,
         expected: 2,
     };
-    assert!(history.should_record(&held(1, missing(1))));
-    history.record(held(1, missing(1)));
+    assert!(history.should_record(&hold_at(1, missing(1))));
+    history.record(hold_at(1, missing(1)));
     assert!(
-        !history.should_record(&held(120_000, missing(0))),
+        !history.should_record(&hold_at(120_000, missing(0))),
         "only the numbers differ"
     );
     assert!(
-        !history.should_record(&held(2_000, Hold::Steady)),
+        !history.should_record(&hold_at(2_000, Hold::Steady)),
         "at most once a minute"
     );
     assert!(
-        history.should_record(&held(62_000, Hold::Steady)),
+        history.should_record(&hold_at(62_000, Hold::Steady)),
         "the obstacle is gone"
     );
     assert!(

@@ -29,7 +29,7 @@ fn growing() -> Cluster {
 fn a_promotion_in_the_middle_of_growth_ends_with_what_the_load_needs() {
     let mut cluster = growing();
     let mut max = 0;
-    cluster.until(120, |cluster| cluster.active().1.name == "bbbb222");
+    cluster.run_until(120, |cluster| cluster.active().1.name == "bbbb222");
     while cluster.checked.state.is_rolling(&prod()) {
         cluster.second();
         max = max.max(cluster.count());
@@ -37,12 +37,12 @@ fn a_promotion_in_the_middle_of_growth_ends_with_what_the_load_needs() {
     }
     assert!(
         max > 2,
-        "it grew while it was rolled out: {:#?}",
+        "the count must grow during the rollout: {:#?}",
         cluster.lines()
     );
     let phase = &cluster.checked.state.rollouts[&prod()].phase;
     assert!(matches!(phase, Phase::Complete { .. }), "{phase:?}");
-    cluster.until(120, |cluster| cluster.healthy() == 8);
+    cluster.run_until(120, |cluster| cluster.healthy() == 8);
     cluster.seconds(60);
     assert_eq!(cluster.count(), 8, "{:#?}", cluster.lines());
 }
@@ -60,16 +60,16 @@ fn a_promotion_that_is_cancelled_goes_back_to_what_the_load_needs() {
             roll.outgoing[&service("web")],
         )
     };
-    cluster.until(60, |cluster| targets(cluster).0 > 2);
-    let (target, back) = targets(&cluster);
-    assert_eq!(target, back);
+    cluster.run_until(60, |cluster| targets(cluster).0 > 2);
+    let (target, rollback_target) = targets(&cluster);
+    assert_eq!(target, rollback_target);
     cluster.commit(Command::CancelRollout {
         environment: prod(),
     });
-    cluster.until(120, |cluster| !cluster.checked.state.is_rolling(&prod()));
+    cluster.run_until(120, |cluster| !cluster.checked.state.is_rolling(&prod()));
     assert_eq!(cluster.active().1.name, "aaaa111");
-    assert!(cluster.count() >= back);
-    cluster.until(120, |cluster| cluster.healthy() == 8);
+    assert!(cluster.count() >= rollback_target);
+    cluster.run_until(120, |cluster| cluster.healthy() == 8);
 }
 
 /// The cluster is full, so the frontends that autoscaling adds fit only after old ones have
@@ -92,7 +92,7 @@ fn autoscaling_does_not_block_a_promotion_without_surge() {
 
 fn promoted_with_capacity(frontends: u64, mut spec: Service) -> Cluster {
     spec.requests.cpu_millicores = Some(1000);
-    let mut cluster = Cluster::with(spec.clone());
+    let mut cluster = Cluster::with_service(spec.clone());
     for node in 1..=3 {
         cluster.commit(Command::RecordFacts {
             node: fleet_model::ids::NodeId(node),
@@ -110,11 +110,11 @@ fn promoted_with_capacity(frontends: u64, mut spec: Service) -> Cluster {
     cluster.seconds(30);
     cluster.promote("bbbb222");
     cluster.demand = 6_000;
-    let took = cluster.until(300, |cluster| {
+    let elapsed = cluster.run_until(300, |cluster| {
         let phase = &cluster.checked.state.rollouts[&prod()].phase;
         matches!(phase, Phase::Complete { .. })
     });
-    assert!(took < 120, "{took} s");
+    assert!(elapsed < 120, "{elapsed} s");
     cluster
 }
 
@@ -123,7 +123,7 @@ fn nothing_scales_down_during_a_rollout() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.demand = 2_000;
-    cluster.until(200, |cluster| cluster.count() == 4);
+    cluster.run_until(200, |cluster| cluster.count() == 4);
     cluster.build("bbbb222", 2, web());
     cluster.demand = 100;
     cluster.seconds(200);
@@ -134,24 +134,24 @@ fn nothing_scales_down_during_a_rollout() {
         assert!(cluster.healthy() >= 4, "{:#?}", cluster.lines());
         cluster.second();
     }
-    let held = cluster
+    let histories = cluster
         .checked
         .state
         .loaded
         .values()
         .flat_map(|loaded| loaded.scaling.values());
-    let recorded = held
+    let recorded = histories
         .flat_map(|history| history.decisions.iter())
         .any(|decision| decision.cause == Cause::Held(Hold::Rollout));
     assert!(recorded, "the hold for the rollout is recorded");
 }
 
 #[test]
-fn a_release_that_was_displaced_stays_warm_and_then_shrinks() {
+fn a_replaced_release_keeps_its_count_for_a_while_and_then_scales_down() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.demand = 2_000;
-    cluster.until(200, |cluster| cluster.count() == 4);
+    cluster.run_until(200, |cluster| cluster.count() == 4);
     cluster.build("bbbb222", 2, web());
     cluster.commit(Command::Load {
         environment: prod(),
@@ -164,7 +164,7 @@ fn a_release_that_was_displaced_stays_warm_and_then_shrinks() {
             .map(|l| (l.status.clone(), l.desired[&service("web")]));
         loaded.max_by_key(|(_, count)| *count)
     };
-    cluster.until(60, |cluster| {
+    cluster.run_until(60, |cluster| {
         status_of(cluster, "bbbb222").unwrap().0 == LoadedStatus::Running
     });
     cluster.commit(Command::Activate {
@@ -172,17 +172,17 @@ fn a_release_that_was_displaced_stays_warm_and_then_shrinks() {
         reference: "bbbb222".to_owned(),
         now: false,
     });
-    cluster.until(60, |cluster| cluster.active().1.name == "bbbb222");
+    cluster.run_until(60, |cluster| cluster.active().1.name == "bbbb222");
     assert_eq!(cluster.count(), 4, "warmed up to the count of the other");
-    cluster.until(60, |cluster| !cluster.checked.state.is_rolling(&prod()));
-    let took = cluster.until(2_000, |cluster| {
+    cluster.run_until(60, |cluster| !cluster.checked.state.is_rolling(&prod()));
+    let elapsed = cluster.run_until(2_000, |cluster| {
         status_of(cluster, "aaaa111").unwrap().1 < 4
     });
     assert!(
-        took >= 890,
-        "the rollback window is fifteen minutes: {took} s"
+        elapsed >= 890,
+        "the rollback window is fifteen minutes: {elapsed} s"
     );
-    cluster.until(120, |cluster| {
+    cluster.run_until(120, |cluster| {
         status_of(cluster, "aaaa111") == Some((LoadedStatus::Running, 2))
     });
 }
@@ -215,7 +215,7 @@ fn a_warming_release_scales_up_with_the_active_one() {
         now: false,
     });
     cluster.demand = 4_000;
-    cluster.until(120, |cluster| cluster.active().1.name == "bbbb222");
+    cluster.run_until(120, |cluster| cluster.active().1.name == "bbbb222");
     assert!(cluster.count() >= 8, "{}", cluster.count());
 }
 
@@ -243,7 +243,7 @@ fn a_release_that_takes_over_keeps_the_count_that_the_load_needs() {
             reference: "bbbb222".to_owned(),
         });
         cluster.demand = 4_000;
-        cluster.until(300, |cluster| cluster.count() >= 8);
+        cluster.run_until(300, |cluster| cluster.count() >= 8);
         cluster.seconds(1_000);
         assert_eq!(cluster.count(), 8, "{:#?}", cluster.lines());
         if at_once {
@@ -255,7 +255,7 @@ fn a_release_that_takes_over_keeps_the_count_that_the_load_needs() {
         } else {
             cluster.promote("bbbb222");
         }
-        cluster.until(200, |cluster| cluster.active().1.name == "bbbb222");
+        cluster.run_until(200, |cluster| cluster.active().1.name == "bbbb222");
         for second in 0..100 {
             assert!(
                 cluster.count() >= 8,

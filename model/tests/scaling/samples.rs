@@ -83,7 +83,7 @@ impl Fixture {
     }
 }
 
-/// Otherwise each start would cause more starts.
+/// If startup counted as load, each start would cause more starts.
 #[test]
 fn cpu_use_during_startup_is_not_load() {
     let mut fixture = Fixture::new();
@@ -166,7 +166,7 @@ fn cpu_time_is_interpolated_over_short_gaps() {
 
 /// One minute of low load that ends with `seconds` at `requests` per second. Two frontends serve
 /// 200 per second, and the rest fail immediately.
-fn overrun(requests: u64, seconds: u64) -> ServiceSignals {
+fn overloaded(requests: u64, seconds: u64) -> ServiceSignals {
     let mut signals = ServiceSignals::default();
     signals.mark_usage_reported(second(0));
     for at in 0..60 {
@@ -286,21 +286,21 @@ fn only_the_missing_time_is_extrapolated() {
 #[test]
 fn the_demand_on_saturated_frontends_is_estimated_from_requests() {
     let history = ScalingHistory::default();
-    assert_eq!(new_count(&overrun(1_000, 6), 2, &history), 20);
-    assert_eq!(new_count(&overrun(200, 6), 2, &history), 4);
+    assert_eq!(new_count(&overloaded(1_000, 6), 2, &history), 20);
+    assert_eq!(new_count(&overloaded(200, 6), 2, &history), 4);
     // A burst of two seconds is enough, but one second may be noise.
-    assert_eq!(new_count(&overrun(1_000, 2), 2, &history), 20);
-    assert_eq!(new_count(&overrun(1_000, 1), 2, &history), 2);
+    assert_eq!(new_count(&overloaded(1_000, 2), 2, &history), 20);
+    assert_eq!(new_count(&overloaded(1_000, 1), 2, &history), 2);
 }
 
-/// One second later, the CPU use alone would suggest four.
+/// One second after the burst, the CPU use alone would suggest four frontends.
 #[test]
 fn the_count_of_a_burst_stays_for_the_cooldown() {
     let mut history = ScalingHistory {
         grew: Some(second(59)),
         ..ScalingHistory::default()
     };
-    assert_eq!(new_count(&overrun(0, 6), 20, &history), 20);
+    assert_eq!(new_count(&overloaded(0, 6), 20, &history), 20);
     history.grew = None;
-    assert!(new_count(&overrun(0, 6), 20, &history) < 20);
+    assert!(new_count(&overloaded(0, 6), 20, &history) < 20);
 }

@@ -29,7 +29,7 @@ pub fn command(state: &State, words: &[&str]) -> Option<Command> {
             placed: PlacedOrder {
                 url: "https://ca.test/order".to_owned(),
                 sealed_key: [1].into(),
-                challenges: answers(order(state, name)),
+                challenges: challenge_responses(order(state, name)),
             },
         },
         ["issued", name] => AcmeChange::Issue {
@@ -72,13 +72,13 @@ fn order<'a>(state: &'a State, name: &str) -> &'a Order {
     found.unwrap().2
 }
 
-fn answers(order: &Order) -> Vec<ChallengeResponse> {
-    let answer = |host: &String| ChallengeResponse {
+fn challenge_responses(order: &Order) -> Vec<ChallengeResponse> {
+    let response = |host: &String| ChallengeResponse {
         host: host.clone(),
         token: "token".to_owned(),
         key_authorization: "proof".to_owned(),
     };
-    order.names.iter().map(answer).collect()
+    order.names.iter().map(response).collect()
 }
 
 fn issued(order: &Order, now: Time) -> Issued {

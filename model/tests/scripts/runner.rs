@@ -72,7 +72,7 @@ impl Runner {
                 self.work(Some((name, &last.join(" "))));
                 show::waiting(&self.plan())
             }
-            words => show::answer(&self.submit(words)),
+            words => show::result(&self.submit(words)),
         };
         let state = &self.checked.state;
         let events = state.events.range(self.next_event..);
@@ -114,7 +114,7 @@ impl Runner {
             name: "demo".to_owned(),
             domain: "localhost".to_owned(),
         };
-        let answer = self.checked.commit(self.now, init);
+        let result = self.checked.commit(self.now, init);
         for number in 1..=count {
             let requested = registration(number, (number == 1).then_some(1));
             self.checked
@@ -122,7 +122,7 @@ impl Runner {
         }
         self.confirm();
         self.plan();
-        answer
+        result
     }
 
     /// Returns the command that creates a build.
@@ -149,7 +149,7 @@ impl Runner {
             for processes in self.observations.ingresses.get_mut(node).into_iter() {
                 processes
                     .values_mut()
-                    .for_each(|facts| facts.last_seen = self.now);
+                    .for_each(|ingress| ingress.last_seen = self.now);
             }
         }
         self.checked.settle(&self.observations, self.now).waiting
@@ -157,7 +157,7 @@ impl Runner {
 
     /// All ingresses confirm the newest table.
     fn confirm(&mut self) {
-        let facts = IngressObservation {
+        let ingress = IngressObservation {
             last_seen: self.now,
             applied: self.checked.state.route_version,
             ..IngressObservation::default()
@@ -165,7 +165,7 @@ impl Runner {
         for node in self.checked.state.nodes.keys() {
             self.observations
                 .ingresses
-                .insert(*node, [(1, facts.clone())].into());
+                .insert(*node, [(1, ingress.clone())].into());
         }
     }
 
@@ -366,12 +366,12 @@ fn command(words: &[&str]) -> Command {
         },
         ["scale", env, service, count] => Command::Scale(Scale {
             count: Some(count.parse().unwrap()),
-            ..scaled(env, service)
+            ..unchanged_scale(env, service)
         }),
         ["scale", env, service, "within", min, max] => Command::Scale(Scale {
             min: Some(min.parse().unwrap()),
             max: Some(max.parse().unwrap()),
-            ..scaled(env, service)
+            ..unchanged_scale(env, service)
         }),
         _ => panic!("{words:?} is not a script command"),
     }
@@ -404,7 +404,7 @@ fn access(words: &[&str]) -> Result<Command, Rejection> {
 }
 
 /// Returns a `scale` command without changes.
-fn scaled(env: &str, service: &str) -> Scale {
+fn unchanged_scale(env: &str, service: &str) -> Scale {
     Scale {
         environment: key(env),
         service: service.to_owned(),

@@ -10,8 +10,8 @@ use fleet_model::{
     route,
 };
 
-pub fn answer(answer: &Result<Outcome, Rejection>) -> Vec<String> {
-    match answer {
+pub fn result(result: &Result<Outcome, Rejection>) -> Vec<String> {
+    match result {
         Ok(outcome) => vec![format!("{:?}", outcome.detail)],
         Err(rejection) => {
             let mut lines = vec![format!(
@@ -82,7 +82,7 @@ pub fn routes(state: &State, key: &EnvironmentKey) -> Vec<String> {
             .map_or("?".to_owned(), |loaded| loaded.name.clone())
     };
     let mut lines = vec![format!("route version {}", state.route_version)];
-    let listed = |networks: &[Network]| {
+    let format_networks = |networks: &[Network]| {
         let networks: Vec<_> = networks.iter().map(ToString::to_string).collect();
         match networks.is_empty() {
             true => "no client".to_owned(),
@@ -93,7 +93,7 @@ pub fn routes(state: &State, key: &EnvironmentKey) -> Vec<String> {
         routes
             .allowed_networks
             .as_deref()
-            .map(|all| format!("allows {}", listed(all))),
+            .map(|all| format!("allows {}", format_networks(all))),
     );
     for (host, target) in &routes.hosts {
         let backends: Vec<_> = routes.backends[target]
@@ -106,7 +106,7 @@ pub fn routes(state: &State, key: &EnvironmentKey) -> Vec<String> {
             backends.join(" ")
         ));
         for networks in &routes.options[target].whitelists {
-            lines.push(format!("  and allows {}", listed(networks)));
+            lines.push(format!("  and allows {}", format_networks(networks)));
         }
     }
     lines

@@ -79,7 +79,7 @@ impl World {
         }
     }
 
-    /// The wall clock is stepped, or is that of another leader.
+    /// Gives the wall clock a new random error, as after a clock step or a change of leader.
     pub fn change_wall_clock(&mut self) {
         if self.clocks.faulty {
             let error = Millis::seconds(*self.random.pick(&ERRORS).unwrap());
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// What the reconciler does before a plan. Returns whether cluster time was changed.
+    /// Adjusts cluster time, as the real leader does before a plan. Returns whether it was changed.
     pub fn adjust_clock(&mut self) -> bool {
         let Clocks { cluster, wall, .. } = self.clocks;
         self.clocks.cluster = match adjustment(&self.checked.state, cluster, Some(wall)) {
@@ -107,7 +107,7 @@ impl World {
         true
     }
 
-    /// In true time.
+    /// Returns when a frontend was removed from the route table, in true time.
     pub fn withdrawn_at(&self, frontend: &Frontend) -> Time {
         let ago = self.clocks.cluster.since(frontend.desired_since);
         let known = self.clocks.withdrawn.get(&frontend.id).copied();

@@ -12,7 +12,7 @@ use super::{
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Machine {
     /// The end of its partition from the leader.
-    pub cut_until: Time,
+    pub partitioned_until: Time,
     /// The end of its power failure.
     pub off_until: Time,
     /// The last time at which it could reach the leader.
@@ -33,7 +33,7 @@ impl World {
             };
             let until = self.now.plus(Millis(self.random.between(500, span)));
             match self.random.between(0, 4) {
-                0 | 1 => self.cut(node, until),
+                0 | 1 => self.partition(node, until),
                 2 => self.switch_off(node, until),
                 _ => self.elect(),
             }
@@ -41,9 +41,9 @@ impl World {
         self.connect_all();
     }
 
-    fn cut(&mut self, node: NodeId, until: Time) {
+    fn partition(&mut self, node: NodeId, until: Time) {
         if let Some(machine) = self.machines.get_mut(&node) {
-            machine.cut_until = until;
+            machine.partitioned_until = until;
         }
         self.disconnect(node);
     }
@@ -80,7 +80,7 @@ impl World {
     pub fn end_faults(&mut self) {
         let now = self.now;
         for machine in self.machines.values_mut() {
-            machine.cut_until = machine.cut_until.min(now);
+            machine.partitioned_until = machine.partitioned_until.min(now);
             machine.off_until = machine.off_until.min(now);
         }
     }
@@ -107,7 +107,7 @@ impl World {
 
     fn reachable(&self, node: NodeId) -> bool {
         self.powered(node)
-            && self.machines[&node].cut_until <= self.now
+            && self.machines[&node].partitioned_until <= self.now
             && self.leader.leads(self.now)
             && !self.suspended()
     }

@@ -63,8 +63,8 @@ impl Ingress {
             }
             let backends: Vec<_> = routes.backends[target].keys().copied().collect();
             // Skip frontends that refuse the connection.
-            let taking: Vec<_> = backends.iter().copied().filter(|b| responds(*b)).collect();
-            let Some(frontend) = random.pick(&taking).copied() else {
+            let responding: Vec<_> = backends.iter().copied().filter(|b| responds(*b)).collect();
+            let Some(frontend) = random.pick(&responding).copied() else {
                 return Err(key.clone());
             };
             let span = if random.one_in(200) { 45_000 } else { 2_500 };
@@ -82,23 +82,23 @@ impl Ingress {
     /// Returns a status report if one is due: after a new table, when requests have drained, and
     /// once a second.
     pub fn status(&mut self, now: Time) -> Option<IngressObservation> {
-        let facts = self.facts();
+        let observation = self.observation();
         let due = match &self.last_report {
             None => true,
             Some((at, last_report)) => {
-                last_report.applied != facts.applied
-                    || !last_report.busy.is_subset(&facts.busy)
-                    || last_report.outdated != facts.outdated
+                last_report.applied != observation.applied
+                    || !last_report.busy.is_subset(&observation.busy)
+                    || last_report.outdated != observation.outdated
                     || now.since(*at) >= Millis::seconds(1)
             }
         };
         due.then(|| {
-            self.last_report = Some((now, facts.clone()));
-            facts
+            self.last_report = Some((now, observation.clone()));
+            observation
         })
     }
 
-    pub fn facts(&self) -> IngressObservation {
+    pub fn observation(&self) -> IngressObservation {
         let busy: BTreeSet<_> = self
             .requests
             .iter()
@@ -124,9 +124,9 @@ impl Ingress {
 
     /// Returns the first report of a new session.
     pub fn first_report(&mut self, now: Time) -> IngressObservation {
-        let facts = self.facts();
-        self.last_report = Some((now, facts.clone()));
-        facts
+        let observation = self.observation();
+        self.last_report = Some((now, observation.clone()));
+        observation
     }
 
     pub fn routes(&self, key: &EnvironmentKey) -> Option<&EnvironmentRoutes> {

@@ -62,17 +62,17 @@ impl Leader {
         self.changes |= silence.is_none_or(|silence| silence >= Millis::seconds(3));
     }
 
-    pub fn on_ingress_status(&mut self, node: NodeId, facts: IngressObservation, now: Time) {
-        let facts = IngressObservation {
+    pub fn on_ingress_status(&mut self, node: NodeId, report: IngressObservation, now: Time) {
+        let report = IngressObservation {
             last_seen: now,
-            ..facts
+            ..report
         };
         let processes = self.observations.ingresses.entry(node).or_default();
-        let before = processes.insert(1, facts.clone());
+        let before = processes.insert(1, report.clone());
         self.changes |= before.is_none_or(|before| {
-            before.applied != facts.applied
-                || !before.busy.is_subset(&facts.busy)
-                || before.outdated != facts.outdated
+            before.applied != report.applied
+                || !before.busy.is_subset(&report.busy)
+                || before.outdated != report.outdated
                 || now.since(before.last_seen) >= Millis::seconds(3)
         });
     }
@@ -141,7 +141,8 @@ impl World {
         }
     }
 
-    /// Singletons rely on this: a worker is lost only after a whole lease of true time.
+    /// Checks that a worker is marked as lost only after a whole lease period of true time.
+    /// Singletons rely on this.
     fn check_lease_expiry(&self, command: &Command) {
         if let Command::MarkNode { node, to, .. } = command
             && *to == Lease::Lost
@@ -212,12 +213,12 @@ impl World {
         };
         let observations = &self.leader.observations;
         for ingress in self.ingresses.values() {
-            let facts = observations
+            let report = observations
                 .ingresses
                 .get(&ingress.node)
                 .and_then(|i| i.get(&1));
-            let last_seen = facts.map_or(observations.since, |facts| {
-                facts.last_seen.max(observations.since)
+            let last_seen = report.map_or(observations.since, |report| {
+                report.last_seen.max(observations.since)
             });
             assert!(
                 ingress.table.route_version >= *route_version
@@ -331,7 +332,7 @@ impl World {
                         continue;
                     }
                     match message {
-                        Message::Status(facts) => self.leader.on_ingress_status(node, facts, now),
+                        Message::Status(report) => self.leader.on_ingress_status(node, report, now),
                         Message::Table(table) => ingress.table = table,
                         Message::Reports(_) | Message::Heartbeat | Message::Assignments(_) => {}
                     }
@@ -344,9 +345,9 @@ impl World {
     /// told to stop.
     fn check_assignments(&self, node: NodeId, assignments: &BTreeMap<FrontendId, Assignment>) {
         for (id, phase) in self.workers[&node].processes() {
-            let forgotten = !assignments.contains_key(&id) && !phase.has_ended();
+            let unassigned = !assignments.contains_key(&id) && !phase.has_ended();
             assert!(
-                !forgotten || phase == frontend::Phase::Stopping || self.has_faults(),
+                !unassigned || phase == frontend::Phase::Stopping || self.has_faults(),
                 "{id} was forgotten"
             );
         }

@@ -25,13 +25,13 @@ use crate::common::{Checked, Random, registration};
 const TICK: Millis = Millis(50);
 /// The duration of the phase with user commands and faults.
 pub const ACTIVE_PHASE: Millis = Millis::seconds(240);
-/// The time limit for convergence: the loading deadline (10 min) after the hold for a silent
-/// ingress (15 min), plus one minute.
+/// The time limit for convergence: the longest wait for an ingress that does not respond (15 min),
+/// then the loading deadline (10 min), plus one minute.
 const CONVERGE_WITHIN: Millis = Millis::seconds(26 * 60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Faults {
-    /// Only bad releases fail.
+    /// Only the build `bad`, which never starts, causes failures.
     Off,
     On,
 }

@@ -28,8 +28,8 @@ const MINUTES: std::ops::Range<u64> = 2..2 + 30 * 1440;
 struct Worker {
     unreachable_until: Time,
     last_contact: Time,
-    /// Survives reboots.
-    ledger: BTreeMap<FrontendId, Process>,
+    /// The processes of its jobs. The record survives reboots.
+    processes: BTreeMap<FrontendId, Process>,
 }
 
 struct Process {
@@ -49,10 +49,11 @@ struct Simulation {
     delayed: Vec<Command>,
     /// The scheduled minutes of the processes that each timer started.
     started: BTreeMap<String, BTreeSet<u64>>,
-    /// The minutes that had a leader. The next two sets have those during or next to a fault, and
-    /// those that began with `forbid` running.
-    led: BTreeSet<u64>,
+    /// The minutes that had a leader.
+    with_leader: BTreeSet<u64>,
+    /// The minutes during or next to a fault.
     faulty: BTreeSet<u64>,
+    /// The minutes that began while a job of the timer `forbid` was running.
     busy: BTreeSet<u64>,
     replaced: usize,
 }
@@ -65,13 +66,19 @@ fn each_scheduled_time_runs_once_for_30_days() {
     }
     for minute in MINUTES {
         let ran = |timer: &str| sim.started[timer].contains(&minute);
-        assert_eq!(ran("allow"), sim.led.contains(&minute), "minute {minute}");
+        assert_eq!(
+            ran("allow"),
+            sim.with_leader.contains(&minute),
+            "minute {minute}"
+        );
         if !sim.faulty.contains(&minute) {
             assert!(ran("replace"), "minute {minute}");
             assert_ne!(ran("forbid"), sim.busy.contains(&minute), "minute {minute}");
         }
     }
-    let missed = MINUTES.filter(|minute| !sim.led.contains(minute)).count();
+    let missed = MINUTES
+        .filter(|minute| !sim.with_leader.contains(minute))
+        .count();
     let (faulty, busy, replaced) = (sim.faulty.len(), sim.busy.len(), sim.replaced);
     eprintln!(
         "minutes: {missed} without leader, {faulty} faulty, {busy} busy, {replaced} replaced"
@@ -83,14 +90,14 @@ fn each_scheduled_time_runs_once_for_30_days() {
 
 impl Simulation {
     fn new() -> Self {
-        let with = |concurrency| Timer {
+        let every_minute = |concurrency| Timer {
             concurrency,
             ..timer("* * * * *")
         };
         let timers = [
-            ("allow", with(Concurrency::Allow)),
-            ("forbid", with(Concurrency::Forbid)),
-            ("replace", with(Concurrency::Replace)),
+            ("allow", every_minute(Concurrency::Allow)),
+            ("forbid", every_minute(Concurrency::Forbid)),
+            ("replace", every_minute(Concurrency::Replace)),
         ];
         let mut fleet = cluster(0, &timers);
         let mut workers = BTreeMap::new();
@@ -112,7 +119,7 @@ impl Simulation {
             workers,
             delayed: Vec::new(),
             started: BTreeMap::new(),
-            led: BTreeSet::new(),
+            with_leader: BTreeSet::new(),
             faulty: BTreeSet::new(),
             busy: BTreeSet::new(),
             replaced: 0,
@@ -154,27 +161,28 @@ impl Simulation {
             assert_eq!(check::violations(&self.state), Vec::<String>::new());
             return;
         }
-        self.led.insert(self.now.0 / MINUTE);
+        self.with_leader.insert(self.now.0 / MINUTE);
         for command in commands {
             self.commit(command);
         }
         for command in std::mem::take(&mut self.delayed) {
-            // The previous leader did serve its last minute if its proposal takes effect.
+            // If a proposal of the previous leader takes effect, its minute counts as one with a
+            // leader.
             if self.commit(command.clone())
                 && let Command::Timer(TimerCommand::Fire { last, .. }) = command
             {
-                self.led.insert(last.0 / MINUTE);
+                self.with_leader.insert(last.0 / MINUTE);
             }
         }
     }
 
-    /// A partition or a power cut.
+    /// Simulates a partition or a power cut of a node.
     fn fail_node(&mut self, node: NodeId) {
         let until = self.fault(180);
         let worker = self.workers.get_mut(&node).unwrap();
         worker.unreachable_until = until;
         if self.random.one_in(2) {
-            for process in worker.ledger.values_mut() {
+            for process in worker.processes.values_mut() {
                 process.ends = self.now;
             }
         }
@@ -195,7 +203,7 @@ impl Simulation {
         let worker = self.workers.get_mut(&node).unwrap();
         if now < worker.unreachable_until.max(self.observations.since) {
             let lease = worker.last_contact.plus(SINGLETONS_KILLED_AFTER);
-            for process in worker.ledger.values_mut().filter(|p| p.singleton) {
+            for process in worker.processes.values_mut().filter(|p| p.singleton) {
                 process.ends = process.ends.min(lease);
             }
             return;
@@ -204,7 +212,7 @@ impl Simulation {
         self.observations.workers.insert(node, now);
         let jobs = self.state.jobs.clone();
         worker
-            .ledger
+            .processes
             .retain(|id, _| jobs.active_on(node).any(|job| job.id == *id));
         let reports = Vec::from_iter(jobs.active_on(node).filter_map(|job| {
             let phase = self.supervise(node, job)?;
@@ -230,7 +238,7 @@ impl Simulation {
     /// Returns the phase to report.
     fn supervise(&mut self, node: NodeId, job: &Job) -> Option<Phase> {
         let (now, stopping) = (self.now, job.stopping.is_some());
-        match self.workers.get_mut(&node)?.ledger.get_mut(&job.id) {
+        match self.workers.get_mut(&node)?.processes.get_mut(&job.id) {
             None if job.started.is_none() => return Some(Phase::Starting),
             None if stopping => return Some(Phase::Stopped),
             None => self.start(node, job),
@@ -268,12 +276,12 @@ impl Simulation {
         self.workers
             .get_mut(&node)
             .unwrap()
-            .ledger
+            .processes
             .insert(job.id, process);
     }
 
     fn is_running(&self, timer: &str) -> bool {
-        let mut all = self.workers.values().flat_map(|w| w.ledger.values());
+        let mut all = self.workers.values().flat_map(|w| w.processes.values());
         all.any(|process| process.timer == timer && self.now < process.ends)
     }
 

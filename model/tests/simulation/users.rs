@@ -148,11 +148,12 @@ impl World {
         let before = self.checked.state.clone();
         self.requests_made += 1;
         let request = format!("user-{}", self.requests_made);
-        let answer = self
+        let result = self
             .checked
             .request(self.clocks.cluster, Some(&request), command.clone());
-        // The activation of a warm release switches traffic in the same log entry.
-        if let (Some(warm), Ok(outcome)) = (warm, &answer) {
+        // Activating a warm release, whose frontends are all healthy, switches traffic in the same
+        // log entry.
+        if let (Some(warm), Ok(outcome)) = (warm, &result) {
             let state = &self.checked.state;
             let active = state.environments[&warm.environment].active.as_ref();
             assert_eq!(active, Some(&warm.release), "{command:?}: {outcome:?}");
@@ -225,21 +226,24 @@ impl World {
                 true => loaded.desired.values().sum::<u32>() as usize,
                 false => 0,
             };
-            let here: Vec<_> = state.frontends_of(key).collect();
-            let healthy = here.iter().filter(|f| f.healthy()).count();
-            if !settled || here.len() != wanted || healthy != wanted {
-                return Some(format!("{loaded:#?} has {wanted} of {here:#?}"));
+            let frontends_of_release: Vec<_> = state.frontends_of(key).collect();
+            let healthy = frontends_of_release.iter().filter(|f| f.healthy()).count();
+            if !settled || frontends_of_release.len() != wanted || healthy != wanted {
+                return Some(format!(
+                    "{loaded:#?} has {wanted} of {frontends_of_release:#?}"
+                ));
             }
         }
-        let seen = |node: &NodeId| {
+        let processes_on = |node: &NodeId| {
             self.workers
                 .get(node)
                 .into_iter()
                 .flat_map(|w| w.processes())
         };
         for frontend in state.frontends.values().filter(|f| f.healthy()) {
-            if !seen(&frontend.node).any(|seen| seen == (frontend.id, Phase::Healthy)) {
-                return Some(format!("{} is not seen", frontend.name()));
+            if !processes_on(&frontend.node).any(|process| process == (frontend.id, Phase::Healthy))
+            {
+                return Some(format!("{} is not healthy on its worker", frontend.name()));
             }
         }
         let behind = self

@@ -1,4 +1,4 @@
-//! A simulated worker: its processes, and a ledger that survives reboots.
+//! A simulated worker. Its record of processes survives reboots, like the state file of a real one.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub struct Worker {
     pub node: NodeId,
     pub session: Option<Session>,
     /// The assigned frontends and their state.
-    ledger: BTreeMap<FrontendId, Process>,
+    assigned: BTreeMap<FrontendId, Process>,
     /// Frontends whose report has not been sent.
     changes: Vec<FrontendId>,
 }
@@ -39,7 +39,7 @@ impl Worker {
         Self {
             node,
             session: None,
-            ledger: BTreeMap::new(),
+            assigned: BTreeMap::new(),
             changes: Vec::new(),
         }
     }
@@ -51,19 +51,19 @@ impl Worker {
         random: &mut Random,
     ) {
         // Frontends that are no longer assigned are removed.
-        self.ledger.retain(|id, _| assignments.contains_key(id));
+        self.assigned.retain(|id, _| assignments.contains_key(id));
         for (id, assignment) in assignments {
-            let process = self.ledger.get_mut(id);
+            let process = self.assigned.get_mut(id);
             match (assignment.desired, process) {
                 (Desired::Run, None) => self.start(*id, assignment.fails, now, random),
                 (Desired::Run | Desired::Withdrawn { .. }, Some(_)) => {}
                 (_, None) => {
-                    let never = Process {
+                    let never_started = Process {
                         phase: Phase::Stopped,
                         transition_at: now,
                         fails: false,
                     };
-                    self.ledger.insert(*id, never);
+                    self.assigned.insert(*id, never_started);
                     self.changes.push(*id);
                 }
                 (Desired::Stop, Some(process)) => {
@@ -83,13 +83,13 @@ impl Worker {
             transition_at: now.plus(Millis(random.between(100, 4_000))),
             fails,
         };
-        self.ledger.insert(id, process);
+        self.assigned.insert(id, process);
         self.changes.push(id);
     }
 
     /// Advances the processes. With faults enabled, some of them fail.
     pub fn tick(&mut self, now: Time, faults: Faults, random: &mut Random) {
-        for (id, process) in &mut self.ledger {
+        for (id, process) in &mut self.assigned {
             let has_faults = faults == Faults::On;
             let next = match process.phase {
                 Phase::Starting if process.transition_at <= now && process.fails => Phase::Failed,
@@ -106,23 +106,23 @@ impl Worker {
         }
     }
 
-    /// Simulates a power failure until `back`. Afterwards, the frontends in the ledger start again
-    /// or fail.
-    pub fn restart(&mut self, back: Time, random: &mut Random) {
-        for process in self.ledger.values_mut() {
+    /// Simulates a power failure until `power_on_at`. Afterwards, the recorded frontends start
+    /// again or fail.
+    pub fn restart(&mut self, power_on_at: Time, random: &mut Random) {
+        for process in self.assigned.values_mut() {
             process.phase = match process.phase {
                 Phase::Stopping => Phase::Stopped,
                 phase if phase.has_ended() => phase,
                 _ if random.one_in(4) => Phase::Failed,
                 _ => Phase::Starting,
             };
-            process.transition_at = back.plus(Millis(random.between(3_000, 6_000)));
+            process.transition_at = power_on_at.plus(Millis(random.between(3_000, 6_000)));
         }
     }
 
     /// Returns the reports of all frontends, for a new session.
     pub fn all(&mut self) -> Vec<Report> {
-        self.changes = self.ledger.keys().copied().collect();
+        self.changes = self.assigned.keys().copied().collect();
         self.changes()
     }
 
@@ -131,7 +131,7 @@ impl Worker {
         let changed = std::mem::take(&mut self.changes);
         let node = self.node;
         let report = |id: FrontendId| {
-            let process = self.ledger.get(&id)?;
+            let process = self.assigned.get(&id)?;
             let failed = process.phase == Phase::Failed;
             Some(Report {
                 frontend: id,
@@ -152,11 +152,13 @@ impl Worker {
 
     /// Whether the frontend would respond to a request.
     pub fn responds(&self, id: FrontendId) -> bool {
-        let phase = self.ledger.get(&id).map(|process| process.phase);
+        let phase = self.assigned.get(&id).map(|process| process.phase);
         matches!(phase, Some(Phase::Healthy | Phase::Unhealthy))
     }
 
     pub fn processes(&self) -> impl Iterator<Item = (FrontendId, Phase)> + '_ {
-        self.ledger.iter().map(|(id, process)| (*id, process.phase))
+        self.assigned
+            .iter()
+            .map(|(id, process)| (*id, process.phase))
     }
 }

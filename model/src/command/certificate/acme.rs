@@ -69,14 +69,14 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
     validate(&new)?;
     certificate::check_can_add(state, &new.name, new.replace, "--acme --replace")?;
     let before = state.certificates.get(&new.name).cloned();
-    let elsewhere = |before: &Certificate| match before.managed.as_deref() {
+    let has_other_issuer = |before: &Certificate| match before.managed.as_deref() {
         Some(managed) => managed.needs_reissue || managed.directory != new.directory,
         None => true,
     };
     let managed = Managed {
         needs_reissue: before
             .as_ref()
-            .is_some_and(|before| before.issued.is_some() && elsewhere(before)),
+            .is_some_and(|before| before.issued.is_some() && has_other_issuer(before)),
         directory: new.directory.clone(),
         domains: new.domains.clone(),
         method: new.method,
@@ -97,7 +97,7 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
             name: new.name.clone(),
             created: state.now,
             uploaded: state.now,
-            route_version: certificate::changed(state),
+            route_version: certificate::bump_route_version(state),
             issued: None,
             warned: None,
             managed: None,
@@ -105,7 +105,7 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
     };
     state.certificates.insert(new.name.clone(), certificate);
     if had_challenges {
-        certificate::changed(state);
+        certificate::bump_route_version(state);
     }
     let message = format!("certificate {} comes from {}", new.name, new.directory);
     state.record(Kind::Certificate, actor, None, &*new.name, message);
@@ -156,8 +156,9 @@ fn check_domain(domain: &str) -> Result<(), Rejection> {
         )
         .hint("name each host, or bring a certificate: fleet cert add NAME"));
     }
-    check::domain(domain)
-        .map_err(|must| Rejection::new(Code::InvalidValue, format!("{domain:?} {must}")))
+    check::domain(domain).map_err(|requirement| {
+        Rejection::new(Code::InvalidValue, format!("{domain:?} {requirement}"))
+    })
 }
 
 fn begin(state: &mut State, name: &Arc<str>) -> Result<Detail, Rejection> {
@@ -216,12 +217,12 @@ fn place(state: &mut State, name: &str, id: u64, new: NewPlaced) -> Result<Detai
     if order.placed.is_some() {
         return Err(stale(name));
     }
-    let long = |challenge: &ChallengeResponse| {
+    let is_too_long = |challenge: &ChallengeResponse| {
         challenge.token.len() + challenge.key_authorization.len() > MAX_FIELD_BYTES
     };
     let malformed = challenges
         .iter()
-        .any(|challenge| !order.names.contains(&challenge.host) || long(challenge));
+        .any(|challenge| !order.names.contains(&challenge.host) || is_too_long(challenge));
     if malformed || challenges.len() > MAX_NAMES || url.len() > MAX_FIELD_BYTES {
         return Err(Rejection::new(
             Code::InvalidValue,
@@ -235,7 +236,7 @@ fn place(state: &mut State, name: &str, id: u64, new: NewPlaced) -> Result<Detai
         route_version,
         ready: false,
     });
-    certificate::changed(state);
+    certificate::bump_route_version(state);
     Ok(Detail::Done)
 }
 
@@ -261,32 +262,32 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
         ));
     }
     let now = state.now;
-    let mut ended = managed(state, name)?.clone();
-    ended.order = None;
-    ended.needs_reissue = false;
-    ended.renewal_window = None;
+    let mut updated = managed(state, name)?.clone();
+    updated.order = None;
+    updated.needs_reissue = false;
+    updated.renewal_window = None;
     let certificate = state.certificates.get(name).ok_or_else(|| stale(name))?;
     let wanted = state.wanted_names(certificate, state.served_by(name));
-    let refused = &ended.refused & &wanted;
-    let without = refused.iter().find(|host| !issued.covers(host));
-    match without {
+    let refused = &updated.refused & &wanted;
+    let omitted_host = refused.iter().find(|host| !issued.covers(host));
+    match omitted_host {
         // Order all hosts again later, with the same backoff as after a failure.
-        Some(_) => ended.not_before = Managed::retry_at(name, ended.failures, now),
+        Some(_) => updated.not_before = Managed::retry_at(name, updated.failures, now),
         None => {
-            ended.failures = 0;
-            ended.refused = BTreeSet::new();
-            ended.problem = String::new();
-            ended.not_before = Time::default();
+            updated.failures = 0;
+            updated.refused = BTreeSet::new();
+            updated.problem = String::new();
+            updated.not_before = Time::default();
         }
     }
-    let without = without.map_or(String::new(), |host| format!(" without {host}"));
+    let omitted_host = omitted_host.map_or(String::new(), |host| format!(" without {host}"));
     let first = certificate::has_no_content(state, name);
     let verb = if first { "issued" } else { "renewed" };
     let days = crate::certificate::days_until(issued.ends(), now);
     let expiry = certificate::describe_expiry(days);
-    let message = format!("certificate {name} {verb}{without}: {expiry}");
+    let message = format!("certificate {name} {verb}{omitted_host}: {expiry}");
     certificate::put(state, name, issued);
-    *managed_of(state, name)? = Some(Arc::new(ended));
+    *managed_of(state, name)? = Some(Arc::new(updated));
     if first {
         certificate::reroute_users(state, name);
     }
@@ -321,7 +322,7 @@ fn fail(state: &mut State, failed: Failed) -> Result<Detail, Rejection> {
         managed.refused = &(&managed.refused - &names) | &(&refused & &names);
     }
     managed.failures = managed.failures.saturating_add(1);
-    managed.problem = shortened(&problem);
+    managed.problem = sanitize(&problem);
     let requested = not_before.map_or(now, |at| at.min(now.plus(MAX_RETRY_AFTER)));
     managed.not_before = Managed::retry_at(&name, managed.failures, now).max(requested);
     let delay = format_delay(managed.not_before.since(now));
@@ -331,7 +332,7 @@ fn fail(state: &mut State, failed: Failed) -> Result<Detail, Rejection> {
     );
     let directory = managed.directory.clone();
     if placed.is_some() {
-        certificate::changed(state);
+        certificate::bump_route_version(state);
     }
     if unknown_account {
         account::reset(state, &directory);
@@ -359,7 +360,7 @@ fn set_renewal_window(
     }
     managed(state, name)?.renewal_window = Some(window);
     if !explanation.is_empty() {
-        let url = shortened(explanation);
+        let url = sanitize(explanation);
         let message =
             format!("the ACME server changed the renewal time of certificate {name}: {url}");
         state.record(Kind::Certificate, &system_actor(), None, name, message);
@@ -375,11 +376,11 @@ fn format_delay(delay: Millis) -> String {
     }
 }
 
-fn shortened(problem: &str) -> String {
+fn sanitize(problem: &str) -> String {
     let end = problem.floor_char_boundary(MAX_PROBLEM_BYTES);
-    let kept = &problem[..end];
+    let truncated = &problem[..end];
     let printable = |c: char| if c.is_control() { ' ' } else { c };
-    kept.chars().map(printable).collect()
+    truncated.chars().map(printable).collect()
 }
 
 /// Resets accounts and orders after a restore, because their keys may be encrypted with a lost

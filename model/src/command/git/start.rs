@@ -11,7 +11,8 @@ use crate::{
     reference,
 };
 
-/// A refusal is recorded, not returned: otherwise the planner would repeat the command.
+/// Starts the queued build. If that is refused, the refusal is recorded and `Ok` is returned,
+/// because the planner would otherwise repeat the command.
 pub(super) fn start(
     state: &mut State,
     key: &EnvironmentKey,
@@ -50,7 +51,8 @@ pub(super) fn start(
             .get(key)
             .is_some_and(|e| e.active.as_ref() != Some(&earlier))
     {
-        // Without this, every push would add frontends. It fails if a user has unloaded it already.
+        // Unload the release of the previous push; otherwise every push would add frontends. The
+        // error is ignored, because a user may have unloaded it already.
         let _ = atomically(state, |state| {
             load::unload(state, key, earlier.as_str(), &user)
         });

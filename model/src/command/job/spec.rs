@@ -11,8 +11,10 @@ use crate::{
 };
 
 impl JobSpec {
+    /// Checks the command, its size and the resources.
+    ///
     /// # Errors
-    /// If no release could run it.
+    /// The specification is invalid regardless of the release.
     pub fn check(&self) -> Result<(), Rejection> {
         let options = &self.options;
         let words = match &self.command {
@@ -44,9 +46,9 @@ impl JobSpec {
                 .memory_bytes
                 .is_some_and(|bytes| bytes < MIN_MEMORY)
             {
-                let least = MIN_MEMORY >> 20;
+                let min_mib = MIN_MEMORY >> 20;
                 return Err(invalid(format!(
-                    "a job needs at least {least} MiB of memory"
+                    "a job needs at least {min_mib} MiB of memory"
                 )));
             }
         }

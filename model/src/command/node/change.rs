@@ -7,7 +7,7 @@ use std::{
 
 use fleet_wire::Wire;
 
-use super::{find, forget, plain};
+use super::{find, forget, is_printable_word};
 use crate::{
     State,
     command::{Code, Detail, Rejection, build, checks::refuse_if_used_by_jobs},
@@ -105,9 +105,9 @@ fn edit(state: &mut State, id: NodeId, edit: impl FnOnce(&mut Node)) {
     }
 }
 
-/// The address may still be recorded for another node: nodes can swap addresses.
+/// Sets the address without checking that it is unique, because two nodes can swap addresses.
 fn set_address(state: &mut State, node: &Node, address: String) -> Result<String, Rejection> {
-    if !plain(&address, 253) {
+    if !is_printable_word(&address, 253) {
         let message = format!("{address:?} is not a valid node address");
         let hint = "restart the node with fleetd --advertise HOST:PORT";
         return Err(Rejection::new(Code::InvalidName, message).hint(hint));
@@ -188,8 +188,9 @@ fn set_vote(state: &mut State, node: &Node, vote: Vote) -> Result<Option<String>
 }
 
 fn others_that_may_vote(state: &State, node: &Node) -> usize {
-    let may = |other: &&Node| other.id != node.id && !other.leaving && other.vote != Vote::Never;
-    state.nodes_with(Role::Control).filter(may).count()
+    let may_vote =
+        |other: &&Node| other.id != node.id && !other.leaving && other.vote != Vote::Never;
+    state.nodes_with(Role::Control).filter(may_vote).count()
 }
 
 fn label(
@@ -199,7 +200,10 @@ fn label(
     unset: &BTreeSet<String>,
 ) -> Result<Option<String>, Rejection> {
     let words = set.iter().flat_map(|(key, value)| [key, value]);
-    if let Some(invalid) = words.into_iter().find(|text| !plain(text, MAX_LABEL_BYTES)) {
+    if let Some(invalid) = words
+        .into_iter()
+        .find(|text| !is_printable_word(text, MAX_LABEL_BYTES))
+    {
         return Err(Rejection::new(
             Code::InvalidValue,
             format!("{invalid:?} is no part of a label"),
@@ -264,13 +268,17 @@ fn set_unreachable(state: &mut State, node: &Node, silent: bool) -> Result<Strin
         return Ok(format!("the control process of node {name} is heard again"));
     }
     // The membership change is logged separately. This event only suggests a remedy.
-    let waits = |other: &&Node| {
+    let can_take_over_vote = |other: &&Node| {
         other.id != node.id
             && !other.leaving
             && other.unreachable_since.is_none()
             && other.vote != Vote::Never
     };
-    let help = match state.nodes_with(Role::Control).filter(waits).count() {
+    let help = match state
+        .nodes_with(Role::Control)
+        .filter(can_take_over_vote)
+        .count()
+    {
         0 => "no other control node is heard".to_owned(),
         _ => "a control node that waits takes its vote; without one it keeps it: \
               join another, or remove it for good"
@@ -331,7 +339,7 @@ fn refuse_if_in_use(state: &State, node: &Node, force: bool) -> Result<(), Rejec
 /// votes, and the state does not record which. After its removal, the other node would reject it
 /// and nothing could be committed. `node leave` transfers the vote first.
 fn refuse_if_it_may_vote_alone(state: &State, node: &Node, force: bool) -> Result<(), Rejection> {
-    let lives = match node.lease {
+    let may_be_alive = match node.lease {
         Lease::Ready => true,
         Lease::Suspect => !force,
         Lease::Lost => false,
@@ -339,11 +347,11 @@ fn refuse_if_it_may_vote_alone(state: &State, node: &Node, force: bool) -> Resul
         Lease::New => !force && !node.has(Role::Worker),
     };
     let votes = node.has(Role::Control) && !node.leaving && node.vote != Vote::Never;
-    if !lives || !votes || others_that_may_vote(state, node) >= 2 {
+    if !may_be_alive || !votes || others_that_may_vote(state, node) >= 2 {
         return Ok(());
     }
     let name = &node.name;
-    let gone = match node.lease {
+    let removal_hint = match node.lease {
         Lease::Ready => "wait until it is LOST".to_owned(),
         _ => format!("fleet node remove {name} --force"),
     };
@@ -352,7 +360,7 @@ fn refuse_if_it_may_vote_alone(state: &State, node: &Node, force: bool) -> Resul
         format!("node {name} may be the only one that votes"),
     )
     .hint(format!(
-        "on that node, to hand its vote over: fleet node leave; if it is gone for good: {gone}"
+        "on that node, to hand its vote over: fleet node leave; if it is gone for good: {removal_hint}"
     )))
 }
 
@@ -363,12 +371,15 @@ fn refuse_if_it_has_the_only_copy(
     node: &Node,
     force: bool,
 ) -> Result<(), Rejection> {
-    let mut only = copies::only_on(state, node.id).map(|build| build.name.as_str());
-    let Some(first) = only.next().filter(|_| !force && node.lease != Lease::Lost) else {
+    let mut affected_builds = copies::only_on(state, node.id).map(|build| build.name.as_str());
+    let Some(first) = affected_builds
+        .next()
+        .filter(|_| !force && node.lease != Lease::Lost)
+    else {
         return Ok(());
     };
     let name = &node.name;
-    let others = match only.count() {
+    let others = match affected_builds.count() {
         0 => String::new(),
         more => format!(" and of {more} others"),
     };

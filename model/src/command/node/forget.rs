@@ -17,14 +17,14 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
         .filter(|frontend| nodes.contains(&frontend.node))
         .map(|frontend| (frontend.id, frontend.loaded.environment.clone()))
         .collect();
-    let touched: BTreeSet<EnvironmentKey> = frontends
+    let affected_environments: BTreeSet<EnvironmentKey> = frontends
         .iter()
         .map(|(_, environment)| environment.clone())
         .collect();
     for (id, _) in frontends {
         state.remove_frontend(id);
     }
-    for environment in &touched {
+    for environment in &affected_environments {
         state.reroute(environment);
     }
     // Remove the nodes from all replica sets.
@@ -54,7 +54,7 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
     }
 }
 
-fn without(replicas: &OrdSet<NodeId>, gone: &BTreeSet<NodeId>) -> OrdSet<NodeId> {
-    let left = replicas.iter().filter(|id| !gone.contains(id));
-    left.copied().collect()
+fn without(replicas: &OrdSet<NodeId>, removed: &BTreeSet<NodeId>) -> OrdSet<NodeId> {
+    let remaining = replicas.iter().filter(|id| !removed.contains(id));
+    remaining.copied().collect()
 }

@@ -61,9 +61,9 @@ fn reversible(
 ) -> Option<(Rollout, ReleaseId)> {
     let rollout = state.rollouts.get(&environment.key)?;
     let outgoing = rollout.outgoing.clone()?;
-    let meant = match requested {
+    let targets_outgoing = match requested {
         Some(requested) => reference::release(state, environment, requested).ok()? == outgoing,
-        // A repeated `rollback` must not undo the first.
+        // If the promotion is itself a rollback, a repeated `rollback` must not undo it.
         None => state
             .releases
             .get(rollout.incoming.as_ref()?)?
@@ -71,7 +71,7 @@ fn reversible(
             .is_none(),
     };
     let promoting = rollout.roll().is_some() && rollout.advances();
-    (state.is_v2() && promoting && meant).then(|| (rollout.clone(), outgoing))
+    (state.is_v2() && promoting && targets_outgoing).then(|| (rollout.clone(), outgoing))
 }
 
 /// The last release that was active and healthy, was not rolled back, and differs from the active one.
@@ -79,22 +79,22 @@ fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Reje
     let key = &environment.key;
     let active = environment.active.as_ref();
     let active = active.and_then(|id| state.releases.get(id));
-    let same = |a: &Release, b: &Release| match state.is_v2() {
+    let has_same_content = |a: &Release, b: &Release| match state.is_v2() {
         true => a.build == b.build && a.variables == b.variables,
         false => a.id == b.id,
     };
     let all = || state.releases.values().filter(|r| r.environment == *key);
-    // Rolling back from a copy also rejects its source.
+    // A rollback from a release also rules out the earlier releases with the same content.
     let rejected = |release: &Release| {
         all().any(|later| {
             later.outcome == Some(Outcome::Reverted)
                 && later.id.index() > release.id.index()
-                && same(release, later)
+                && has_same_content(release, later)
         })
     };
     all()
         .filter(|release| release.outcome.is_none() && !rejected(release))
-        .filter(|release| active.is_none_or(|active| !same(release, active)))
+        .filter(|release| active.is_none_or(|active| !has_same_content(release, active)))
         .filter_map(|release| Some((release.served?, release.created, &release.id)))
         .max()
         .map(|(_, _, id)| id.clone())

@@ -1,13 +1,17 @@
 //! Applies the planner's steps of a promotion: roll, settle, complete and revert.
+//!
+//! The guard period is the time after a rolling update in which a failure still causes a rollback.
+//! Standby frontends are those of the old release that keep running without traffic, for a fast
+//! rollback.
 
 use imbl::OrdMap;
 
-use super::{max_stop_time, status};
+use super::{max_stop_time, record_app_status};
 use crate::{
     State,
     command::{
         Advance, Rejection, base, release,
-        rollout::move_pointer,
+        rollout::set_active_release,
         status::{change_status, set_phase, set_status, touch},
         system_actor,
     },
@@ -46,7 +50,7 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
         return Err(Rejection::stale(format_args!("the promotion in {key}")));
     }
     if rollout.phase == Phase::Rolling && rollout.revision == rollout.id.0 {
-        status(state, key, "Pending", "Updating");
+        record_app_status(state, key, "Pending", "Updating");
     }
     let index = state.index;
     for change in changes {
@@ -81,7 +85,7 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
 /// Makes the incoming release active once it is complete and the outgoing one is gone or on
 /// standby.
 fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
-    move_pointer(state, key, rollout)?;
+    set_active_release(state, key, rollout)?;
     if let (Some(incoming), Some(roll)) = (rollout.incoming_key(), rollout.roll())
         && !roll.autoscaled.targets.is_empty()
     {
@@ -90,7 +94,7 @@ fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<
     }
     touch(state, key);
     let route_version = state.reroute(key);
-    status(state, key, "Updating", "Running");
+    record_app_status(state, key, "Updating", "Running");
     let guard = state.guard_period(rollout);
     if guard.0 > 0 {
         let message = match state.is_v2() {
@@ -124,11 +128,11 @@ fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Resul
         set_status(state, &outgoing, LoadedStatus::Unloading);
     }
     if let (Some(incoming), Some(roll)) = (rollout.incoming_key(), rollout.roll()) {
-        // Limits may have changed since it was complete.
+        // The scaling limits, and with them the targets, may have changed during the guard period.
         set_counts(state, &incoming, &roll.targets);
     }
     release::served(state, rollout.incoming.as_ref());
-    release::collect(state, key);
+    release::delete_old(state, key);
     touch(state, key);
     state.reroute(key);
     if let Some(id) = &rollout.incoming {
@@ -145,7 +149,8 @@ fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Resul
     Ok(())
 }
 
-/// `outcome` is recorded unless the incoming release is active already, which makes it reverted.
+/// Starts the rollback of a promotion and records `outcome` for the incoming release. If that
+/// release is already active, [`Outcome::Reverted`] is recorded instead.
 pub(super) fn revert(
     state: &mut State,
     key: &EnvironmentKey,
@@ -175,7 +180,7 @@ pub(super) fn revert(
         change_status(state, &incoming, LoadedStatus::Deactivating)?;
         base::discard(state, &incoming.release, outcome);
     }
-    keep_what_is_left(state, rollout);
+    keep_remaining_frontends(state, rollout);
     set_phase(
         state,
         key,
@@ -193,7 +198,7 @@ pub(super) fn revert(
     touch(state, key);
     state.reroute(key);
     record_reversal(state, rollout, &reason);
-    status(state, key, "Updating", "Rollback");
+    record_app_status(state, key, "Updating", "Rollback");
     Ok(())
 }
 
@@ -230,13 +235,13 @@ fn rollback_stop_time(state: &State, rollout: &Rollout) -> Millis {
     ) else {
         return Millis::default();
     };
-    let of = |ending| max_stop_time(incoming, &roll.outgoing, ending, &environment.settings);
-    of(Some(incoming)).max(of(loaded(rollout.outgoing_key())))
+    let stop_time = |ending| max_stop_time(incoming, &roll.outgoing, ending, &environment.settings);
+    stop_time(Some(incoming)).max(stop_time(loaded(rollout.outgoing_key())))
 }
 
 /// Raises the counts of the outgoing release to keep the frontends that have not been withdrawn
 /// yet.
-fn keep_what_is_left(state: &mut State, rollout: &Rollout) {
+fn keep_remaining_frontends(state: &mut State, rollout: &Rollout) {
     let (Some(roll), Some(outgoing)) = (rollout.roll(), rollout.outgoing_key()) else {
         return;
     };
@@ -286,12 +291,12 @@ fn reverted(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Resul
     }
     touch(state, key);
     state.reroute(key);
-    let ended = if rollout.outgoing.is_some() {
+    let final_status = if rollout.outgoing.is_some() {
         "Reverted"
     } else {
         "Failure"
     };
-    status(state, key, "Rollback", ended);
+    record_app_status(state, key, "Rollback", final_status);
     Ok(())
 }
 

@@ -19,7 +19,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn of(zones: &[&str]) -> Self {
+    fn new(zones: &[&str]) -> Self {
         let nodes = (1..).zip(zones).map(|(id, zone)| node(id, zone));
         let state = State {
             nodes: nodes.map(|node| (node.id, node)).collect(),
@@ -90,19 +90,19 @@ impl Cluster {
 }
 
 #[test]
-fn one_three_or_five_vote() {
-    let voters = [1, 2, 3, 4, 5, 6, 9].map(|count| Cluster::of(&vec![""; count]).voters().len());
+fn the_number_of_voters_is_one_three_or_five() {
+    let voters = [1, 2, 3, 4, 5, 6, 9].map(|count| Cluster::new(&vec![""; count]).voters().len());
     assert_eq!(voters, [1, 1, 3, 3, 5, 5, 5]);
 }
 
 #[test]
-fn zones_come_before_ids() {
-    let spread = Cluster::of(&["a", "a", "a", "b", "c"]);
+fn voters_are_spread_over_zones_before_ids_break_ties() {
+    let spread = Cluster::new(&["a", "a", "a", "b", "c"]);
     assert_eq!(spread.voters(), [1, 2, 3, 4, 5]);
-    let spread = Cluster::of(&["a", "a", "b", "c"]);
+    let spread = Cluster::new(&["a", "a", "b", "c"]);
     assert_eq!(spread.voters(), [1, 3, 4]);
     // Without labels, each node counts as its own zone.
-    assert_eq!(Cluster::of(&["", "", "", ""]).voters(), [1, 2, 3]);
+    assert_eq!(Cluster::new(&["", "", "", ""]).voters(), [1, 2, 3]);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn a_departing_leader_transfers_leadership_first() {
         |node| node.leaving = true,
         |node| node.vote = Vote::Never,
     ] {
-        let mut cluster = Cluster::of(&[""; 4]);
+        let mut cluster = Cluster::new(&[""; 4]);
         let changes = cluster.change(1, depart).settle();
         assert_eq!(changes[0], "TransferLeadership(NodeId(2))");
         assert_eq!(cluster.membership.leader, Some(NodeId(2)));
@@ -121,7 +121,7 @@ fn a_departing_leader_transfers_leadership_first() {
 
 #[test]
 fn a_learner_replaces_a_voter_that_leaves() {
-    let mut cluster = Cluster::of(&[""; 4]);
+    let mut cluster = Cluster::new(&[""; 4]);
     let changes = cluster.change(2, |node| node.leaving = true).settle();
     assert_eq!(
         changes,
@@ -134,7 +134,7 @@ fn a_learner_replaces_a_voter_that_leaves() {
 
 #[test]
 fn a_voter_stays_while_its_replacement_catches_up() {
-    let mut cluster = Cluster::of(&[""; 4]);
+    let mut cluster = Cluster::new(&[""; 4]);
     cluster.membership.behind.insert(NodeId(4), CAUGHT_UP + 1);
     let changes = cluster.change(2, |node| node.leaving = true).settle();
     assert_eq!(changes, Vec::<String>::new());
@@ -146,20 +146,27 @@ fn a_voter_stays_while_its_replacement_catches_up() {
 #[test]
 fn an_unreachable_voter_is_removed_only_if_a_learner_replaces_it() {
     let unreachable = |node: &mut Node| node.unreachable_since = Some(Time(1));
-    let mut waiting = Cluster::of(&[""; 4]);
-    waiting.change(2, unreachable).settle();
-    assert_eq!(waiting.voters(), [1, 3, 4]);
+    let mut with_learner = Cluster::new(&[""; 4]);
+    with_learner.change(2, unreachable).settle();
+    assert_eq!(with_learner.voters(), [1, 3, 4]);
     for count in [3, 5] {
-        let mut alone = Cluster::of(&vec![""; count]);
-        let before = alone.voters();
-        assert_eq!(alone.change(2, unreachable).settle(), Vec::<String>::new());
-        assert_eq!(alone.voters(), before, "a dead voter still counts");
+        let mut without_learner = Cluster::new(&vec![""; count]);
+        let before = without_learner.voters();
+        assert_eq!(
+            without_learner.change(2, unreachable).settle(),
+            Vec::<String>::new()
+        );
+        assert_eq!(
+            without_learner.voters(),
+            before,
+            "a dead voter still counts"
+        );
     }
 }
 
 #[test]
-fn a_member_is_unreachable_after_ten_minutes_and_reachable_immediately() {
-    let mut cluster = Cluster::of(&[""; 3]);
+fn a_member_is_unreachable_after_ten_minutes_and_reachable_on_its_next_response() {
+    let mut cluster = Cluster::new(&[""; 3]);
     let unreachable = |on| {
         vec![Command::ChangeNode {
             node: NodeId(2),
@@ -179,7 +186,7 @@ fn a_member_is_unreachable_after_ten_minutes_and_reachable_immediately() {
 
 #[test]
 fn promote_and_demote_take_priority() {
-    let mut cluster = Cluster::of(&[""; 4]);
+    let mut cluster = Cluster::new(&[""; 4]);
     cluster.change(4, |node| node.vote = Vote::Always).settle();
     assert_eq!(cluster.voters(), [1, 2, 4]);
     cluster.change(2, |node| node.vote = Vote::Never).settle();
@@ -188,7 +195,7 @@ fn promote_and_demote_take_priority() {
 
 #[test]
 fn joint_consensus_is_completed() {
-    let mut cluster = Cluster::of(&[""; 4]);
+    let mut cluster = Cluster::new(&[""; 4]);
     cluster.membership.joint = true;
     cluster.membership.voters.insert(NodeId(4));
     cluster.membership.learners.clear();
@@ -206,7 +213,7 @@ proptest! {
     /// is as large as the eligible nodes allow.
     #[test]
     fn membership_changes_converge(nodes in proptest::collection::vec(any_node(), 1..9)) {
-        let mut cluster = Cluster::of(&vec![""; nodes.len()]);
+        let mut cluster = Cluster::new(&vec![""; nodes.len()]);
         for (id, (zone, vote, draining, leaving, unreachable, behind)) in (1..).zip(nodes) {
             cluster.change(id, |node| {
                 node.labels = [("zone".to_owned(), zone.to_string())].into();
@@ -230,8 +237,8 @@ proptest! {
         let after = cluster.voters().len();
         prop_assert!(after > 0);
         let responds = |id: &NodeId| cluster.membership.responds(*id);
-        let able = members(&cluster.state).filter(|n| n.vote != Vote::Never && responds(&n.id)).count();
-        prop_assert!(after >= target(able).min(before), "{after} of {able} able, {before} before");
+        let eligible = members(&cluster.state).filter(|n| n.vote != Vote::Never && responds(&n.id)).count();
+        prop_assert!(after >= target(eligible).min(before), "{after} of {eligible} eligible, {before} before");
     }
 }
 

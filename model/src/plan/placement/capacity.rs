@@ -26,7 +26,7 @@ impl Requested {
     pub fn on(state: &State, node: NodeId) -> Self {
         let mut sum = Self::default();
         let live = state.frontends_on(node).filter(|f| f.is_live());
-        live.for_each(|frontend| sum.add(of(state, frontend)));
+        live.for_each(|frontend| sum.add(request_of(state, frontend)));
         for job in state.jobs.active_on(node) {
             sum.add(job.spec.options.requests);
         }
@@ -39,7 +39,7 @@ impl Requested {
         for frontend in state.frontends.values().filter(|f| f.is_live()) {
             sums.entry(frontend.node)
                 .or_default()
-                .add(of(state, frontend));
+                .add(request_of(state, frontend));
         }
         for job in state.jobs.active() {
             if let Some(node) = job.node {
@@ -62,8 +62,8 @@ impl Requested {
         let Some(facts) = &node.facts else {
             return (true, true);
         };
-        let fits = |has: u64, used: u64, requested: u64| {
-            requested == 0 || has == 0 || used.saturating_add(requested) <= has
+        let fits = |total: u64, used: u64, requested: u64| {
+            requested == 0 || total == 0 || used.saturating_add(requested) <= total
         };
         let cpu = u64::from(request.cpu_millicores.unwrap_or(0));
         let memory = request.memory_bytes.unwrap_or(0);
@@ -74,7 +74,7 @@ impl Requested {
     }
 }
 
-fn of(state: &State, frontend: &Frontend) -> Resources {
+fn request_of(state: &State, frontend: &Frontend) -> Resources {
     request(state, &frontend.loaded, &frontend.service)
 }
 

@@ -66,7 +66,7 @@ fn state(change: impl FnOnce(&mut Service)) -> State {
 }
 
 /// Places `count` frontends, and returns the node or the refusals for each.
-fn places(state: &State, count: usize) -> Vec<String> {
+fn placements(state: &State, count: usize) -> Vec<String> {
     let mut tally = Tally::of(state, Time::default());
     let place = |_| match tally.place(&key(), &web()) {
         Ok(node) => node.to_string(),
@@ -81,16 +81,16 @@ fn places(state: &State, count: usize) -> Vec<String> {
 #[test]
 fn a_node_selector_excludes_nodes() {
     let ssd = state(|web| web.node_selector = [("disk".to_owned(), "ssd".to_owned())].into());
-    assert_eq!(places(&ssd, 4), ["1", "2", "1", "2"]);
+    assert_eq!(placements(&ssd, 4), ["1", "2", "1", "2"]);
     assert!(admits(&ssd, &key(), &web(), NodeId(2)));
     assert!(!admits(&ssd, &key(), &web(), NodeId(3)));
     let gpu = state(|web| web.node_selector = [("gpu".to_owned(), "yes".to_owned())].into());
-    assert_eq!(places(&gpu, 1), ["3 do not match its node selector"]);
+    assert_eq!(placements(&gpu, 1), ["3 do not match its node selector"]);
 }
 
 #[test]
 fn affinity_takes_priority_over_spreading_but_excludes_no_node() {
-    let drawn = |weights: [(u32, &'static str, &'static str); 2]| {
+    let with_affinity = |weights: [(u32, &'static str, &'static str); 2]| {
         state(|web| {
             web.node_affinity = weights
                 .map(|(weight, label, value)| Affinity {
@@ -102,10 +102,14 @@ fn affinity_takes_priority_over_spreading_but_excludes_no_node() {
         })
     };
     // The summed weights are 1 for node 1, 3 for node 2, and 2 for node 3.
-    let both = drawn([(1, "disk", "ssd"), (2, "zone", "b")]);
-    assert_eq!(places(&both, 2), ["2", "2"]);
-    let none = drawn([(1, "disk", "tape"), (1, "zone", "c")]);
-    assert_eq!(places(&none, 3), ["1", "2", "3"], "spread as without any");
+    let both = with_affinity([(1, "disk", "ssd"), (2, "zone", "b")]);
+    assert_eq!(placements(&both, 2), ["2", "2"]);
+    let none = with_affinity([(1, "disk", "tape"), (1, "zone", "c")]);
+    assert_eq!(
+        placements(&none, 3),
+        ["1", "2", "3"],
+        "an affinity that matches no node does not affect spreading"
+    );
 }
 
 #[test]
@@ -144,19 +148,19 @@ fn requests_must_fit_the_capacity_of_a_node() {
         state.nodes.get_mut(&NodeId(id)).unwrap().facts = facts;
     }
     // Nodes 1 and 2 have capacity for two and one. Node 3 reported none, so it takes the rest.
-    let places = places(&state, 6);
-    let on = |node: &str| places.iter().filter(|place| *place == node).count();
-    assert_eq!((on("1"), on("2"), on("3")), (2, 1, 3), "{places:?}");
+    let placements = placements(&state, 6);
+    let on = |node: &str| placements.iter().filter(|place| *place == node).count();
+    assert_eq!((on("1"), on("2"), on("3")), (2, 1, 3), "{placements:?}");
     state.nodes.remove(&NodeId(3));
     let why = "1 have too little free CPU, 1 have too little free memory";
-    assert_eq!(super::tests::places(&state, 4)[3], why);
+    assert_eq!(super::tests::placements(&state, 4)[3], why);
 }
 
 #[test]
 fn a_node_runs_at_most_one_frontend_of_an_agent() {
     let mut agents = state(|web| web.agent = true);
     let full = "3 already run this agent";
-    assert_eq!(places(&agents, 4), ["1", "2", "3", full]);
+    assert_eq!(placements(&agents, 4), ["1", "2", "3", full]);
     // A stopping agent blocks its node until it has ended.
     let mut frontend = Frontend {
         id: FrontendId(1),
@@ -172,7 +176,7 @@ fn a_node_runs_at_most_one_frontend_of_an_agent() {
         revision: 0,
     };
     agents.put_frontend(frontend.clone());
-    assert_eq!(places(&agents, 3), ["1", "3", full]);
+    assert_eq!(placements(&agents, 3), ["1", "3", full]);
     assert!(!admits(&agents, &key(), &web(), NodeId(2)));
     frontend.observed.phase = Phase::Stopped;
     agents.put_frontend(frontend);

@@ -37,13 +37,13 @@ impl Bounds {
     /// Returns how many rounds of old frontends must stop before the last new one can start.
     #[must_use]
     pub fn stop_rounds(self) -> u32 {
-        let beyond = self.maximum - self.count;
-        match (beyond, self.count - self.minimum) {
+        let surge = self.maximum - self.count;
+        match (surge, self.count - self.minimum) {
             // A promotion with these bounds is rejected. A rollback may use one extra frontend.
             (0, 0) => self.count.saturating_sub(1),
             (0, missing) => self.count.div_ceil(missing),
             // The first round uses the surge capacity.
-            _ => self.count.div_ceil(beyond).saturating_sub(1),
+            _ => self.count.div_ceil(surge).saturating_sub(1),
         }
     }
 

@@ -3,7 +3,7 @@
 //! Other frontends are withdrawn once their replacement on another node is healthy
 //! (`reconcile_slot`).
 
-use super::{Draft, Reconciler, leave};
+use super::{Draft, Reconciler, shut_down};
 use crate::{
     State,
     frontend::{Desired, Frontend},
@@ -25,9 +25,9 @@ pub(super) fn force(state: &State, draft: &mut Draft) {
             continue;
         }
         let why = format!("the deadline for draining {} is over", node.name);
-        let left = state.frontends_on(node.id);
-        for frontend in left.filter(|f| f.desired == Desired::Run) {
-            leave(frontend, &why, draft);
+        let remaining = state.frontends_on(node.id);
+        for frontend in remaining.filter(|f| f.desired == Desired::Run) {
+            shut_down(frontend, &why, draft);
         }
     }
 }
@@ -54,7 +54,7 @@ pub(super) fn agents(reconciler: &Reconciler<'_>, service: &ServiceName, draft: 
         for frontend in of_service {
             healthy += u32::from(frontend.healthy());
             if !needed && !frontend.observed.phase.has_ended() {
-                leave(frontend, "its node is drained", draft);
+                shut_down(frontend, "its node is drained", draft);
             }
         }
     }
@@ -76,19 +76,19 @@ pub(super) fn one_at_a_time(
         node.is_some_and(|node| node.draining) && frontend.is_live()
     };
     for frontend in occupants.iter().filter(drained) {
-        let left = drain::of(state, frontend);
-        if let WaitReason::Stuck { .. } = left.reason {
+        let remaining = drain::describe(state, frontend);
+        if let WaitReason::Stuck { .. } = remaining.reason {
             draft.waiting.push(Waiting {
-                environment: Some(left.environment),
+                environment: Some(remaining.environment),
                 release: Some(reconciler.key.release.clone()),
                 since: frontend.desired_since,
                 reason: Reason::Stuck {
-                    frontend: left.name,
-                    why: left.reason.to_string(),
+                    frontend: remaining.name,
+                    why: remaining.reason.to_string(),
                 },
             });
         } else {
-            leave(
+            shut_down(
                 frontend,
                 "its node is drained, and there is never a second one",
                 draft,

@@ -1,6 +1,6 @@
-//! Restarts a service one slot at a time.
+//! Restarts a service one slot (numbered position) at a time.
 
-use super::{Draft, Reconciler, leave};
+use super::{Draft, Reconciler, shut_down};
 use crate::{
     State, Time,
     frontend::{Desired, Frontend, Phase},
@@ -12,7 +12,7 @@ use crate::{
 
 /// The slot of a service whose frontend is being replaced.
 #[derive(Clone, Copy)]
-pub(super) struct Turn {
+pub(super) struct RestartSlot {
     pub(super) slot: u32,
     /// The old frontend must stop before the new one starts.
     pub(super) stop_first: bool,
@@ -21,12 +21,12 @@ pub(super) struct Turn {
 }
 
 /// Returns the lowest slot with a frontend from before the restart.
-pub(super) fn turn(
+pub(super) fn current_slot(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,
     group: &Group,
     draft: &mut Draft,
-) -> Option<Turn> {
+) -> Option<RestartSlot> {
     let since = *reconciler.loaded.restarts.get(service)?;
     let outdated = |slot: &u32| {
         let mut occupants = reconciler.occupants(group, *slot).into_iter();
@@ -43,7 +43,7 @@ pub(super) fn turn(
     } else {
         slots.next()?
     };
-    Some(Turn {
+    Some(RestartSlot {
         slot,
         stop_first,
         since,
@@ -102,11 +102,11 @@ fn is_replacing(
     let in_progress = |frontend: &Frontend| {
         frontend.desired != Desired::Run
             || frontend.placed >= since && !frontend.healthy()
-            // This plan removes it, so only the next plan sees the empty slot.
+            // This plan removes an ended frontend, so only the next plan sees its empty slot.
             || frontend.observed.phase.has_ended()
     };
     // Frontends on lost nodes do not block the restart.
-    let mut known = reconciler
+    let mut frontends = reconciler
         .state
         .frontends_of(reconciler.key)
         .filter(|f| f.service == *service && f.observed.phase != Phase::Lost);
@@ -115,34 +115,34 @@ fn is_replacing(
         !group.vacant(reconciler.wanted(service)).is_empty()
             && refusals_without(reconciler, service, &[], now).is_empty()
     };
-    known.any(in_progress) || to_fill()
+    frontends.any(in_progress) || to_fill()
 }
 
-/// Returns why no node would accept another frontend even after `gone` have stopped.
+/// Returns why no node would accept another frontend even after `stopped` have stopped.
 fn refusals_without(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,
-    gone: &[&Frontend],
+    stopped: &[&Frontend],
     now: Time,
 ) -> Vec<Refusal> {
     let mut state = State {
         now,
         ..reconciler.state.clone()
     };
-    for frontend in gone {
+    for frontend in stopped {
         state.remove_frontend(frontend.id);
     }
     placement::refusals(&state, reconciler.key, service)
 }
 
-impl Turn {
+impl RestartSlot {
     pub(super) fn outdated(&self, frontend: &Frontend) -> bool {
         frontend.placed < self.since
     }
 
-    pub(super) fn dismiss(&self, occupants: &[&Frontend], draft: &mut Draft) {
+    pub(super) fn stop_outdated(&self, occupants: &[&Frontend], draft: &mut Draft) {
         for frontend in occupants.iter().filter(|frontend| self.outdated(frontend)) {
-            leave(frontend, "it is restarted", draft);
+            shut_down(frontend, "it is restarted", draft);
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Scales a release down during a rolling update.
 //!
-//! Slot numbers are ignored. Unhealthy frontends stop first, so a healthy one is never stopped
-//! while a broken one remains.
+//! A frontend's slot, its numbered position in the service, need not be below the count here.
+//! Unhealthy frontends stop first, so a healthy one is never stopped while a broken one remains.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-use super::{Draft, Reconciler, backoff_ended, forget, leave};
+use super::{Draft, Reconciler, backoff_ended, forget, shut_down};
 use crate::{frontend::Frontend, ids::ServiceName, plan::placement, state::Group};
 
 /// Stops surplus frontends, and returns the slots to fill if too few remain.
@@ -41,7 +41,7 @@ pub(super) fn plan(
 }
 
 fn replace(frontend: &Frontend, draft: &mut Draft) {
-    leave(frontend, "replaced by another release", draft);
+    shut_down(frontend, "replaced by another release", draft);
 }
 
 /// Keeps the best `capacity` frontends of those that are not healthy, and returns the unused
@@ -52,24 +52,24 @@ fn trim_not_healthy(
     capacity: u32,
     draft: &mut Draft,
 ) -> u32 {
-    let mut left = Vec::new();
+    let mut remaining = Vec::new();
     let not_healthy = group.not_healthy();
     for frontend in not_healthy.filter_map(|id| reconciler.state.frontends.get(&id)) {
         if frontend.observed.phase.has_ended() {
             forget(frontend, draft);
         } else {
-            left.push(frontend);
+            remaining.push(frontend);
         }
     }
-    left.sort_by_key(|f| {
-        let quality = (f.routable(), f.holds_slot(), stays(reconciler, f));
+    remaining.sort_by_key(|f| {
+        let quality = (f.routable(), f.holds_slot(), is_not_draining(reconciler, f));
         Reverse((quality, Reverse((f.slot, f.id))))
     });
-    let leaving = left.split_off(left.len().min(capacity as usize));
+    let leaving = remaining.split_off(remaining.len().min(capacity as usize));
     for frontend in leaving {
         replace(frontend, draft);
     }
-    capacity - left.len() as u32
+    capacity - remaining.len() as u32
 }
 
 /// Returns the healthy frontends to stop: those on draining nodes first, then the highest slots.
@@ -114,7 +114,7 @@ fn refill(
         .collect()
 }
 
-fn stays(reconciler: &Reconciler<'_>, frontend: &Frontend) -> bool {
+fn is_not_draining(reconciler: &Reconciler<'_>, frontend: &Frontend) -> bool {
     let node = reconciler.state.nodes.get(&frontend.node);
     node.is_some_and(|node| !node.draining)
 }

@@ -26,7 +26,7 @@ pub(super) fn decide(input: &DecisionInput<'_>, step: &Step) -> Decision {
         limit: u64::from(percent) * 1000,
         desired: needed,
     };
-    let filled = |window: Millis| {
+    let filling_hold = |window: Millis| {
         let age = input.frontends.age(now);
         let remaining = Millis(window.0.saturating_sub(age.0));
         (remaining.0 > 0).then_some(Hold::Filling { remaining })
@@ -35,14 +35,15 @@ pub(super) fn decide(input: &DecisionInput<'_>, step: &Step) -> Decision {
         && up > u64::from(step.up_percent) * 1000
     {
         let readings = vec![reading(Step::UP_WINDOW, up, step.up_percent, more)];
-        let held = filled(Step::UP_WINDOW).or_else(|| {
-            // At the maximum, report that instead of the grace period: waiting would not help.
-            let possible = input.limits().max > desired;
+        let obstacle = filling_hold(Step::UP_WINDOW).or_else(|| {
+            // At the maximum, report the maximum instead of the grace period, because waiting would
+            // not help.
+            let can_grow = input.limits().max > desired;
             input
                 .waiting_for(input.history.changed(), step.grace)
-                .filter(|_| possible)
+                .filter(|_| can_grow)
         });
-        return match held {
+        return match obstacle {
             Some(hold) => input.hold(hold, readings),
             None => input.grow(more, readings),
         };
@@ -57,10 +58,10 @@ pub(super) fn decide(input: &DecisionInput<'_>, step: &Step) -> Decision {
         && step.remove > 0
     {
         let readings = vec![reading(Step::DOWN_WINDOW, down, step.down_percent, fewer)];
-        let held = input
+        let obstacle = input
             .usage_hold(Step::DOWN_WINDOW)
             .or_else(|| input.waiting_for(input.history.changed(), step.grace));
-        return match held {
+        return match obstacle {
             Some(hold) => input.hold(hold, readings),
             None => input.shrink(fewer, readings),
         };

@@ -10,6 +10,8 @@
 //!
 //! To scale down, the load is the highest mean within the cooldown, and an increase is kept for the
 //! cooldown. A load that fluctuates faster therefore keeps the count that its peaks need.
+//!
+//! A [`Hold`] is a reason to leave the count unchanged.
 
 use super::{Cause, Decision, DecisionInput, Hold};
 use crate::{
@@ -61,12 +63,12 @@ pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
     if needed < desired && below_tolerance && desired > input.lowest() {
         // Keep an increase for the cooldown, whichever window caused it.
         let increased = input.history.set.max(input.history.grew);
-        let waited = input.waiting_for(increased, target.cooldown).or_else(|| {
-            let long = target.cooldown > lookback;
-            let since = input.history.changed().filter(|_| long);
+        let cooldown_hold = input.waiting_for(increased, target.cooldown).or_else(|| {
+            let exceeds_lookback = target.cooldown > lookback;
+            let since = input.history.changed().filter(|_| exceeds_lookback);
             input.waiting_for(since, target.cooldown)
         });
-        return match incomplete.or(waited) {
+        return match incomplete.or(cooldown_hold) {
             Some(hold) => input.hold(hold, peaks),
             None => input.shrink(needed, peaks),
         };
@@ -133,10 +135,10 @@ impl SignalTarget {
             return None;
         }
         let slow = Millis(age.0.min(Target::SLOW_WINDOW.0) / 1000 * 1000);
-        let of = |window: Millis| self.reading(window, self.load(input, window));
+        let reading_over = |window: Millis| self.reading(window, self.load(input, window));
         let demand = self.demand(input, slow);
         let demand = demand.map(|amount| self.reading(SATURATION_WINDOW, amount));
-        let (slow, fast) = (of(slow), of(Target::FAST_WINDOW));
+        let (slow, fast) = (reading_over(slow), reading_over(Target::FAST_WINDOW));
         let fast = demand
             .filter(|demand| demand.value > fast.value)
             .unwrap_or(fast);
@@ -192,17 +194,18 @@ impl SignalTarget {
         let begin = Time(input.now.0.saturating_sub(slow.0));
         let in_flight = |now| over(SECOND, now).in_flight_ms / SECOND.0;
         let queued = in_flight(input.now).saturating_sub(in_flight(begin));
-        let good = requests.checked_sub(errors.saturating_add(queued));
-        let good = good.filter(|good| *good > 0)?;
+        let successful = requests.checked_sub(errors.saturating_add(queued));
+        let successful = successful.filter(|successful| *successful > 0)?;
         let sent = recent.requests;
-        let usec = u128::from(sent) * u128::from(cpu_usec) / u128::from(good);
+        let usec = u128::from(sent) * u128::from(cpu_usec) / u128::from(successful);
         // An estimate within the tolerance is noise of the short window.
         let measured = self.load(input, SATURATION_WINDOW);
-        let beyond = usec * 100 > u128::from(measured) * u128::from(100 + TOLERANCE_PERCENT);
+        let exceeds_tolerance =
+            usec * 100 > u128::from(measured) * u128::from(100 + TOLERANCE_PERCENT);
         Some(
             u64::try_from(usec)
                 .ok()
-                .filter(|_| beyond)
+                .filter(|_| exceeds_tolerance)
                 .unwrap_or(measured),
         )
     }
@@ -219,8 +222,8 @@ impl SignalTarget {
     }
 
     fn reading(&self, window: Millis, amount: u64) -> Reading {
-        let Scale(times, divided) = self.scale;
-        let value = u128::from(amount) * times / (divided * u128::from(window.0.max(1)));
+        let Scale(numerator, denominator) = self.scale;
+        let value = u128::from(amount) * numerator / (denominator * u128::from(window.0.max(1)));
         let value = u64::try_from(value).unwrap_or(u64::MAX);
         let desired = u32::try_from(value.div_ceil(self.limit)).unwrap_or(u32::MAX);
         Reading {
@@ -263,9 +266,11 @@ impl SignalTarget {
 /// Ingresses spread requests evenly, so the reporting frontends represent the others. The result is
 /// at most `reported_ms`, because a small sample cannot represent a large group.
 fn unreported_ms(input: &DecisionInput<'_>, window: Millis, reported_ms: u64) -> u64 {
-    let of = |count: u32| u64::from(count).saturating_mul(window.0);
-    let missing = of(input.ready).saturating_sub(reported_ms);
-    missing.min(of(input.unreported())).min(reported_ms)
+    let frontend_ms = |count: u32| u64::from(count).saturating_mul(window.0);
+    let missing = frontend_ms(input.ready).saturating_sub(reported_ms);
+    missing
+        .min(frontend_ms(input.unreported()))
+        .min(reported_ms)
 }
 
 /// Returns the total CPU reading at which `ready` frontends are saturated.
@@ -279,8 +284,9 @@ fn bursting(input: &DecisionInput<'_>) -> bool {
     let recent = |decision: &&Decision| input.now.since(decision.at) < Target::SLOW_WINDOW;
     let decisions = input.history.decisions.iter().rev();
     decisions.take_while(recent).any(|decision| {
-        let by = decision.readings.first();
-        decision.cause == Cause::Grew && by.is_some_and(|r| r.window <= Target::FAST_WINDOW)
+        let top_reading = decision.readings.first();
+        decision.cause == Cause::Grew
+            && top_reading.is_some_and(|r| r.window <= Target::FAST_WINDOW)
     })
 }
 

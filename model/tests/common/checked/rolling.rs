@@ -33,21 +33,21 @@ pub(super) fn bounds_hold(before: &State, after: &State, context: &str) {
         for (service, count) in &roll.targets {
             // If the two releases have different counts, the looser bound applies. Frontends that
             // autoscaling added raise only the maximum.
-            let began = |count: u32, autoscaled: &imbl::OrdMap<ServiceName, u32>| {
+            let initial_count = |count: u32, autoscaled: &imbl::OrdMap<ServiceName, u32>| {
                 count - autoscaled.get(service).copied().unwrap_or(0)
             };
             let (low, high) = match roll.outgoing.get(service) {
                 Some(other) => (
-                    began(*count, &roll.autoscaled.targets)
-                        .min(began(*other, &roll.autoscaled.outgoing)),
+                    initial_count(*count, &roll.autoscaled.targets)
+                        .min(initial_count(*other, &roll.autoscaled.outgoing)),
                     *count.max(other),
                 ),
                 None => (0, *count),
             };
             let deployment = deployment(after, rollout, service);
             let (was, is) = (
-                Seen::of(before, rollout, service),
-                Seen::of(after, rollout, service),
+                Counts::new(before, rollout, service),
+                Counts::new(after, rollout, service),
             );
             let minimum = bounds(deployment, low).minimum;
             assert!(
@@ -73,13 +73,13 @@ pub(super) fn bounds_hold(before: &State, after: &State, context: &str) {
     }
 }
 
-struct Seen {
+struct Counts {
     healthy: u32,
     live: u32,
 }
 
-impl Seen {
-    fn of(state: &State, rollout: &Rollout, service: &ServiceName) -> Self {
+impl Counts {
+    fn new(state: &State, rollout: &Rollout, service: &ServiceName) -> Self {
         let keys: BTreeSet<LoadedKey> = [rollout.incoming_key(), rollout.outgoing_key()]
             .into_iter()
             .flatten()

@@ -3,7 +3,7 @@
 use super::*;
 use crate::properties::{access, certificates, recovery};
 
-pub fn one() -> impl Strategy<Value = Move> {
+pub fn any_move() -> impl Strategy<Value = Move> {
     let phases = vec![
         Phase::Assigned,
         Phase::Fetching,

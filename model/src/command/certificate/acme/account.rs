@@ -75,7 +75,7 @@ pub(super) fn reset(state: &mut State, directory: &str) {
         }
     }
     if orders.iter().any(has_challenges) {
-        certificate::changed(state);
+        certificate::bump_route_version(state);
     }
 }
 

@@ -61,7 +61,8 @@ pub enum Change {
     /// From the leader or the planner: an order failed.
     #[wire(7)]
     Fail(Failed),
-    /// From the leader: the ACME server suggests another renewal window. Needs format level 2.
+    /// From the leader: the ACME server suggests another renewal window. Needs format level 2,
+    /// because fleet 0.1.0 cannot decode it.
     #[wire(8)]
     SetRenewalWindow {
         #[wire(1)]

@@ -66,6 +66,7 @@ pub use rollout::Advance;
 pub use scale::Scale;
 pub use scaling::{AutoscalingChange, Rescale, TargetsChange};
 pub use session::NewSession;
+pub use settings::Setting;
 pub use source::{BuildReport, Built};
 pub use ssh::KeyChange;
 pub use timer::TimerCommand;

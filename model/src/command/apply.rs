@@ -133,18 +133,7 @@ impl State {
                 reference,
                 count,
             } => settings::desired(self, &environment, reference.as_deref(), count, actor),
-            Command::SetProtected { environment, on } => {
-                settings::protected(self, &environment, on, actor)
-            }
-            Command::SetRecycling { environment, on } => {
-                settings::recycling(self, &environment, on, actor)
-            }
-            Command::SetMaintenance { environment, on } => {
-                settings::maintenance(self, &environment, on, actor)
-            }
-            Command::SetGuard { environment, guard } => {
-                settings::guard(self, &environment, guard, actor)
-            }
+            Command::Set(setting) => settings::set(self, setting, actor),
             Command::SetVariables {
                 environment,
                 change,

@@ -8,7 +8,7 @@ use super::{
     AccessChange, Advance, AutoscalingChange, BackupResult, BuildReport, CertificateChange,
     EnvironmentOptions, GitChange, JobCommand, KeyChange, LoadResult, LogChange, NewBuild,
     NewSession, NodeChange, Placement, Recovered, Registration, RegistryChange, Report, Rescale,
-    Restored, Scale, Step, TimerCommand, TrustChange, VariableChange,
+    Restored, Scale, Setting, Step, TimerCommand, TrustChange, VariableChange,
 };
 use crate::{
     Time,
@@ -20,7 +20,6 @@ use crate::{
         RolloutId, ServiceName,
     },
     node::{Facts, Lease},
-    time::Millis,
 };
 
 /// A committed command with its log metadata.
@@ -234,34 +233,8 @@ pub enum Command {
         #[wire(3)]
         count: u32,
     },
-    #[wire(34)]
-    SetProtected {
-        #[wire(1)]
-        environment: EnvironmentKey,
-        #[wire(2)]
-        on: bool,
-    },
-    #[wire(35)]
-    SetRecycling {
-        #[wire(1)]
-        environment: EnvironmentKey,
-        #[wire(2)]
-        on: bool,
-    },
-    #[wire(36)]
-    SetMaintenance {
-        #[wire(1)]
-        environment: EnvironmentKey,
-        #[wire(2)]
-        on: bool,
-    },
-    #[wire(38)]
-    SetGuard {
-        #[wire(1)]
-        environment: EnvironmentKey,
-        #[wire(2)]
-        guard: Millis,
-    },
+    #[wire(flatten)]
+    Set(Setting),
     #[wire(37)]
     SetVariables {
         #[wire(1)]

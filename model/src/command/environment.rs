@@ -59,7 +59,11 @@ pub(super) fn create(
         whitelist,
     } = options;
     if *protected {
-        settings::protected(state, &key, true, actor)?;
+        settings::set(
+            state,
+            settings::Setting::Protected(key.clone(), true),
+            actor,
+        )?;
     }
     if !certificate.is_empty() {
         certificate::choose(state, &key, certificate, actor)?;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
 use imbl::OrdMap;
 
 use super::{
@@ -12,11 +13,60 @@ use crate::{
     State,
     environment::{Limits, Loaded, MAX_FRONTENDS, Settings},
     event::Kind,
+    format::FormatLevel,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     reference,
     rollout::Strategy,
     time::Millis,
 };
+
+/// A new value for one of the [`Settings`] of an environment. The numbers are those of
+/// [`super::Command`], into which this enum is flattened.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum Setting {
+    #[wire(34)]
+    Protected(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
+    #[wire(35)]
+    Recycling(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
+    #[wire(36)]
+    Maintenance(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
+    #[wire(38)]
+    Guard(#[wire(1)] EnvironmentKey, #[wire(2)] Millis),
+}
+
+impl Setting {
+    /// Returns the lowest format level (version of the replicated data) that has this setting.
+    pub(crate) fn format_level(&self) -> FormatLevel {
+        match self {
+            Self::Protected(..) | Self::Recycling(..) | Self::Maintenance(..) | Self::Guard(..) => {
+                FormatLevel::V1
+            }
+        }
+    }
+}
+
+pub(super) fn set(
+    state: &mut State,
+    setting: Setting,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    match setting {
+        Setting::Protected(key, on) => {
+            change(state, &key, |settings| settings.protected = on)?;
+            switched(state, &key, "protection", on, actor)
+        }
+        Setting::Recycling(key, on) => {
+            change(state, &key, |settings| settings.recycling = on)?;
+            switched(state, &key, "recycling", on, actor)
+        }
+        Setting::Maintenance(key, on) => {
+            change(state, &key, |settings| settings.maintenance = on)?;
+            state.reroute(&key);
+            switched(state, &key, "maintenance", on, actor)
+        }
+        Setting::Guard(key, period) => guard(state, &key, period, actor),
+    }
+}
 
 pub(super) fn limits(
     state: &mut State,
@@ -209,7 +259,7 @@ fn refuse_if_promoting(state: &State, key: &EnvironmentKey) -> Result<(), Reject
 }
 
 /// Sets the guard period.
-pub(super) fn guard(
+fn guard(
     state: &mut State,
     key: &EnvironmentKey,
     guard: Millis,
@@ -229,37 +279,6 @@ pub(super) fn guard(
 
 /// The guard period is limited because it blocks other rollouts.
 const MAX_GUARD: Millis = Millis::seconds(3600);
-
-pub(super) fn protected(
-    state: &mut State,
-    key: &EnvironmentKey,
-    on: bool,
-    actor: &Arc<str>,
-) -> Result<Detail, Rejection> {
-    change(state, key, |settings| settings.protected = on)?;
-    switched(state, key, "protection", on, actor)
-}
-
-pub(super) fn recycling(
-    state: &mut State,
-    key: &EnvironmentKey,
-    on: bool,
-    actor: &Arc<str>,
-) -> Result<Detail, Rejection> {
-    change(state, key, |settings| settings.recycling = on)?;
-    switched(state, key, "recycling", on, actor)
-}
-
-pub(super) fn maintenance(
-    state: &mut State,
-    key: &EnvironmentKey,
-    on: bool,
-    actor: &Arc<str>,
-) -> Result<Detail, Rejection> {
-    change(state, key, |settings| settings.maintenance = on)?;
-    state.reroute(key);
-    switched(state, key, "maintenance", on, actor)
-}
 
 pub(super) fn switched(
     state: &mut State,

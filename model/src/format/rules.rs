@@ -19,6 +19,7 @@ impl Command {
     pub fn format_level(&self) -> FormatLevel {
         match self {
             Self::RaiseFormatLevel { level, .. } => *level,
+            Self::Set(setting) => setting.format_level(),
             Self::Logs(_) => FormatLevel::V2,
             Self::SetRegistry(_) | Self::RemoveRegistry { .. } => FormatLevel::V2,
             Self::ChangeNode {

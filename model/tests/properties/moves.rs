@@ -8,7 +8,7 @@ use fleet_model::{
     Command, Time,
     command::{
         Advance, BuildReport, Built, EnvironmentOptions, LoadResult, NewBuild, NodeChange, Report,
-        VariableChange,
+        Setting, VariableChange,
     },
     environment::Limits,
     frontend::{Exit, Phase},

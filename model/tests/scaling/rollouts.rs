@@ -2,7 +2,7 @@
 
 use fleet_model::{
     Command,
-    command::{AutoscalingChange, Scale, TargetsChange},
+    command::{AutoscalingChange, Scale, Setting, TargetsChange},
     environment::LoadedStatus,
     manifest::Service,
     rollout::Phase,
@@ -226,10 +226,7 @@ fn a_release_that_takes_over_keeps_the_count_that_the_load_needs() {
         let mut cluster = Cluster::new();
         cluster.target(50);
         cluster.set(AutoscalingChange::Cooldown(Millis::seconds(10)));
-        cluster.commit(Command::SetGuard {
-            environment: prod(),
-            guard: Millis::seconds(3),
-        });
+        cluster.commit(Command::Set(Setting::Guard(prod(), Millis::seconds(3))));
         if by_requests {
             cluster.set(AutoscalingChange::Targets(TargetsChange {
                 cpu_percent: Some(None),

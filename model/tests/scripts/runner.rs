@@ -4,7 +4,7 @@ use fleet_model::{
     Command, Outcome, Rejection, Time,
     command::{
         AccessChange, CertificateChange, EnvironmentOptions, NewBuild, NodeChange, Report, Scale,
-        VariableChange,
+        Setting, VariableChange,
     },
     environment::Limits,
     frontend::{Desired, Exit, Frontend, Phase},
@@ -308,14 +308,8 @@ fn command(words: &[&str]) -> Command {
             reference: None,
             count: count.parse().unwrap(),
         },
-        ["protected", env, word] => Command::SetProtected {
-            environment: key(env),
-            on: on(word),
-        },
-        ["maintenance", env, word] => Command::SetMaintenance {
-            environment: key(env),
-            on: on(word),
-        },
+        ["protected", env, word] => Command::Set(Setting::Protected(key(env), on(word))),
+        ["maintenance", env, word] => Command::Set(Setting::Maintenance(key(env), on(word))),
         ["drain", node, word] => drain(NodeId(node.parse().unwrap()), on(word)),
         ["drain", node, "ON", seconds] => change(
             NodeId(node.parse().unwrap()),
@@ -356,10 +350,10 @@ fn command(words: &[&str]) -> Command {
         ["cancel", env] => Command::CancelRollout {
             environment: key(env),
         },
-        ["guard", env, seconds] => Command::SetGuard {
-            environment: key(env),
-            guard: Millis::seconds(seconds.parse().unwrap()),
-        },
+        ["guard", env, seconds] => Command::Set(Setting::Guard(
+            key(env),
+            Millis::seconds(seconds.parse().unwrap()),
+        )),
         ["restart", env] => Command::Restart {
             environment: key(env),
             service: None,

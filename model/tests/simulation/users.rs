@@ -2,7 +2,7 @@
 
 use fleet_model::{
     Command, Detail,
-    command::{self, EnvironmentOptions, NewBuild, VariableChange},
+    command::{self, EnvironmentOptions, NewBuild, Setting, VariableChange},
     environment::{Limits, LoadedStatus},
     frontend::Phase,
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
@@ -87,10 +87,7 @@ impl World {
                 },
             },
             21 => drain(some_node, on),
-            22 => Command::SetRecycling {
-                environment: key,
-                on,
-            },
+            22 => Command::Set(Setting::Recycling(key, on)),
             _ if on => Command::Deactivate { environment: key },
             23 => Command::SetVariables {
                 environment: key,

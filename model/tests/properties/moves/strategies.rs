@@ -111,9 +111,12 @@ fn command() -> impl Strategy<Value = Command> {
             environment,
             limits: Limits { min, max }
         }),
-        (key(), on()).prop_map(|(environment, on)| Command::SetProtected { environment, on }),
-        (key(), on()).prop_map(|(environment, on)| Command::SetRecycling { environment, on }),
-        (key(), on()).prop_map(|(environment, on)| Command::SetMaintenance { environment, on }),
+        (key(), on())
+            .prop_map(|(environment, on)| Command::Set(Setting::Protected(environment, on))),
+        (key(), on())
+            .prop_map(|(environment, on)| Command::Set(Setting::Recycling(environment, on))),
+        (key(), on())
+            .prop_map(|(environment, on)| Command::Set(Setting::Maintenance(environment, on))),
         (key(), select(vec!["A", "B", "LD_X"]), 0..3_u8).prop_map(|(environment, name, value)| {
             Command::SetVariables {
                 environment,

@@ -5,7 +5,7 @@ mod change;
 use fleet_model::{
     Command, Detail, State,
     access::Rate,
-    command::{AccessChange, CertificateChange, EnvironmentOptions, LimitChange},
+    command::{AccessChange, CertificateChange, EnvironmentOptions, LimitChange, Setting},
     environment::Limits,
     ids::EnvironmentKey,
     reference,
@@ -197,14 +197,14 @@ impl Environments for Api {
     async fn set_protected(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
         let on = request.on;
-        let command = Command::SetProtected { environment, on };
+        let command = Command::Set(Setting::Protected(environment, on));
         change.commit(command, Wait::None).await
     }
 
     async fn set_recycling(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
         let on = request.on;
-        let command = Command::SetRecycling { environment, on };
+        let command = Command::Set(Setting::Recycling(environment, on));
         change.commit(command, Wait::None).await
     }
 
@@ -252,14 +252,14 @@ impl Environments for Api {
     async fn set_guard(&self, call: Request<v1::SetGuardRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
         let guard = Millis::seconds(request.seconds.into());
-        let command = Command::SetGuard { environment, guard };
+        let command = Command::Set(Setting::Guard(environment, guard));
         change.commit(command, Wait::None).await
     }
 
     async fn set_maintenance(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
         let on = request.on;
-        let command = Command::SetMaintenance { environment, on };
+        let command = Command::Set(Setting::Maintenance(environment, on));
         change.commit(command, Wait::ROUTES).await
     }
 }

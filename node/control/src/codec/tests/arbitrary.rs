@@ -20,8 +20,8 @@ use std::sync::Arc;
 use fleet_model::{
     Command, Detail, Outcome, Rejection,
     command::{
-        Action, Advance, Code, LoadResult, NewBuild, Placement, Registration, Report, Scale, Step,
-        VariableChange,
+        Action, Advance, Code, LoadResult, NewBuild, Placement, Registration, Report, Scale,
+        Setting, Step, VariableChange,
     },
     environment::Limits,
     frontend::{Exit, Phase},
@@ -149,9 +149,9 @@ fn environment_command() -> impl Strategy<Value = Command> {
                 count,
             }
         }),
-        switch(|environment, on| Command::SetProtected { environment, on }),
-        switch(|environment, on| Command::SetRecycling { environment, on }),
-        switch(|environment, on| Command::SetMaintenance { environment, on }),
+        switch(|environment, on| Command::Set(Setting::Protected(environment, on))),
+        switch(|environment, on| Command::Set(Setting::Recycling(environment, on))),
+        switch(|environment, on| Command::Set(Setting::Maintenance(environment, on))),
         (key(), change()).prop_map(|(environment, change)| Command::SetVariables {
             environment,
             change
@@ -163,10 +163,10 @@ fn environment_command() -> impl Strategy<Value = Command> {
                 unset: unset.into_iter().map(Arc::from).collect(),
             }
         }),
-        (key(), 0..99_000_u64).prop_map(|(environment, millis)| Command::SetGuard {
+        (key(), 0..99_000_u64).prop_map(|(environment, millis)| Command::Set(Setting::Guard(
             environment,
-            guard: Millis(millis),
-        }),
+            Millis(millis)
+        ))),
         scale().prop_map(Command::Scale),
         sessions::command(),
         scaling::setting(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, State,
-    command::{JobCommand, NewBuild, Registration, Report},
+    command::{JobCommand, NewBuild, Registration, Report, Setting},
     frontend::{Desired, Phase},
     ids::NodeId,
     job::{JobOptions, JobSpec, Origin},
@@ -71,10 +71,7 @@ pub(super) fn beginning() -> Vec<Command> {
         }),
         release: "037205f".to_owned(),
     })));
-    commands.push(Command::SetRecycling {
-        environment: environment.clone(),
-        on: true,
-    });
+    commands.push(Command::Set(Setting::Recycling(environment.clone(), true)));
     commands.push(Command::Activate {
         environment,
         reference: "037205f".to_owned(),

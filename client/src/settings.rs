@@ -8,7 +8,7 @@ use std::sync::Arc;
 use fleet_proto::v1::environments_client::EnvironmentsClient;
 use fleet_proto::v1::{
     EnvironmentDescription, EnvironmentRequest, EnvironmentResponse, SetCertificateRequest,
-    SetGuardRequest, SetWhitelistRequest, SwitchRequest,
+    SetDrainRequest, SetGuardRequest, SetWhitelistRequest, SwitchRequest,
 };
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
@@ -84,6 +84,31 @@ pub(crate) static SETTINGS: &[Setting] = &[
         }),
         json: |_| None,
         row: |_| None,
+    },
+    Setting {
+        verb: "drain",
+        arguments: "ENV SECONDS",
+        about: "Give a frontend SECONDS to finish its requests before it is stopped",
+        examples: ["drain prod 120", "staging drain 0"],
+        parser: Parser::Number(|target, seconds| {
+            let message = format!(
+                "The drain time is now {seconds} s in environment {}",
+                target.environment
+            );
+            let request = SetDrainRequest {
+                request_id: target.request_id,
+                app: target.app,
+                environment: target.environment,
+                seconds,
+            };
+            Update::new(EnvironmentsClient::set_drain, request, message)
+        }),
+        json: |env| env.drain_seconds.map(Into::into),
+        row: |env| {
+            const DEFAULT_SECONDS: u32 = 30;
+            let seconds = env.drain_seconds.filter(|s| *s != DEFAULT_SECONDS)?;
+            Some(("drain time", format!("{seconds} s")))
+        },
     },
     Setting {
         verb: "recycling",

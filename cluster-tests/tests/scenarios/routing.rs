@@ -39,6 +39,33 @@ async fn hosts_lead_to_services_and_releases() -> Result<()> {
     cluster.end()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_drain_time_is_set_and_described() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let sources = Shop::deploy(&cluster, "one").await?;
+    let shop = cluster.cli.in_dir(&sources.repository.dir);
+    let describe = ["env", "describe", "prod", "-a", app::APP];
+    ensure!(shop.json(&describe).await?["drain"] == 30);
+
+    shop.ok(&["env", "drain", "prod", "120", "-a", app::APP])
+        .await?;
+    let too_long = ["env", "drain", "prod", "3601", "-a", app::APP];
+    let error = shop
+        .ok(&too_long)
+        .await
+        .err()
+        .map(|error| error.to_string());
+    ensure!(error.is_some_and(|error| error.contains("must be at most")));
+
+    ensure!(shop.json(&describe).await?["drain"] == 120);
+    let text = shop.ok(&describe).await?.stdout;
+    ensure!(
+        text.contains("drain time") && text.contains("120 s"),
+        "{text}"
+    );
+    cluster.end()
+}
+
 async fn expect(ingress: SocketAddr, host: &str, version: &str) -> Result<()> {
     let response = workload::get(ingress, host, app::VERSION_PAGE).await;
     let body = response

@@ -32,6 +32,8 @@ pub enum Setting {
     Maintenance(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
     #[wire(38)]
     Guard(#[wire(1)] EnvironmentKey, #[wire(2)] Millis),
+    #[wire(72)]
+    Drain(#[wire(1)] EnvironmentKey, #[wire(2)] Millis),
 }
 
 impl Setting {
@@ -41,6 +43,7 @@ impl Setting {
             Self::Protected(..) | Self::Recycling(..) | Self::Maintenance(..) | Self::Guard(..) => {
                 FormatLevel::V1
             }
+            Self::Drain(..) => FormatLevel::V2,
         }
     }
 }
@@ -65,6 +68,7 @@ pub(super) fn set(
             switched(state, &key, "maintenance", on, actor)
         }
         Setting::Guard(key, period) => guard(state, &key, period, actor),
+        Setting::Drain(key, time) => drain(state, &key, time, actor),
     }
 }
 
@@ -279,6 +283,26 @@ fn guard(
 
 /// The guard period is limited because it blocks other rollouts.
 const MAX_GUARD: Millis = Millis::seconds(3600);
+
+fn drain(
+    state: &mut State,
+    key: &EnvironmentKey,
+    time: Millis,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    if time > MAX_DRAIN {
+        let message = format!("the drain time must be at most {MAX_DRAIN}, not {time}");
+        return Err(Rejection::new(Code::InvalidValue, message));
+    }
+    change(state, key, |settings| settings.drain = time)?;
+    // Ingresses close WebSockets after the drain time, so the routes contain it.
+    state.reroute(key);
+    record(state, key, format!("drain time set to {time}"), actor);
+    Ok(Detail::Done)
+}
+
+/// The same limit as for `drain` in a manifest.
+const MAX_DRAIN: Millis = Millis::seconds(3600);
 
 pub(super) fn switched(
     state: &mut State,

@@ -72,6 +72,7 @@ pub(super) fn description(
         address_requests: limit(environment.settings.requests.address),
         body_bytes: environment.settings.requests.body.unwrap_or_default(),
         guard_seconds: u32::try_from(environment.settings.guard.0 / 1000).unwrap_or(u32::MAX),
+        drain_seconds: u32::try_from(environment.settings.drain.0 / 1000).ok(),
         previous_release: Some(previous(state, environment)),
         autoscaling_min: environment.settings.limits.min,
         autoscaling_max: environment.settings.limits.max,

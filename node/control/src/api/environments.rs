@@ -27,8 +27,8 @@ use crate::errors::{failed_precondition, rejected};
 
 impl_environment_request! {
     ActivateRequest, EnvironmentRequest, LoadRequest, SetAutoscalingDesiredRequest,
-    SetAutoscalingLimitsRequest, SetAutoscalingRequest, SetCertificateRequest, SetGuardRequest,
-    SetRequestLimitsRequest, SetWhitelistRequest, SwitchRequest, UnloadRequest,
+    SetAutoscalingLimitsRequest, SetAutoscalingRequest, SetCertificateRequest, SetDrainRequest,
+    SetGuardRequest, SetRequestLimitsRequest, SetWhitelistRequest, SwitchRequest, UnloadRequest,
 }
 
 #[tonic::async_trait]
@@ -254,6 +254,13 @@ impl Environments for Api {
         let guard = Millis::seconds(request.seconds.into());
         let command = Command::Set(Setting::Guard(environment, guard));
         change.commit(command, Wait::None).await
+    }
+
+    async fn set_drain(&self, call: Request<v1::SetDrainRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let time = Millis::seconds(request.seconds.into());
+        let command = Command::Set(Setting::Drain(environment, time));
+        change.commit(command, Wait::ROUTES).await
     }
 
     async fn set_maintenance(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {

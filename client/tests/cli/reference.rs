@@ -4,8 +4,7 @@ use clap::{Arg, Command};
 use fleet_client::args;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md");
-const BEGIN: &str =
-    "<!-- begin generated: UPDATE_GOLDEN=1 cargo test -p fleet-client reference -->\n";
+const BEGIN: &str = "<!-- begin generated: UPDATE_DOCS=1 cargo test --workspace reference -->\n";
 const END: &str = "<!-- end generated -->\n";
 
 fn is_listed(argument: &&Arg) -> bool {
@@ -110,12 +109,12 @@ fn the_reference_is_up_to_date() {
     let (before, rest) = page.split_once(BEGIN).unwrap();
     let (_, after) = rest.split_once(END).unwrap();
     let expected = [before, BEGIN, &tables(), END, after].concat();
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(PAGE, &expected).unwrap();
     } else {
         assert!(
             page == expected,
-            "docs/cli.md is outdated: run this test with UPDATE_GOLDEN=1"
+            "docs/cli.md is outdated: run this test with UPDATE_DOCS=1"
         );
     }
 }

@@ -92,7 +92,7 @@ impl ManagedProcesses {
                     tracing::error!(%error, "cannot reach the supervisor");
                     alarms.raise(
                         ProblemKind::StartFailed,
-                        format!("cannot reach the supervisor:  {error}"),
+                        format!("cannot reach the supervisor: {error}"),
                     );
                     tokio::time::sleep(RETRY).await;
                 }

@@ -67,9 +67,8 @@ fn check_adoption(
             "step {id} is running, and this kernel would lose its exit status"
         );
         if let Some(pid) = process.pid.filter(|_| is_ingress(process)) {
-            pidfd_getfd(open_process(pid)?, 0, PidfdGetfdFlags::empty()).context(
-                "the sockets of the ingress cannot be already_member over (pidfd_getfd)",
-            )?;
+            pidfd_getfd(open_process(pid)?, 0, PidfdGetfdFlags::empty())
+                .context("the sockets of the ingress cannot be taken over (pidfd_getfd)")?;
         }
     }
     Ok(())

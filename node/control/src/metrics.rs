@@ -135,21 +135,20 @@ mod tests {
     fn every_family_is_shown_and_documented() {
         let text = page(&Consensus::default(), &State::default(), &Process::start());
         let read = fleet_metrics::read(&text).unwrap();
-        let text = include_str!("../../../docs/metrics.md");
-        let section = text.split("## Control metrics").nth(1).unwrap();
-        let section = section.split("\n## ").next().unwrap();
-        let rows = section.lines().filter_map(|row| row.strip_prefix("| `"));
-        let documented: Vec<_> = rows
-            .filter_map(|row| row.split(['`', '{']).next())
-            .collect();
+        let path = "../../docs/metrics.md";
+        let manual = std::fs::read_to_string(path).unwrap();
+        let expected = fleet_metrics::with_table(&manual, "## Control metrics", &read).unwrap();
+        match std::env::var_os("UPDATE_DOCS") {
+            Some(_) => std::fs::write(path, expected).unwrap(),
+            None => assert!(
+                manual == expected,
+                "{path} is outdated: run this test with UPDATE_DOCS=1"
+            ),
+        }
         let families = CONTROL.iter().chain(&PROCESS);
-        let names: Vec<_> = families.map(|family| family.name).collect();
-        assert_eq!(documented, names);
-        let mut shown: Vec<_> = read.keys().map(String::as_str).collect();
-        let mut sorted = names.clone();
-        sorted.sort_unstable();
-        shown.sort_unstable();
-        assert_eq!(shown, sorted);
+        let mut names: Vec<_> = families.map(|family| family.name).collect();
+        names.sort_unstable();
+        assert_eq!(read.keys().collect::<Vec<_>>(), names);
         let states = read[FRONTENDS.name].samples.len();
         assert_eq!(
             states,

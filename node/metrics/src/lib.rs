@@ -1,8 +1,7 @@
 //! Prometheus metrics of a process.
 //!
-//! A [`Family`] defines a metric. Each crate keeps its families in one constant table, against
-//! which the documentation is checked. A [`Page`] renders the text format, version 0.0.4, and
-//! [`serve`] serves it.
+//! A [`Family`] defines a metric. Each crate keeps its families in one constant table. A [`Page`]
+//! renders the text format, version 0.0.4, and [`serve`] serves it.
 //!
 //! There is no registry and there are no counter types, on purpose. Each component counts in the
 //! way that is cheapest for it, and this crate runs only when a collector scrapes.
@@ -12,9 +11,11 @@ mod family;
 mod page;
 mod process;
 mod read;
+mod reference;
 
 pub use endpoint::{CONTENT_TYPE, PATH, serve};
 pub use family::{Family, Kind};
 pub use page::{Number, Page, Samples};
 pub use process::{PROCESS, Process};
 pub use read::{ReadError, Sample, Series, read};
+pub use reference::with_table;

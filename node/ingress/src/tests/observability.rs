@@ -1,6 +1,6 @@
 //! Metrics and the access log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -408,34 +408,21 @@ async fn the_metrics_match_the_manual_and_pass_promtool() {
     observed.metrics_after(2).await;
     let page = observed.page().await;
     let exposed = fleet_metrics::read(&page).unwrap();
-    let exposed: BTreeSet<String> = exposed
-        .iter()
-        .map(|(name, series)| row(name, series))
-        .collect();
-    let text = include_str!("../../../../docs/ingress.md");
-    let section = text.split("### Metrics").nth(1).unwrap();
-    let section = section.split("\n###").next().unwrap();
-    let rows = section.lines().filter(|row| row.starts_with("| `"));
-    let documented: BTreeSet<String> = rows
-        .map(|row| row.rsplitn(2, " | ").last().unwrap().to_owned())
-        .collect();
-    assert_eq!(documented, exposed);
+    assert!(exposed.values().all(|series| !series.samples.is_empty()));
+    let path = "../../docs/metrics.md";
+    let manual = std::fs::read_to_string(path).unwrap();
+    let expected = fleet_metrics::with_table(&manual, "## Ingress metrics", &exposed).unwrap();
+    match std::env::var_os("UPDATE_DOCS") {
+        Some(_) => std::fs::write(path, expected).unwrap(),
+        None => assert!(
+            manual == expected,
+            "{path} is outdated: run this test with UPDATE_DOCS=1"
+        ),
+    }
     for reason in crate::protocol::error_page::REASON_LABELS {
-        assert!(section.contains(&format!("`{reason}`")), "{reason}");
+        assert!(manual.contains(&format!("`{reason}`")), "{reason}");
     }
     check_with_promtool(&page);
-}
-
-/// Returns the start of a metric's row in the manual.
-fn row(name: &str, series: &Series) -> String {
-    let sample = series.samples.first().expect("a series of every family");
-    let labels = sample.labels.iter().map(|(name, _)| name.as_str());
-    let labels: Vec<_> = labels.filter(|name| *name != "le").collect();
-    let labels = match labels.is_empty() {
-        true => String::new(),
-        false => format!("{{{}}}", labels.join(",")),
-    };
-    format!("| `{name}{labels}` | {}", series.kind)
 }
 
 /// Validates the page with `promtool`, if it is installed.

@@ -118,7 +118,7 @@ fn one_of(name: &Ident, data: &DataEnum, finish: &TokenStream) -> Result<TokenSt
         #wire
 
         #[automatically_derived]
-        #[allow(unused_variables)]
+        #[allow(unused_variables, clippy::needless_question_mark)]
         impl ::fleet_wire::OneOf for #name {
             fn read_variant(number: u32, raw: ::fleet_wire::Raw<'_>) -> ::fleet_wire::Result<Option<Self>> {
                 type Read<T> = fn(::fleet_wire::Raw<'_>) -> ::fleet_wire::Result<T>;
@@ -140,7 +140,7 @@ fn one_of(name: &Ident, data: &DataEnum, finish: &TokenStream) -> Result<TokenSt
 fn impl_wire(name: &Ident, write: &TokenStream, read: &TokenStream) -> TokenStream {
     quote! {
         #[automatically_derived]
-        #[allow(unused_variables)]
+        #[allow(unused_variables, clippy::needless_question_mark)]
         impl ::fleet_wire::Wire for #name {
             fn write_fields(&self, out: &mut ::fleet_wire::Writer) { #write }
 

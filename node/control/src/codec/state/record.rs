@@ -32,10 +32,6 @@ use imbl::OrdMap;
 
 /// The variants are listed in the order of the stream.
 #[derive(Wire)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "only one record exists at a time"
-)]
 pub(in crate::codec) enum Record {
     #[wire(1)]
     Header(Header),

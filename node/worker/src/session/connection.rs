@@ -6,11 +6,9 @@ use std::time::Duration;
 use fleet_proto::internal as wire;
 use fleet_proto::internal::worker_report::Report;
 use fleet_proto::internal::worker_sessions_client::WorkerSessionsClient;
-use fleet_trust::ExpectedPeer;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Channel, Endpoint as Transport};
 use tonic::{Code, Status, Streaming};
 
 use super::heartbeats::Heartbeats;
@@ -21,7 +19,7 @@ use crate::order::Order;
 use crate::reconcile::{ApplyError, View};
 use fleet_local::clock::BootTime;
 use fleet_local::config::{Endpoint, Peers};
-use fleet_local::leader::Backoff;
+use fleet_local::leader::{self, Backoff};
 
 /// The node's lease expires after 15 seconds without a report.
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -82,7 +80,7 @@ async fn open(
     target: &Endpoint,
     reports: ReceiverStream<wire::WorkerReport>,
 ) -> Result<Streaming<wire::WorkerOrder>, End> {
-    let channel = connect(session, target)
+    let channel = leader::connect(&session.trust, &target.to_string(), CONNECT_TIMEOUT)
         .await
         .map_err(|error| End::Failed(chain(&error)))?;
     // The first order contains every frontend of this node with its variables. Control is
@@ -97,27 +95,9 @@ async fn open(
     }
 }
 
-/// Pings detect a leader that was frozen or partitioned without closing the connection.
-async fn connect(session: &Session, target: &Endpoint) -> Result<Channel, tonic::transport::Error> {
-    let transport = Transport::from_shared(target.uri())?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(HEARTBEAT)
-        .keep_alive_timeout(SEND_TIMEOUT)
-        .keep_alive_while_idle(true);
-    session
-        .trust
-        .connect(&transport, ExpectedPeer::Control)
-        .await
-}
-
 fn refused(status: &Status) -> End {
-    let leader = status
-        .metadata()
-        .get("fleet-leader")
-        .and_then(|leader| leader.to_str().ok());
-    match (status.code(), leader.map(str::parse)) {
-        (Code::FailedPrecondition, Some(Ok(leader))) => End::Redirected(leader),
+    match (status.code(), leader::redirect(status).map(str::parse)) {
+        (_, Some(Ok(leader))) => End::Redirected(leader),
         (Code::PermissionDenied | Code::AlreadyExists, _) => {
             End::Refused(status.message().to_owned())
         }

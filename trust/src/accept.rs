@@ -340,15 +340,16 @@ mod tests {
         connecting.unwrap()
     }
 
-    /// Waits for less than the handshake timeout, which would release a permit.
+    /// Waits for `event`, for less than the handshake timeout. That timeout would release a permit
+    /// and hide a failure.
     async fn before_timeout<T>(event: impl Future<Output = T>) -> T {
         timeout(HANDSHAKE_TIMEOUT / 2, event)
             .await
             .expect("timed out")
     }
 
-    const HERE: [u8; 4] = [127, 0, 0, 1];
-    const ELSEWHERE: [u8; 4] = [127, 0, 0, 2];
+    const CLIENT_IP: [u8; 4] = [127, 0, 0, 1];
+    const OTHER_CLIENT_IP: [u8; 4] = [127, 0, 0, 2];
 
     #[tokio::test]
     async fn stalled_handshakes_do_not_block_other_addresses() {
@@ -357,14 +358,21 @@ mod tests {
             anonymous: 2,
         };
         let (address, mut incoming, own) = listen(limits).await;
-        let _silent = [dial(HERE, address).await, dial(HERE, address).await];
-        let mut third = dial(HERE, address).await;
+        let _silent = [
+            dial(CLIENT_IP, address).await,
+            dial(CLIENT_IP, address).await,
+        ];
+        let mut third = dial(CLIENT_IP, address).await;
         let end = before_timeout(third.read(&mut [0])).await;
         assert!(!matches!(end, Ok(1..)), "{end:?}");
 
-        let _other = before_timeout(handshake(dial(ELSEWHERE, address).await, own.client())).await;
+        let _other = before_timeout(handshake(
+            dial(OTHER_CLIENT_IP, address).await,
+            own.client(),
+        ))
+        .await;
         let taken = before_timeout(incoming.next()).await.unwrap().unwrap();
-        assert_eq!(taken.caller.address.ip(), IpAddr::from(ELSEWHERE));
+        assert_eq!(taken.caller.address.ip(), IpAddr::from(OTHER_CLIENT_IP));
     }
 
     #[tokio::test]
@@ -375,17 +383,17 @@ mod tests {
         };
         let (address, mut incoming, own) = listen(limits).await;
         let anonymous = pinned(&[crate::Fingerprint::of(&own.authorities()[0])]).unwrap();
-        let _first = handshake(dial(HERE, address).await, anonymous.clone()).await;
+        let _first = handshake(dial(CLIENT_IP, address).await, anonymous.clone()).await;
         let first = before_timeout(incoming.next()).await.unwrap().unwrap();
-        let mut second = handshake(dial(HERE, address).await, anonymous.clone()).await;
+        let mut second = handshake(dial(CLIENT_IP, address).await, anonymous.clone()).await;
         let end = before_timeout(second.read(&mut [0])).await;
         assert!(!matches!(end, Ok(1..)), "{end:?}");
 
-        let _node = handshake(dial(HERE, address).await, own.client()).await;
+        let _node = handshake(dial(CLIENT_IP, address).await, own.client()).await;
         let node = before_timeout(incoming.next()).await.unwrap().unwrap();
         assert!(node.caller.peer.is_some(), "nodes are not counted");
         drop(first);
-        let _third = handshake(dial(HERE, address).await, anonymous).await;
+        let _third = handshake(dial(CLIENT_IP, address).await, anonymous).await;
         let third = before_timeout(incoming.next()).await.unwrap().unwrap();
         assert!(third.caller.peer.is_none());
     }

@@ -86,7 +86,7 @@ impl Authority {
         Fingerprint::of(&self.certificate)
     }
 
-    /// Returns the private key, which the caller must seal.
+    /// Returns the private key. The caller must encrypt it with the cluster key before storing it.
     #[must_use]
     pub fn to_pkcs8(&self) -> Vec<u8> {
         self.key.to_pkcs8()

@@ -33,7 +33,7 @@ impl NodeKey {
         KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ECDSA_P256_SHA256).map(Self)
     }
 
-    /// Returns the private key. It must be sealed, or stored in a file with mode 0600.
+    /// Returns the private key. It must be stored encrypted, or in a file with mode 0600.
     #[must_use]
     pub fn to_pkcs8(&self) -> Vec<u8> {
         self.0.serialize_der()

@@ -27,7 +27,7 @@ impl ClusterKey {
         Self(rand::random())
     }
 
-    /// Parses the output of [`Seal::reveal`].
+    /// Parses the output of [`ClusterKey::reveal`].
     pub fn parse(text: &str) -> Result<Self, SealError> {
         let text = text.trim();
         let mut key = [0; 32];

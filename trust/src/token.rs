@@ -142,7 +142,6 @@ mod tests {
             let at = at.index(text.len());
             text[at] ^= 1 << bit;
             let text = String::from_utf8(text).unwrap();
-            // White space around a token is not part of it.
             prop_assert!(text.parse::<JoinToken>().is_err(), "{text:?}");
         }
 

@@ -129,16 +129,16 @@ async fn certificates_are_valid_until_they_expire() {
     for (signed, is_valid) in [
         (now - LIFETIME + hour, true),
         (now - LIFETIME - hour, false),
-        // Signed under a clock that is ahead.
+        // These were signed by an authority whose clock is ahead.
         (now + 2 * hour, true),
         (now + 10 * LIFETIME, true),
     ] {
         // A node can start with this certificate. Only its peers check the validity.
         let other = || node(&authority, 2, &["control"], signed, &[&authority]);
-        let calls = call(good(), ExpectedPeer::Control, other().client()).await;
-        assert_eq!(calls.is_ok(), is_valid, "{calls:?}");
-        let called = call(other(), ExpectedPeer::Control, good().client()).await;
-        assert_eq!(called.is_ok(), is_valid, "{called:?}");
+        let as_client = call(good(), ExpectedPeer::Control, other().client()).await;
+        assert_eq!(as_client.is_ok(), is_valid, "{as_client:?}");
+        let as_server = call(other(), ExpectedPeer::Control, good().client()).await;
+        assert_eq!(as_server.is_ok(), is_valid, "{as_server:?}");
     }
 }
 
@@ -147,8 +147,8 @@ async fn a_client_connects_with_only_a_fingerprint() {
     let (authority, other, now) = (new_authority(), new_authority(), SystemTime::now());
     let server = || node(&authority, 1, &["control"], now, &[&authority, &other]);
     let by = |authorities: &[&Authority]| {
-        let prints: Vec<Fingerprint> = authorities.iter().map(|a| a.fingerprint()).collect();
-        pinned(&prints).unwrap()
+        let fingerprints: Vec<Fingerprint> = authorities.iter().map(|a| a.fingerprint()).collect();
+        pinned(&fingerprints).unwrap()
     };
     let caller = call(server(), ExpectedPeer::Control, by(&[&authority]))
         .await

@@ -53,9 +53,14 @@ async fn a_node_accepts_only_tls_1_3() {
     ] {
         let connector = TlsConnector::from(Arc::new(client_config(&authority, versions)));
         let tcp = TcpStream::connect(address).await.unwrap();
-        let answer = connector.connect(host(), tcp).await;
-        assert_eq!(answer.is_ok(), accepted, "{:?}", answer.as_ref().err());
-        if let Ok(stream) = answer {
+        let handshake = connector.connect(host(), tcp).await;
+        assert_eq!(
+            handshake.is_ok(),
+            accepted,
+            "{:?}",
+            handshake.as_ref().err()
+        );
+        if let Ok(stream) = handshake {
             let version = stream.get_ref().1.protocol_version();
             assert_eq!(version, Some(rustls::ProtocolVersion::TLSv1_3));
         }
@@ -67,7 +72,7 @@ async fn clients_of_a_node_use_only_tls_1_3() {
     let authority = Authority::generate("c1", SystemTime::now()).unwrap();
     let credentials = node(&authority);
     // A server with a valid certificate that supports only TLS 1.2.
-    let certified = WithKey::of(&authority);
+    let certified = CertificateWithKey::issued_by(&authority);
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut server = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&version::TLS12])
@@ -103,13 +108,13 @@ async fn clients_of_a_node_use_only_tls_1_3() {
 }
 
 /// A node's certificate and key, for a custom server.
-struct WithKey {
+struct CertificateWithKey {
     chain: Vec<rustls::pki_types::CertificateDer<'static>>,
     key: rustls::pki_types::PrivateKeyDer<'static>,
 }
 
-impl WithKey {
-    fn of(authority: &Authority) -> Self {
+impl CertificateWithKey {
+    fn issued_by(authority: &Authority) -> Self {
         let key = NodeKey::generate().unwrap();
         let signed = authority
             .sign(1, ["control"], &key.public(), SystemTime::now())

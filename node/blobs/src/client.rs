@@ -37,9 +37,10 @@ pub struct Client {
 /// continues as long as bytes arrive, and the caller may drop it at any time.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadlines {
-    /// For establishing the connection.
+    /// The timeout for establishing the connection.
     pub connect: Duration,
-    /// Between two chunks. To resume, a replica first reads its file up to the offset.
+    /// The timeout between two chunks. It must allow a resuming replica to read its file up to the
+    /// offset.
     pub stall: Duration,
 }
 

@@ -35,8 +35,8 @@ impl Default for Content {
 impl Hasher {
     pub fn update(&mut self, bytes: &[u8]) {
         match &mut self.content {
-            Content::Undecided(seen) => {
-                let expected = &MARKER[*seen..];
+            Content::Undecided(matched_bytes) => {
+                let expected = &MARKER[*matched_bytes..];
                 if let Some(rest) = bytes.strip_prefix(expected) {
                     self.hash = Sha256::new();
                     self.content = Decompressor::new().map_or(Content::Damaged, Content::Layer);
@@ -44,7 +44,7 @@ impl Hasher {
                 }
                 self.hash.update(bytes);
                 self.content = match expected.starts_with(bytes) {
-                    true => Content::Undecided(*seen + bytes.len()),
+                    true => Content::Undecided(*matched_bytes + bytes.len()),
                     false => Content::Plain,
                 };
             }

@@ -155,7 +155,7 @@ impl Download {
             }
             let skipped = self.skip.min(read as u64);
             self.skip -= skipped;
-            // At most the chunk's length, so it fits.
+            // `skipped` is at most the length of the chunk, so the cast is safe.
             let skipped = skipped as usize;
             if skipped < read {
                 buffer.truncate(read);

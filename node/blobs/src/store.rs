@@ -58,7 +58,8 @@ struct Inner {
     /// Locked while an object is added, confirmed or removed, so that [`Store::collect`] never
     /// removes an object that was just reported as present.
     names: Mutex<()>,
-    /// Cloned by [`Store::pause_collection`].
+    /// Each guard from [`Store::pause_collection`] is a clone. Collection is paused while one
+    /// exists.
     pauses: Arc<()>,
     /// Keeps the lock on the directory.
     _lock: File,
@@ -111,7 +112,7 @@ impl Store {
         Upload::begin(self.clone(), self.inner.incoming.join(number.to_string()))
     }
 
-    /// Fails if `bytes` more would use the disk reserve.
+    /// Fails if writing `bytes` would use the disk space that is kept free for the Raft log.
     pub fn ensure_space(&self, bytes: u64) -> Result<(), Error> {
         fleet_images::space::ensure(&self.inner.objects, bytes).map_err(Error::Reserve)
     }
@@ -140,11 +141,11 @@ impl Store {
     /// Call it before creating a reference to the object.
     pub fn confirm(&self, digest: &Digest) -> Result<bool, Error> {
         let _names = self.names();
-        let here = self.has(digest);
-        if here {
+        let exists = self.has(digest);
+        if exists {
             touch(&self.path(digest))?;
         }
-        Ok(here)
+        Ok(exists)
     }
 
     /// Returns the size of an object in bytes, or `None` if it is missing.
@@ -201,12 +202,12 @@ impl Store {
     /// Moves a damaged object to the quarantine directory.
     pub fn quarantine(&self, digest: &Digest) -> Result<(), Error> {
         let _names = self.names();
-        let kept = self.inner.quarantine.join(digest.as_str());
-        match fs::rename(self.path(digest), &kept) {
+        let quarantined_path = self.inner.quarantine.join(digest.as_str());
+        match fs::rename(self.path(digest), &quarantined_path) {
             Ok(()) => {
-                // `collect` counts its age from now.
-                touch(&kept)?;
-                tracing::error!(%digest, kept = %kept.display(), "artefact is damaged");
+                // Reset the file's time, so that the quarantine period starts now.
+                touch(&quarantined_path)?;
+                tracing::error!(%digest, kept = %quarantined_path.display(), "artefact is damaged");
                 sync_directory(&self.inner.objects)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

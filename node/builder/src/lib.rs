@@ -42,7 +42,7 @@ pub fn run(job_file: &Path) -> ExitCode {
 }
 
 fn read_job(file: &Path) -> io::Result<Job> {
-    // The parser's message can quote a password.
+    // The parser's message is dropped, because it can quote a password.
     serde_json::from_slice(&fs::read(file)?).map_err(|_| io::Error::other("not a valid job file"))
 }
 

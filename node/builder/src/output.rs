@@ -106,25 +106,25 @@ pub(crate) fn write_layer(
     let mut blob = BlobWriter {
         file: File::create(&path).at(&path)?,
         directory: output,
-        refused: None,
+        space_error: None,
     };
     match encode(&mut blob) {
         Ok(_) => Ok((id.clone(), path)),
-        Err(error) => Err(blob.refused.unwrap_or(error).into()),
+        Err(error) => Err(blob.space_error.unwrap_or(error).into()),
     }
 }
 
-/// Stops at the disk reserve, because the size of a blob is not known in advance.
+/// Checks the free space before each write, because the size of a blob is not known in advance.
 struct BlobWriter<'a> {
     file: File,
     directory: &'a Path,
-    refused: Option<fleet_images::Error>,
+    space_error: Option<fleet_images::Error>,
 }
 
 impl Write for BlobWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if let Err(error) = space::ensure(self.directory, bytes.len() as u64) {
-            self.refused = Some(error);
+            self.space_error = Some(error);
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.file.write(bytes)

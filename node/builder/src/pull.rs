@@ -21,7 +21,7 @@ pub(crate) fn pull(job: &Job, cache: &Cache, image: &str) -> Result<Built, Error
     let outcome = try_servers(job, image, async |client, reference| {
         pull_from(job, client, reference, &downloads).await
     });
-    // Otherwise the next job continues the downloads.
+    // After an error other than a full disk, the partial downloads are kept for the next job.
     let is_empty = cache::list(&downloads).at(&downloads)?.is_empty();
     if is_empty || outcome.as_ref().err().is_none_or(Error::is_disk_full) {
         cache::discard(&downloads).at(&downloads)?;

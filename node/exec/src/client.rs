@@ -42,11 +42,11 @@ pub enum Output {
 
 /// The local end of a session.
 pub struct Streams {
-    /// Closing it ends the session, so keep a sender after [`Input::Eof`].
+    /// Closing this channel ends the session, so keep a sender after [`Input::Eof`].
     pub input: mpsc::Receiver<Input>,
     /// Signals and sizes that must not wait behind input that the command does not read.
     pub urgent: mpsc::Receiver<Input>,
-    /// Closing it ends the session.
+    /// Closing this channel ends the session.
     pub output: mpsc::Sender<Output>,
 }
 
@@ -192,7 +192,8 @@ impl<T: Transport> Client<T> {
             mode: Some(mode),
             output_offset: 0,
         };
-        // After that time the node may have forgotten the session, and would start it again.
+        // After this timeout the node may have forgotten the session, and a retry would start the
+        // command again.
         let within = within.min(RECONNECT_TIMEOUT);
         let connection = Connection::open(&mut transport, &open, within).await?;
         open.output_offset = connection.opened.output_offset;
@@ -234,7 +235,8 @@ impl<T: Transport> Client<T> {
             self.connection.requests.close_channel();
             self.connection =
                 Connection::open(&mut self.transport, &self.resume, RECONNECT_TIMEOUT).await?;
-            // A job does not wait long for its client. A gap would corrupt redirected output.
+            // A job keeps running without its client, so output may be lost. A gap would corrupt
+            // redirected output.
             let next = self.connection.opened.output_offset;
             if next > self.resume.output_offset && !self.has_terminal() {
                 return Err(Error::MissedOutput(next - self.resume.output_offset));

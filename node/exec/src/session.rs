@@ -42,16 +42,17 @@ const REMEMBERED_CLIENTS: usize = 64;
 
 pub struct Options {
     pub listener: UnixListener,
-    /// Becomes readable when the command is to get SIGTERM.
+    /// Becomes readable when the command must be sent SIGTERM.
     pub terminate: OwnedFd,
     /// How long a client may be disconnected before it counts as having closed the session.
     pub reconnect_timeout: Duration,
-    /// A job continues when its client closes the session. Other commands are hung up.
+    /// Set if the command is a job, which continues when its client closes the session. Other
+    /// commands get SIGHUP.
     pub job: Option<Job>,
 }
 
 pub struct Job {
-    /// A client is about to attach. Otherwise, the job has no input unless it has a terminal.
+    /// Whether a client is about to attach. If not, the job has no input unless it has a terminal.
     pub attached: bool,
     /// These files receive copies of standard output and standard error.
     pub log: [File; 2],
@@ -147,7 +148,8 @@ impl Session {
         if !exit.is_empty() {
             self.command.reap()?;
         }
-        // Writing to a terminal that no process has open does not fail.
+        // Detect the hangup here, because writing to a terminal that no process has open does not
+        // fail.
         if input.contains(PollFlags::HUP) {
             self.command.streams.input = None;
         }

@@ -83,7 +83,8 @@ fn try_run(argv: &[String]) -> io::Result<()> {
     }
 }
 
-/// The home directory of a plain process is writable, but its path differs for each frontend.
+/// Expands a leading `~`. A frontend without a container can write to its home directory, but that
+/// path differs for each frontend.
 fn expand_home(path: &str) -> PathBuf {
     match (path.strip_prefix('~'), std::env::var("HOME")) {
         (Some(rest), Ok(home)) if rest.is_empty() || rest.starts_with('/') => (home + rest).into(),

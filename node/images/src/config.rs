@@ -14,7 +14,7 @@ use crate::stream;
 
 /// The limit for every JSON document of an image.
 pub(crate) const MAX_JSON: usize = 8 << 20;
-/// The compact form is part of the replicated state.
+/// The size limit for [`ImageConfig::to_json`], whose result is stored in the replicated state.
 const MAX_COMPACT: usize = 64 << 10;
 const MAX_LAYERS: usize = 127;
 

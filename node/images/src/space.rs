@@ -1,4 +1,5 @@
-//! The disk reserve. Artefacts and images share a file system with the Raft log and must not fill it.
+//! Checks for free disk space. Artefacts and images share a file system with the Raft log, so they
+//! must leave a reserve free: 10 % of the file system, at most 2 GiB.
 
 use std::{io, path::Path};
 

@@ -21,7 +21,7 @@ const FORMAT_METADATA: &str = "fleet-error-format";
 
 /// gRPC libraries drop responses with more than 8 KiB of metadata, and a `Status` repeats the message in base64.
 const MAX_MESSAGE_BYTES: usize = 1280;
-/// For the hint, and for all candidates together.
+/// The size limit for the hint, and separately for all candidates together.
 const MAX_DETAIL_BYTES: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ enum Format {
 }
 
 impl Format {
-    fn of<B>(request: &Request<B>) -> Self {
+    fn for_request<B>(request: &Request<B>) -> Self {
         if !request.uri().path().starts_with("/fleet.v1.") {
             return Self::Bare;
         }
@@ -132,7 +132,7 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let format = Format::of(&request);
+        let format = Format::for_request(&request);
         let call = self.0.call(request);
         if format == Format::Bare {
             return Either::Left(call);

@@ -25,14 +25,14 @@ use tonic::{Request, Streaming, transport};
 
 use crate::config::{Endpoint, Node};
 
-/// Metadata of a relayed connection.
+/// The metadata key for the client's IP address on a relayed connection.
 pub const CLIENT_ADDRESS: &str = "fleet-client-address";
 
 /// Higher than the limit of the SSH server, which can distinguish users from idle connections.
 const MAX_SOCKETS: usize = 2 * fleet_ssh::MAX_CONNECTIONS;
 const BUFFER_BYTES: usize = 64 << 10;
 const BIND_INTERVAL: Duration = Duration::from_secs(5);
-/// For a control node to accept a connection, and to respond to a ping.
+/// The time limit for a control node to accept a connection, and to respond to a ping.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits until the port is free. The node works without SSH meanwhile.

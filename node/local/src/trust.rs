@@ -1,8 +1,8 @@
 //! This node's certificate, its trusted authorities, and the connections that use them.
 //!
-//! All processes of a node share one certificate. The agent renews it ([`keep`]). Each process
-//! polls the files and uses new ones for new connections. `fleet_trust` implements TLS, and the
-//! control process authorises calls. See docs/security.md.
+//! All processes of a node share one certificate. The agent renews it ([`sync_with_cluster`]). Each
+//! process polls the files and uses new ones for new connections. `fleet_trust` implements TLS, and
+//! the control process authorises calls. See docs/security.md.
 
 mod files;
 mod renewal;
@@ -25,7 +25,8 @@ pub use sync::sync_with_cluster;
 
 use crate::config::Paths;
 
-/// The purpose under which the keys of cluster authorities are sealed.
+/// The purpose under which the keys of cluster authorities are sealed. Sealing encrypts a value
+/// with the cluster key, and decrypting it requires the same purpose string.
 pub const AUTHORITY_KEY: &str = "authority key";
 /// The purpose under which the keys of web certificates are sealed.
 pub const WEB_KEY: &str = "web certificate key";
@@ -88,7 +89,7 @@ impl Trust {
         let current = self.0.load_full();
         let authorities = current.credentials.authorities().to_vec();
         let next = Loaded::new(certified, authorities, current.stamp)?;
-        // A concurrent reload wins.
+        // If the files were reloaded meanwhile, the reloaded credentials stay in use.
         self.0.compare_and_swap(&current, Arc::new(next));
         Ok(())
     }
@@ -139,11 +140,11 @@ impl Trust {
 
     /// Reloads the files whenever they change, until dropped.
     pub async fn watch(self, paths: Paths) {
-        let mut seen = self.0.load().stamp;
+        let mut last_stamp = self.0.load().stamp;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let now = files::stamp(&paths);
-            if now == seen {
+            if now == last_stamp {
                 continue;
             }
             match self.reload(&paths) {
@@ -151,7 +152,7 @@ impl Trust {
                 // The two files are written one after the other, so they can briefly mismatch.
                 Err(error) => tracing::warn!(%error, "the certificate cannot be used yet"),
             }
-            seen = now;
+            last_stamp = now;
         }
     }
 

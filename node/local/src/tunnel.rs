@@ -43,7 +43,8 @@ impl Receiver {
 }
 
 impl Drop for Receiver {
-    /// Ends the byte stream, and with it all calls. Dropping one half of it would not.
+    /// Shuts the byte stream down, which ends all calls. Only dropping the write half would leave
+    /// it open.
     fn drop(&mut self) {
         let shutdown = tokio::io::AsyncWriteExt::shutdown(&mut self.0);
         let _ = futures::FutureExt::now_or_never(tokio::task::unconstrained(shutdown));

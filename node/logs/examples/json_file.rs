@@ -1,5 +1,5 @@
-//! A peer for `./dev bench logs`. Like Docker's `json-file` driver, it turns each line of standard
-//! input into a JSON object with a timestamp, and writes it with one system call.
+//! A baseline for `./dev bench logs`. Like Docker's `json-file` driver, it turns each line of
+//! standard input into a JSON object with a timestamp, and writes it with one system call.
 
 use std::io::{self, BufRead as _, Write as _};
 

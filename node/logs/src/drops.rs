@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use crate::{Record, Stream};
 
-/// Beyond this, lines are counted for another process of the environment.
+/// The maximum number of counters. Lines of further sources are added to an existing counter.
 const MAX_COUNTERS: usize = 1024;
 
-/// Lines by source and reason.
+/// The number of dropped lines by source and reason.
 #[derive(Default)]
 pub(crate) struct Drops(BTreeMap<(String, &'static str), u64>);
 
 impl Drops {
     pub(crate) fn add(&mut self, record: &Record<'_>, reason: &'static str) {
         let lines = match record.stream {
-            // A dropped notice adds its own count.
+            // If the record is itself a notice of dropped lines, carry its count over.
             Stream::System => count_in_notice(record.text).unwrap_or(1),
             _ => memchr::memchr_iter(b'\n', record.text).count() as u64 + 1,
         };

@@ -37,7 +37,8 @@ impl Queue {
             return;
         };
         if !self.buffers.contains_key(&name) {
-            // An empty buffer with all its tokens is the same as a new one.
+            // Remove idle buffers. An empty buffer with all its rate limit tokens is the same as a
+            // new one.
             self.buffers.retain(|_, buffer| {
                 buffer.bytes > 0
                     || !buffer.drops.is_empty()

@@ -23,7 +23,8 @@ const MAX_GROUPS: usize = 10_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor {
     pub segment: u64,
-    /// The offset of a record in the uncompressed segment, so sealing does not change it.
+    /// The offset of a record in the uncompressed segment, so it stays valid when the segment is
+    /// sealed (closed and compressed).
     pub offset: u32,
     /// Lines of that record before the position.
     pub line: u32,

@@ -102,7 +102,8 @@ impl Store {
         let dir = self.dir(name);
         let mut total = 0;
         for (newer, segment) in segment::list(&dir)?.iter().rev().enumerate() {
-            // The size of the open segment is left out: it is about to shrink.
+            // The open segment does not count towards the size limit, because it is about to be
+            // compressed.
             let last = match segment.sealed {
                 Some(sealed) => sealed.span.last,
                 None => match if_exists(fs::metadata(segment.path(&dir)))? {
@@ -121,7 +122,7 @@ impl Store {
         Ok(())
     }
 
-    /// Frees `bytes` at the old end of the largest log.
+    /// Deletes the oldest segments of the largest log until `bytes` are freed.
     pub(crate) fn evict(&self, mut bytes: u64) -> io::Result<()> {
         let mut logs = Vec::new();
         for name in self.names()? {

@@ -45,7 +45,7 @@ impl Store {
     }
 }
 
-/// Retention can delete any file at any time.
+/// Turns `NotFound` into `None`, because retention can delete any file at any time.
 pub(crate) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -30,7 +30,8 @@ pub struct Writer {
     open: BTreeMap<LogName, OpenSegment>,
     /// Logs that failed. They drop lines until [`Writer::sync`] can write the notice.
     failed: BTreeMap<LogName, Drops>,
-    /// Reused for sealing, which avoids page faults.
+    /// A buffer that is reused for sealing (compressing a finished segment), which avoids page
+    /// faults.
     records: Vec<u8>,
 }
 

@@ -28,12 +28,12 @@ pub(super) fn section(node: &Node, what: &str, known: &[Key], at: Position) -> V
         .flat_map(|(name, value)| field(name, value, what, known))
         .collect();
     // A misspelt key is reported once, as unknown.
-    let given = |key: &Key| {
+    let is_present = |key: &Key| {
         entries.iter().any(|(name, node)| {
             keys::nearest(&name.name, known) == Some(key.name) && !matches!(node.value, Value::Null)
         })
     };
-    let missing = known.iter().filter(|key| key.required && !given(key));
+    let missing = known.iter().filter(|key| key.required && !is_present(key));
     errors.extend(missing.map(|key| match what {
         "the manifest" => ManifestError::at(at, format!("{} are missing", key.name)),
         _ => ManifestError::at(at, format!("{what} has no {}", key.name)),
@@ -66,7 +66,9 @@ fn entry(key: &Key, node: &Node, what: &str) -> Vec<ManifestError> {
         Kind::Choice(words) => values::choice(node, name, words).err(),
         Kind::Run => values::run(node, name).err(),
         Kind::Port => values::port(node, name).err(),
-        Kind::Path => values::path(node, &format!("a {} path", check_of(name, what))).err(),
+        Kind::Path => {
+            values::path(node, &format!("a {} path", health_check_name(name, what))).err()
+        }
         Kind::Count => values::count(node, name).err(),
         Kind::Domains => values::items(node, name, model::domain).err(),
         Kind::Networks => values::items(node, name, model::network).err(),
@@ -111,7 +113,7 @@ fn each(node: &Node, plural: &str, known: &[Key]) -> Vec<ManifestError> {
 
 /// Returns the name of the check that a path belongs to. In the short form, the key itself is the
 /// check.
-fn check_of<'a>(name: &'a str, what: &'a str) -> &'a str {
+fn health_check_name<'a>(name: &'a str, what: &'a str) -> &'a str {
     match name {
         "path" => what.split(' ').next().unwrap_or(name),
         _ => name,

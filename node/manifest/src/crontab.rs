@@ -8,14 +8,16 @@ use fleet_model::{
     timer::Schedule,
 };
 
-/// Always true here, because only the timers of the active release run.
+/// The command with which crontabs for Anchor Fleet, fleet's predecessor, check that their release
+/// is active. It is replaced by `true`, because only the timers of the active release run.
 const ACTIVE_CHECKS: [&str; 2] = [
     "/usr/local/bin/is-fleet-node-active",
     "is-fleet-node-active",
 ];
-/// Where the predecessor installed the code.
+/// The directories in which Anchor Fleet installed the code.
 const CODE_PATHS: [&str; 2] = ["/home/deploy/app/public", "/home/deploy/.fleet-webroot"];
-/// Each timer stores a copy of the assignments before it.
+/// The size limit for all variables of a crontab. Each timer stores a copy of the assignments
+/// before it.
 const MAX_VARIABLE_BYTES: usize = 4096;
 const MAX_WARNINGS: usize = 10;
 
@@ -36,7 +38,8 @@ pub fn add_crontab(manifest: &mut Manifest, file: &str, bytes: &[u8]) -> Vec<Str
         let Err(problem) = reader.line(text.trim()) else {
             continue;
         };
-        // Without an assignment, later entries could run at the wrong time or on the wrong data.
+        // Stop at an invalid assignment, because later entries could run at the wrong time or on
+        // the wrong data without it.
         if assignment(text.trim()).is_some() || warnings.len() == MAX_WARNINGS {
             warnings.push(format!(
                 "{file}: line {line} and all later lines are ignored: {problem}"
@@ -84,7 +87,7 @@ impl Reader<'_> {
 
     fn entry(&mut self, line: &str) -> Result<(), String> {
         let (schedule, rest) = schedule(line)?;
-        // Some of the predecessor's examples have the user column of /etc/cron.d.
+        // Some of Anchor Fleet's examples have the user column of /etc/cron.d.
         let command = match first_word(rest) {
             ("", _) => return Err("the entry has no command".to_owned()),
             ("deploy", command) if !command.is_empty() => command,

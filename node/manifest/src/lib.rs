@@ -110,7 +110,7 @@ pub fn report(path: &str, text: &str) -> Report {
     std::thread::scope(|scope| {
         let reader = std::thread::Builder::new()
             .stack_size(STACK)
-            .spawn_scoped(scope, || report_here(text, dialect));
+            .spawn_scoped(scope, || report_on_this_thread(text, dialect));
         let refused = |what| Report::failed(ManifestError::at(error::Position::default(), what));
         match reader.map(std::thread::ScopedJoinHandle::join) {
             Ok(Ok(report)) => report,
@@ -123,7 +123,7 @@ pub fn report(path: &str, text: &str) -> Report {
 /// The stack size of the parser's thread. Only the pages in use cost memory.
 const STACK: usize = 32 << 20;
 
-fn report_here(text: &str, dialect: Dialect) -> Report {
+fn report_on_this_thread(text: &str, dialect: Dialect) -> Report {
     let mut root = match Node::parse(text) {
         Ok(root) => root,
         Err(error) => return Report::failed(error),

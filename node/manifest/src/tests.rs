@@ -23,7 +23,7 @@ fn www(text: &str) -> Service {
 }
 
 /// Parses a service `www` with a command and the keys in `rest`.
-fn with(rest: &str) -> Service {
+fn www_with(rest: &str) -> Service {
     www(&format!(
         "services:\n  www:\n    command: run\n    {rest}\n"
     ))
@@ -151,24 +151,27 @@ fn the_example_app_is_parsed() {
 #[test]
 fn short_forms_are_expanded() {
     assert_eq!(
-        with("health: /up?deep=1").health.path.as_deref(),
+        www_with("health: /up?deep=1").health.path.as_deref(),
         Some("/up?deep=1")
     );
     assert_eq!(
-        with("health: {interval: 1}").health.path.as_deref(),
+        www_with("health: {interval: 1}").health.path.as_deref(),
         Some("/")
     );
     assert_eq!(
-        with("health: {interval: 1}").health.timeout,
+        www_with("health: {interval: 1}").health.timeout,
         Millis::seconds(1)
     );
-    assert_eq!(with("health: {disable: true, path: /x}").health.path, None);
-    assert_eq!(with("health:").health, Health::default());
     assert_eq!(
-        with("port: 'grpc:50051'").port.unwrap().scheme,
+        www_with("health: {disable: true, path: /x}").health.path,
+        None
+    );
+    assert_eq!(www_with("health:").health, Health::default());
+    assert_eq!(
+        www_with("port: 'grpc:50051'").port.unwrap().scheme,
         Scheme::Grpc
     );
-    assert_eq!(with("port: '3000'").port.unwrap().number, 3000);
+    assert_eq!(www_with("port: '3000'").port.unwrap().number, 3000);
     let pinned = |count| {
         Some(Scale {
             count,
@@ -176,10 +179,10 @@ fn short_forms_are_expanded() {
             max: count,
         })
     };
-    assert_eq!(with("scale: 3").scale, pinned(3));
-    assert_eq!(with("scale: 0").scale, pinned(0));
+    assert_eq!(www_with("scale: 3").scale, pinned(3));
+    assert_eq!(www_with("scale: 0").scale, pinned(0));
     assert_eq!(
-        with("scale: 2-5").scale,
+        www_with("scale: 2-5").scale,
         Some(Scale {
             count: 2,
             min: 2,
@@ -187,7 +190,7 @@ fn short_forms_are_expanded() {
         })
     );
     assert_eq!(
-        with("scale: {count: 2-5}").scale,
+        www_with("scale: {count: 2-5}").scale,
         Some(Scale {
             count: 2,
             min: 2,
@@ -195,37 +198,43 @@ fn short_forms_are_expanded() {
         })
     );
     assert_eq!(
-        with("scale: {count: 3, min: 1, max: 9}")
+        www_with("scale: {count: 3, min: 1, max: 9}")
             .scale
             .unwrap()
             .count,
         3
     );
-    assert_eq!(with("scale: {min: 2}").scale, pinned(2));
+    assert_eq!(www_with("scale: {min: 2}").scale, pinned(2));
     assert_eq!(
-        with("scale: {max: 4}").scale,
+        www_with("scale: {max: 4}").scale,
         Some(Scale {
             count: 1,
             min: 1,
             max: 4
         })
     );
-    assert_eq!(with("scale: {cpu: 256, memory: 512}").scale, None);
+    assert_eq!(www_with("scale: {cpu: 256, memory: 512}").scale, None);
     let both_syntaxes = "scale: {targets: {cpu: 70}, autoscale: {cpu: {threshold: 70}}}";
-    assert_eq!(with(both_syntaxes).targets.cpu_percent, Some(70));
-    let per_minute = with("scale: {targets: {requests: 3599}}").targets;
+    assert_eq!(www_with(both_syntaxes).targets.cpu_percent, Some(70));
+    let per_minute = www_with("scale: {targets: {requests: 3599}}").targets;
     assert_eq!((per_minute.rps, per_minute.any()), (Some(59), true));
-    let cooldown = with("scale: {autoscale: {cooldownPeriod: 60}}").targets;
+    let cooldown = www_with("scale: {autoscale: {cooldownPeriod: 60}}").targets;
     assert_eq!(cooldown.cooldown, Some(Millis::seconds(60)));
     assert!(!cooldown.any(), "a cooldown is not a target");
-    assert!(with("internalRouter: true").internal);
-    assert_eq!(with("domain: 'a.org, b.org'").domains, ["a.org", "b.org"]);
-    assert_eq!(with("domain: [a.org, '${B}']").domains, ["a.org", "${B}"]);
-    assert!(with("agent: {enabled: true}").agent);
-    assert!(!with("agent: {enabled: false}").agent);
+    assert!(www_with("internalRouter: true").internal);
     assert_eq!(
-        with("port: {port: 443, scheme: https}").port,
-        with("port: https:443").port
+        www_with("domain: 'a.org, b.org'").domains,
+        ["a.org", "b.org"]
+    );
+    assert_eq!(
+        www_with("domain: [a.org, '${B}']").domains,
+        ["a.org", "${B}"]
+    );
+    assert!(www_with("agent: {enabled: true}").agent);
+    assert!(!www_with("agent: {enabled: false}").agent);
+    assert_eq!(
+        www_with("port: {port: 443, scheme: https}").port,
+        www_with("port: https:443").port
     );
 }
 
@@ -429,7 +438,7 @@ fn malformed_and_oversized_yaml_is_refused() {
         (&large, "line 1, column 1", "larger than 1048576 bytes"),
     ];
     for (text, position, fragment) in cases {
-        let began = std::time::Instant::now();
+        let started_at = std::time::Instant::now();
         let message = refused(text);
         let start = &text[..text.len().min(40)];
         assert!(
@@ -442,9 +451,9 @@ fn malformed_and_oversized_yaml_is_refused() {
             "{start}: {message}"
         );
         assert!(
-            began.elapsed().as_secs() < 20,
+            started_at.elapsed().as_secs() < 20,
             "{start} took {:?}",
-            began.elapsed()
+            started_at.elapsed()
         );
     }
 }

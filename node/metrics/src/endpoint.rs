@@ -164,16 +164,16 @@ mod tests {
 
     #[tokio::test]
     async fn metrics_and_health_checks_are_served_read_only() {
-        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = taken.local_addr().unwrap();
-        let served = tokio::spawn(serve(
+        let blocking_listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = blocking_listener.local_addr().unwrap();
+        let server_task = tokio::spawn(serve(
             address,
             || "a 1\n".to_owned(),
             || vec!["starting".to_owned()],
         ));
         // The address is in use at first and then becomes free.
         tokio::task::yield_now().await;
-        drop(taken);
+        drop(blocking_listener);
         let page = request_page(address, "GET /metrics").await;
         assert!(page.starts_with("HTTP/1.1 200 OK\r\n"), "{page}");
         assert!(page.contains(CONTENT_TYPE), "{page}");
@@ -187,6 +187,6 @@ mod tests {
         let ready = request_page(address, "GET /readyz").await;
         assert!(ready.starts_with("HTTP/1.1 503"), "{ready}");
         assert!(ready.ends_with("\r\n\r\nstarting\n"), "{ready}");
-        served.abort();
+        server_task.abort();
     }
 }

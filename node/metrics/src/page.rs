@@ -37,7 +37,7 @@ impl Page {
         } = family;
         let page = &mut self.0;
         let _ = write!(page, "# HELP {name} ");
-        escaped(page, help, false);
+        push_escaped(page, help, false);
         let _ = writeln!(page, "\n# TYPE {name} {kind}");
         Samples { page, family }
     }
@@ -72,13 +72,13 @@ impl Samples<'_> {
         debug_assert_eq!(self.family.kind, Kind::Histogram);
         debug_assert_eq!(counts.len(), bounds.len() + 1);
         let bounds = bounds.iter().copied().chain([f64::INFINITY]);
-        let mut below = 0;
+        let mut cumulative_count = 0;
         for (bound, count) in bounds.zip(counts) {
-            below += count;
-            self.line("_bucket", values, Some(bound), below.into());
+            cumulative_count += count;
+            self.line("_bucket", values, Some(bound), cumulative_count.into());
         }
         self.line("_sum", values, None, sum.into());
-        self.line("_count", values, None, below.into());
+        self.line("_count", values, None, cumulative_count.into());
         self
     }
 
@@ -87,18 +87,18 @@ impl Samples<'_> {
         let page = &mut *self.page;
         page.push_str(self.family.name);
         page.push_str(suffix);
-        let mut before = '{';
+        let mut separator = '{';
         for (name, value) in self.family.labels.iter().zip(values) {
-            let _ = write!(page, "{before}{name}=\"");
-            escaped(page, value, true);
+            let _ = write!(page, "{separator}{name}=\"");
+            push_escaped(page, value, true);
             page.push('"');
-            before = ',';
+            separator = ',';
         }
         if let Some(bound) = le {
-            let _ = write!(page, "{before}le=\"{}\"", Number::Float(bound));
-            before = ',';
+            let _ = write!(page, "{separator}le=\"{}\"", Number::Float(bound));
+            separator = ',';
         }
-        if before == ',' {
+        if separator == ',' {
             page.push('}');
         }
         let _ = writeln!(page, " {value}");
@@ -106,7 +106,7 @@ impl Samples<'_> {
 }
 
 /// Escapes the characters that would end a line or a label value.
-fn escaped(page: &mut String, text: &str, quoted: bool) {
+fn push_escaped(page: &mut String, text: &str, quoted: bool) {
     for c in text.chars() {
         match c {
             '\\' => page.push_str("\\\\"),

@@ -151,15 +151,15 @@ fn sample(line: &str) -> Option<Sample> {
         "-Inf" => f64::NEG_INFINITY,
         value => value.parse().ok()?,
     };
-    let good = is_name(name) && labels.iter().all(|(name, _)| is_name(name));
-    good.then(|| Sample {
+    let has_valid_names = is_valid_name(name) && labels.iter().all(|(name, _)| is_valid_name(name));
+    has_valid_names.then(|| Sample {
         name: name.to_owned(),
         labels,
         value,
     })
 }
 
-fn is_name(text: &str) -> bool {
+fn is_valid_name(text: &str) -> bool {
     let legal = |c: char| c.is_ascii_alphanumeric() || c == '_';
     !text.is_empty() && text.chars().all(legal) && !text.starts_with(|c: char| c.is_ascii_digit())
 }
@@ -219,7 +219,7 @@ mod tests {
             let error = read(&page).unwrap_err().to_string();
             assert!(error.contains(expected), "{page}: {error}");
         }
-        let good = format!("{buckets}h_bucket{{le=\"+Inf\"}} 2\nh_sum 1\nh_count 2\n");
-        assert_eq!(read(&good).unwrap()["h"].samples.len(), 4);
+        let valid_page = format!("{buckets}h_bucket{{le=\"+Inf\"}} 2\nh_sum 1\nh_count 2\n");
+        assert_eq!(read(&valid_page).unwrap()["h"].samples.len(), 4);
     }
 }

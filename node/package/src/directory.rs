@@ -121,7 +121,8 @@ impl Walk<'_> {
 
     fn directory(&mut self, path: &Path, real: &Path, rules: &GitRules) -> io::Result<()> {
         for entry in fs::read_dir(real)? {
-            // The source is refused anyway, and it may be a whole home directory.
+            // Stop early: the source has too many entries anyway, and it may be a whole home
+            // directory.
             if self.entries.len() > MAX_ENTRIES {
                 break;
             }

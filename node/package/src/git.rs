@@ -13,7 +13,7 @@ use crate::subprocess::output_with_input;
 /// The mode of a submodule in Git's listings.
 const SUBMODULE: &[u8] = b"160000";
 
-/// A file name that only a pattern for all names matches.
+/// An improbable file name. If Git ignores it, a pattern such as `*` ignores the whole directory.
 pub(super) const ANY_NAME: &str = "0z0z0z0z";
 
 /// A commit of the repository that contains a directory.
@@ -234,10 +234,11 @@ pub(super) fn is_ignored(directory: &Path) -> bool {
     let ignored = |path: &Path| {
         stdout(in_work_tree(directory, ["check-ignore", "--quiet"]).arg(path)).is_some()
     };
-    // `dist/*` with exceptions is a list of allowed files, unless they are only like `.gitkeep`.
+    // A directory under `dist/*` counts as ignored only if the exceptions keep nothing but dot
+    // files such as `.gitkeep`.
     let keeps_nothing = || {
-        let kept = ["ls-files", "-co", "--exclude-standard", ".", ":!.*"];
-        stdout(&mut in_work_tree(directory, kept)).is_some_and(|paths| paths.is_empty())
+        let list_unignored = ["ls-files", "-co", "--exclude-standard", ".", ":!.*"];
+        stdout(&mut in_work_tree(directory, list_unignored)).is_some_and(|paths| paths.is_empty())
     };
     top_level(directory).is_some_and(|top| top != directory)
         && (ignored(directory) || (ignored(&directory.join(ANY_NAME)) && keeps_nothing()))

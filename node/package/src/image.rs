@@ -23,7 +23,8 @@ impl Image {
         let is_path = word.starts_with(['.', '/'])
             || word.ends_with('/')
             || ARCHIVES.iter().any(|ending| word.ends_with(ending));
-        // A source directory often has the name of its image, so only a layout counts.
+        // A source directory often has the name of its image, so a directory counts only if it is
+        // an OCI layout.
         if !is_path && !path.is_file() && !path.join("oci-layout").is_file() {
             fleet_images::check_reference(word).map_err(|error| {
                 Error::usage(format!("--image: {error}"))
@@ -63,7 +64,7 @@ impl Image {
         match self {
             Self::Local { archive, .. } => hash.update(archive.raw_config()),
             Self::Reference(pinned) if pinned.contains('@') => hash.update(pinned),
-            // A tag may name a different image each time.
+            // A tag may name a different image each time, so the fingerprint is random.
             Self::Reference(_) => hash.update(rand::random::<[u8; 16]>()),
         }
         format!("{:x}", hash.finalize())

@@ -57,8 +57,8 @@ pub struct ScratchDirectory {
 impl ScratchDirectory {
     pub fn create() -> Result<Self, Error> {
         let path = unique_path("");
-        let made = DirBuilder::new().mode(0o700).create(&path);
-        made.map_err(|error| create_error(&path, &error))?;
+        let created = DirBuilder::new().mode(0o700).create(&path);
+        created.map_err(|error| create_error(&path, &error))?;
         Ok(Self { path })
     }
 

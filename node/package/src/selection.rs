@@ -9,7 +9,7 @@ use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
 use super::{Error, Report};
 
 const IGNORE_FILE: &str = ".dockerignore";
-/// The cluster reads these, even if no image needs them.
+/// These files define timers, so they are uploaded even if an ignore rule excludes them.
 const CRONTABS: [&str; 2] = [".crontab-admin", ".crontab-fe"];
 
 /// A tree that can list the entries of a [`Selection`].

@@ -59,7 +59,7 @@ fn serve(arguments: &[String], input: impl BufRead, output: impl Write) -> io::R
     if flags.contains('f') {
         transfer.read_ack()?;
         for pattern in &paths {
-            for path in expand(pattern).map_err(at(pattern))? {
+            for path in expand(pattern).map_err(with_path(pattern))? {
                 transfer.send(&path, 0)?;
             }
         }
@@ -67,7 +67,7 @@ fn serve(arguments: &[String], input: impl BufRead, output: impl Write) -> io::R
     }
     match &paths[..] {
         [target] if flags.contains('d') && !target.is_dir() => {
-            Err(at(target)(ErrorKind::NotADirectory.into()))
+            Err(with_path(target)(ErrorKind::NotADirectory.into()))
         }
         [target] => transfer.receive(target, 0),
         _ => Err(io::Error::other(
@@ -86,7 +86,7 @@ struct Transfer<R, W> {
 impl<R: BufRead, W: Write> Transfer<R, W> {
     fn send(&mut self, path: &Path, depth: usize) -> io::Result<()> {
         check_depth(depth)?;
-        let metadata = fs::metadata(path).map_err(at(path))?;
+        let metadata = fs::metadata(path).map_err(with_path(path))?;
         let name = match path.file_name() {
             Some(name) => name.to_owned(),
             None => path
@@ -96,7 +96,7 @@ impl<R: BufRead, W: Write> Transfer<R, W> {
                 .to_owned(),
         };
         let name = name.to_str().filter(|name| !name.contains('\n'));
-        let name = name.ok_or_else(|| at(path)(ErrorKind::InvalidFilename.into()))?;
+        let name = name.ok_or_else(|| with_path(path)(ErrorKind::InvalidFilename.into()))?;
         let mode = metadata.mode() & 0o7777;
         if self.preserve {
             self.request(&format!(
@@ -106,18 +106,18 @@ impl<R: BufRead, W: Write> Transfer<R, W> {
             ))?;
         }
         if metadata.is_file() {
-            let file = File::open(path).map_err(at(path))?;
+            let file = File::open(path).map_err(with_path(path))?;
             self.request(&format!("C{mode:04o} {} {name}\n", metadata.len()))?;
-            copy_exactly(file, &mut self.output, metadata.len()).map_err(at(path))?;
+            copy_exactly(file, &mut self.output, metadata.len()).map_err(with_path(path))?;
             self.request("\0")
         } else if metadata.is_dir() && self.recursive {
             self.request(&format!("D{mode:04o} 0 {name}\n"))?;
-            for entry in fs::read_dir(path).map_err(at(path))? {
+            for entry in fs::read_dir(path).map_err(with_path(path))? {
                 self.send(&entry?.path(), depth + 1)?;
             }
             self.request("E\n")
         } else {
-            Err(at(path)(io::Error::other("not a regular file")))
+            Err(with_path(path)(io::Error::other("not a regular file")))
         }
     }
 
@@ -151,14 +151,16 @@ impl<R: BufRead, W: Write> Transfer<R, W> {
                     DirBuilder::new()
                         .mode(mode | 0o700)
                         .create(&path)
-                        .map_err(at(&path))?;
+                        .map_err(with_path(&path))?;
                 }
                 self.receive(&path, depth + 1)?;
             } else {
-                self.receive_file(&path, mode, size).map_err(at(&path))?;
+                self.receive_file(&path, mode, size)
+                    .map_err(with_path(&path))?;
             }
             if self.preserve {
-                fs::set_permissions(&path, Permissions::from_mode(mode)).map_err(at(&path))?;
+                fs::set_permissions(&path, Permissions::from_mode(mode))
+                    .map_err(with_path(&path))?;
             }
             if let Some(times) = times.take() {
                 rustix::fs::utimensat(CWD, &path, &times, AtFlags::empty())?;
@@ -264,7 +266,7 @@ fn check_depth(depth: usize) -> io::Result<()> {
     Ok(())
 }
 
-fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
+fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{path:?}: {error}"))
 }
 

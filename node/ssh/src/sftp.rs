@@ -22,7 +22,7 @@ use russh_sftp::{
 };
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
 
-/// As in OpenSSH.
+/// The same packet size limit as in OpenSSH.
 const MAX_PACKET_BYTES: u32 = 256 << 10;
 const MAX_READ_BYTES: u32 = MAX_PACKET_BYTES - 1024;
 const MAX_HANDLES: usize = 256;
@@ -37,7 +37,8 @@ pub fn serve_stdio() -> io::Result<()> {
     serve(io::stdin().lock(), unbuffered_stdout()?)
 }
 
-/// `Stdout` would split binary data at newlines.
+/// Returns standard output without the line buffering of `Stdout`, which would split binary data at
+/// newlines.
 pub(crate) fn unbuffered_stdout() -> io::Result<File> {
     Ok(io::stdout().as_fd().try_clone_to_owned()?.into())
 }
@@ -68,7 +69,7 @@ fn serve(mut input: impl BufRead, mut output: impl Write) -> io::Result<()> {
 #[derive(Default)]
 struct Server {
     handles: BTreeMap<String, Handle>,
-    opened: u64,
+    open_count: u64,
 }
 
 enum Handle {
@@ -171,8 +172,8 @@ impl Server {
                 "at most {MAX_HANDLES} files can be open"
             )));
         }
-        self.opened += 1;
-        let handle = self.opened.to_string();
+        self.open_count += 1;
+        let handle = self.open_count.to_string();
         self.handles.insert(handle.clone(), open()?);
         Ok(protocol::Handle { id, handle }.into())
     }
@@ -313,8 +314,8 @@ mod tests {
 
         let mut server = Server::default();
         let open = || File::open("/dev/zero").map(Handle::File);
-        let opened = (0..300).filter(|id| server.open(*id, open).is_ok());
-        assert_eq!(opened.count(), MAX_HANDLES);
+        let successful_opens = (0..300).filter(|id| server.open(*id, open).is_ok());
+        assert_eq!(successful_opens.count(), MAX_HANDLES);
 
         let read = protocol::Read {
             id: 1,

@@ -19,7 +19,7 @@ use crate::provider;
 pub struct WebCertificate {
     /// The DER certificates, with the leaf first. Each is signed by the next.
     pub chain: Vec<Vec<u8>>,
-    /// The DER private key, which the caller must seal.
+    /// The DER private key. The caller must encrypt it with the cluster key before storing it.
     pub key: Vec<u8>,
     /// The common name of the subject, or empty.
     pub common_name: String,

@@ -20,7 +20,7 @@ pub struct InvalidCertificate {
     pub fault: Fault,
 }
 
-/// Completes "the certificate block …".
+/// What is wrong with a block. Each message continues a sentence such as "the certificate block …".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("is empty")]

@@ -25,7 +25,7 @@ pub(super) fn open<'a>(
     let format = detect(&head)?;
     let packed = Counter::default();
     let source = Counting::new(io::Cursor::new(head).chain(reader), packed.clone());
-    let unpacking = |source| Error::Decompress {
+    let decompress_error = |source| Error::Decompress {
         format,
         entry: None,
         source,
@@ -34,8 +34,10 @@ pub(super) fn open<'a>(
         Format::Tar => Box::new(BufReader::with_capacity(64 << 10, source)),
         Format::Gzip => Box::new(flate2::read::MultiGzDecoder::new(source)),
         Format::Zstd => {
-            let mut decoder = zstd::stream::read::Decoder::new(source).map_err(unpacking)?;
-            decoder.window_log_max(ZSTD_WINDOW_LOG).map_err(unpacking)?;
+            let mut decoder = zstd::stream::read::Decoder::new(source).map_err(decompress_error)?;
+            decoder
+                .window_log_max(ZSTD_WINDOW_LOG)
+                .map_err(decompress_error)?;
             Box::new(decoder)
         }
     };

@@ -46,7 +46,7 @@ pub enum Error {
     Read { source: io::Error },
     #[error("{} already exists", path.display())]
     Exists { path: PathBuf },
-    /// Unpacking would use the disk reserve.
+    /// Unpacking would use the disk space that is kept free for the Raft log.
     #[error(transparent)]
     Reserve(fleet_images::space::Error),
     #[error("disk is full: no space left to unpack {entry:?}")]

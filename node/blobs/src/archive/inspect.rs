@@ -69,7 +69,7 @@ struct Inspector {
 }
 
 /// Returns the entry of [`MANIFESTS`] or [`CRONTABS`] that equals `name`.
-fn known(name: &[u8]) -> Option<&'static str> {
+fn known_file_name(name: &[u8]) -> Option<&'static str> {
     let mut all = MANIFESTS.into_iter().chain(CRONTABS);
     all.find(|known| known.as_bytes() == name)
 }
@@ -79,7 +79,7 @@ impl Inspector {
     /// link could resolve to different content after unpacking.
     fn non_regular_entry(&mut self, name: &Name) -> Result<(), Error> {
         self.top.record(name);
-        match known(name.bytes()) {
+        match known_file_name(name.bytes()) {
             Some(found) if CRONTABS.contains(&found) => {
                 self.files.insert(found, None);
                 Ok(())
@@ -101,7 +101,7 @@ impl Sink for Inspector {
     fn file(&mut self, name: &Name, _: Mode, body: &mut Body<'_, '_>) -> Result<(), Error> {
         self.top.record(name);
         self.listing.add_file(name.bytes());
-        let Some(found) = known(name.bytes()) else {
+        let Some(found) = known_file_name(name.bytes()) else {
             return Ok(());
         };
         let mut text = Vec::new();

@@ -5,7 +5,7 @@
 pub struct Limits {
     /// Bytes of the tar stream after decompression, headers included.
     pub unpacked: u64,
-    /// Entries, and directories that entries imply.
+    /// The number of entries, including parent directories that have no entry of their own.
     pub entries: u64,
     /// The maximum compression ratio, which applies above `ratio_floor`.
     pub ratio: u64,
@@ -19,8 +19,8 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// `ratio_floor` is an amount that a node handles easily. `names` allows about 160 bytes for
-    /// each of 200,000 entries.
+    /// A node easily handles `ratio_floor` bytes, whatever their ratio. `names` allows about 160
+    /// bytes for each of 200,000 entries.
     fn default() -> Self {
         Self {
             unpacked: 2 << 30,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fleet_model::image::{SourceTree, source_path};
 
-/// Symbolic links that are followed for one path, as in Linux.
+/// The maximum number of symbolic links that are followed for one path, as in Linux.
 const MAX_LINKS: usize = 40;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,8 @@ impl Listing {
         self.0.insert(text(path), Entry::Link(text(target)));
     }
 
-    /// The same path without symbolic links.
+    /// Returns `path` with its symbolic links resolved, or `None` for a loop or a path outside the
+    /// root.
     fn resolve(&self, path: &str) -> Option<String> {
         let mut path = path.to_owned();
         for _ in 0..MAX_LINKS {

@@ -15,7 +15,7 @@ pub(super) struct Meta {
     link: Option<Vec<u8>>,
     size: Option<u64>,
     sparse: bool,
-    /// A pax block was seen.
+    /// Set after a pax header, so that a second one for the same entry is refused.
     pax: Option<()>,
 }
 

@@ -49,7 +49,7 @@ pub(super) enum LimitExceeded {
 
 impl LimitExceeded {
     /// Extracts the exceeded limit from an error of a [`Metered`].
-    pub(super) fn of(error: &io::Error) -> Option<Self> {
+    pub(super) fn from_error(error: &io::Error) -> Option<Self> {
         error.get_ref()?.downcast_ref().copied()
     }
 }

@@ -68,7 +68,7 @@ impl Name {
         }
     }
 
-    /// Its ancestors from the top down, without the root.
+    /// Returns the parent directories from the top down, without the root.
     pub(super) fn ancestors(&self) -> impl Iterator<Item = &[u8]> {
         let slashes = self.0.iter().enumerate().filter(|(_, byte)| **byte == b'/');
         slashes.map(|(position, _)| &self.0[..position])
@@ -85,9 +85,11 @@ impl Name {
 /// `..` is allowed only at the start. There it climbs real directories, because entries below a
 /// link are refused. After a name it could climb from the target of another link.
 pub(super) fn check_target(name: &Name, target: &[u8]) -> Result<(), Refusal> {
-    let shown = || printable(target);
+    let printable_target = || printable(target);
     if target.is_empty() || target.starts_with(b"/") {
-        return Err(Refusal::LinkLeaves { target: shown() });
+        return Err(Refusal::LinkLeaves {
+            target: printable_target(),
+        });
     }
     if target.contains(&0) {
         return Err(Refusal::Nul);
@@ -101,13 +103,19 @@ pub(super) fn check_target(name: &Name, target: &[u8]) -> Result<(), Refusal> {
     for part in target.split(|byte| *byte == b'/') {
         match part {
             b"" | b"." => {}
-            b".." if went_down => return Err(Refusal::LinkWithInnerParent { target: shown() }),
+            b".." if went_down => {
+                return Err(Refusal::LinkWithInnerParent {
+                    target: printable_target(),
+                });
+            }
             b".." => climbed += 1,
             _ => went_down = true,
         }
     }
     if climbed > name.depth() {
-        return Err(Refusal::LinkLeaves { target: shown() });
+        return Err(Refusal::LinkLeaves {
+            target: printable_target(),
+        });
     }
     Ok(())
 }

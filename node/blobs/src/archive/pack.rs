@@ -36,13 +36,13 @@ pub fn pack(root: &Path, modified: u64, out: impl Write) -> Result<(), PackError
         let packed = append(&mut tar, root, &path, &metadata, modified);
         packed.map_err(|source| PackError { path, source })?;
     }
-    let whole = |source| PackError {
+    let root_error = |source| PackError {
         path: PathBuf::from("."),
         source,
     };
     tar.into_inner()
         .and_then(|mut out| out.flush())
-        .map_err(whole)
+        .map_err(root_error)
 }
 
 /// Lists everything below `path` in `root`, with each directory before its contents.
@@ -57,10 +57,10 @@ fn list(root: &Path, path: &Path, found: &mut Vec<(PathBuf, Metadata)>) -> Resul
     for entry in entries {
         let metadata = entry.metadata().map_err(failed)?;
         let path = path.join(entry.file_name());
-        let inside = metadata.is_dir().then(|| path.clone());
+        let subdirectory = metadata.is_dir().then(|| path.clone());
         found.push((path, metadata));
-        if let Some(inside) = inside {
-            list(root, &inside, found)?;
+        if let Some(subdirectory) = subdirectory {
+            list(root, &subdirectory, found)?;
         }
     }
     Ok(())

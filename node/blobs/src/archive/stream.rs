@@ -73,7 +73,7 @@ impl<'a> Stream<'a> {
                 Ok(0) => break,
                 Ok(read) => filled += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(self.failed(error)),
+                Err(error) => return Err(self.read_error(error)),
             }
         }
         Ok(filled)
@@ -92,8 +92,8 @@ impl<'a> Stream<'a> {
         }
     }
 
-    fn failed(&self, source: io::Error) -> Error {
-        if let Some(limit_error) = LimitExceeded::of(&source) {
+    fn read_error(&self, source: io::Error) -> Error {
+        if let Some(limit_error) = LimitExceeded::from_error(&source) {
             return self.limit_error(limit_error);
         }
         match (source.kind(), self.format) {
@@ -125,21 +125,25 @@ impl<'a> Stream<'a> {
 /// The content of one regular file.
 pub(super) struct Body<'s, 'a> {
     stream: &'s mut Stream<'a>,
-    left: u64,
+    remaining: u64,
 }
 
 impl<'s, 'a> Body<'s, 'a> {
     pub(super) fn new(stream: &'s mut Stream<'a>, size: u64) -> Self {
-        Self { stream, left: size }
+        Self {
+            stream,
+            remaining: size,
+        }
     }
 
     /// Reads the next bytes of the file. Returns 0 at its end.
     pub(super) fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Error> {
-        let wanted = usize::try_from(self.left).map_or(buffer.len(), |left| left.min(buffer.len()));
+        let wanted = usize::try_from(self.remaining)
+            .map_or(buffer.len(), |remaining| remaining.min(buffer.len()));
         if self.stream.fill(&mut buffer[..wanted])? < wanted {
             return Err(self.stream.truncated());
         }
-        self.left -= wanted as u64;
+        self.remaining -= wanted as u64;
         Ok(wanted)
     }
 

@@ -7,7 +7,7 @@ use super::{Error, Limits, Refusal, error::printable, name::Name};
 
 pub(super) struct Tree {
     nodes: HashMap<Box<[u8]>, Node>,
-    /// Bytes of the keys.
+    /// The total length of the keys of `nodes`, in bytes.
     names: u64,
     limits: Limits,
 }

@@ -53,7 +53,7 @@ pub fn unpack(reader: impl Read, dir: &Path, limits: &Limits) -> Result<Totals, 
         }
         Err(error) => return Err(failed("rename")(error)),
     }
-    unfinished.finished();
+    unfinished.keep();
     sync_parent(dir).map_err(failed("sync"))?;
     Ok(totals)
 }
@@ -73,7 +73,7 @@ pub fn remove_leftovers(parent: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A temporary tree that is removed on drop, unless [`Unfinished::finished`] was called.
+/// A temporary tree that is removed on drop, unless [`Unfinished::keep`] was called.
 struct Unfinished {
     path: PathBuf,
     keep: bool,
@@ -94,7 +94,7 @@ impl Unfinished {
         Err(io::ErrorKind::AlreadyExists.into())
     }
 
-    fn finished(mut self) {
+    fn keep(mut self) {
         self.keep = true;
     }
 }
@@ -207,13 +207,13 @@ const OPEN_DIRECTORY: OFlags = OFlags::RDONLY
     .union(OFlags::CLOEXEC);
 
 fn open_or_create(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
-    let made = match rustix::fs::mkdirat(parent, name, Permissions::RWXU) {
+    let is_new = match rustix::fs::mkdirat(parent, name, Permissions::RWXU) {
         Ok(()) => true,
         Err(rustix::io::Errno::EXIST) => false,
         Err(errno) => return Err(errno.into()),
     };
     let dir = rustix::fs::openat(parent, name, OPEN_DIRECTORY, Permissions::empty())?;
-    if made {
+    if is_new {
         // Set the mode explicitly, because the umask applies to `mkdir`.
         rustix::fs::fchmod(&dir, DIRECTORY)?;
     }
@@ -234,7 +234,7 @@ impl Sink for Writer {
         let mut file = fs::File::from(self.create(name, mode).map_err(failed("create"))?);
         loop {
             let read = body.read(&mut self.buffer)?;
-            // An empty file needs an inode too.
+            // The check also runs for 0 bytes, because an empty file needs an inode.
             self.ensure_space(read)?;
             if read == 0 {
                 break;

@@ -49,7 +49,8 @@ pub(super) fn walk(
     let mut entries = 0;
     let mut headers = 0;
     while let Some(mut header) = next_header(&mut stream)? {
-        // Records and repeated directories cost time, too.
+        // Extension records and repeated directories also take time to read, so all headers are
+        // limited.
         headers += 1;
         if headers > limits.entries.saturating_mul(3) {
             return Err(Error::TooManyEntries {
@@ -67,12 +68,12 @@ pub(super) fn walk(
             continue;
         }
         let completed = std::mem::take(&mut meta).complete(&mut header);
-        let shown = printable(&header.name);
-        stream.enter(shown.clone());
+        let printable_name = printable(&header.name);
+        stream.enter(printable_name.clone());
         completed
             .and_then(|()| Entry::check(header))
             .map_err(|refusal| Error::Refused {
-                entry: shown,
+                entry: printable_name,
                 refusal,
             })?
             .deliver(&mut stream, &mut tree, sink)?;
@@ -110,16 +111,16 @@ const PADDING: usize = 1 << 20;
 /// Refuses non-zero data, which a parser that ignores the end marker would read as more entries.
 fn drain(stream: &mut Stream<'_>) -> Result<(), Error> {
     let mut buffer = [0; 16 * BLOCK];
-    let mut seen = 0;
+    let mut zero_bytes = 0;
     loop {
         match stream.fill(&mut buffer)? {
             0 => return Ok(()),
             read if buffer[..read].iter().any(|byte| *byte != 0) => {
                 return Err(stream.malformed("there is data after the end of the archive"));
             }
-            read => seen += read,
+            read => zero_bytes += read,
         }
-        if seen > PADDING {
+        if zero_bytes > PADDING {
             return Err(stream.malformed("there are too many zeros after the end of the archive"));
         }
     }
@@ -141,7 +142,7 @@ enum Entry {
     HardLink {
         name: Name,
         target: Name,
-        shown: String,
+        printable_name: String,
     },
 }
 
@@ -159,7 +160,7 @@ impl Entry {
             return Err(Refusal::Kind { kind });
         }
         let name = Name::parse(&raw)?;
-        let bodyless = |kind| {
+        let require_no_body = |kind| {
             if size > 0 {
                 Err(Refusal::Data { kind })
             } else {
@@ -167,7 +168,7 @@ impl Entry {
             }
         };
         if kind == Kind::Directory {
-            bodyless("directory")?;
+            require_no_body("directory")?;
             return Ok(if name.is_root() {
                 Self::Root
             } else {
@@ -181,21 +182,21 @@ impl Entry {
         }
         match kind {
             Kind::Symlink => {
-                bodyless("symbolic link")?;
+                require_no_body("symbolic link")?;
                 name::check_target(&name, &link)?;
                 Ok(Self::Symlink { name, target: link })
             }
             Kind::HardLink => {
-                bodyless("hard link")?;
-                let shown = printable(&link);
+                require_no_body("hard link")?;
+                let printable_name = printable(&link);
                 let leaves = |_| Refusal::LinkLeaves {
-                    target: shown.clone(),
+                    target: printable_name.clone(),
                 };
                 let target = Name::parse(&link).map_err(leaves)?;
                 Ok(Self::HardLink {
                     name,
                     target,
-                    shown,
+                    printable_name,
                 })
             }
             _ => Ok(Self::File {
@@ -236,10 +237,12 @@ impl Entry {
             Self::HardLink {
                 name,
                 target,
-                shown,
+                printable_name,
             } => {
                 if tree.get(&target) != Some(Node::File) {
-                    let refusal = Refusal::MissingLinkTarget { target: shown };
+                    let refusal = Refusal::MissingLinkTarget {
+                        target: printable_name,
+                    };
                     return Err(Error::Refused {
                         entry: name.printable(),
                         refusal,

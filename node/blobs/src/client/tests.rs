@@ -149,7 +149,7 @@ impl Fixture {
             .await
     }
 
-    fn arrived(&self) -> bool {
+    fn is_stored(&self) -> bool {
         self.store
             .open_verified(&self.object.digest)
             .unwrap()
@@ -180,7 +180,7 @@ async fn an_object_is_copied_between_stores() {
 
     source.put(&fixture.content[..]).unwrap();
     fixture.fetch(std::slice::from_ref(&replica)).await.unwrap();
-    assert!(fixture.arrived());
+    assert!(fixture.is_stored());
     // An intact local copy needs no replica, but a damaged one is fetched again.
     fixture.fetch(&[]).await.unwrap();
     let object = fixture
@@ -191,7 +191,7 @@ async fn an_object_is_copied_between_stores() {
     std::fs::write(object, b"damaged").unwrap();
     assert!(failures(fixture.fetch(&[]).await).is_empty());
     fixture.fetch(&[replica]).await.unwrap();
-    assert!(fixture.arrived());
+    assert!(fixture.is_stored());
 }
 
 #[tokio::test]
@@ -202,7 +202,7 @@ async fn the_next_replica_resumes_at_the_same_offset() {
     let (last, offsets) = fixture.replica(Behaviour::Correct).await;
     fixture.fetch(&[first, stalling, last]).await.unwrap();
     assert_eq!(*offsets.lock().unwrap(), [500_000]);
-    assert!(fixture.arrived());
+    assert!(fixture.is_stored());
 }
 
 #[tokio::test]
@@ -216,7 +216,7 @@ async fn a_real_server_resumes_at_any_offset() {
         .fetch(&[first, serve(Service::new(source)).await])
         .await
         .unwrap();
-    assert!(fixture.arrived());
+    assert!(fixture.is_stored());
 }
 
 #[tokio::test]
@@ -227,7 +227,7 @@ async fn after_damage_each_replica_is_asked_for_the_whole_object() {
     let (corrupting, _) = fixture.replica(Behaviour::Corrupts).await;
     fixture.fetch(&[half, corrupting, correct]).await.unwrap();
     assert_eq!(*offsets.lock().unwrap(), [0]);
-    assert!(fixture.arrived());
+    assert!(fixture.is_stored());
 }
 
 #[tokio::test]
@@ -249,7 +249,7 @@ async fn a_server_that_finds_its_copy_damaged_stops_offering_it() {
         .fetch(&[serve(Service::new(source.clone())).await, correct])
         .await
         .unwrap();
-    assert!(fixture.arrived());
+    assert!(fixture.is_stored());
     assert!(!source.has(&fixture.object.digest));
 }
 
@@ -259,7 +259,7 @@ async fn the_error_names_every_replica_and_its_failure() {
     let (wrong_size, _) = fixture.replica(Behaviour::WrongSize).await;
     let (stalling, _) = fixture.replica(Behaviour::Stalls).await;
     // A port on which nothing listens.
-    let gone = tokio::net::TcpListener::bind("127.0.0.1:0")
+    let closed_address = tokio::net::TcpListener::bind("127.0.0.1:0")
         .await
         .unwrap()
         .local_addr()
@@ -268,13 +268,13 @@ async fn the_error_names_every_replica_and_its_failure() {
         .fetch(&[
             wrong_size,
             stalling,
-            gone.to_string(),
+            closed_address.to_string(),
             "not an address".into(),
         ])
         .await;
     let message = result.as_ref().unwrap_err().to_string();
     assert!(
-        message.contains(&format!("{gone}: unreachable")),
+        message.contains(&format!("{closed_address}: unreachable")),
         "{message}"
     );
     assert!(matches!(
@@ -293,8 +293,8 @@ async fn the_error_names_every_replica_and_its_failure() {
 async fn a_node_of_another_authority_is_refused() {
     let fixture = Fixture::new();
     let (replica, offsets) = fixture.replica(Behaviour::Correct).await;
-    let elsewhere = TestAuthority::new("c1");
-    let foreign = Client::new(elsewhere.node(4, &["worker"]));
+    let other_authority = TestAuthority::new("c1");
+    let foreign = Client::new(other_authority.node(4, &["worker"]));
     let refused = failures(
         foreign
             .fetch(&fixture.object, &[replica], &fixture.store)

@@ -22,15 +22,15 @@ pub(super) struct Claim {
 pub(super) struct ClaimState {
     /// The number of the valid claim.
     number: u64,
-    /// The time of its last use.
-    used: Instant,
+    /// The time at which the current writer last used its claim.
+    last_used: Instant,
 }
 
 impl Default for ClaimState {
     fn default() -> Self {
         Self {
             number: 0,
-            used: Instant::now(),
+            last_used: Instant::now(),
         }
     }
 }
@@ -45,9 +45,9 @@ impl Claims {
             claims.entry(digest.clone()).or_default().clone()
         };
         let number = {
-            let mut held = lock(&state);
-            held.number += 1;
-            held.number
+            let mut guard = lock(&state);
+            guard.number += 1;
+            guard.number
         };
         Claim { number, state }
     }
@@ -56,17 +56,17 @@ impl Claims {
     pub(super) fn idle(&self, digest: &Digest) -> Option<Duration> {
         let state = lock(&self.0).get(digest).cloned()?;
         // Two references are the map's and this function's. Any further one is a claim.
-        (Arc::strong_count(&state) > 2).then(|| lock(&state).used.elapsed())
+        (Arc::strong_count(&state) > 2).then(|| lock(&state).last_used.elapsed())
     }
 }
 
 impl Claim {
     /// Keeps the right for as long as the guard lives.
     pub(super) fn hold(&self) -> Result<MutexGuard<'_, ClaimState>, Error> {
-        let mut held = lock(&self.state);
-        if held.number == self.number {
-            held.used = Instant::now();
-            Ok(held)
+        let mut guard = lock(&self.state);
+        if guard.number == self.number {
+            guard.last_used = Instant::now();
+            Ok(guard)
         } else {
             Err(Error::TakenOver)
         }

@@ -49,7 +49,7 @@ impl Store {
             }
         }
         for path in entries(&self.inner.quarantine)? {
-            if aged(&path, QUARANTINE_KEPT, now)? {
+            if is_older_than(&path, QUARANTINE_KEPT, now)? {
                 fs::remove_file(&path).map_err(Error::io("remove", &path))?;
             }
         }
@@ -70,7 +70,7 @@ impl Store {
         let _names = self.names();
         let path = self.path(digest);
         let paused = Arc::strong_count(&self.inner.pauses) > 1;
-        let expired = !paused && aged(&path, grace, now)?;
+        let expired = !paused && is_older_than(&path, grace, now)?;
         if expired {
             fs::remove_file(&path).map_err(Error::io("remove", &path))?;
         }
@@ -79,9 +79,9 @@ impl Store {
 }
 
 /// Whether `path` is still there and was last touched more than `age` before `now`.
-pub(super) fn aged(path: &Path, age: Duration, now: SystemTime) -> Result<bool, Error> {
+pub(super) fn is_older_than(path: &Path, age: Duration, now: SystemTime) -> Result<bool, Error> {
     match fs::metadata(path).and_then(|found| found.modified()) {
-        // Written under a clock that was ahead: its age starts now.
+        // The file was written while the clock was ahead. Reset its time, so that it can expire.
         Ok(touched) if touched > now + age => touch(path).map(|()| false),
         Ok(touched) => Ok(now.duration_since(touched).is_ok_and(|since| since > age)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),

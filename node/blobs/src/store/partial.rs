@@ -11,7 +11,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::{Digest, Error, Store, Upload, collect::aged, entries, hash};
+use super::{Digest, Error, Store, Upload, collect::is_older_than, entries, hash};
 
 /// How long a partial upload is kept, so that a user can resume it on the next day.
 pub const PARTIAL_KEPT: Duration = Duration::from_secs(24 * 3600);
@@ -51,7 +51,7 @@ impl Store {
     pub fn resume(&self, digest: &Digest, offset: u64) -> Result<Upload, Error> {
         let claim = self.inner.claims.take(digest);
         let path = self.inner.incoming.join(digest.as_str());
-        let held = claim.hold()?;
+        let claim_guard = claim.hold()?;
         let mut file = File::options()
             .create(true)
             .truncate(false)
@@ -67,7 +67,7 @@ impl Store {
         let hasher = hash(&mut file).map_err(Error::io("read", &path))?;
         file.seek(io::SeekFrom::End(0))
             .map_err(Error::io("seek in", &path))?;
-        drop(held);
+        drop(claim_guard);
         Ok(Upload::resumed(
             self.clone(),
             file,
@@ -82,7 +82,7 @@ impl Store {
     pub(super) fn collect_partial(&self, now: SystemTime) -> Result<(), Error> {
         for path in entries(&self.inner.incoming)? {
             let name = path.file_name().and_then(|name| name.to_str());
-            if name.and_then(Digest::parse).is_some() && aged(&path, PARTIAL_KEPT, now)? {
+            if name.and_then(Digest::parse).is_some() && is_older_than(&path, PARTIAL_KEPT, now)? {
                 fs::remove_file(&path).map_err(Error::io("remove", &path))?;
             }
         }

@@ -95,8 +95,8 @@ fn one_flipped_bit_makes_an_object_missing_and_a_new_copy_heals_it() {
 
     assert_eq!(content(&store, &digest), None);
     assert!(!store.has(&digest));
-    let kept = dir.path().join("quarantine").join(digest.as_str());
-    assert_eq!(std::fs::read(kept).unwrap(), b"hellp");
+    let quarantined = dir.path().join("quarantine").join(digest.as_str());
+    assert_eq!(std::fs::read(quarantined).unwrap(), b"hellp");
 
     store.put(&b"hello"[..]).unwrap();
     assert_eq!(content(&store, &digest).unwrap(), b"hello");
@@ -108,7 +108,7 @@ fn one_flipped_bit_makes_an_object_missing_and_a_new_copy_heals_it() {
 }
 
 #[test]
-fn the_limit_is_exact() {
+fn an_object_of_exactly_the_size_limit_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path(), 5).unwrap();
     assert!(store.put(&b"12345"[..]).is_ok());
@@ -153,7 +153,7 @@ fn quarantined_objects_expire() {
     let (dir, store) = store();
     let digest = store.put(&b"a"[..]).unwrap().digest;
     store.quarantine(&digest).unwrap();
-    let kept = || {
+    let quarantined = || {
         std::fs::read_dir(dir.path().join("quarantine"))
             .unwrap()
             .count()
@@ -162,11 +162,11 @@ fn quarantined_objects_expire() {
     store
         .collect(&BTreeSet::new(), HOUR, now + QUARANTINE_KEPT / 2)
         .unwrap();
-    assert_eq!(kept(), 1);
+    assert_eq!(quarantined(), 1);
     store
         .collect(&BTreeSet::new(), HOUR, now + QUARANTINE_KEPT + HOUR)
         .unwrap();
-    assert_eq!(kept(), 0);
+    assert_eq!(quarantined(), 0);
 }
 
 /// Passes the mount point of the small file system to the child process of
@@ -178,7 +178,7 @@ const SMALL_DISK: &str = "FLEET_TEST_SMALL_DISK";
 #[test]
 fn a_full_disk_refuses_and_stays_readable() {
     if let Some(dir) = std::env::var_os(SMALL_DISK) {
-        return fill(Path::new(&dir));
+        return check_full_disk(Path::new(&dir));
     }
     let dir = tempfile::tempdir().unwrap();
     let script = r#"mount -t tmpfs -o size=1m none "$FLEET_TEST_SMALL_DISK" || exit 77
@@ -199,12 +199,12 @@ fn a_full_disk_refuses_and_stays_readable() {
     );
 }
 
-fn fill(dir: &Path) {
+fn check_full_disk(dir: &Path) {
     let store = Store::open(dir, 16 << 20).unwrap();
     let small = store.put(&b"small"[..]).unwrap().digest;
     let error = store.put(io::repeat(7).take(4 << 20)).unwrap_err();
     assert!(matches!(error, Error::Reserve(_)), "{error:?}");
-    // This file fits on the disk only by using the reserve.
+    // This file fits on the disk, but not without the 10 % that must stay free.
     let source = tempfile::tempdir().unwrap();
     fs::write(source.path().join("file"), vec![7; 980 << 10]).unwrap();
     let mut tar = Vec::new();
@@ -229,7 +229,7 @@ fn nothing_is_collected_during_a_pause() {
 }
 
 #[test]
-fn an_object_from_the_future_is_kept_for_one_more_grace() {
+fn an_object_with_a_future_time_is_kept_for_one_grace_period_from_now() {
     let (_dir, store) = store();
     let digest = store.put(&b"unused"[..]).unwrap().digest;
     let now = SystemTime::now();

@@ -77,7 +77,7 @@ impl Upload {
     /// [`Error::TakenOver`].
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let _claim = self.claim.as_ref().map(Claim::hold).transpose()?;
-        // Cleared on success.
+        // The flag is cleared at the end, so every early return leaves it set.
         self.failed = true;
         let written = self.written + bytes.len() as u64;
         self.hasher.update(bytes);
@@ -111,7 +111,7 @@ impl Upload {
     pub fn finish(mut self, expected: Option<&Digest>) -> Result<Stored, Error> {
         let claim = self.claim.clone();
         let _claim = claim.as_ref().map(Claim::hold).transpose()?;
-        // Cleared on success.
+        // The flag is cleared at the end, so every early return leaves it set.
         self.failed = true;
         let digest = std::mem::take(&mut self.hasher).finish();
         if let Some(expected) = expected.filter(|expected| **expected != digest) {

@@ -20,7 +20,7 @@ pub(super) use adapt::adapt;
 pub(super) use stages::warn_of_base_volumes;
 use storage::Storage;
 
-const OLDEST: Version = Version(1, 28, 0);
+const MIN_VERSION: Version = Version(1, 28, 0);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Version(u32, u32, u32);
@@ -53,9 +53,9 @@ pub(super) fn version() -> Result<Version, String> {
         return Err("`buildah --version` failed; reinstall buildah".to_owned());
     };
     match Version(major, minor, patch) {
-        version if version < OLDEST => {
-            Err(format!("{version} is too old; install {OLDEST} or later"))
-        }
+        version if version < MIN_VERSION => Err(format!(
+            "{version} is too old; install {MIN_VERSION} or later"
+        )),
         version => Ok(version),
     }
 }
@@ -73,7 +73,7 @@ pub(super) fn build(inputs: &Inputs, cache: &Cache) -> Result<Built, Error> {
     let images = match run_steps(inputs, &storage, &tag) {
         Ok(images) => images,
         Err(error) => {
-            // The next build repeats a failed cleanup.
+            // An error is ignored, because the next build repeats the cleanup.
             let _ = storage.recover();
             return Err(error);
         }
@@ -96,7 +96,7 @@ pub(super) fn build(inputs: &Inputs, cache: &Cache) -> Result<Built, Error> {
 
 /// Returns the abbreviated ids of the images that the steps created or reused.
 fn run_steps(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Vec<String>, Error> {
-    // The OCI format has no HEALTHCHECK and no SHELL.
+    // Docker's image format is used, because the OCI format has no HEALTHCHECK and no SHELL.
     let mut command = storage.command(&["build", "--layers", "--force-rm", "--format=docker"]);
     // With `rootless`, runc accepts that it cannot create cgroups.
     command.args([

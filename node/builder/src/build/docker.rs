@@ -17,7 +17,8 @@ pub(super) fn version() -> Option<String> {
     .filter(|version| !has_current_syntax(version) || has_buildx())
 }
 
-/// Since version 23, BuildKit needs this plugin. Builds do not see the plugins in `~/.docker`.
+/// Whether the buildx plugin is installed, which BuildKit needs since Docker 23. Plugins in
+/// `~/.docker` do not count, because builds use another configuration directory.
 fn has_buildx() -> bool {
     process::probe("docker", &["--config=/nonexistent", "buildx", "version"]).is_some()
 }
@@ -38,7 +39,8 @@ pub(super) fn build(inputs: &Inputs) -> Result<Built, Error> {
             .args(arguments);
         command
     };
-    // Several nodes can share an engine, and each runs one job at a time.
+    // The tag is specific to this node, because several nodes can share an engine. Each runs one
+    // job at a time.
     let tag = format!(
         "fleet-build:{:.16}",
         sha256(job.cache.as_os_str().as_encoded_bytes())

@@ -19,7 +19,7 @@ pub(super) struct Inputs<'a> {
     pub job: &'a Job,
     pub spec: &'a Dockerfile,
     pub text: String,
-    /// In memory and visible only to the job, because it holds secrets and passwords.
+    /// A tmpfs that only the job can see, because it contains secrets and passwords.
     pub directory: PathBuf,
 }
 

@@ -28,7 +28,7 @@ impl<'a> Lines<'a> {
             if piece.ends_with(b"\n") {
                 self.flush(0, &mut emit);
             } else if self.pending.len() > MAX_LINE + longest {
-                // The end may be the beginning of a secret.
+                // Keep the last bytes pending, because they may be the beginning of a secret.
                 self.flush(longest, &mut emit);
             }
         }

@@ -51,7 +51,7 @@ pub(super) fn capture(program: &'static str, mut command: Command) -> Result<Str
 }
 
 /// Copies the output of a command to the log and to `observe`, with secrets masked. Kills the
-/// command when the disk reserve is reached.
+/// command when the disk has only the space left that is kept free for the Raft log.
 pub(super) fn stream(
     program: &'static str,
     command: Command,
@@ -117,7 +117,8 @@ fn supervise(
         };
         if step.is_err() {
             let _ = child.kill();
-            // The pipe hangs up when the descendants have ended too.
+            // Wait for the pipe to close, which happens when the command's descendants have ended
+            // too.
             let grace = Timespec {
                 tv_sec: 10,
                 tv_nsec: 0,

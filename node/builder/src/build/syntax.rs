@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 pub(super) struct Instruction {
-    /// Counted from 0; includes continuation lines and heredocs.
+    /// The line numbers, counted from 0, including continuation lines and heredocs.
     pub lines: Range<usize>,
     /// In upper case.
     pub keyword: String,

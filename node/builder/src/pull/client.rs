@@ -214,7 +214,7 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// Waits before the next attempt, or returns `error` if there is none.
+    /// Waits before the next attempt. Returns `error` if it is permanent or no retries are left.
     pub(super) async fn wait(&mut self, error: Error) -> Result<(), Error> {
         match &error {
             Error::Unreachable { server, cause } if self.failures < RETRIES => {

@@ -26,7 +26,7 @@ fn a_change_exports_one_layer_without_reading_the_others() {
         "old"
     );
 
-    // Reading this layer now fails.
+    // Damage the first layer, so that the next build would fail if it read that layer.
     node.sh("rm cache/*/root/overlay/*/diff/old");
     node.write("context/app/code", "new");
     let second = node.build(&text).unwrap();
@@ -112,7 +112,7 @@ fn a_step_runs_again_only_if_its_mounted_files_changed() {
 }
 
 #[test]
-fn mistakes_are_reported_with_their_place() {
+fn dockerfile_errors_name_the_failing_step_or_line() {
     let Some(mut node) = Node::new() else { return };
     for (text, expected) in [
         ("RUN exit 7", ["RUN exit 7", "status 7"]),
@@ -143,7 +143,7 @@ fn pruning_keeps_all_stages_of_the_latest_build() {
 }
 
 #[test]
-fn the_cache_is_not_used_on_request_by_other_apps_or_after_a_boot() {
+fn the_cache_is_skipped_for_another_app_after_a_reboot_and_with_no_cache() {
     let Some(mut node) = Node::new() else { return };
     let is_cached = |node: &mut Node| {
         node.build(BASE).unwrap();

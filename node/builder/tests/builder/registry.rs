@@ -22,12 +22,13 @@ pub(crate) struct Image {
 pub(crate) struct Response {
     status: u16,
     headers: String,
-    /// Shortening it cuts the response off.
+    /// A test can shorten the body to simulate a truncated response.
     pub body: Vec<u8>,
 }
 
 impl Image {
-    /// The tag `1` is an index with this machine's platform; `foreign` is one without.
+    /// Creates an image with two indexes. The tag `1` includes this machine's platform, and the tag
+    /// `foreign` does not.
     pub(crate) fn new() -> Self {
         let mut image = Self::default();
         let mut tar = tar::Builder::new(Vec::new());

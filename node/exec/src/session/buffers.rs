@@ -20,9 +20,9 @@ pub(super) struct Input {
 impl Input {
     /// Fails if the client leaves a gap or exceeds the window. Data after the end is discarded.
     pub(super) fn push(&mut self, input: &SessionInput) -> io::Result<()> {
-        let known = self.received.checked_sub(input.offset);
-        let known = known.ok_or(io::ErrorKind::InvalidData)?;
-        let new = &input.data[known.min(input.data.len() as u64) as usize..];
+        let duplicate_bytes = self.received.checked_sub(input.offset);
+        let duplicate_bytes = duplicate_bytes.ok_or(io::ErrorKind::InvalidData)?;
+        let new = &input.data[duplicate_bytes.min(input.data.len() as u64) as usize..];
         if !self.ended {
             if self.pending.len() + new.len() > WINDOW {
                 return Err(io::ErrorKind::InvalidData.into());

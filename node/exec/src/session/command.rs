@@ -21,7 +21,7 @@ use super::buffers::Input;
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 const DRAIN_BYTES: usize = 1 << 20;
 
-/// From SIGHUP to SIGKILL.
+/// The time between SIGHUP and SIGKILL.
 const HANGUP_GRACE: Timespec = Timespec {
     tv_sec: 5,
     tv_nsec: 0,
@@ -65,7 +65,7 @@ impl Streams {
 /// A child of this process, in another process group.
 pub struct Command {
     pub(super) streams: Streams,
-    /// `None` once it is reaped.
+    /// `None` after the process was reaped.
     pub(super) pidfd: Option<OwnedFd>,
     pub(super) status: Option<ExitStatus>,
     pid: Pid,
@@ -152,7 +152,7 @@ impl Command {
                 return Some(&buffer[..length]);
             }
             Err(Errno::AGAIN) if !late => {}
-            // A terminal ends with EIO.
+            // End of file or an error. Reading a closed terminal fails with EIO.
             _ => *output = None,
         }
         None

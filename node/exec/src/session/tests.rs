@@ -13,7 +13,7 @@ use rustix::process::Pid;
 use super::*;
 use crate::{WINDOW, frame};
 
-const LONG: Duration = Duration::from_secs(120);
+const LONG_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Fixture {
     directory: tempfile::TempDir,
@@ -21,12 +21,12 @@ struct Fixture {
     thread: JoinHandle<ExitStatus>,
 }
 
-/// With `attached`, the script is a job.
+/// Starts `script` in a session. If `attached` is `Some`, the script runs as a job.
 #[allow(clippy::zombie_processes, reason = "the session reaps it")]
 fn start(script: &str, attached: Option<bool>, reconnect_timeout: Duration) -> Fixture {
     let directory = tempfile::tempdir().unwrap();
     let (streams, [stdin, stdout, stderr]) = Streams::pipes().unwrap();
-    // The tests may run under nohup.
+    // Reset the signal handlers, because SIGHUP is ignored if the tests run under nohup.
     let child = std::process::Command::new("env")
         .args(["--default-signal", "sh", "-c", script])
         .process_group(0)
@@ -54,7 +54,7 @@ fn start(script: &str, attached: Option<bool>, reconnect_timeout: Duration) -> F
 impl Fixture {
     fn connect(&self, id: &str, output_offset: u64) -> Peer {
         let socket = UnixStream::connect(self.directory.path().join("socket")).unwrap();
-        socket.set_read_timeout(Some(LONG)).unwrap();
+        socket.set_read_timeout(Some(LONG_TIMEOUT)).unwrap();
         let mut peer = Peer(socket, BytesMut::new());
         peer.send(Request::Open(SessionOpen {
             id: id.into(),
@@ -120,7 +120,7 @@ impl Peer {
 
 #[test]
 fn reconnecting_loses_and_repeats_nothing() {
-    let session = start("cat; echo done >&2; exit 7", None, LONG);
+    let session = start("cat; echo done >&2; exit 7", None, LONG_TIMEOUT);
     let data: Vec<u8> = (0..2 * WINDOW).map(|n| (n % 251) as u8).collect();
     let mut echoed: Vec<u8> = Vec::new();
     while echoed.len() < data.len() {
@@ -141,7 +141,7 @@ fn reconnecting_loses_and_repeats_nothing() {
 
 #[test]
 fn a_signal_overtakes_unread_input() {
-    let session = start("exec sleep 600", None, LONG);
+    let session = start("exec sleep 600", None, LONG_TIMEOUT);
     let mut peer = session.connect("a", 0);
     for offset in (0..WINDOW).step_by(MAX_CHUNK) {
         peer.input(offset, &[0; MAX_CHUNK], false);
@@ -158,7 +158,11 @@ fn a_command_without_a_client_is_hung_up() {
     });
     let close = Request::Close(SessionMarker {});
     for (trap, request, signal) in [("-", gap, 1), ("-", close.clone(), 1), ("''", close, 9)] {
-        let session = start(&format!("trap {trap} HUP; echo; exec cat"), None, LONG);
+        let session = start(
+            &format!("trap {trap} HUP; echo; exec cat"),
+            None,
+            LONG_TIMEOUT,
+        );
         let mut peer = session.connect("a", 0);
         peer.output();
         peer.send(request);
@@ -171,7 +175,7 @@ fn a_command_without_a_client_is_hung_up() {
 #[test]
 fn background_processes_do_not_keep_the_session_open() {
     for script in ["exec 3<&0; cat <&3 &", "while echo y; do :; done >&2 &"] {
-        let session = start(&format!("{script} echo last"), None, LONG);
+        let session = start(&format!("{script} echo last"), None, LONG_TIMEOUT);
         let (code, [stdout, _]) = session.connect("a", 0).finish();
         assert_eq!((code, &*stdout), (0, "last\n"));
     }
@@ -190,13 +194,13 @@ fn a_job_without_a_client_never_blocks_and_logs_everything() {
 
 #[test]
 fn an_attached_job_keeps_its_output_for_the_client() {
-    let job = start("head -c 5000000 /dev/zero", Some(true), LONG);
+    let job = start("head -c 5000000 /dev/zero", Some(true), LONG_TIMEOUT);
     assert_eq!(job.connect("a", 0).finish().1[0].len(), 5_000_000);
 }
 
 #[test]
-fn the_latest_client_has_the_job() {
-    let mut job = start("exec cat", Some(true), LONG);
+fn a_new_client_of_a_job_replaces_the_previous_one() {
+    let mut job = start("exec cat", Some(true), LONG_TIMEOUT);
     let mut first = job.connect("a", 0);
     first.input(0, b"1", false);
     assert_eq!(first.output(), "1");
@@ -215,7 +219,7 @@ fn the_latest_client_has_the_job() {
 #[test]
 fn attaching_keeps_the_complete_input_of_the_previous_client() {
     let script = "trap 'exec wc -c' TERM; echo; while :; do sleep 0.05; done";
-    let job = start(script, Some(true), LONG);
+    let job = start(script, Some(true), LONG_TIMEOUT);
     let mut first = job.connect("a", 0);
     first.output();
     for offset in (0..WINDOW).step_by(MAX_CHUNK) {

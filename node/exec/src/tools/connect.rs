@@ -32,7 +32,7 @@ pub(super) fn run(host: &str, port: u16, input: File, output: File) -> io::Resul
 
 fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let addresses: Vec<SocketAddr> = match host {
-        // Works without /etc/hosts.
+        // `localhost` is resolved here, because an image may have no /etc/hosts.
         "localhost" => vec![
             (Ipv4Addr::LOCALHOST, port).into(),
             (Ipv6Addr::LOCALHOST, port).into(),
@@ -49,7 +49,8 @@ fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     Err(first_error.unwrap_or_else(|| io::Error::other("the name has no address")))
 }
 
-/// `io::copy` can use `splice`, which keeps the pipe locked while it waits for the socket.
+/// Replaces `io::copy`, which can use `splice` and would keep the pipe locked while it waits for
+/// the socket.
 fn copy(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
     let mut buffer = vec![0; MAX_CHUNK];
     loop {

@@ -1,4 +1,4 @@
-//! The stream of a copy.
+//! The record format in which `fleet cp` transfers files.
 //!
 //! It is not tar, because tar needs the size of a file before its data, and the files of a running app
 //! change. Also, a record holds one name instead of a path, which makes unpacking easy to confine.
@@ -14,7 +14,7 @@ const MAX_RECORD_BYTES: usize = 128 << 10;
 /// Bounds the recursion and the number of open directories.
 const MAX_DEPTH: usize = 128;
 
-/// The regular files of a copy.
+/// The number and the total size of the copied regular files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     pub files: u64,

@@ -58,7 +58,7 @@ fn a_tree_keeps_its_data_links_modes_and_times() {
     let packed = pack(from.path(), &mut stream, &mut |text| warnings += text).unwrap();
     assert_eq!((packed.files, packed.bytes), (1, 200_000));
     assert!(warnings.ends_with("/socket: a socket, pipe or device"));
-    // The second time, everything exists.
+    // The second round overwrites the existing entries.
     for _ in 0..2 {
         assert_eq!(unpack(&stream[..], to.path(), ".").unwrap(), packed);
     }

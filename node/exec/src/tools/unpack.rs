@@ -101,7 +101,7 @@ impl<R: Read> Unpacker<R> {
                 let file = File::from(file.map_err(failed)?);
                 self.data(&file, target.path)?;
                 if let Ok(seconds) = u32::try_from(header.modified_unix_seconds) {
-                    // Not every file system can set it.
+                    // An error is ignored, because not every file system can set the time.
                     drop(file.set_modified(UNIX_EPOCH + Duration::from_secs(seconds.into())));
                 }
                 Ok(())

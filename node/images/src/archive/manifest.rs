@@ -12,7 +12,8 @@ use crate::{error::invalid, host_architecture};
 
 const MAX_MANIFESTS: usize = 256;
 const MAX_NAME: usize = 512;
-/// The first holds a full reference, the second often only a tag.
+/// The annotations that name an image. The first contains a full reference, the second often only a
+/// tag.
 const NAME_ANNOTATIONS: [&str; 2] = [
     "io.containerd.image.name",
     "org.opencontainers.image.ref.name",

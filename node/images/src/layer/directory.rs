@@ -18,7 +18,8 @@ use rustix::{
 
 use crate::{error::invalid, space};
 
-/// Removing a tree takes one descriptor and one stack frame for each level.
+/// The limit for nested directories. Removing a tree takes one descriptor and one stack frame for
+/// each level.
 const MAX_DEPTH: usize = 128;
 const MAX_SYMLINKS: u32 = 40;
 /// An upper estimate of the disk space for an inode, a directory entry and a partial block.
@@ -69,9 +70,11 @@ impl<'a> Root<'a> {
         })
     }
 
-    /// Fails unless an entry with `size` bytes fits without using the disk reserve.
+    /// Fails if an entry of `size` bytes would use the disk space that is kept free for the Raft
+    /// log.
     pub(super) fn ensure_space(&self, size: u64) -> io::Result<()> {
-        // The error names the path, and the root no longer exists when the user reads it.
+        // Measure the parent, because the error names the path and the root is removed after an
+        // error.
         let layers = self.path.parent().unwrap_or(self.path);
         space::ensure(layers, size + ENTRY_OVERHEAD).map_err(io::Error::other)
     }

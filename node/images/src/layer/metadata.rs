@@ -56,7 +56,8 @@ pub(super) fn apply_at(parent: &File, name: &OsStr, entry: &Entry) -> io::Result
     Ok(rustix::fs::utimensat(parent, name, &times(entry), flags)?)
 }
 
-/// Other attributes, such as SELinux labels, describe the machine that built the image.
+/// Whether an extended attribute is unpacked. The others, such as SELinux labels, describe the
+/// machine that built the image.
 fn is_kept(name: &str) -> bool {
     name == CAPABILITY
         || name.starts_with("system.posix_acl_")
@@ -68,7 +69,8 @@ fn overlay_attribute(name: &str) -> Option<&str> {
         .or_else(|| name.strip_prefix("user.overlay."))
 }
 
-/// A container maps 16-bit IDs only, and overlayfs cannot copy up a file whose owner is not mapped.
+/// Returns the owner, with IDs above 65535 replaced by `nobody`. A container maps only 16-bit IDs,
+/// and overlayfs cannot copy up a file whose owner is not mapped.
 fn owner(entry: &Entry) -> (Uid, Gid) {
     let id = |id: u64| u16::try_from(id).unwrap_or(NOBODY).into();
     (Uid::from_raw(id(entry.uid)), Gid::from_raw(id(entry.gid)))

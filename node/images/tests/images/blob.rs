@@ -46,7 +46,7 @@ fn errors_distinguish_the_layer_from_the_source_and_the_disk() {
     for compressed in [gzip(&tar), zstd::encode_all(&tar[..], 1).unwrap()] {
         let start = &compressed[..30];
         assert_invalid(encode(start, &id, io::sink()), "truncated");
-        // Reading a directory fails.
+        // Reading a directory fails, which simulates an I/O error of the source.
         let error = encode(start.chain(File::open(".").unwrap()), &id, io::sink()).unwrap_err();
         assert!(!error.is_invalid() && !error.is_disk_full(), "{error}");
     }

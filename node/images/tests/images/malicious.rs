@@ -69,7 +69,7 @@ fn a_refused_layer_leaves_nothing() {
         return;
     };
     let huge = |kind| entry(kind, "a", b"", |header| header.set_size(u64::MAX));
-    let with = |key: &str, value: &str| vec![pax(key, value), file("a", "")];
+    let file_with_pax = |key: &str, value: &str| vec![pax(key, value), file("a", "")];
     let deep = "d/".repeat(100);
     let cases = [
         (vec![file("a/../../b", "")], "outside the root"),
@@ -86,16 +86,22 @@ fn a_refused_layer_leaves_nothing() {
             vec![symlink("a", &deep), symlink("a/b", &deep), dir("a/b/c")],
             "nested",
         ),
-        (with("path", &"a".repeat(256)), "too long"),
-        (with("path", &"a".repeat(5000)), "4095"),
+        (file_with_pax("path", &"a".repeat(256)), "too long"),
+        (file_with_pax("path", &"a".repeat(5000)), "4095"),
         (
-            with("SCHILY.xattr.trusted.overlay.redirect", "/b"),
+            file_with_pax("SCHILY.xattr.trusted.overlay.redirect", "/b"),
             "reserved",
         ),
-        (with("SCHILY.xattr.user.overlay.metacopy", ""), "reserved"),
-        (with("SCHILY.xattr.security.capability", "x"), "invalid"),
-        (with("GNU.sparse.major", "1"), "--sparse"),
-        (with("size", "-1"), "PAX"),
+        (
+            file_with_pax("SCHILY.xattr.user.overlay.metacopy", ""),
+            "reserved",
+        ),
+        (
+            file_with_pax("SCHILY.xattr.security.capability", "x"),
+            "invalid",
+        ),
+        (file_with_pax("GNU.sparse.major", "1"), "--sparse"),
+        (file_with_pax("size", "-1"), "PAX"),
         (
             vec![entry(EntryType::XHeader, "x", b"0 a=b\n", |_| ()), dir("a")],
             "PAX",

@@ -39,7 +39,8 @@ fn pax_records_are_applied() {
     let Some(scratch) = Scratch::privileged(&[]) else {
         return;
     };
-    // CAP_DAC_OVERRIDE and CAP_FOWNER: the mask is a newline.
+    // The mask of CAP_DAC_OVERRIDE and CAP_FOWNER is 0x0a, a newline, which must not end the PAX
+    // record.
     let capability = [&b"\x01\0\0\x02\n"[..], &[0; 15]].concat();
     let attributes = [
         ("security.capability", &capability[..], true),
@@ -195,7 +196,8 @@ fn unpacking_stops_before_the_reserve() {
             .map(|n| file(&n.to_string(), vec![1; kib << 10]))
             .collect()
     };
-    // Each of these would fit if it could use the reserve.
+    // Each layer fits on the disk, but would leave less than the required 10 % of bytes or inodes
+    // free.
     for (count, kib, text) in [
         (1, 9500, "1 MiB must stay"),
         (95, 100, "of 10 MiB"),

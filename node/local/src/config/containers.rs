@@ -7,7 +7,8 @@ use super::{Network, Range};
 /// Ids in the user namespace of one container.
 const IDS_PER_CONTAINER: u32 = 1 << 16;
 
-/// For 4,096 containers, inside the range that systemd leaves to container managers.
+/// The default range. It has ids for 4,096 containers, and is inside the range that systemd leaves
+/// to container managers.
 const IDS: Range = Range::new(0x4000_0000, 0x4fff_ffff);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use fleet_model::status::Disk;
 
-/// Whether `file` can grow by `bytes` without using the reserve of its file system (docs/disks.md).
+/// Whether `file` can grow by `bytes` without using the space that is kept free for the Raft log.
 pub fn has_space(file: &File, bytes: u64) -> io::Result<bool> {
     let stat = rustix::fs::fstatvfs(file)?;
     let free_bytes = stat.f_bavail.saturating_mul(stat.f_frsize);

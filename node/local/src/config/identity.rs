@@ -62,7 +62,7 @@ impl Identity {
     pub fn log_name(&self) -> String {
         match self.log_epoch {
             0 => self.cluster_id.clone(),
-            generation => format!("{}~{generation}", self.cluster_id),
+            epoch => format!("{}~{epoch}", self.cluster_id),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Timeouts of the ingress that depend on what is in front of it.
+//! Timeouts of the ingress that depend on the clients or load balancers in front of it.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ pub struct IngressTimeouts {
     pub(super) stop_delay: Option<u32>,
 }
 
-/// nginx's `keepalive_timeout`.
+/// The same as the default of nginx's `keepalive_timeout`.
 const CLIENT_IDLE: u32 = 75;
 /// Longer than Google's load balancer (600 s) and Cloudflare (900 s) keep idle connections.
 const PROXY_IDLE: u32 = 920;
 const MAX_IDLE: u32 = 86_400;
-/// Three failed health checks at intervals of 3 s.
+/// Long enough for a load balancer to see three failed health checks at intervals of 3 s.
 const STOP_DELAY: u32 = 10;
 /// The delay is part of the 30 s that a stopping ingress has to finish its requests.
 const MAX_STOP_DELAY: u32 = 25;

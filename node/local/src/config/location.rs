@@ -57,7 +57,7 @@ impl DataDirLocation {
     /// no location is recorded, this records the current one.
     ///
     /// # Errors
-    /// [`SeatError::Elsewhere`] for a copy.
+    /// [`LocationError::Elsewhere`] for a copy.
     pub fn check(paths: &Paths) -> Result<(), LocationError> {
         let Some(identity) = Identity::read(paths)? else {
             return Ok(());

@@ -21,7 +21,7 @@ impl Paths {
         self.root.join("identity.toml")
     }
 
-    /// The location of this directory, by which a copy of it is detected.
+    /// The file that records the machine and inode of this directory, by which a copy is detected.
     pub fn location(&self) -> PathBuf {
         self.root.join("seat.toml")
     }
@@ -51,7 +51,8 @@ impl Paths {
         self.trust().join("operator-token")
     }
 
-    /// The authority of a cluster that is being created on this node, with its key sealed.
+    /// The certificate authority of a cluster that is being created on this node, with its key
+    /// encrypted.
     pub fn initial_authority(&self) -> PathBuf {
         self.trust().join("founding.toml")
     }
@@ -84,7 +85,7 @@ impl Paths {
         self.run().join("settings.toml")
     }
 
-    /// The Raft log of the first epoch.
+    /// The Raft log of the first log epoch. Each restore or recovery starts a new epoch.
     pub fn raft(&self) -> PathBuf {
         self.raft_of(0)
     }
@@ -150,7 +151,7 @@ impl Paths {
         self.root.join("run")
     }
 
-    /// Holds disk space that the agent releases when the disk is full.
+    /// A file that occupies disk space, which the agent releases when the disk is full.
     pub fn ballast(&self) -> PathBuf {
         self.run().join("ballast")
     }

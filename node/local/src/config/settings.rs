@@ -275,7 +275,7 @@ fn ssh_address(
     }
 }
 
-/// The SSH endpoint has the same DNS record as the HTTP endpoints.
+/// Uses the IP address of HTTP, because SSH clients connect to the same host names.
 fn default_ssh(http: SocketAddr) -> SocketAddr {
     SocketAddr::new(http.ip(), 2222)
 }
@@ -291,8 +291,9 @@ fn metrics_address(value: &str) -> Result<SocketAddr, SettingsError> {
 /// Validates a node name, which is used in tables and file names.
 fn name(text: String) -> Result<String, SettingsError> {
     let legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    let good = (1..=63).contains(&text.len()) && !text.starts_with('-') && text.chars().all(legal);
-    if good {
+    let is_valid =
+        (1..=63).contains(&text.len()) && !text.starts_with('-') && text.chars().all(legal);
+    if is_valid {
         Ok(text)
     } else {
         Err(SettingsError::Name(text))
@@ -317,8 +318,8 @@ fn networks(
         Some(flag) => flag.split(',').map(|text| text.trim().to_owned()).collect(),
         None => file.unwrap_or_default(),
     };
-    let given = texts.iter().filter(|text| !text.is_empty());
-    given
+    let non_empty = texts.iter().filter(|text| !text.is_empty());
+    non_empty
         .map(|text| text.parse::<Network>())
         .collect::<Result<_, _>>()
         .map_err(|source| SettingsError::Networks { setting, source })
@@ -346,7 +347,7 @@ fn ports(text: Option<String>) -> Result<Range, SettingsError> {
 
 fn uids(text: Option<String>) -> Result<Range, SettingsError> {
     let range = range("frontend_uids", text, FRONTEND_UIDS)?;
-    // The two highest mean "no user" to the kernel.
+    // The two highest uids mean "no user" to the kernel.
     if range.first() == 0 || range.last() > u32::MAX - 2 {
         return Err(SettingsError::UidRange);
     }

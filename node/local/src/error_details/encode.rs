@@ -18,7 +18,7 @@ use tonic::Code;
 /// `ErrorInfo.domain`.
 const DOMAIN: &str = "fleet";
 
-/// About the time of an election.
+/// The delay in `RetryInfo`, which is about the duration of a Raft election.
 const RETRY_SECONDS: i64 = 1;
 
 /// Keeps `BadRequest` short. The whole text is in the message.

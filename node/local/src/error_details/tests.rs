@@ -1,4 +1,5 @@
-//! The scenario `api` reads these formats with the libraries for Python and Go.
+//! Tests of the error formats. The cluster scenario `api` also reads them with the gRPC libraries
+//! for Python and Go.
 
 use std::convert::Infallible;
 
@@ -107,7 +108,7 @@ fn a_large_error_stays_below_the_metadata_limit() {
         &detail,
     );
     Format::CombinedThenBare.rewrite(&mut headers);
-    // As HTTP/2 counts them.
+    // HTTP/2 counts the name, the value and 32 bytes of overhead for each header.
     let size = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
         name.as_str().len() + value.len() + 32
     };
@@ -147,7 +148,11 @@ fn clients_that_cannot_read_the_combined_form_get_the_bare_one() {
         let request = Request::post(path)
             .header(USER_AGENT, agent)
             .header(FORMAT_METADATA, chosen);
-        assert_eq!(Format::of(&request.body(()).unwrap()), expected, "{agent}");
+        assert_eq!(
+            Format::for_request(&request.body(()).unwrap()),
+            expected,
+            "{agent}"
+        );
     }
 }
 

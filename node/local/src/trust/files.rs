@@ -56,15 +56,15 @@ struct CertifiedFile {
 impl CertificateWithKey {
     pub fn read(paths: &Paths) -> Result<Self, FilesError> {
         let path = paths.certificate();
-        let form = || FilesError::Form {
+        let format_error = || FilesError::Form {
             path: path.clone(),
             what: "a certificate with its key",
         };
-        let file: CertifiedFile = toml::from_str(&read(&path)?).map_err(|_| form())?;
-        let certificates = certificates_from_pem(&file.certificate).map_err(|_| form())?;
+        let file: CertifiedFile = toml::from_str(&read(&path)?).map_err(|_| format_error())?;
+        let certificates = certificates_from_pem(&file.certificate).map_err(|_| format_error())?;
         Ok(Self {
-            certificate: certificates.into_iter().next().ok_or_else(form)?,
-            key: key_from_pem(&file.key).ok_or_else(form)?,
+            certificate: certificates.into_iter().next().ok_or_else(format_error)?,
+            key: key_from_pem(&file.key).ok_or_else(format_error)?,
             begins: UNIX_EPOCH + Duration::from_millis(file.begins_unix_ms),
             expires: UNIX_EPOCH + Duration::from_millis(file.expires_unix_ms),
         })
@@ -86,7 +86,8 @@ impl CertificateWithKey {
 #[serde(deny_unknown_fields)]
 pub struct InitialAuthority {
     certificate: String,
-    /// The sealed key in hexadecimal. The key is never stored unencrypted.
+    /// The private key, encrypted with the cluster key, in hexadecimal. It is never stored
+    /// unencrypted.
     sealed_key: String,
 }
 
@@ -106,7 +107,7 @@ impl InitialAuthority {
     /// Returns the certificate and the sealed key, or `None` if no cluster is being created.
     pub fn read(paths: &Paths) -> Result<Option<(CertificateDer<'static>, Vec<u8>)>, FilesError> {
         let path = paths.initial_authority();
-        let form = || FilesError::Form {
+        let format_error = || FilesError::Form {
             path: path.clone(),
             what: "an authority",
         };
@@ -116,14 +117,16 @@ impl InitialAuthority {
             }
             text => text?,
         };
-        let file: Self = toml::from_str(&text).map_err(|_| form())?;
-        let certificates = certificates_from_pem(&file.certificate).map_err(|_| form())?;
-        let certificate = certificates.into_iter().next().ok_or_else(form)?;
+        let file: Self = toml::from_str(&text).map_err(|_| format_error())?;
+        let certificates = certificates_from_pem(&file.certificate).map_err(|_| format_error())?;
+        let certificate = certificates.into_iter().next().ok_or_else(format_error)?;
         let digits = file.sealed_key.as_bytes().chunks(2).map(|pair| {
             let pair = std::str::from_utf8(pair).ok()?;
             u8::from_str_radix(pair, 16).ok()
         });
-        let sealed_key = digits.collect::<Option<Vec<u8>>>().ok_or_else(form)?;
+        let sealed_key = digits
+            .collect::<Option<Vec<u8>>>()
+            .ok_or_else(format_error)?;
         Ok(Some((certificate, sealed_key)))
     }
 }
@@ -197,11 +200,14 @@ pub(super) fn read_or_create_key(path: PathBuf, paths: &Paths) -> Result<NodeKey
 pub(super) type Stamp = [Option<(u64, i64, i64)>; 2];
 
 pub(super) fn stamp(paths: &Paths) -> Stamp {
-    let of = |path: PathBuf| {
+    let file_stamp = |path: PathBuf| {
         let file = std::fs::metadata(path).ok()?;
         Some((file.ino(), file.mtime(), file.mtime_nsec()))
     };
-    [of(paths.certificate()), of(paths.authorities())]
+    [
+        file_stamp(paths.certificate()),
+        file_stamp(paths.authorities()),
+    ]
 }
 
 fn write_toml(path: &Path, file: &impl Serialize, paths: &Paths) -> Result<(), FilesError> {
@@ -214,8 +220,9 @@ fn write_toml(path: &Path, file: &impl Serialize, paths: &Paths) -> Result<(), F
 
 fn write(path: &Path, text: &str, paths: &Paths) -> Result<(), FilesError> {
     let mut directory = std::fs::DirBuilder::new();
-    let made = directory.recursive(true).mode(0o700).create(paths.trust());
-    made.and_then(|()| write_atomic(path, text.as_bytes(), 0o600))
+    let created = directory.recursive(true).mode(0o700).create(paths.trust());
+    created
+        .and_then(|()| write_atomic(path, text.as_bytes(), 0o600))
         .map_err(|source| FilesError::Write {
             path: path.to_owned(),
             source,

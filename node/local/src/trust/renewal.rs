@@ -51,7 +51,8 @@ pub(super) async fn renew(
     node: &Node,
     client: &mut MembershipClient<Channel>,
 ) -> Result<(), RenewError> {
-    // Stored first: the cluster may commit the key although the response is lost.
+    // The key is stored before the call, because the cluster may commit it although the response is
+    // lost.
     let paths = node.paths();
     let key = read_or_create_key(paths.renewal_key(), &paths)?;
     let response = client.renew(request(&key)?).await?.into_inner();

@@ -49,20 +49,21 @@ pub async fn sync_with_cluster(node: &Node, refused: &watch::Sender<Option<Strin
         last_renewal: None,
         address_pending: true,
     };
-    let mut logged = String::new();
+    let mut last_logged_error = String::new();
     let mut retry = Duration::ZERO;
     loop {
         let result = sync.sync().await;
         let done = result.is_ok() && !sync.address_pending;
         match result {
-            Ok(()) => logged.clear(),
-            // An unavailable control plane is reported elsewhere, and there are weeks left.
-            Err(error) if error.code() == Code::Unavailable && !sync.is_due() => {}
+            Ok(()) => last_logged_error.clear(),
+            // An unavailable control plane is reported elsewhere, and the certificate is valid for
+            // weeks yet.
+            Err(error) if error.code() == Code::Unavailable && !sync.is_renewal_due() => {}
             Err(error) => {
                 let error = format!("{:#}", anyhow::Error::from(error));
-                if logged != error {
+                if last_logged_error != error {
                     tracing::warn!(error, "could not check or renew the node certificate");
-                    logged = error;
+                    last_logged_error = error;
                 }
             }
         }
@@ -82,7 +83,7 @@ impl ClusterSync<'_> {
         for address in self.node.control_addresses() {
             match self.sync_with(address.uri()).await {
                 Ok(()) => return Ok(()),
-                // Any response explains more than a failed connection.
+                // Keep the earlier error, because a failed connection is the least informative one.
                 Err(RenewError::Connect(_)) if result.is_err() => {}
                 Err(error) => result = Err(error),
             }
@@ -121,7 +122,7 @@ impl ClusterSync<'_> {
         let credentials = node.trust.credentials();
         let trusted = credentials.authorities().iter().map(Fingerprint::of);
         let mut request = wire::TrustRequest {
-            believes: trusted.map(|print| print.to_string()).collect(),
+            believes: trusted.map(|fingerprint| fingerprint.to_string()).collect(),
             address: String::new(),
         };
         // A refused copy of this node must not keep overwriting the address of the original.
@@ -138,21 +139,21 @@ impl ClusterSync<'_> {
         Peers::update(&node.paths(), &response.control_addresses);
         update_authorities(node, &response.authorities)?;
         let recent = |at: Instant| at.elapsed() < MIN_RENEWAL_INTERVAL;
-        if response.renew || self.is_due() && !self.last_renewal.is_some_and(recent) {
+        if response.renew || self.is_renewal_due() && !self.last_renewal.is_some_and(recent) {
             renew(node, &mut client).await?;
             self.last_renewal = Some(Instant::now());
         }
         Ok(())
     }
 
-    fn is_due(&self) -> bool {
+    fn is_renewal_due(&self) -> bool {
         let (begins, expires) = self.node.trust.validity();
-        SystemTime::now() >= renewal(begins, expires, self.renewal_point)
+        SystemTime::now() >= renewal_time(begins, expires, self.renewal_point)
     }
 }
 
 /// Returns the time at which the fraction `part` of the lifetime has passed.
-fn renewal(begins: SystemTime, expires: SystemTime, part: f64) -> SystemTime {
+fn renewal_time(begins: SystemTime, expires: SystemTime, part: f64) -> SystemTime {
     let lifetime = expires.duration_since(begins).unwrap_or_default();
     begins + lifetime.mul_f64(part)
 }
@@ -164,10 +165,10 @@ mod tests {
     #[test]
     fn a_certificate_is_renewed_long_before_its_end() {
         let (begins, day) = (SystemTime::UNIX_EPOCH, Duration::from_secs(86_400));
-        let at = |part| renewal(begins, begins + 90 * day, part);
+        let at = |part| renewal_time(begins, begins + 90 * day, part);
         assert_eq!(at(RENEWAL_WINDOW.start), begins + 45 * day);
         assert_eq!(at(RENEWAL_WINDOW.end), begins + 72 * day);
         // The clock was set back while the certificate was issued.
-        assert_eq!(renewal(begins + day, begins, 0.5), begins + day);
+        assert_eq!(renewal_time(begins + day, begins, 0.5), begins + day);
     }
 }

@@ -75,7 +75,7 @@ fn tls_config(ca_pem: &str, encrypted: bool) -> Result<ClientConfig, InvalidDest
             let added = certificate.ok().and_then(|der| roots.add(der).ok());
             added.ok_or(InvalidDestination::Ca)?;
         }
-        // The text is stored unencrypted.
+        // A private key is refused, because this text is stored unencrypted.
         if roots.is_empty() || pem.contains("PRIVATE KEY") {
             return Err(InvalidDestination::Ca);
         }

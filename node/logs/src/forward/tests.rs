@@ -45,7 +45,10 @@ async fn forward(protocol: &str, url: &str, ca: &str, test: impl AsyncFnOnce(&Fo
     }
 }
 
-async fn until(forwarder: &Forwarder, condition: impl Fn(&Progress) -> bool) -> Progress {
+async fn wait_for_progress(
+    forwarder: &Forwarder,
+    condition: impl Fn(&Progress) -> bool,
+) -> Progress {
     let mut changes = forwarder.0.subscribe();
     let buffer = changes.wait_for(|buffer| condition(&buffer.progress)).await;
     buffer.unwrap().progress.clone()
@@ -94,7 +97,7 @@ async fn syslog_over_tls_verifies_the_server() {
     forward("syslog", &url, &pem(&other.cert), async |forwarder| {
         forwarder.push(vec![record(1, "private")]).await;
         assert!(accept().await.is_err());
-        let progress = until(forwarder, |progress| progress.error.is_some()).await;
+        let progress = wait_for_progress(forwarder, |progress| progress.error.is_some()).await;
         assert_eq!(progress.sent, 0);
         assert!(progress.error.unwrap().contains("certificate"));
     })
@@ -109,8 +112,8 @@ async fn an_outage_drops_the_oldest_lines_and_counts_them() {
     let url = format!("tcp://{}", socket.local_addr().unwrap());
     forward("syslog", &url, "", async |forwarder| {
         forwarder.push(vec![record(0, "first")]).await;
-        until(forwarder, |progress| progress.error.is_some()).await;
-        // Each counts as 16 KiB, so 512 fit.
+        wait_for_progress(forwarder, |progress| progress.error.is_some()).await;
+        // Each record counts as 16 KiB, so 512 of them fit in the buffer.
         let text = |line: u32| format!("{line:16128}");
         for line in 1..=600 {
             forwarder.push(vec![record(line, &text(line))]).await;
@@ -123,7 +126,7 @@ async fn an_outage_drops_the_oldest_lines_and_counts_them() {
         for line in 89..=600 {
             assert_eq!(read_frame(&mut stream).await, text(line));
         }
-        let progress = until(forwarder, |progress| progress.sent == 513).await;
+        let progress = wait_for_progress(forwarder, |progress| progress.sent == 513).await;
         assert_eq!((progress.dropped, progress.error), (88, None));
         assert_eq!(progress.cursor.unwrap().line, 600);
     })
@@ -178,11 +181,14 @@ async fn otlp_retries_temporary_errors_and_counts_rejected_lines() {
         );
         let partial = r#"{"partialSuccess": {"rejectedLogRecords": "1"}}"#;
         assert_eq!(respond(&listener, 200, partial).await, body);
-        assert_eq!(until(forwarder, |p| p.sent > 0).await.dropped, 1);
+        assert_eq!(
+            wait_for_progress(forwarder, |p| p.sent > 0).await.dropped,
+            1
+        );
 
         forwarder.push(vec![record(3, "c")]).await;
         respond(&listener, 401, "").await;
-        let progress = until(forwarder, |progress| progress.dropped == 2).await;
+        let progress = wait_for_progress(forwarder, |progress| progress.dropped == 2).await;
         assert_eq!(progress.sent, 1);
         assert!(progress.error.unwrap().contains("401"));
     })

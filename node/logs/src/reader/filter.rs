@@ -21,7 +21,7 @@ pub struct Filter {
     pub service: String,
     pub process: Option<u64>,
     pub since_us: u64,
-    /// Exclusive.
+    /// The end of the time range, exclusive.
     pub until_us: Option<u64>,
     pub grep: Option<Regex>,
 }

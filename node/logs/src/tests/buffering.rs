@@ -56,13 +56,13 @@ fn floods_neither_displace_nor_delay_a_quiet_environment() {
     let (mut sent, mut before_quiet) = (0, None);
     while !queue.is_empty() {
         // A slow writer takes one record at a time.
-        let mut free = true;
+        let mut has_capacity = true;
         queue.send(|bytes| {
-            if free {
+            if has_capacity {
                 before_quiet = before_quiet.or(bytes.ends_with(b"quiet").then_some(sent));
                 sent += bytes.len();
             }
-            std::mem::take(&mut free)
+            std::mem::take(&mut has_capacity)
         });
     }
     assert!(before_quiet.unwrap() < 6 * MAX_RECORD);

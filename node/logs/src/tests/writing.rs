@@ -140,7 +140,7 @@ fn text_files_are_imported_in_order_before_newer_lines() {
         ),
         (2, "2020-09-13T12:00:02.000Z out b\n2020-09-13T12:"),
     ];
-    // The second round is a repetition after a crash.
+    // The second round simulates an import that is repeated after a crash.
     for _ in 0..2 {
         let files = files.map(|(process, text)| {
             let path = log.dir.path().join(process.to_string());

@@ -10,7 +10,7 @@ use super::super::{
 };
 
 /// Returns `None` if only resources are set. The environment then decides the count.
-pub(super) fn counts(node: &Node, of: &str) -> Result<Option<Scale>, ManifestError> {
+pub(super) fn counts(node: &Node, service: &str) -> Result<Option<Scale>, ManifestError> {
     if let Value::Integer(_) | Value::Text(_) = node.value {
         let (min, max) = values::count(node, "scale")?;
         return Ok(Some(Scale {
@@ -40,7 +40,7 @@ pub(super) fn counts(node: &Node, of: &str) -> Result<Option<Scale>, ManifestErr
     };
     let count = low.unwrap_or(min);
     if !(min..=max).contains(&count) {
-        let problem = format!("scale of {of} has count {count} outside of {min} to {max}");
+        let problem = format!("scale of {service} has count {count} outside of {min} to {max}");
         return Err(node.error(problem));
     }
     Ok(Some(Scale { count, min, max }))
@@ -65,18 +65,21 @@ pub(super) fn limits(scale: &Fields<'_>) -> Resources {
 
 /// `targets` and the thresholds of `autoscale` are two syntaxes for the same setting. Both may be
 /// used if they agree.
-pub(super) fn targets(node: &Node, of: &str) -> Result<Targets, ManifestError> {
+pub(super) fn targets(node: &Node, service: &str) -> Result<Targets, ManifestError> {
     let scale = Fields::of(node);
     let (targets, autoscale) = (scale.within("targets"), scale.within("autoscale"));
-    let merged = |name: &str| match (targets.number(name), threshold(&autoscale, name)) {
+    let merged = |name: &str| {
+        match (targets.number(name), threshold(&autoscale, name)) {
         (Some(target), Some(threshold)) if target != threshold => Err(node.error(format!(
-            "scale of {of} has {name} {target} in targets and {threshold} in autoscale; choose one"
+            "scale of {service} has {name} {target} in targets and {threshold} in autoscale; choose one"
         ))),
         (target, threshold) => Ok(target.or(threshold)),
+    }
     };
     let per_minute = targets.number("requests");
     if targets.number("rps").is_some() && per_minute.is_some() {
-        let problem = format!("targets of scale of {of} have both rps and requests; choose one");
+        let problem =
+            format!("targets of scale of {service} have both rps and requests; choose one");
         return Err(node.error(problem));
     }
     Ok(Targets {

@@ -94,7 +94,8 @@ pub(super) fn read(
     })
 }
 
-/// The address of a service depends on the environment, so it cannot become a default here.
+/// Warns about each entry of `links`. Convox sets `NAME_URL` for it, but fleet cannot set a default
+/// here, because the address of a service depends on the environment.
 fn warn_about_links(
     fields: &Fields<'_>,
     what: &str,

@@ -49,7 +49,7 @@ fn timer(
     };
     let schedule = report.keep(required("schedule").and_then(schedule));
     let command = report.keep(required("command").and_then(|node| values::run(node, "command")));
-    // Without any valid service, that error is the one to fix.
+    // If no service is valid, that is already reported. Do not add an error for each timer.
     if services.is_empty() {
         return None;
     }
@@ -71,7 +71,7 @@ fn timer(
 
 fn schedule(node: &Node) -> Result<Schedule, ManifestError> {
     let text = values::text(node, "schedule")?;
-    // It is checked when a release supplies the variables.
+    // A schedule with variables is checked later, when a release supplies their values.
     if names_in(&text).next().is_some() {
         return Ok(Schedule::unchecked(text));
     }

@@ -2,11 +2,11 @@
 
 use fleet_model::manifest::SecurityContext;
 
-use super::{refused, with};
+use super::{refused, www_with};
 
 #[test]
 fn context_is_another_name_for_path() {
-    assert_eq!(with("build: {context: web}"), with("build: web"));
+    assert_eq!(www_with("build: {context: web}"), www_with("build: web"));
     let both = refused("services: {www: {build: {path: a, context: b}}}");
     assert!(both.contains("both path and context"), "{both}");
 }
@@ -17,7 +17,7 @@ fn a_security_context_is_read_in_the_spellings_of_convox_and_kubernetes() {
         ("Unconfined", "NET_RAW"),
         ("{type: Unconfined}", "cap_net_raw"),
     ] {
-        let service = with(&format!(
+        let service = www_with(&format!(
             "securityContext: {{runAsUser: 1000, allowPrivilegeEscalation: false, \
              seccompProfile: {profile}, capabilities: {{add: [{capability}], drop: [ALL]}}}}"
         ));
@@ -35,7 +35,7 @@ fn a_security_context_is_read_in_the_spellings_of_convox_and_kubernetes() {
 
 #[test]
 fn a_wrong_security_context_is_recorded_and_not_refused() {
-    let error = with("securityContext: {runAsNonroot: true}")
+    let error = www_with("securityContext: {runAsNonroot: true}")
         .runtime
         .security_error
         .unwrap();

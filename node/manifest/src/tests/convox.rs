@@ -2,7 +2,7 @@
 
 use fleet_model::time::Millis;
 
-use super::{ManifestError, parse, refused, report, with, www};
+use super::{ManifestError, parse, refused, report, www, www_with};
 
 fn messages(errors: &[ManifestError]) -> Vec<String> {
     errors.iter().map(ToString::to_string).collect()
@@ -38,7 +38,7 @@ fn alternative_forms_equal_the_plain_ones() {
             "port: 1\n    drain: 3",
         ),
     ] {
-        assert_eq!(with(form), with(plain), "{form}");
+        assert_eq!(www_with(form), www_with(plain), "{form}");
     }
 }
 
@@ -73,7 +73,7 @@ services:
       - *env
       - B
 ";
-    let expected = with("port: 80\n    environment: [A=1, B]");
+    let expected = www_with("port: 80\n    environment: [A=1, B]");
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     for text in [text, &windows, &text.replace('"', "")] {
         assert_eq!(www(text), expected, "{text:?}");
@@ -125,7 +125,11 @@ fn a_link_warns_about_its_variable() {
 
 #[test]
 fn a_network_load_balancer_is_unsupported() {
-    assert!(with("nlb: [{port: 1}]").unsupported_keys.contains("nlb"));
+    assert!(
+        www_with("nlb: [{port: 1}]")
+            .unsupported_keys
+            .contains("nlb")
+    );
 }
 
 #[test]

@@ -30,12 +30,12 @@ fn line(text: &str) -> Option<Run> {
 #[test]
 fn all_examples_are_valid() {
     let directory = "tests/examples";
-    let mut seen = 0;
+    let mut example_count = 0;
     for entry in fs::read_dir(directory).unwrap() {
         read(entry.unwrap().file_name().to_str().unwrap());
-        seen += 1;
+        example_count += 1;
     }
-    assert!(seen >= 4, "{seen} examples");
+    assert!(example_count >= 4, "{example_count} examples");
 }
 
 #[test]
@@ -200,12 +200,12 @@ fn unsupported_keys_are_recorded() {
     let web = service(&manifest, "web");
     assert_eq!(web.resources, ["main", "cache"]);
     assert_eq!(web.command, None);
-    let later: Vec<_> = service(&manifest, "worker")
+    let unsupported_keys: Vec<_> = service(&manifest, "worker")
         .unsupported_keys
         .iter()
         .collect();
     assert_eq!(
-        later,
+        unsupported_keys,
         [
             "agent.ports",
             "health.port",

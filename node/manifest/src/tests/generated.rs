@@ -41,7 +41,7 @@ fn the_schema_is_written_from_the_table() {
 
 /// The parser accepts the example of every key.
 #[test]
-fn every_key_reads_its_own_example() {
+fn the_example_of_every_key_is_accepted() {
     fn each(known: &[keys::Key], begin: &str, end: &str, others: &str) {
         for key in known {
             // Add the other required keys. A duplicate key would be an error.

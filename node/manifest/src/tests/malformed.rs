@@ -9,13 +9,13 @@ use super::super::parse;
 #[test]
 fn malformed_manifests_give_the_expected_errors() {
     let directory = Path::new("tests/malformed");
-    let mut seen = 0;
+    let mut manifest_count = 0;
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.extension().is_none_or(|extension| extension != "yml") {
             continue;
         }
-        seen += 1;
+        manifest_count += 1;
         let error = parse(&fs::read_to_string(&path).unwrap())
             .err()
             .unwrap_or_else(|| panic!("accepted: {}", path.display()));
@@ -27,5 +27,5 @@ fn malformed_manifests_give_the_expected_errors() {
         let expected = fs::read_to_string(&golden).unwrap_or_default();
         assert_eq!(message, expected, "{}", path.display());
     }
-    assert!(seen >= 12, "{seen} malformed manifests");
+    assert!(manifest_count >= 12, "{manifest_count} malformed manifests");
 }

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 const MAX_PENDING: usize = 128;
 
-/// Oldest first.
+/// The connections that have not logged in, oldest first. Dropping a sender closes its connection.
 #[derive(Default)]
 pub(super) struct Pending(Mutex<Vec<(IpAddr, oneshot::Sender<()>)>>);
 
@@ -39,7 +39,8 @@ impl Pending {
     }
 }
 
-/// One IPv6 subscriber has a whole /64.
+/// Returns the address by which connections are counted. For IPv6 it is the /64, which one
+/// subscriber owns.
 fn subscriber(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -22,12 +22,12 @@ const MAX_NAME_BYTES: usize = 255;
 /// The type of extended data (RFC 4254, section 5.2).
 const STDERR: u32 = 1;
 /// The exit status that ssh uses for its own errors.
-const FAILED: u32 = 255;
+const FAILURE_EXIT_STATUS: u32 = 255;
 
 pub(super) struct Handler<B> {
     backend: Arc<B>,
     login: Option<Login>,
-    logged_in: Option<oneshot::Sender<Login>>,
+    login_sender: Option<oneshot::Sender<Login>>,
     channels: BTreeMap<ChannelId, Channel>,
     /// Closed forwarding channels that still deliver their input.
     draining: TaskTracker,
@@ -44,11 +44,11 @@ struct Channel {
 }
 
 impl<B: Backend> Handler<B> {
-    pub(super) fn new(backend: Arc<B>, logged_in: oneshot::Sender<Login>) -> Self {
+    pub(super) fn new(backend: Arc<B>, login_sender: oneshot::Sender<Login>) -> Self {
         Self {
             backend,
             login: None,
-            logged_in: Some(logged_in),
+            login_sender: Some(login_sender),
             channels: BTreeMap::new(),
             draining: TaskTracker::new(),
             budget: input::Budget::new(),
@@ -63,7 +63,8 @@ impl<B: Backend> Handler<B> {
     ) -> Option<Login> {
         let fingerprint = fingerprint(key);
         let is_sha1 = matches!(algorithm, Algorithm::Rsa { hash: None });
-        let accepted = !is_sha1 && is_name(user) && self.backend.accepts(&fingerprint).await;
+        let accepted =
+            !is_sha1 && is_short_and_printable(user) && self.backend.accepts(&fingerprint).await;
         accepted.then(|| Login {
             user: user.to_owned(),
             fingerprint,
@@ -110,7 +111,7 @@ impl<B: Backend> Handler<B> {
     fn set_variable(&mut self, id: ChannelId, name: &str, value: &str) -> Option<()> {
         let variables = &mut self.setup(id)?.variables;
         let allowed = matches!(name, "TERM" | "COLORTERM" | "LANG") || name.starts_with("LC_");
-        let valid = !name.contains('=') && is_name(&format!("{name}={value}"));
+        let valid = !name.contains('=') && is_short_and_printable(&format!("{name}={value}"));
         (allowed && valid && variables.len() < MAX_VARIABLES).then(|| {
             variables.insert(name.to_owned(), value.to_owned());
         })
@@ -156,7 +157,9 @@ async fn run(
             let text = format!("fleet: {message}\n").replace('\n', newline);
             let _ = writer.extended_data_bytes(STDERR, text).await;
         }
-        let _ = writer.exit_status(result.unwrap_or(FAILED)).await;
+        let _ = writer
+            .exit_status(result.unwrap_or(FAILURE_EXIT_STATUS))
+            .await;
     }
     let _ = writer.eof().await;
     let _ = writer.close().await;
@@ -185,8 +188,8 @@ impl<B: Backend> server::Handler for Handler<B> {
         let Some(login) = self.login.clone() else {
             return Ok(Auth::reject());
         };
-        if let Some(logged_in) = self.logged_in.take() {
-            let _ = logged_in.send(login);
+        if let Some(login_sender) = self.login_sender.take() {
+            let _ = login_sender.send(login);
         }
         Ok(Auth::Accept)
     }
@@ -212,8 +215,11 @@ impl<B: Backend> server::Handler for Handler<B> {
         _: &mut server::Session,
     ) -> Result<(), Error> {
         // Dropping `reply` refuses the channel.
-        let (Some(login), Ok(port), true) = (&self.login, u16::try_from(port), is_name(host))
-        else {
+        let (Some(login), Ok(port), true) = (
+            &self.login,
+            u16::try_from(port),
+            is_short_and_printable(host),
+        ) else {
             return Ok(());
         };
         if let Err(reason) = self.backend.may_forward(login) {
@@ -241,10 +247,10 @@ impl<B: Backend> server::Handler for Handler<B> {
         session: &mut server::Session,
     ) -> Result<(), Error> {
         self.set_variable(id, "TERM", term);
-        let done = self
+        let outcome = self
             .setup(id)
             .map(|setup| setup.terminal = Some(size(rows, columns)));
-        respond(session, id, done)
+        respond(session, id, outcome)
     }
 
     async fn env_request(
@@ -379,14 +385,14 @@ impl<B: Backend> server::Handler for Handler<B> {
     }
 }
 
-fn respond(session: &mut server::Session, id: ChannelId, done: Option<()>) -> Result<(), Error> {
-    match done {
+fn respond(session: &mut server::Session, id: ChannelId, outcome: Option<()>) -> Result<(), Error> {
+    match outcome {
         Some(()) => session.channel_success(id),
         None => session.channel_failure(id),
     }
 }
 
-fn is_name(text: &str) -> bool {
+fn is_short_and_printable(text: &str) -> bool {
     text.len() <= MAX_NAME_BYTES && !text.contains(char::is_control)
 }
 

@@ -19,12 +19,13 @@ use tokio_util::io::StreamReader;
 pub(super) const WINDOW: u32 = 2 << 20;
 const PROBE_WINDOW: u32 = 2;
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
-/// Beyond this the event loop does block, which also stops a client that ignores the window.
+/// Above this many queued bytes the event loop blocks, which also stops a client that ignores the
+/// window.
 const MAX_QUEUED_BYTES: usize = 16 << 20;
 /// Memory of a queued packet apart from its data.
 const PACKET_OVERHEAD: u32 = 64;
 
-/// Dropping it ends the input.
+/// The sending end of a channel's input. Dropping it ends the input.
 pub(super) type Sender = mpsc::UnboundedSender<(Bytes, OwnedSemaphorePermit)>;
 
 pub(super) fn channel() -> (Sender, impl AsyncRead + Send + Unpin) {

@@ -37,7 +37,7 @@ fn files_directories_and_internal_links_are_unpacked() {
         .iter()
         .flat_map(|tar| [tar.clone(), gzip(tar), zstd(tar)])
     {
-        let (_place, tree) = unpacked(&archive);
+        let (_sandbox, tree) = unpacked(&archive);
         assert_eq!(fs::read_to_string(tree.join("bin/up")).unwrap(), "deep");
         assert_eq!(fs::read_to_string(tree.join("copy")).unwrap(), "deep");
         let inode = |name| fs::metadata(tree.join(name)).unwrap().ino();
@@ -60,7 +60,7 @@ fn only_the_executable_bit_and_the_date_are_kept() {
         .raw(with_checksum(setuid), b"")
         .raw(with_checksum(secret), b"")
         .raw(with_checksum(open), b"");
-    let (_place, tree) = unpacked(&tar.end());
+    let (_sandbox, tree) = unpacked(&tar.end());
     assert_eq!(mode(&tree.join("s")), 0o755);
     assert_eq!(mode(&tree.join("secret")), 0o644);
     assert_eq!(mode(&tree.join("d")), 0o755);
@@ -77,7 +77,7 @@ fn long_and_non_utf8_names_are_unpacked() {
         ("SCHILY.xattr.user.a", "b"),
     ]);
     for tar in [gnu, pax] {
-        let (_place, tree) = unpacked(&tar.file("short", "x").end());
+        let (_sandbox, tree) = unpacked(&tar.file("short", "x").end());
         assert!(tree.join(&long).is_file());
     }
     let mut split = header(b'0', b"f", b"", 0);
@@ -85,7 +85,7 @@ fn long_and_non_utf8_names_are_unpacked() {
     let latin = Tar::new()
         .raw(with_checksum(split), b"")
         .raw(header(b'0', b"caf\xe9", b"", 0), b"");
-    let (_place, tree) = unpacked(&latin.end());
+    let (_sandbox, tree) = unpacked(&latin.end());
     assert!(tree.join("a/b/f").is_file());
     let name = <std::ffi::OsStr as std::os::unix::ffi::OsStrExt>::from_bytes(b"caf\xe9");
     assert!(tree.join(name).is_file());
@@ -111,7 +111,7 @@ fn archives_from_git_and_tar_are_accepted() {
             .arg(".")
             .output()
             .unwrap();
-        let (_place, tree) = unpacked(&tar.stdout);
+        let (_sandbox, tree) = unpacked(&tar.stdout);
         assert_eq!(
             fs::read_to_string(tree.join("link")).unwrap(),
             "services: {}\n"

@@ -137,7 +137,7 @@ fn entries_names_and_records_have_their_limits() {
     assert_eq!(validate(&files(100).end(), &limits).unwrap().entries, 100);
     let too_many = Err("the archive has more than 100 entries".to_owned());
     assert_eq!(validate(&files(101).end(), &limits), too_many);
-    // Directories that names imply count.
+    // Parent directories count as entries even if the archive does not list them.
     let implied = (0..30).fold(Tar::new(), |tar, n| tar.file(&format!("{n}/b/c/d"), ""));
     assert_eq!(validate(&implied.end(), &limits), too_many);
     let same = (0..400).fold(Tar::new(), |tar, _| tar.directory("d"));

@@ -16,17 +16,19 @@ use crate::error::Error;
 use crate::{Dockerfile, cache};
 
 /// Heredocs exist since 1.33, but some distributions removed them and early releases have bugs.
-const HEREDOCS: Version = Version(1, 39, 0);
-const LINK: Version = Version(1, 41, 0);
-/// Has secrets as variables, and notices changes in all kinds of bind mounts.
-const COMPLETE_MOUNTS: Version = Version(1, 44, 0);
-const KEEPS_MOUNT_TARGETS: Version = Version(1, 31, 0);
-/// Exists only during `RUN` and holds `root`, a link to `/`. Older versions of buildah delete each
-/// mount target after the step, with the image's files in it. They miss a target behind this link.
+const HEREDOCS_SINCE: Version = Version(1, 39, 0);
+const LINK_FLAG_SINCE: Version = Version(1, 41, 0);
+/// The first version that supports secrets as variables and detects changes in all kinds of bind
+/// mounts.
+const COMPLETE_MOUNTS_SINCE: Version = Version(1, 44, 0);
+const KEEPS_MOUNT_TARGETS_SINCE: Version = Version(1, 31, 0);
+/// A directory that exists only during `RUN` and contains `root`, a link to `/`. Older versions of
+/// buildah delete each mount target after the step, including the image's files in it. They do not
+/// delete a target whose path goes through this link.
 pub(super) const LINKS: &str = "/dev/.fleet";
 const KEYWORDS: &str = "ADD ARG CMD COPY ENTRYPOINT ENV EXPOSE FROM HEALTHCHECK LABEL MAINTAINER \
     ONBUILD RUN SHELL STOPSIGNAL USER VOLUME WORKDIR";
-const FLAGS: [(&str, Version); 4] = [
+const FLAGS_SINCE: [(&str, Version); 4] = [
     ("--network", Version(1, 30, 0)),
     ("--checksum", Version(1, 33, 0)),
     ("--exclude", Version(1, 38, 0)),
@@ -37,7 +39,7 @@ pub(crate) struct Adapted {
     pub text: String,
     /// The stage to build, spelled as in `text`.
     pub target: Option<String>,
-    /// The build needs a workaround.
+    /// Whether the Dockerfile needs a workaround to build with this version of buildah.
     pub emulated: bool,
     pub warnings: Vec<String>,
 }
@@ -46,7 +48,7 @@ struct Adapter<'a> {
     context: &'a Path,
     version: Version,
     stage: String,
-    /// By stage name. A relative path depends on the base image.
+    /// The working directory of each stage. A path is relative if it depends on the base image.
     workdirs: BTreeMap<String, PathBuf>,
     warnings: Vec<String>,
 }
@@ -106,13 +108,13 @@ impl Adapter<'_> {
         }
     }
 
-    /// `None`: the instruction stays as it is.
+    /// Returns the rewritten instruction, or `None` if it needs no change.
     fn rewrite(
         &mut self,
         instruction: &Instruction,
         names: &stages::Names,
     ) -> Result<Option<String>, String> {
-        // buildah notices this only after it has run all earlier steps.
+        // Check the keyword here, because buildah does so only after it has run all earlier steps.
         let keyword = &instruction.keyword;
         if !KEYWORDS.split(' ').any(|known| known == keyword) {
             return Err(format!(
@@ -128,14 +130,17 @@ impl Adapter<'_> {
         for flag in &instruction.flags {
             let flag = &names.spell_in_flag(flag);
             let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
-            let too_new = FLAGS
+            let too_new = FLAGS_SINCE
                 .iter()
                 .any(|(known, since)| name == *known && self.version < *since);
             match (name, value) {
-                // The first changes only caching; the second is the default.
-                ("--link", _) if self.version < LINK => {}
+                // These flags can be dropped: `--link` affects only caching, and the host network
+                // is the default.
+                ("--link", _) if self.version < LINK_FLAG_SINCE => {}
                 ("--network", "host" | "default") if too_new => {}
-                ("--mount", _) if self.version < COMPLETE_MOUNTS => flags.push(self.mount(value)?),
+                ("--mount", _) if self.version < COMPLETE_MOUNTS_SINCE => {
+                    flags.push(self.mount(value)?)
+                }
                 ("--chmod", _) if value.contains(['+', '-', '=']) && !value.contains('$') => {
                     return Err(self.unsupported("a symbolic --chmod", "use an octal mode"));
                 }
@@ -143,7 +148,7 @@ impl Adapter<'_> {
                     let feature = format!("{} {name}", instruction.keyword);
                     return Err(self.unsupported(&feature, "remove the option"));
                 }
-                // fleet does not use this interval.
+                // The flag is dropped, because fleet does not use this health check interval.
                 ("--start-interval", _) => {}
                 _ => flags.push(flag.clone()),
             }
@@ -154,7 +159,7 @@ impl Adapter<'_> {
             rest[0].replace_range(..base.len(), names.spell(base));
         }
         rest.extend_from_slice(&instruction.heredoc_lines);
-        let rest = if rest.len() > 1 && self.version < HEREDOCS {
+        let rest = if rest.len() > 1 && self.version < HEREDOCS_SINCE {
             self.inline_heredocs(&instruction.keyword, &rest)?
         } else if flags != instruction.flags || rest[0] != instruction.arguments {
             rest.join("\n")
@@ -197,7 +202,8 @@ impl Adapter<'_> {
                 "env" => {
                     return Err(self.unsupported("a secret with env=", "read it from /run/secrets"));
                 }
-                // Steps run one at a time, and buildah does not release all of its locks.
+                // The option is dropped: steps run one at a time anyway, and buildah does not
+                // release all of its locks.
                 "sharing" => continue,
                 "target" | "dst" | "destination" => {
                     target = Some(value);
@@ -208,7 +214,7 @@ impl Adapter<'_> {
             options.push(option);
         }
         if let Some(target) = target
-            && self.version < KEEPS_MOUNT_TARGETS
+            && self.version < KEEPS_MOUNT_TARGETS_SINCE
             && !matches!(kind, Some("cache" | "tmpfs"))
         {
             self.warnings.push(format!(
@@ -220,8 +226,9 @@ impl Adapter<'_> {
             options.insert(0, "type=bind".to_owned());
         }
         if matches!(kind, None | Some("bind")) {
-            // buildah reuses a step although the mounted files changed. It ignores this option,
-            // but the text of the instruction is part of the cache key.
+            // buildah would reuse a cached step although the mounted files changed. So their hash
+            // is added as `consistency`, an option that buildah ignores but includes in the cache
+            // key.
             let mut hash = Sha256::new();
             if from_stage || self.hash_source(source, &mut hash).is_err() {
                 hash.update(format!("{:?}", SystemTime::now()));
@@ -243,7 +250,7 @@ impl Adapter<'_> {
             })?;
             target = workdir.join(value).display().to_string();
         }
-        if self.version < KEEPS_MOUNT_TARGETS {
+        if self.version < KEEPS_MOUNT_TARGETS_SINCE {
             target = format!("{LINKS}/root{target}");
         }
         Ok(target)

@@ -14,7 +14,7 @@ use crate::{Built, cache, log, output};
 
 pub(super) fn export(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Built, Error> {
     let job = inputs.job;
-    // The configuration in the OCI layout lacks HEALTHCHECK.
+    // Ask buildah for the configuration, because the one in the OCI layout lacks HEALTHCHECK.
     let json = storage.capture(&["inspect", "--type=image", "--format={{.Config}}", tag])?;
     let config = output::parse_config(json.as_bytes())?;
     let missing = output::missing_layers(job, &config);
@@ -35,7 +35,8 @@ pub(super) fn export(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Bu
     let layout = job.output.join("layout");
     let blobs = layout.join("blobs/sha256");
     fs::create_dir_all(&blobs).at(&blobs)?;
-    // buildah does not read a layer if the destination has a file of that name.
+    // Empty placeholder files skip the known layers: buildah does not export a layer if the
+    // destination has a file of that name.
     for id in config
         .layers
         .iter()

@@ -42,7 +42,8 @@ fn base_and_name(instruction: &Instruction) -> Option<(&str, Option<&str>)> {
     (instruction.keyword == "FROM").then_some((words.next()?, words.nth(1)))
 }
 
-/// Whether a `FROM` can name a stage through a variable. buildah considers that stage unused.
+/// Whether a `FROM` may refer to a stage through a variable. buildah would skip that stage as
+/// unused.
 pub(super) fn has_variable_base(text: &str) -> bool {
     let mut names = Vec::<&str>::new();
     let instructions = syntax::parse(text);
@@ -93,7 +94,8 @@ pub(super) fn defer_volumes(
     lines.splice(end..end, volumes);
 }
 
-/// Names the `volumes` of a built image that its Dockerfile does not declare. They cannot be deferred.
+/// Warns about the `volumes` of a built image that come from its base image. [`defer_volumes`]
+/// cannot move those, so buildah discards what `RUN` writes to them.
 pub(crate) fn warn_of_base_volumes(text: &str, version: Version, volumes: &[String]) {
     let instructions = syntax::parse(text);
     if version >= KEEPS_VOLUME_WRITES || !instructions.iter().any(|step| step.keyword == "RUN") {

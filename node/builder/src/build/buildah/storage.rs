@@ -15,11 +15,13 @@ use crate::build::process;
 use crate::cache;
 use crate::error::{At as _, Error};
 
-/// Holds the boot id at creation. buildah does not sync layers, so they can be damaged after a boot.
+/// The file with the kernel's boot id at the creation of the storage. buildah does not sync layers,
+/// so they can be damaged after a reboot.
 const BOOT: &str = "boot";
-/// Exists while there may be working containers.
+/// A marker file that exists while buildah may have working containers.
 const DIRTY: &str = "dirty";
-/// Bounds what pruning does not reach: cache mounts and base images that are no longer used.
+/// The age at which the storage is discarded. This frees what pruning keeps: cache mounts and
+/// unused base images.
 const MAX_AGE: Duration = Duration::from_hours(30 * 24);
 const BUILDS_PER_PRUNE: u32 = 10;
 /// buildah syncs files in these directories many times in each step, also in a cached one.
@@ -33,7 +35,7 @@ pub(super) struct Storage<'a> {
 }
 
 impl<'a> Storage<'a> {
-    /// Also cleans up after killed builds of any app.
+    /// Opens the storage at `path`, and cleans up after killed builds of any app.
     pub(super) fn open(inputs: &'a Inputs, path: PathBuf) -> Result<Self, Error> {
         let at = |path| Self {
             inputs,
@@ -61,7 +63,7 @@ impl<'a> Storage<'a> {
         fs::write(path.join(DIRTY), "").at(&path)?;
         let scratch = path.join("no-sync");
         cache::remove(&scratch).at(&scratch)?;
-        // Without these mounts the build is only slower.
+        // A failed mount is ignored, because it only makes the build slower.
         let mount = |name| NoSync::mount(&path.join(name), &scratch.join(name)).ok();
         let mounts = METADATA.iter().filter_map(mount).collect();
         Ok(Self {
@@ -157,7 +159,8 @@ impl<'a> Storage<'a> {
         cache::remove(&self.path.join(DIRTY)).at(&self.path)
     }
 
-    /// `rmi --prune` would also remove the earlier stages of current multi-stage builds.
+    /// Removes the untagged images that no latest build used. `rmi --prune` would also remove the
+    /// earlier stages of current multi-stage builds.
     fn prune(&self) -> Result<(), Error> {
         let files = cache::list(&self.path.join("used")).at(&self.path)?;
         let used: Vec<_> = files.iter().map(|file| read(file)).collect();

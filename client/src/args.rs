@@ -311,7 +311,8 @@ pub fn tree() -> clap::Command {
         .cloned();
     let typed = EnvironmentVerb::augment_subcommands(typed).subcommands(variables);
     let root = COMMANDS.clone();
-    // The grammar turns it into `releases rollback`; this copy is for help and completion.
+    // The grammar rewrites `fleet rollback` to `releases rollback`. This copy of the verb only
+    // serves help and completion.
     let releases = root.find_subcommand("releases");
     let rollback = releases.and_then(|releases| releases.find_subcommand("rollback"));
     let rollback = rollback.map(|verb| {

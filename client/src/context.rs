@@ -14,7 +14,8 @@ use crate::invocation::Invocation;
 
 pub(crate) use file::{Context, ContextsFile};
 
-/// Returns the addresses and credentials of the selected cluster.
+/// Returns the addresses and credentials of the selected cluster. `rack` is the context name from
+/// `-r`/`--rack`.
 pub(crate) async fn resolve(invocation: &Invocation, rack: Option<&str>) -> Result<Target> {
     let token = invocation.variable("FLEET_TOKEN");
     let mut target = match (rack, invocation.variable("FLEET_ADDRESSES")) {
@@ -42,11 +43,13 @@ pub(crate) async fn resolve(invocation: &Invocation, rack: Option<&str>) -> Resu
 
 fn from_file(invocation: &Invocation, rack: Option<&str>) -> Result<Option<Target>> {
     let file = ContextsFile::read(invocation)?;
-    let wanted = rack
+    let selected_name = rack
         .or_else(|| invocation.variable("FLEET_CONTEXT"))
         .or_else(|| file.current())
         .map(str::to_owned);
-    let Some(name) = wanted else { return Ok(None) };
+    let Some(name) = selected_name else {
+        return Ok(None);
+    };
     let context = file.find(&name)?;
     Ok(Some(Target {
         addresses: context.addresses.clone(),

@@ -24,11 +24,11 @@ const SINGLE_QUOTED: Escapes = &[("'\\''", '\''), ("\\'", '\'')];
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
     #[error("line {0} is not NAME=VALUE")]
-    NoPair(usize),
+    NotAnAssignment(usize),
     #[error("the quote in line {0} is not closed at the end of a line")]
     Unclosed(usize),
     #[error("line {0} looks like the rest of the value before it")]
-    Wrapped(usize),
+    WrappedValue(usize),
 }
 
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ impl File {
             rest = rest.trim_start_matches('\u{feff}');
             let (line, mut after) = split_line(rest);
             if is_base64_end(line) && ends_with_base64(previous) {
-                return Err(Error::Wrapped(number));
+                return Err(Error::WrappedValue(number));
             }
             if !is_comment(line) {
                 after = file.assignment(rest, number)?;
@@ -80,10 +80,10 @@ impl File {
         let (left, _) = split_line(text)
             .0
             .split_once('=')
-            .ok_or(Error::NoPair(line))?;
+            .ok_or(Error::NotAnAssignment(line))?;
         let name = match left.split_whitespace().collect::<Vec<_>>()[..] {
             [name] | ["export", name] if is_name(name) => name,
-            _ => return Err(Error::NoPair(line)),
+            _ => return Err(Error::NotAnAssignment(line)),
         };
         let (value, rest) = self.value(&text[left.len() + 1..], line)?;
         let earlier = self.variables.insert(name.to_owned(), value);
@@ -102,7 +102,8 @@ impl File {
         let body = &start[1..];
         let read = match quote {
             '"' => quoted(body, quote, DOUBLE_QUOTED),
-            // Without escapes first, for 'C:\dir\'.
+            // Try without escapes first, so that the backslash in 'C:\dir\' does not escape the
+            // closing quote.
             '\'' => quoted(body, quote, &[]).or_else(|| quoted(body, quote, SINGLE_QUOTED)),
             _ => quoted(body, quote, &[]),
         };
@@ -164,14 +165,15 @@ pub(crate) fn write(variables: &BTreeMap<String, String>) -> String {
         .collect()
 }
 
-/// Quotes only where needed, for scripts that split the line at `=`.
+/// Formats one variable. The value is quoted only if necessary, because scripts split the line at
+/// `=`.
 pub(crate) fn line(name: &str, value: &str) -> String {
     let plain = format!("{name}={value}");
-    let survives = |file: File| file.variables.get(name).is_some_and(|read| read == value);
+    let round_trips = |file: File| file.variables.get(name).is_some_and(|read| read == value);
     // An opening quote could be closed by a later line.
     if !value.starts_with(['"', '\'', '`'])
         && !is_base64_end(&plain)
-        && File::parse(&plain).is_ok_and(survives)
+        && File::parse(&plain).is_ok_and(round_trips)
     {
         return plain + "\n";
     }
@@ -185,7 +187,8 @@ pub(crate) fn line(name: &str, value: &str) -> String {
     line + "\"\n"
 }
 
-/// The cluster checks names too, but its error repeats them.
+/// Returns whether `name` is a valid variable name. The cluster checks names too, but its error
+/// quotes the name, which may be part of a secret.
 pub(crate) fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name
@@ -217,7 +220,7 @@ fn split_line(text: &str) -> (&str, &str) {
     text.split_once('\n').unwrap_or((text, ""))
 }
 
-/// Blank text counts as a comment.
+/// Returns whether the text is blank or a comment.
 fn is_comment(text: &str) -> bool {
     matches!(text.trim_start().chars().next(), None | Some('#'))
 }
@@ -233,8 +236,11 @@ fn is_base64_end(line: &str) -> bool {
         && data.contains(char::is_uppercase)
 }
 
-/// Tools wrap base64 after 64 or 76 characters.
+/// Returns whether a line ends with a full line of wrapped base64, which has 64 or 76 characters.
 fn ends_with_base64(line: &str) -> bool {
-    let is_digit = |c: &char| c.is_ascii_alphanumeric() || "+/".contains(*c);
-    matches!(line.chars().rev().take_while(is_digit).count(), 64 | 76)
+    let is_base64_char = |c: &char| c.is_ascii_alphanumeric() || "+/".contains(*c);
+    matches!(
+        line.chars().rev().take_while(is_base64_char).count(),
+        64 | 76
+    )
 }

@@ -56,7 +56,8 @@ impl Failure {
         Self::new(Exit::NotFound, reason, message)
     }
 
-    /// Input that the cluster would refuse, with the cluster's exit code and reason.
+    /// Returns the error for invalid input that the client detects itself, with the exit code and
+    /// reason that the cluster would use.
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::new(Exit::Usage, "INVALID_VALUE", message)
     }
@@ -104,9 +105,10 @@ impl Failure {
     #[must_use]
     pub fn printed_hint(&self) -> Option<String> {
         let names = self.candidates.join(", ");
-        let names_all = |hint: &str| self.candidates.iter().all(|name| hint.contains(name));
+        let mentions_all_candidates =
+            |hint: &str| self.candidates.iter().all(|name| hint.contains(name));
         match &self.hint {
-            Some(hint) if names_all(hint) => Some(hint.clone()),
+            Some(hint) if mentions_all_candidates(hint) => Some(hint.clone()),
             Some(hint) => Some(format!("{hint} ({names})")),
             None if self.candidates.is_empty() => None,
             None if self.exit == Exit::NotFound => Some(format!("did you mean: {names}")),
@@ -228,7 +230,7 @@ mod tests {
             candidates: candidates.iter().map(|&name| name.to_owned()).collect(),
             ..ErrorDetail::default()
         };
-        Status::with_details(code, "it is not so", detail.encode_to_vec().into())
+        Status::with_details(code, "the request failed", detail.encode_to_vec().into())
     }
 
     #[test]
@@ -254,10 +256,10 @@ mod tests {
 
     #[test]
     fn details_become_hints() {
-        let near = Failure::from(&status(Code::NotFound, "", &["prod", "preprod"]));
-        assert_eq!(near.reason, "SOME_REASON");
+        let with_candidates = Failure::from(&status(Code::NotFound, "", &["prod", "preprod"]));
+        assert_eq!(with_candidates.reason, "SOME_REASON");
         assert_eq!(
-            near.printed_hint().as_deref(),
+            with_candidates.printed_hint().as_deref(),
             Some("did you mean: prod, preprod")
         );
         let both = Failure::from(&status(Code::FailedPrecondition, "be precise", &["a", "b"]));

@@ -1,6 +1,6 @@
 //! Rewrites a command line into the canonical word order that clap parses.
 //!
-//! fleet accepts the commands of two other tools. `env` means environments in Anchor Fleet and
+//! fleet accepts the commands of two other platforms. `env` means environments in Anchor Fleet and
 //! variables in Convox, and a name can stand before or after the verb. This module resolves that
 //! without contacting a cluster, so the meaning of a line does not depend on which environments
 //! exist. The result uses the nouns `envs` and `vars`, with global flags first and the verb before
@@ -39,7 +39,7 @@ use positionals::Line;
 /// # Errors
 /// The command line is not valid.
 pub fn canonical(argv: &[String]) -> Result<Vec<String>, SyntaxError> {
-    let (mut flags, rest) = GlobalFlags::from(&command::separate(argv))?;
+    let (mut flags, rest) = GlobalFlags::extract(&command::separate(argv))?;
     let line = Line::new(rest);
     let words = match line.first() {
         None => line.into_tokens(),

@@ -23,6 +23,7 @@ struct Suggestion {
     argv: Vec<String>,
     /// Printed as a shell comment; may be empty.
     note: &'static str,
+    /// Whether the suggestion corrects a probable typo.
     is_guess: bool,
 }
 
@@ -42,44 +43,48 @@ pub(crate) fn hint(argv: &[String]) -> Option<String> {
         [first, rest @ ..] if first == "help" => [rest, &["--help".to_owned()]].concat(),
         _ => argv.to_vec(),
     };
-    let fault = Fault::of(&argv)?;
-    let found = correct(&argv, MAX_CORRECTIONS)?;
-    let lead = match fault {
+    let fault = Fault::find(&argv)?;
+    let suggestion = correct(&argv, MAX_CORRECTIONS)?;
+    let prefix = match fault {
         Fault::NotYet => "meanwhile",
-        _ if found.is_guess => "did you mean",
+        _ if suggestion.is_guess => "did you mean",
         _ => "use",
     };
-    let line = words::printable(&found.argv);
-    Some(match found.note {
-        "" => format!("{lead}: fleet {line}"),
-        note => format!("{lead}: fleet {line}  # {note}"),
+    let line = words::printable(&suggestion.argv);
+    Some(match suggestion.note {
+        "" => format!("{prefix}: fleet {line}"),
+        note => format!("{prefix}: fleet {line}  # {note}"),
     })
 }
 
 fn correct(argv: &[String], corrections: u32) -> Option<Suggestion> {
     let argv = translate::flags(argv);
-    let Some(fault) = Fault::of(&argv) else {
+    let Some(fault) = Fault::find(&argv) else {
         return Some(Suggestion::new(argv));
     };
-    let left = corrections.checked_sub(1)?;
+    let corrections_left = corrections.checked_sub(1)?;
     let words = Words::new(&argv);
-    let known = command_of(&words.positionals).len();
-    let translated = |how| {
-        let found = translate::command(&words, known, how)?;
-        // Otherwise the command was right, and only the flag is wrong.
+    let command_length = command_of(&words.positionals).len();
+    let translated = |match_mode| {
+        let suggestion = translate::command(&words, command_length, match_mode)?;
+        // If the only fault is an unknown flag, accept a translation only if that flag is valid in
+        // it.
         match &fault {
-            Fault::Flag { flag, .. } => found.argv.contains(flag).then_some(found),
-            _ => Some(found),
+            Fault::Flag { flag, .. } => suggestion.argv.contains(flag).then_some(suggestion),
+            _ => Some(suggestion),
         }
     };
-    let without_colon = || correct(&words::split_colon(&argv)?, left);
+    let without_colon = || correct(&words::split_colon(&argv)?, corrections_left);
     let misspelt = || match &fault {
-        Fault::Word(word) => replace_word(&argv, word, left),
+        Fault::Word(word) => replace_word(&argv, word, corrections_left),
         Fault::Flag { flag, nearest } => {
-            let found = correct(&words::replace(&argv, flag, nearest.as_ref()?), left)?;
+            let suggestion = correct(
+                &words::replace(&argv, flag, nearest.as_ref()?),
+                corrections_left,
+            )?;
             Some(Suggestion {
                 is_guess: true,
-                ..found
+                ..suggestion
             })
         }
         Fault::NotYet | Fault::Other => None,
@@ -92,7 +97,7 @@ fn correct(argv: &[String], corrections: u32) -> Option<Suggestion> {
 }
 
 /// Tries the synonyms of an unknown word, then the commands with the most similar spelling.
-fn replace_word(argv: &[String], word: &str, left: u32) -> Option<Suggestion> {
+fn replace_word(argv: &[String], word: &str, corrections_left: u32) -> Option<Suggestion> {
     let mut names = BTreeSet::from_iter(table::UNLISTED.iter().map(|name| (*name).to_owned()));
     collect_names(&tree(), &mut names);
     let lowercase = word.to_lowercase();
@@ -105,7 +110,7 @@ fn replace_word(argv: &[String], word: &str, left: u32) -> Option<Suggestion> {
     let mut candidates: Vec<_> = synonyms
         .chain(similar)
         .map(|(distance, name)| (distance, name, words::replace(argv, word, name)))
-        .map(|(distance, name, argv)| (distance, Fault::of(&argv), name, argv))
+        .map(|(distance, name, argv)| (distance, Fault::find(&argv), name, argv))
         .filter(|(_, fault, name, _)| *fault != Some(Fault::Word((*name).to_owned())))
         .collect();
     candidates.sort_by_key(|(distance, fault, ..)| (*distance, fault.is_some()));
@@ -118,9 +123,9 @@ fn replace_word(argv: &[String], word: &str, left: u32) -> Option<Suggestion> {
                 command.push("--help".to_owned());
                 exists.then(|| Suggestion::new(command))
             };
-            let mut found = correct(&argv, left).or_else(help)?;
-            found.is_guess |= distance > 0;
-            Some(found)
+            let mut suggestion = correct(&argv, corrections_left).or_else(help)?;
+            suggestion.is_guess |= distance > 0;
+            Some(suggestion)
         })
 }
 

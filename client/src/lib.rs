@@ -51,7 +51,7 @@ pub async fn run(argv: &[String], mut invocation: Invocation) -> Exit {
         Err(error) => {
             let mut failure = Failure::from(error);
             failure.hint = hints::hint(argv).or(failure.hint);
-            Console::new(&mut invocation, format_of(argv)).failure(&failure);
+            Console::new(&mut invocation, requested_format(argv)).failure(&failure);
             return Exit::Usage;
         }
     };
@@ -71,11 +71,12 @@ pub async fn run(argv: &[String], mut invocation: Invocation) -> Exit {
 }
 
 /// Returns the output format of a command line that could not be parsed.
-fn format_of(argv: &[String]) -> Format {
-    let joined = |word: &String| matches!(word.as_str(), "-ojson" | "-o=json" | "--output=json");
-    let apart =
+fn requested_format(argv: &[String]) -> Format {
+    let is_joined_json_flag =
+        |word: &String| matches!(word.as_str(), "-ojson" | "-o=json" | "--output=json");
+    let is_separate_json_flag =
         |pair: &[String]| matches!(pair[0].as_str(), "-o" | "--output") && pair[1] == "json";
-    if argv.iter().any(joined) || argv.windows(2).any(apart) {
+    if argv.iter().any(is_joined_json_flag) || argv.windows(2).any(is_separate_json_flag) {
         Format::Json
     } else {
         Format::Text
@@ -84,7 +85,7 @@ fn format_of(argv: &[String]) -> Format {
 
 /// Prints a help page to standard output, or a parse error to standard error.
 fn print_clap_error(error: &clap::Error, argv: &[String], invocation: &mut Invocation) -> Exit {
-    let (format, hint) = (format_of(argv), hints::hint(argv));
+    let (format, hint) = (requested_format(argv), hints::hint(argv));
     if error.use_stderr() && (format == Format::Json || hint.is_some()) {
         let mut failure = Failure::from(error);
         failure.hint = hint.or(failure.hint);

@@ -8,7 +8,8 @@ fn main() -> ExitCode {
     let exit = match (arguments(), Invocation::current(), runtime()) {
         (Some(argv), Ok(invocation), Ok(runtime)) => {
             let exit = runtime.block_on(run(&argv, invocation));
-            // Dropping the runtime would keep the shell waiting for a DNS lookup that timed out.
+            // During shell completion, do not drop the runtime: that would block until a pending
+            // DNS lookup ends.
             if argv.first().is_some_and(|word| word == COMPLETE) {
                 runtime.shutdown_background();
             }

@@ -1,4 +1,5 @@
-//! Waits for a goal and prints the progress.
+//! Waits until the cluster reaches a goal, such as a finished build or rollout, and prints the
+//! progress.
 //!
 //! On a terminal, the pending conditions are shown in one line that is updated in place. In a pipe,
 //! every change is a new line. With `-o json`, no progress is printed.
@@ -27,7 +28,7 @@ pub(crate) async fn wait(session: &mut Session, target: WaitTarget) -> Result<Pr
 }
 
 /// Waits for the end of a promotion. With `verbose` it prints the time, subject and text of every
-/// step, as Convox does. Otherwise it prints a [`Summary`].
+/// step. Otherwise it prints a [`Summary`].
 ///
 /// # Errors
 /// As for [`wait`]. Ctrl-C, a lost connection and `--timeout` detach from the rollout with exit
@@ -120,7 +121,7 @@ struct Printer<'a> {
     bar: Option<ProgressBar>,
     /// The last printed text, to suppress repetitions.
     last_text: String,
-    /// The source and text of the printed steps. Each occurs once in a rollout.
+    /// The source and text of the steps printed so far, to skip duplicates after a reconnect.
     steps: BTreeSet<(String, String)>,
     summary: Summary,
 }
@@ -195,9 +196,9 @@ impl<'a> Printer<'a> {
     }
 
     fn print_pending(&mut self, line: &ProgressLine) {
-        let waits = pending(line);
+        let pending_text = pending(line);
         if let Some(bar) = &self.bar {
-            bar.set_message(escape(&waits));
+            bar.set_message(escape(&pending_text));
             if !line.text.is_empty() && line.text != self.last_text {
                 let text = with_time(line, &source_and_text(line));
                 bar.suspend(|| self.session.console.eprintln(&text));
@@ -206,7 +207,7 @@ impl<'a> Printer<'a> {
             return;
         }
         let text = if line.text.is_empty() {
-            waits
+            pending_text
         } else {
             source_and_text(line)
         };

@@ -62,7 +62,7 @@ impl Session {
         self.connection().await?.write(method, request).await
     }
 
-    /// Sends a mutation between the status text `step` and its `OK`.
+    /// Prints the status text `step`, sends a mutation, and appends `OK` if it succeeds.
     pub(crate) async fn write_step<C, Q: Clone, A>(
         &mut self,
         step: &str,

@@ -90,10 +90,10 @@ fn role_names(roles: &[i32]) -> Vec<String> {
     roles.iter().map(name).collect()
 }
 
-/// Returns the id and git name of a release, as in `RBCDEFGHIJK (8ef9d2f)`. Either may be empty.
+/// Returns the id and commit name of a release, as in `RBCDEFGHIJK (8ef9d2f)`. Either may be empty.
 pub(crate) fn label(id: &str, name: &str) -> String {
     match (id, name) {
-        ("", one) | (one, "") => one.to_owned(),
+        ("", only) | (only, "") => only.to_owned(),
         _ if id == name => id.to_owned(),
         _ => format!("{id} ({name})"),
     }

@@ -1,4 +1,4 @@
-//! `apps`.
+//! `fleet apps`: lists, creates, deletes and locks apps.
 
 use fleet_proto::v1::apps_client::AppsClient;
 use fleet_proto::v1::{
@@ -33,8 +33,8 @@ async fn list(session: &mut Session) -> Result {
         page_size,
         page_token,
     };
-    let split = |page: ListAppsResponse| (page.apps, page.next_page_token);
-    let apps = session.pages(AppsClient::list, request, split, None);
+    let split_page = |page: ListAppsResponse| (page.apps, page.next_page_token);
+    let apps = session.pages(AppsClient::list, request, split_page, None);
     let (list, wide) = (AppList::new(&apps.await?), session.console.is_wide());
     session.console.print(&list, |list| list.text(wide))
 }
@@ -68,7 +68,7 @@ async fn delete(session: &mut Session, app: String, no_confirm: bool) -> Result 
     let response = session.write(AppsClient::delete, request).await?;
     let receipt = response.receipt.unwrap_or_default();
     session.console.begin_task(&task);
-    // The name can be reused only after the frontends have stopped.
+    // Always wait, because the app's name can be reused only after its frontends have stopped.
     if let Some(target) = receipt.wait.clone() {
         progress::log(session, target, false).await?;
     }

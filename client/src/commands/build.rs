@@ -40,7 +40,7 @@ enum Purpose {
     },
 }
 
-/// Packs, uploads and builds, and prints the two ids.
+/// Packs and uploads the directory, builds it, and prints the ids of the build and the release.
 async fn create(session: &mut Session, options: BuildArgs, purpose: Purpose) -> Result<BuiltView> {
     session.console.id_only = options.id;
     let directory = session.invocation.directory.join(&options.dir);
@@ -50,7 +50,7 @@ async fn create(session: &mut Session, options: BuildArgs, purpose: Purpose) -> 
             .hint("for a git object or an archive: fleet release create OBJECT|FILE"));
     }
     let build = BuildSource {
-        revision: commit_of(session, &directory),
+        revision: find_commit(session, &directory),
         source: Source::Directory(directory),
         manifest: options.manifest,
         options: options.image,
@@ -85,7 +85,7 @@ async fn create(session: &mut Session, options: BuildArgs, purpose: Purpose) -> 
 
 /// Returns the commit that describes a directory. Packing does not need git, so an error from git
 /// is only a note.
-fn commit_of(session: &mut Session, directory: &Path) -> Option<Revision> {
+fn find_commit(session: &mut Session, directory: &Path) -> Option<Revision> {
     Revision::at(directory).unwrap_or_else(|error| {
         if !session.console.is_json() {
             let note = format!("note: the build is not linked to a commit: {error}");
@@ -103,7 +103,7 @@ fn with_description(mut request: CreateBuildRequest, text: Option<String>) -> Cr
         (Some(text), ..) => format!("build {text}"),
         (None, "", "") => String::new(),
         (None, "", image) => format!("build {image}"),
-        // As in Convox, the hash has 12 digits.
+        // Shorten the hash to 12 digits, like Convox, a platform whose commands fleet accepts.
         (None, commit, subject) => format!("build {commit:.12} {subject}"),
     };
     request.description = Some(description);

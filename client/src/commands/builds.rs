@@ -1,4 +1,4 @@
-//! `builds`: the library of builds by id, as in Convox.
+//! `fleet builds`: shows the builds of an app and their logs. Builds are named by id.
 
 use fleet_proto::v1::builds_client::BuildsClient;
 use fleet_proto::v1::{
@@ -33,8 +33,8 @@ pub(super) async fn list(session: &mut Session, limit: Option<u32>) -> Result<Bu
         page_size,
         page_token,
     };
-    let split = |page: ListBuildsResponse| (page.builds, page.next_page_token);
-    let builds = session.pages(BuildsClient::list, request, split, limit);
+    let split_page = |page: ListBuildsResponse| (page.builds, page.next_page_token);
+    let builds = session.pages(BuildsClient::list, request, split_page, limit);
     Ok(BuildList::new(&builds.await?))
 }
 

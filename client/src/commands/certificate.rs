@@ -69,7 +69,7 @@ async fn add(session: &mut Session, options: CertificateAdd) -> Result {
 /// Returns the ACME order. The cluster validates it.
 fn acme_order(session: &mut Session, options: &CertificateAdd) -> Result<OrderedCertificate> {
     let directory_ca = match &options.directory_ca {
-        Some(path) => input::authorities(session, path)?,
+        Some(path) => input::read_ca_certificates(session, path)?,
         None => String::new(),
     };
     let method = match options.challenge {
@@ -108,7 +108,8 @@ async fn show(session: &mut Session, name: String) -> Result {
                 .hint("the cluster creates it a few seconds after it has elected its first leader"),
         ),
         (false, order) => {
-            // Standard output may be redirected to a PEM file.
+            // Print the order status to standard error, because standard output may be redirected
+            // to a PEM file.
             order.iter().for_each(|line| session.console.eprintln(line));
             session.console.write_file(&response.chain)
         }

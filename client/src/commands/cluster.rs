@@ -29,6 +29,7 @@ pub(super) async fn run(session: &mut Session, verb: ClusterVerb) -> Result {
     }
 }
 
+/// Raises the format level: the version of the stored and replicated data that the cluster writes.
 async fn upgrade(session: &mut Session) -> Result {
     let response = session.write(ClusterClient::upgrade, UpgradeClusterRequest {});
     let level = response.await?.format_level;
@@ -40,12 +41,12 @@ async fn show_ca(session: &mut Session) -> Result {
     let stale = session.globals.stale;
     let request = ListAuthoritiesRequest { stale };
     let response = session.read(TrustClient::list_authorities, request).await?;
-    let all = || response.authorities.iter();
-    let views: Vec<_> = all()
+    let authorities = || response.authorities.iter();
+    let views: Vec<_> = authorities()
         .map(|ca| serde_json::json!({ "fingerprint": ca.fingerprint, "pem": ca.pem }))
         .collect();
     session.console.print(&views, |_| {
-        let lines = all().flat_map(|ca| ca.pem.lines());
+        let lines = authorities().flat_map(|ca| ca.pem.lines());
         lines.map(|line| escape(line) + "\n").collect()
     })
 }

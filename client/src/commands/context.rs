@@ -103,13 +103,13 @@ fn list(session: &mut Session) -> Result {
 
 fn change(
     session: &mut Session,
-    done: &str,
+    outcome: &str,
     name: String,
-    act: impl FnOnce(&mut ContextsFile) -> Result,
+    edit: impl FnOnce(&mut ContextsFile) -> Result,
 ) -> Result {
     let mut file = ContextsFile::read(&session.invocation)?;
-    act(&mut file)?;
+    edit(&mut file)?;
     file.write()?;
-    let text = format!("Context {name} {done}");
+    let text = format!("Context {name} {outcome}");
     session.console.print_field("context", name, &text)
 }

@@ -53,12 +53,12 @@ async fn newest(
         let page = connection.read(EventsClient::list, request).await?;
         log_index.get_or_insert(page.log_index);
         events.splice(0..0, page.events);
-        let full = events.len() >= limit as usize;
-        let older = page.previous_page_token;
-        if full || older.is_empty() || older == page_token {
+        let has_enough = events.len() >= limit as usize;
+        let older_page_token = page.previous_page_token;
+        if has_enough || older_page_token.is_empty() || older_page_token == page_token {
             break;
         }
-        page_token = older;
+        page_token = older_page_token;
     }
     let surplus = events.len().saturating_sub(limit as usize);
     events.drain(..surplus);
@@ -71,7 +71,8 @@ async fn follow(
     filter: EventFilter,
     after_index: u64,
 ) -> Result {
-    // The index and ordinal of the last printed event, so that a reopened stream repeats none.
+    // The log index and the position within that entry of the last printed event. A reopened stream
+    // skips the events up to this one.
     let mut last = (after_index, u32::MAX);
     let receive = |request: &mut WatchEventsRequest, event: Event| {
         if (event.log_index, event.ordinal) > last {

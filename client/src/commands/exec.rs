@@ -19,14 +19,14 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 
-/// Long enough for an election or the restart of an agent.
+/// How long to retry opening a session. It covers an election or the restart of a node's agent.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to wait for the node to confirm a hang-up.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// After the exit status, `close` only has to reach the socket. Its confirmation would cost a round
-/// trip.
+/// How long to wait for the `close` message after the command has exited. The message only has to
+/// reach the socket; waiting for its confirmation would cost a round trip.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(5);
 
 pub(super) async fn run(session: &mut Session, options: ExecArgs) -> Result {
@@ -101,22 +101,22 @@ async fn open(
     mode: Mode,
 ) -> Result<Client<ExecTransport>> {
     session.connection().await?.establish().await?;
-    let within = session
+    let timeout = session
         .globals
         .timeout
         .unwrap_or_default()
         .max(OPEN_TIMEOUT);
-    Ok(Client::open(transport, mode, within).await?)
+    Ok(Client::open(transport, mode, timeout).await?)
 }
 
 async fn close(client: Client<ExecTransport>, has_exited: bool) {
-    // A job counts as running until `close` has arrived.
-    let within = if has_exited && !client.is_attached_to_job() {
+    // A job counts as running until the node has received `close`, so wait for the confirmation.
+    let timeout = if has_exited && !client.is_attached_to_job() {
         FLUSH_TIMEOUT
     } else {
         CLOSE_TIMEOUT
     };
-    client.close(within).await;
+    client.close(timeout).await;
 }
 
 async fn time_limit(limit: Option<Duration>) -> Failure {
@@ -124,7 +124,7 @@ async fn time_limit(limit: Option<Duration>) -> Failure {
     Failure::timed_out("the command did not end within --timeout")
 }
 
-/// Exits with `code` and prints nothing.
+/// Returns a `Failure` that makes the client exit with `code` and print nothing.
 pub(super) fn exit_with(code: impl TryInto<u8>) -> Failure {
     Failure::new(Exit::Command(code.try_into().unwrap_or(u8::MAX)), "", "")
 }

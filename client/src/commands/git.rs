@@ -31,9 +31,9 @@ pub(super) async fn track(session: &mut Session, args: TrackArgs) -> Result {
         let message = describe(&tracking);
         return set(session, Change::Track(tracking), message).await;
     }
-    let untracked = format!("Environment {environment} tracks no branch");
+    let untracked_message = format!("Environment {environment} tracks no branch");
     if args.unset {
-        return set(session, Change::Untrack(environment), untracked).await;
+        return set(session, Change::Untrack(environment), untracked_message).await;
     }
     let tracking = get(session, &environment).await?.tracking;
     let tracking = tracking.as_ref();
@@ -42,7 +42,11 @@ pub(super) async fn track(session: &mut Session, args: TrackArgs) -> Result {
         "branch": tracking.map(|tracking| &tracking.branch),
         "action": tracking.map(verb),
     });
-    show(session, &view, &tracking.map_or(untracked, describe))
+    show(
+        session,
+        &view,
+        &tracking.map_or(untracked_message, describe),
+    )
 }
 
 fn verb(tracking: &GitTracking) -> &'static str {
@@ -62,7 +66,7 @@ fn describe(tracking: &GitTracking) -> String {
 }
 
 pub(super) async fn config(session: &mut Session, verb: GitVerb) -> Result {
-    let none = "No repository is configured";
+    let not_configured = "No repository is configured";
     match verb {
         GitVerb::Repo {
             url: Some(url),
@@ -75,13 +79,18 @@ pub(super) async fn config(session: &mut Session, verb: GitVerb) -> Result {
             set(session, Change::SetRemote(remote), message).await
         }
         GitVerb::Repo { unset: true, .. } => {
-            set(session, Change::UnsetRemote(true), none.to_owned()).await
+            set(
+                session,
+                Change::UnsetRemote(true),
+                not_configured.to_owned(),
+            )
+            .await
         }
         GitVerb::Repo { .. } => {
             let remote = get(session, "").await?.remote;
             let (url, key) = remote.map(|remote| (remote.url, remote.host_key)).unzip();
             let view = json!({ "url": url, "host_key": key.filter(|key| !key.is_empty()) });
-            show(session, &view, url.as_deref().unwrap_or(none))
+            show(session, &view, url.as_deref().unwrap_or(not_configured))
         }
         GitVerb::Publickey { rotate } => {
             if rotate {

@@ -23,7 +23,8 @@ pub(super) use settings::{delete_release, settings};
 /// The time range that is shown without `--start-time`.
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// Short, so that `-f` shows an autoscaling decision while it takes effect.
+/// The polling interval of `-f`. It is short, so that an autoscaling decision appears while it
+/// takes effect.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(session: &mut Session, verb: LogVerb) -> Result {
@@ -54,11 +55,11 @@ async fn list(
         page_token,
     };
     let missing = Cell::new(Vec::new());
-    let split = |page: ListLogsResponse| {
+    let split_page = |page: ListLogsResponse| {
         missing.set(page.missing);
         (page.groups, page.next_page_token)
     };
-    let groups = session.pages(LogsClient::list_logs, request, split, None);
+    let groups = session.pages(LogsClient::list_logs, request, split_page, None);
     let list = LogList::new(&groups.await?);
     for source in missing.take() {
         read::warn_missing(&mut session.console, &source);

@@ -1,4 +1,4 @@
-//! `ps`: frontends and jobs.
+//! `fleet ps`: lists, shows and stops frontends and jobs.
 
 use std::time::Duration;
 
@@ -16,10 +16,11 @@ use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::{ProcessList, ProcessView};
 
-/// The first and the longest pause between two requests for the status of a process.
-const POLL: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// The delay between status requests starts at the minimum and grows to the maximum.
+const MIN_POLL_DELAY: Duration = Duration::from_millis(20);
+const MAX_POLL_DELAY: Duration = Duration::from_secs(1);
 
-/// Waiting continues through this many failed requests in a row, as during an election.
+/// The number of consecutive failed status requests to tolerate, for example during an election.
 const MAX_FAILED_POLLS: u32 = 15;
 
 pub(super) async fn run(session: &mut Session, options: ProcessArgs) -> Result {
@@ -45,8 +46,8 @@ async fn list(session: &mut Session, options: ProcessArgs) -> Result {
         page_size,
         page_token,
     };
-    let split = |page: ListProcessesResponse| (page.processes, page.next_page_token);
-    let processes = session.pages(ProcessesClient::list, request, split, None);
+    let split_page = |page: ListProcessesResponse| (page.processes, page.next_page_token);
+    let processes = session.pages(ProcessesClient::list, request, split_page, None);
     let list = ProcessList::new(&processes.await?);
     let (now, wide) = (session.invocation.now_ms, session.console.is_wide());
     session.console.print(&list, |list| list.text(now, wide))
@@ -65,16 +66,17 @@ async fn stop(session: &mut Session, id: &str) -> Result {
     session.console.begin_step(&text)?;
     let mut result = request_stop(session, &app, id).await;
     if result.is_ok() && session.globals.wait {
-        result = stopped(session, &app, id).await.and(result);
+        result = wait_until_stopped(session, &app, id).await.and(result);
     }
     session.console.end_step(&result)?;
     receipt::report_step(session, result?, &text).await
 }
 
-async fn stopped(session: &mut Session, app: &str, id: &str) -> Result {
+async fn wait_until_stopped(session: &mut Session, app: &str, id: &str) -> Result {
     let limit = session.globals.timeout.unwrap_or(Duration::MAX);
     match tokio::time::timeout(limit, wait(session, app, id, has_ended)).await {
-        // The cluster removes a frontend as soon as it has ended.
+        // `NotFound` counts as stopped, because the cluster removes a frontend as soon as it has
+        // ended.
         Ok(Err(failure)) if failure.exit != Exit::NotFound => Err(failure),
         Ok(_) => Ok(()),
         Err(_) => Err(Failure::timed_out(format!("{id} is still stopping"))),
@@ -106,31 +108,32 @@ pub(super) async fn get(session: &mut Session, app: &str, id: &str) -> Result<Pr
     Ok(response.process.unwrap_or_default())
 }
 
-/// Returns the process once `done` accepts its status.
+/// Polls a process until `is_done` is true for its status, and returns the process.
 pub(super) async fn wait(
     session: &mut Session,
     app: &str,
     id: &str,
-    done: fn(ProcessStatus) -> bool,
+    is_done: fn(ProcessStatus) -> bool,
 ) -> Result<Process> {
-    let (mut pause, mut failures) = (POLL.0, 0);
+    let (mut delay, mut failures) = (MIN_POLL_DELAY, 0);
     loop {
         match get(session, app, id).await {
-            Ok(process) if done(process.status()) => return Ok(process),
+            Ok(process) if is_done(process.status()) => return Ok(process),
             Ok(_) => failures = 0,
             Err(failure) if !matches!(failure.exit, Exit::Unreachable | Exit::TimedOut) => {
                 return Err(failure);
             }
             Err(_) if failures < MAX_FAILED_POLLS => failures += 1,
-            // `Unreachable` would mean that the command had no effect.
+            // Report a timeout. The exit code `Unreachable` would tell scripts that the command had
+            // no effect.
             Err(failure) => {
                 let message = format!("stopped waiting for {id}: {}", failure.message);
                 let hint = format!("check it later: fleet ps info {id}");
                 return Err(Failure::timed_out(message).hint(hint));
             }
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 5 / 4).min(POLL.1);
+        tokio::time::sleep(delay).await;
+        delay = (delay * 5 / 4).min(MAX_POLL_DELAY);
     }
 }
 

@@ -14,8 +14,8 @@ use crate::progress;
 use crate::session::Session;
 use crate::view::{PromotionView, label};
 
-/// Promotes a release (empty: the pending changes) and waits for the result. `verbose` prints every
-/// step.
+/// Promotes a release and waits for the result. An empty `release` promotes the pending changes of
+/// the environment. `verbose` prints every step.
 pub(super) async fn promote(
     session: &mut Session,
     release: String,
@@ -31,8 +31,8 @@ pub(super) async fn promote(
     };
     let result = session.write(ReleasesClient::promote, request).await;
     let response = result.map_err(|mut failure| {
-        // `deploy` and `--promote` have created the release, so only the promotion must be
-        // repeated.
+        // `deploy` and `--promote` have already created the release, so the hint tells the user to
+        // repeat only the promotion.
         if let (Some(hint), false) = (&mut failure.hint, verbose)
             && failure.reason == "ROLLOUT_IN_PROGRESS"
         {
@@ -41,7 +41,7 @@ pub(super) async fn promote(
         failure
     })?;
     let receipt = response.receipt.unwrap_or_default();
-    if verbose || !waits(session, options) {
+    if verbose || !should_wait(session, options) {
         let line = format!("Promoting {}...", receipt.release_id);
         session.console.line(&line)?;
     }
@@ -49,7 +49,7 @@ pub(super) async fn promote(
     follow(session, receipt, view, options, verbose).await
 }
 
-fn waits(session: &Session, options: PromoteOptions) -> bool {
+fn should_wait(session: &Session, options: PromoteOptions) -> bool {
     session.globals.wait || !options.no_wait
 }
 
@@ -79,7 +79,8 @@ pub(super) async fn with_live_release<T>(session: &mut Session, result: Result<T
 
 async fn target_environment(session: &mut Session) -> Result<Environment> {
     let name = match session.environment() {
-        // The list of services resolves the default environment; `describe` needs a name.
+        // `describe` needs a name. The response that lists the services has the name of the default
+        // environment.
         name if name.is_empty() => super::services::list(session).await?.environment,
         name => name,
     };
@@ -98,7 +99,7 @@ pub(super) async fn follow(
     verbose: bool,
 ) -> Result<PromotionView> {
     print_notices(session, &receipt);
-    let wait = waits(session, options);
+    let wait = should_wait(session, options);
     if let Some(target) = receipt.wait.clone().filter(|_| wait) {
         let reattach = format!(
             "fleet releases promote {} --wait -e {} -a {}",

@@ -1,4 +1,6 @@
-//! Prints the result of a mutation: its message, the notices of its receipt, and the wait.
+//! Prints the result of a mutation and, with `--wait`, waits for it to take effect. The cluster
+//! responds to every mutation with a `Receipt`, which has the resolved names, notices and what to
+//! wait for.
 
 use fleet_proto::v1::Receipt;
 use serde::Serialize;

@@ -92,7 +92,7 @@ fn read_password(session: &mut Session) -> Result<String> {
     let text = if session.console.stdin_is_terminal {
         session.console.read_password()?
     } else {
-        // The key of a service account has several lines.
+        // Read all lines: the JSON key of a service account is used as a password.
         session.console.read_all()?
     };
     let password = text

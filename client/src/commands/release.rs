@@ -1,4 +1,5 @@
-//! `release`: the library of builds, by git name.
+//! `fleet release`: lists, creates and destroys the builds of an app. These commands name a build
+//! by its abbreviated commit hash.
 
 mod create;
 
@@ -16,7 +17,9 @@ pub(super) async fn run(session: &mut Session, verb: ReleaseVerb) -> Result {
         ReleaseVerb::List => {
             let builds = builds::list(session, None).await?;
             let wide = session.console.is_wide();
-            session.console.print(&builds, |list| list.library(wide))
+            session
+                .console
+                .print(&builds, |list| list.table_by_name(wide))
         }
         ReleaseVerb::Create(options) => create::run(session, options).await,
         ReleaseVerb::Destroy { release } => destroy(session, release).await,

@@ -68,7 +68,7 @@ async fn get(session: &mut Session, release: String) -> Result<Release> {
 
 async fn info(session: &mut Session, release: String, reveal: bool) -> Result {
     let release = get(session, release).await?;
-    let masking = Masking::on(&session.console, &release.masked, reveal);
+    let masking = Masking::new(&session.console, &release.masked, reveal);
     let wide = session.console.is_wide();
     let text = |view: &ReleaseView| view.text(&masking, wide);
     session.console.print(&ReleaseView::from(&release), text)

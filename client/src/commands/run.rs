@@ -1,4 +1,4 @@
-//! `run` and `attach`.
+//! `fleet run` starts a one-off job, and `fleet attach` connects to a running one.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::ProcessView;
 
-/// Ends a shell that was left open.
+/// The default time limit of an attached job, so that a forgotten shell ends.
 const ATTACHED_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// How long to wait after a session for the cluster to record why the job has ended.
@@ -29,7 +29,7 @@ pub(super) async fn run(session: &mut Session, options: RunArgs) -> Result {
     let detach = options.detach;
     let job = create(session, options).await?;
     if detach {
-        return detached(session, job).await;
+        return report_detached(session, job).await;
     }
     // Stop the job on an interrupt. Otherwise it could start long after the user has left.
     let mut signals = signals::catch(&INTERRUPTS)?;
@@ -100,7 +100,7 @@ fn explain_delay(session: &mut Session, job: &Process) {
     }
 }
 
-async fn detached(session: &mut Session, mut job: Process) -> Result {
+async fn report_detached(session: &mut Session, mut job: Process) -> Result {
     session
         .console
         .line(&format!("Running detached process... OK, {}", job.id))?;
@@ -113,11 +113,11 @@ async fn detached(session: &mut Session, mut job: Process) -> Result {
     outcome(&job, exit_status(&job))
 }
 
-/// With `needs_output`, a job whose output was not received is a failure, because the output may be
-/// redirected to a file.
+/// Attaches to a job and returns its result. With `needs_output`, a job whose output was not
+/// received is a failure, because the output may be redirected to a file.
 async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Result {
     if has_ended(job.status()) {
-        return ended_unattached(session, &job, needs_output);
+        return report_already_ended(session, &job, needs_output);
     }
     let Process { app, id, .. } = &job;
     let hint = format!("connect again: fleet attach {id} -a {app}");
@@ -126,13 +126,14 @@ async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Res
         Err(failure) => match failure.exit {
             Exit::Command(code) => code,
             Exit::NotFound => {
-                // The session has replaced the default actions of these signals.
+                // The session has replaced the default actions of these signals, so they must be
+                // handled here too.
                 let mut signals = signals::catch(&INTERRUPTS)?;
                 let job = tokio::select! {
                     job = wait(session, app, id, has_ended) => job?,
                     Some(signal) = signals.next() => return Err(signals::ended_by(signal)),
                 };
-                return ended_unattached(session, &job, needs_output);
+                return report_already_ended(session, &job, needs_output);
             }
             _ => return Err(failure.hint(hint)),
         },
@@ -145,7 +146,7 @@ async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Res
         return outcome(&job, code);
     }
     let job = processes::get(session, app, id).await.unwrap_or_default();
-    // The client also ends with the code of a signal when it detaches.
+    // A code above 128 can also mean that a signal ended the client while the job keeps running.
     if code > 128 && !is_ending(job.status()) {
         session
             .console
@@ -155,7 +156,7 @@ async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Res
 }
 
 /// Reports a job that ended before a session was attached.
-fn ended_unattached(session: &mut Session, job: &Process, needs_output: bool) -> Result {
+fn report_already_ended(session: &mut Session, job: &Process, needs_output: bool) -> Result {
     if job.started.is_some() {
         let Process {
             id,
@@ -176,7 +177,8 @@ fn ended_unattached(session: &mut Session, job: &Process, needs_output: bool) ->
     Ok(())
 }
 
-/// A job that was stopped has failed, even if it exited with 0.
+/// Converts the end of a job into the command's result. A job that was stopped has failed, even if
+/// it exited with 0.
 fn outcome(job: &Process, code: u8) -> Result {
     match (job.reason.as_str(), code) {
         ("", 0) => Ok(()),

@@ -31,7 +31,7 @@ pub(super) async fn run(session: &mut Session, verb: ServiceVerb) -> Result {
 /// Applies the given values, or prints the table if there are none.
 pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result {
     if !options.changes() {
-        return table(session, options.service.map(|service| service.name)).await;
+        return print_table(session, options.service.map(|service| service.name)).await;
     }
     let targets: Vec<_> = options.service.iter().chain(&options.others).collect();
     let Some(first) = targets.first() else {
@@ -65,7 +65,7 @@ pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result {
         let step = session.write_step(&text, ServicesClient::scale, request);
         receipts.extend(step.await?.receipt);
     }
-    // The wait of a receipt covers the whole environment.
+    // Merge the receipts. One wait target is enough, because each covers the whole environment.
     let receipt = receipts.into_iter().reduce(|earlier, later| Receipt {
         unchanged: earlier.unchanged && later.unchanged,
         notices: [earlier.notices, later.notices].concat(),
@@ -78,12 +78,12 @@ pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result {
 }
 
 /// The API scales one service per call, so all targets are checked before the first change.
-fn check_counts(listed: &ListServicesResponse, targets: &[&ScaleTarget]) -> Result {
+fn check_counts(response: &ListServicesResponse, targets: &[&ScaleTarget]) -> Result {
     let check = |(index, target): (usize, &&ScaleTarget)| {
         let name = &target.name;
         let Service {
             min, max, agent, ..
-        } = *find(listed, name)?;
+        } = *find(response, name)?;
         let count = target.count.unwrap_or_default();
         if targets[..index].iter().any(|other| other.name == *name) {
             return Err(Failure::usage(format!("{name} is given twice")));
@@ -98,7 +98,7 @@ fn check_counts(listed: &ListServicesResponse, targets: &[&ScaleTarget]) -> Resu
                 "{name} can have at most {MAX_FRONTENDS} frontends"
             )));
         }
-        // If min equals max, both follow the count.
+        // A service with min equal to max has a fixed count, and a new count changes both limits.
         if min == max || (min..=max).contains(&count) {
             return Ok(());
         }
@@ -142,7 +142,7 @@ pub(super) async fn list(session: &mut Session) -> Result<ListServicesResponse> 
 }
 
 /// Prints the table of all services, or of the given one.
-async fn table(session: &mut Session, service: Option<String>) -> Result {
+async fn print_table(session: &mut Session, service: Option<String>) -> Result {
     let mut response = list(session).await?;
     if let Some(name) = service {
         response.services = vec![find(&response, &name)?.clone()];
@@ -151,12 +151,15 @@ async fn table(session: &mut Session, service: Option<String>) -> Result {
     session.console.print(&view, ServiceList::counts)
 }
 
-fn find<'a>(listed: &'a ListServicesResponse, name: &str) -> Result<&'a Service> {
-    let found = listed.services.iter().find(|service| service.name == name);
+fn find<'a>(response: &'a ListServicesResponse, name: &str) -> Result<&'a Service> {
+    let found = response
+        .services
+        .iter()
+        .find(|service| service.name == name);
     found.ok_or_else(|| {
-        let (environment, app) = (&listed.environment, &listed.app);
+        let (environment, app) = (&response.environment, &response.app);
         let message = format!("no service {name} in environment {environment} of {app}");
-        let names = listed.services.iter().map(|service| &service.name);
+        let names = response.services.iter().map(|service| &service.name);
         Failure::not_found("UNKNOWN_SERVICE", message).suggest(name, names)
     })
 }

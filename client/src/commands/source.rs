@@ -30,15 +30,15 @@ pub(super) struct BuildSource {
     pub(super) deploy: bool,
 }
 
-pub(super) struct Uploaded {
-    /// Has the default name and message, and no description.
+pub(super) struct UploadedSource {
+    /// The request, with the default name and message and without a description.
     pub(super) request: CreateBuildRequest,
     /// With `-o json`, the warnings and notes for the result. Otherwise they are printed already.
     pub(super) notices: Vec<String>,
 }
 
 /// A packed source that passed all checks.
-struct Checked {
+struct CheckedSource {
     request: CreateBuildRequest,
     package: Package,
     image: Option<Image>,
@@ -49,27 +49,27 @@ pub(super) async fn upload(
     session: &mut Session,
     build: BuildSource,
     steps: Steps,
-) -> Result<Uploaded> {
+) -> Result<UploadedSource> {
     let mut report = Report::default();
     steps.begin(session, "Packaging source... ")?;
     let checked = Box::pin(pack_and_check(session, build, &mut report)).await;
     steps.end(session, &checked, "")?;
-    let notices = show(session, report);
+    let notices = print_report(session, report);
     let checked = checked?;
     if let Some(Image::Local { archive, .. }) = &checked.image {
         upload::layers(session, archive, &checked.missing_layers, steps).await?;
     }
     upload::package(session, &checked.package, steps).await?;
     let request = checked.request;
-    Ok(Uploaded { request, notices })
+    Ok(UploadedSource { request, notices })
 }
 
 async fn pack_and_check(
     session: &mut Session,
     build: BuildSource,
     report: &mut Report,
-) -> Result<Checked> {
-    let args = arguments(session, &build.options)?;
+) -> Result<CheckedSource> {
+    let args = build_arguments(session, &build.options)?;
     let (word, directory) = (build.options.image, session.invocation.directory.clone());
     let image = blocking(move || {
         Ok(word
@@ -87,7 +87,8 @@ async fn pack_and_check(
         }),
         ..CreateBuildRequest::default()
     };
-    // In every other artefact the manifest has a default name.
+    // Only an archive is uploaded unchanged. For other sources, packing stores the manifest under a
+    // default name.
     if matches!(build.source, Source::Archive(_)) && image.is_none() {
         request.manifest_path = build.manifest.clone().unwrap_or_default();
     }
@@ -101,19 +102,19 @@ async fn pack_and_check(
     report.warnings.extend(ambiguity);
 
     let response = check(session, &mut request, packed.inputs, build.deploy).await;
-    let unchecked = response.as_ref().err().cloned();
+    let check_error = response.as_ref().err().cloned();
     let response = response.unwrap_or_default();
     let cluster_problems = response.problems.into_iter().map(failure);
     let local_problems = report.problems.drain(..).map(Failure::from);
     let problems: Vec<_> = cluster_problems
         .chain(local_problems)
-        .chain(unchecked)
+        .chain(check_error)
         .collect();
     let Some(package) = packed.package.filter(|_| problems.is_empty()) else {
         return Err(Failure::combine(&problems));
     };
-    describe(&mut request, &package, image.as_ref(), build.revision);
-    Ok(Checked {
+    set_build_metadata(&mut request, &package, image.as_ref(), build.revision);
+    Ok(CheckedSource {
         request,
         package,
         image,
@@ -160,16 +161,18 @@ async fn check(
     {
         return response;
     }
-    // A cluster without Check would ignore the options and build something else.
-    let needed = |options: &BuildOptions| options.image.is_some() || !options.args.is_empty();
-    if request.options.as_ref().is_some_and(needed) {
+    // An older cluster, which lacks `Builds.Check`, would ignore these options and build something
+    // else.
+    let needs_support =
+        |options: &BuildOptions| options.image.is_some() || !options.args.is_empty();
+    if request.options.as_ref().is_some_and(needs_support) {
         let message = "this cluster does not support --image and --build-args";
         return Err(Failure::failed(message).hint("upgrade fleetd on its nodes"));
     }
     Ok(CheckBuildResponse::default())
 }
 
-fn describe(
+fn set_build_metadata(
     request: &mut CreateBuildRequest,
     package: &Package,
     image: Option<&Image>,
@@ -188,8 +191,9 @@ fn describe(
     }
 }
 
-/// As with Docker, a name without a value takes it from this process's environment.
-fn arguments(session: &Session, options: &ImageOptions) -> Result<BTreeMap<String, String>> {
+/// Parses `--build-args`. As with Docker, a name without a value takes it from this process's
+/// environment.
+fn build_arguments(session: &Session, options: &ImageOptions) -> Result<BTreeMap<String, String>> {
     let parse = |text: &String| {
         let inherited = || {
             Some((
@@ -217,7 +221,7 @@ fn image_option(image: &Image) -> build_options::Image {
 }
 
 /// Prints warnings and notes, or returns them if the output is JSON.
-fn show(session: &mut Session, report: Report) -> Vec<String> {
+fn print_report(session: &mut Session, report: Report) -> Vec<String> {
     if session.console.is_json() {
         return [report.warnings, report.notes].concat();
     }

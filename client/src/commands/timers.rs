@@ -48,8 +48,8 @@ async fn history(session: &mut Session, name: Option<String>, limit: u32) -> Res
         page_token,
         ..request.clone()
     };
-    let split = |page: TimerHistoryResponse| (page.runs, page.next_page_token);
-    let runs = session.pages(TimersClient::history, page, split, Some(limit));
+    let split_page = |page: TimerHistoryResponse| (page.runs, page.next_page_token);
+    let runs = session.pages(TimersClient::history, page, split_page, Some(limit));
     let runs = runs.await?;
     let view = TimerRunList::new(&runs);
     session.console.print(&view, TimerRunList::text)
@@ -75,7 +75,7 @@ async fn start(session: &mut Session, name: String) -> Result {
     session.console.print(&view, TimerRunList::text)
 }
 
-/// Updates `runs` until all their jobs have ended. Fails if one of them did.
+/// Updates `runs` until all their jobs have ended. Returns an error if any job failed.
 async fn wait(session: &mut Session, runs: &mut [TimerRun]) -> Result {
     let mut result = Ok(());
     for job in runs.iter_mut().filter_map(|run| run.process.as_mut()) {

@@ -16,17 +16,17 @@ use crate::session::Session;
 /// The refresh interval of the progress bar.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A smaller upload ends before a bar could be read.
+/// Smaller uploads get no progress bar, because they end too quickly.
 const MIN_BYTES_FOR_BAR: u64 = 1_000_000;
 
 /// Where the steps of an upload are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Steps {
-    /// On standard output, in the wording of Convox (`fleet build`).
+    /// On standard output (`fleet build`).
     Stdout,
     /// On standard error, with sizes (`fleet release create`).
     Stderr,
-    /// Below the current task, on a terminal only (`fleet deploy`).
+    /// Below the progress line of the current task, on a terminal only (`fleet deploy`).
     Task,
 }
 
@@ -131,7 +131,8 @@ pub(super) async fn layers(
     steps.line(session, &summary)
 }
 
-/// Sends a file as the step `text`. Returns false if the cluster had it already.
+/// Uploads a file, with `text` as its progress message. Returns false if the cluster already had
+/// it.
 async fn send(
     session: &mut Session,
     text: &str,
@@ -140,32 +141,36 @@ async fn send(
     steps: Steps,
 ) -> Result<bool> {
     let connection = session.connection().await?;
-    let sent = Arc::new(AtomicU64::new(0));
-    let large = artefact.size >= MIN_BYTES_FOR_BAR;
-    let own_line = steps != Steps::Task && !session.console.is_json();
-    let bar = (large && own_line && session.console.stderr_is_terminal)
+    let sent_bytes = Arc::new(AtomicU64::new(0));
+    let is_large = artefact.size >= MIN_BYTES_FOR_BAR;
+    let has_own_line = steps != Steps::Task && !session.console.is_json();
+    let bar = (is_large && has_own_line && session.console.stderr_is_terminal)
         .then(|| progress_bar(Some(artefact.size)).with_prefix(text.to_owned()));
-    // Clearing a bar clears its whole line, so the step is then written afterwards.
+    // Clearing a bar erases its whole line, so with a bar the message is printed after the upload.
     if bar.is_none() {
         steps.begin(session, text)?;
     }
-    let sending = connection.upload(artefact, file, sent.clone());
-    let drawing = async {
+    let upload = connection.upload(artefact, file, sent_bytes.clone());
+    let redraw_loop = async {
         let mut ticks = tokio::time::interval(REDRAW_INTERVAL);
         loop {
             ticks.tick().await;
-            let sent = sent.load(Ordering::Relaxed);
+            let sent_bytes = sent_bytes.load(Ordering::Relaxed);
             if let Some(bar) = &bar {
-                bar.set_position(sent);
-            } else if large {
-                let line = format!("  {text}{}/{}", HumanBytes(sent), HumanBytes(artefact.size));
+                bar.set_position(sent_bytes);
+            } else if is_large {
+                let line = format!(
+                    "  {text}{}/{}",
+                    HumanBytes(sent_bytes),
+                    HumanBytes(artefact.size)
+                );
                 session.console.task_details(&[line]);
             }
         }
     };
     let uploaded = tokio::select! {
-        uploaded = sending => uploaded,
-        () = drawing => Ok(false),
+        uploaded = upload => uploaded,
+        () = redraw_loop => Ok(false),
     };
     if let Some(bar) = &bar {
         bar.finish_and_clear();

@@ -34,7 +34,7 @@ pub(super) async fn run(session: &mut Session, verb: VariableVerb) -> Result {
 
 async fn list(session: &mut Session, release: Option<String>, reveal: bool) -> Result {
     let response = fetch(session, release).await?;
-    let masking = Masking::on(&session.console, &response.masked, reveal);
+    let masking = Masking::new(&session.console, &response.masked, reveal);
     let on_terminal = session.console.stdout_is_terminal;
     session
         .console
@@ -82,12 +82,12 @@ async fn get(session: &mut Session, name: String, release: Option<String>) -> Re
     }
     // A pipe gets the exact value, and a terminal gets it escaped. It is not masked, because the
     // user asked for it by name.
-    let shown = if session.console.stdout_is_terminal {
+    let output = if session.console.stdout_is_terminal {
         crate::output::escape(value)
     } else {
         value.clone()
     };
-    session.console.write(&format!("{shown}\n"))
+    session.console.write(&format!("{output}\n"))
 }
 
 async fn set(session: &mut Session, options: SetArgs) -> Result {
@@ -96,18 +96,19 @@ async fn set(session: &mut Session, options: SetArgs) -> Result {
         replace,
         change,
     } = options;
-    let named = text::pairs(&pairs)?;
+    let from_arguments = text::pairs(&pairs)?;
     // `--replace` needs the complete set, which may come from standard input and arguments
     // together.
-    let from_input = (replace || named.is_empty()) && !session.console.stdin_is_terminal;
+    let from_input = (replace || from_arguments.is_empty()) && !session.console.stdin_is_terminal;
     let mut variables = if from_input {
         let input = session.console.read_all()?;
         text::lines(&mut session.console, &input)?
     } else {
         BTreeMap::new()
     };
-    variables.extend(named);
-    // This is an error with `--replace` too: the program before the pipe may have failed.
+    variables.extend(from_arguments);
+    // Empty input is an error even with `--replace`: the program that feeds the pipe may have
+    // failed.
     if variables.is_empty() {
         let hint = match replace {
             true => "nothing was changed; to remove variables: fleet env unset NAME...",
@@ -139,7 +140,7 @@ async fn unset(session: &mut Session, names: Vec<String>, change: ChangeOptions)
     finish(session, response, change).await
 }
 
-/// Completes a request that has only its variables, and sends it.
+/// Adds the request id, app, environment and release to `request`, and sends it.
 async fn send(
     session: &mut Session,
     request: SetVariablesRequest,

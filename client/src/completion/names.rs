@@ -49,27 +49,27 @@ pub(super) async fn list(session: &mut Session, kind: Kind) -> Result<Vec<String
         }
         Kind::Build => builds(session).await?,
         Kind::Certificate => {
-            let all = rows!(
+            let items = rows!(
                 session,
                 CertificatesClient,
                 ListCertificatesRequest {},
                 certificates
             );
-            all.map(|certificate| certificate.name).collect()
+            items.map(|certificate| certificate.name).collect()
         }
         Kind::Context => {
             let file = ContextsFile::read(&session.invocation)?;
-            file.all().iter().map(|one| one.name.clone()).collect()
+            file.all().iter().map(|item| item.name.clone()).collect()
         }
         Kind::Environment => {
             let app = session.app().await?;
-            let all = rows!(
+            let items = rows!(
                 session,
                 EnvironmentsClient,
                 ListEnvironmentsRequest { app },
                 environments
             );
-            all.map(|environment| environment.name).collect()
+            items.map(|environment| environment.name).collect()
         }
         Kind::Node => {
             let nodes = rows!(session, NodesClient, ListNodesRequest {}, nodes);
@@ -77,42 +77,43 @@ pub(super) async fn list(session: &mut Session, kind: Kind) -> Result<Vec<String
         }
         Kind::Release => {
             let app = session.app().await?;
-            let all = rows!(
+            let items = rows!(
                 session,
                 ReleasesClient,
                 ListReleasesRequest { app, environment },
                 releases
             );
-            let mut names: Vec<_> = all.flat_map(|one| [one.id, one.build]).collect();
-            // A build can be loaded by its git name before the environment has a release of it.
-            let library = builds(session).await?.into_iter();
-            names.extend(library.filter(|name| !name.starts_with('B')));
+            let mut names: Vec<_> = items.flat_map(|item| [item.id, item.build]).collect();
+            // Also offer the commit names of builds, which `env load` accepts. Build ids, which
+            // start with `B`, are left out.
+            let build_names = builds(session).await?.into_iter();
+            names.extend(build_names.filter(|name| !name.starts_with('B')));
             names.extend(["active", "previous"].map(str::to_owned));
             names
         }
         Kind::Service => {
             let app = session.app().await?;
-            let all = rows!(
+            let items = rows!(
                 session,
                 ServicesClient,
                 ListServicesRequest { app, environment },
                 services
             );
-            all.map(|service| service.name).collect()
+            items.map(|service| service.name).collect()
         }
         Kind::Whitelist => {
-            let all = rows!(
+            let items = rows!(
                 session,
                 WhitelistsClient,
                 ListWhitelistsRequest {},
                 whitelists
             );
-            all.map(|whitelist| whitelist.name).collect()
+            items.map(|whitelist| whitelist.name).collect()
         }
     })
 }
 
-/// Returns the ids and git names of builds.
+/// Returns the id and the commit name of each build.
 async fn builds(session: &mut Session) -> Result<Vec<String>> {
     let app = session.app().await?;
     let builds = rows!(session, BuildsClient, ListBuildsRequest { app }, builds);

@@ -11,8 +11,9 @@ pub(super) struct Position {
     pub(super) globals: Globals,
     /// Verbs, flags or fixed values.
     pub(super) words: Vec<String>,
-    /// Names to look up.
+    /// The kind of names to look up, such as apps or nodes.
     pub(super) names: Option<Kind>,
+    /// Whether a file name is valid here.
     pub(super) files: bool,
     /// The word under the cursor is `flag`, such as `--app=` or nothing, followed by `prefix`.
     pub(super) flag: String,
@@ -24,7 +25,7 @@ struct Cursor<'a> {
     command: &'a Command,
     path: Vec<&'a str>,
     /// The number of positionals of `command` so far.
-    given: usize,
+    positional_count: usize,
     /// Whether a positional has named the environment, before or after the verb.
     has_environment: bool,
     /// The option whose value is next.
@@ -66,7 +67,7 @@ impl Position {
             let flags = flags.filter_map(Arg::get_long);
             position.words = flags.map(|long| format!("--{long}")).collect();
         } else {
-            if cursor.given == 0 {
+            if cursor.positional_count == 0 {
                 let verbs = cursor.command.get_subcommands();
                 let verbs = verbs.filter(|verb| !verb.is_hide_set());
                 position.words = verbs.map(|verb| verb.get_name().to_owned()).collect();
@@ -110,7 +111,7 @@ impl<'a> Cursor<'a> {
         Self {
             command: root,
             path: Vec::new(),
-            given: 0,
+            positional_count: 0,
             has_environment: false,
             option: None,
             globals: Globals {
@@ -127,7 +128,7 @@ impl<'a> Cursor<'a> {
     }
 
     fn advance(&mut self, word: &str) {
-        // Bash makes three words of `--app=shop`.
+        // Bash splits `--app=shop` into `--app`, `=` and `shop`.
         if word == "=" {
             return;
         }
@@ -145,14 +146,15 @@ impl<'a> Cursor<'a> {
         } else if !self.descend(word) {
             let is_first = self.path == ["env"];
             let next = self.positional();
-            let is_name = next.is_some_and(|(argument, at)| value_name(argument, at) == "ENV");
+            let is_environment_argument =
+                next.is_some_and(|(argument, at)| value_name(argument, at) == "ENV");
             let repeats_flag =
                 self.skips_environment() && self.globals.env.as_deref() == Some(word);
-            if is_first || is_name || repeats_flag {
+            if is_first || is_environment_argument || repeats_flag {
                 self.globals.env = Some(word.to_owned());
                 self.has_environment = true;
             } else {
-                self.given += 1;
+                self.positional_count += 1;
             }
         }
     }
@@ -166,19 +168,20 @@ impl<'a> Cursor<'a> {
         self.option = self.command.get_arguments().find(|option| {
             let long = option.get_long().map(|long| format!("--{long}"));
             let short = option.get_short().map(|short| format!("-{short}"));
-            let is_named = [long, short].iter().flatten().any(|flag| flag == name);
-            is_named && option.get_action().takes_values() && !option.is_require_equals_set()
+            let is_match = [long, short].iter().flatten().any(|flag| flag == name);
+            is_match && option.get_action().takes_values() && !option.is_require_equals_set()
         });
         if self.option.is_some() && !value.is_empty() {
             self.advance(value);
         }
     }
 
-    /// The grammar knows the aliases, such as `nodes` and `switch`.
+    /// Moves to the command that the first word names. The grammar resolves aliases such as `nodes`
+    /// and `switch`.
     fn noun(&mut self, word: &str) {
         match grammar::canonical(&[word.to_owned(), "--help".to_owned()]) {
             Ok(words) => words.iter().for_each(|word| _ = self.descend(word)),
-            Err(_) => self.given += 1,
+            Err(_) => self.positional_count += 1,
         }
     }
 
@@ -186,7 +189,7 @@ impl<'a> Cursor<'a> {
         let Some(verb) = self
             .command
             .find_subcommand(word)
-            .filter(|_| self.given == 0)
+            .filter(|_| self.positional_count == 0)
         else {
             return false;
         };
@@ -204,7 +207,7 @@ impl<'a> Cursor<'a> {
 
     /// Returns the next positional and the index of its next value.
     fn positional(&self) -> Option<(&'a Arg, usize)> {
-        let mut index = self.given + usize::from(self.skips_environment());
+        let mut index = self.positional_count + usize::from(self.skips_environment());
         for argument in self.command.get_positionals() {
             let count = argument.get_num_args().map_or(1, |n| n.max_values());
             if index < count {

@@ -37,7 +37,8 @@ impl From<Status> for AttemptError {
     }
 }
 
-/// Only a status that the client itself created for a failed connection has a source.
+/// Returns whether the connection failed. tonic sets `source` only on a status that it creates
+/// locally for such a failure.
 fn is_transport_error(status: &Status) -> bool {
     status.source().is_some()
         || (status.code() == Code::Internal && status.message().contains("h2 protocol error"))
@@ -63,7 +64,7 @@ pub(super) struct FailedAttempts {
 }
 
 impl FailedAttempts {
-    /// Records a retryable error, and returns a final one.
+    /// Records a retryable error. A final error is returned as `Err`.
     pub(super) fn record(&mut self, error: AttemptError) -> Result {
         self.maybe_delivered |= matches!(error, AttemptError::NoResponse(_));
         let reason = match error {

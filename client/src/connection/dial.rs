@@ -25,17 +25,17 @@ pub(super) async fn tcp(
     tls: &Arc<ClientConfig>,
     deadline: Instant,
 ) -> Result<Channel, String> {
-    let bare = address.strip_prefix("https://").unwrap_or(address);
-    let endpoint = Endpoint::from_shared(format!("https://{bare}"))
+    let authority = address.strip_prefix("https://").unwrap_or(address);
+    let endpoint = Endpoint::from_shared(format!("https://{authority}"))
         .map_err(|_| format!("{address} is not a valid host:port address"))?
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true);
     let tls = tls.clone();
-    let connected =
+    let connect =
         endpoint.connect_with_connector(connector(ExpectedPeer::Control, move || tls.clone()));
-    match tokio::time::timeout_at(deadline, connected).await {
+    match tokio::time::timeout_at(deadline, connect).await {
         Ok(Ok(channel)) => Ok(channel),
         Ok(Err(error)) => Err(match root_cause(&error) {
             cause if cause.contains("certificate") => {
@@ -69,8 +69,8 @@ pub(crate) async fn unix(path: &Path) -> Result<Channel> {
 /// Returns the innermost error, which comes from the operating system or from TLS.
 fn root_cause(error: &dyn Error) -> String {
     let mut cause = error;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
+    while let Some(source) = cause.source() {
+        cause = source;
     }
     cause.to_string().to_lowercase()
 }

@@ -39,8 +39,8 @@ impl ExecTransport {
         }
     }
 
-    /// The sessions of a proxy fail together, and only the first of them may switch to the next
-    /// address.
+    /// Switches to the next address if the last attempt used the current one. The sessions of
+    /// `fleet proxy` share the connection and fail together, so only the first of them switches.
     async fn select_address(&mut self) {
         let mut state = self.connection.state.lock().await;
         if self.last_address == Some(state.current) {

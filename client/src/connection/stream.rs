@@ -39,21 +39,21 @@ impl Connection {
             end.map_or(deadline, |end| end.min(deadline))
         };
         let (mut deadline, mut backoff) = (next_deadline(), MIN_BACKOFF);
-        let mut failed = FailedAttempts::default();
+        let mut failed_attempts = FailedAttempts::default();
         loop {
-            let opened = async {
+            let open_stream = async {
                 let channel = self.channel(deadline).await?;
                 let call = method.invoke(channel, self.request(request.clone()));
                 with_deadline(deadline, call).await
             };
-            let error = match opened.await {
+            let error = match open_stream.await {
                 Err(error) => error,
                 Ok(mut stream) => loop {
                     let received = match end {
                         Some(end) => tokio::time::timeout_at(end, stream.message()).await,
                         None => Ok(stream.message().await),
                     };
-                    let message = match received.map_err(|_| timed_out(&failed))? {
+                    let message = match received.map_err(|_| timed_out(&failed_attempts))? {
                         Ok(Some(message)) => message,
                         Ok(None) => {
                             break AttemptError::NoResponse("the stream ended early".into());
@@ -66,10 +66,10 @@ impl Connection {
                     }
                 },
             };
-            failed.record(error)?;
+            failed_attempts.record(error)?;
             self.next_address().await;
             if Instant::now() + backoff >= deadline {
-                return Err(timed_out(&failed));
+                return Err(timed_out(&failed_attempts));
             }
             tokio::time::sleep(backoff).await;
             backoff = (backoff * 2).min(MAX_BACKOFF);
@@ -83,10 +83,10 @@ impl Next<()> {
     }
 }
 
-fn timed_out(failed: &FailedAttempts) -> Failure {
+fn timed_out(failed_attempts: &FailedAttempts) -> Failure {
     let mut message = "stopped waiting; the operation may still be running".to_owned();
-    if !failed.reasons.is_empty() {
-        message += &format!(" ({})", failed.reasons.join("; "));
+    if !failed_attempts.reasons.is_empty() {
+        message += &format!(" ({})", failed_attempts.reasons.join("; "));
     }
     Failure::timed_out(message).hint("check its state: fleet env describe ENV")
 }

@@ -48,10 +48,10 @@ impl Connection {
             return Ok(false);
         }
         let mut failed = FailedAttempts::default();
-        let mut without_progress = 0;
+        let mut attempts_without_progress = 0;
         // The offset at which the previous attempt on the current node started.
-        let mut previous: Option<u64> = None;
-        while without_progress < MAX_ROUNDS * self.addresses.len() {
+        let mut previous_offset: Option<u64> = None;
+        while attempts_without_progress < MAX_ROUNDS * self.addresses.len() {
             let mut offset = None;
             let error = match self.upload_once(artefact, file, &sent, &mut offset).await {
                 Ok(is_new) => return Ok(is_new),
@@ -59,18 +59,20 @@ impl Connection {
             };
             let interrupted_at = offset.filter(|_| matches!(error, AttemptError::NoResponse(_)));
             failed.record(error)?;
-            without_progress += 1;
+            attempts_without_progress += 1;
             match interrupted_at {
                 // This node may have more of the file than any other, so resume there.
-                Some(offset) if previous.is_none_or(|previous| offset > previous) => {
-                    if previous.is_some() {
-                        without_progress = 0;
+                Some(offset)
+                    if previous_offset.is_none_or(|previous_offset| offset > previous_offset) =>
+                {
+                    if previous_offset.is_some() {
+                        attempts_without_progress = 0;
                     }
-                    previous = Some(offset);
+                    previous_offset = Some(offset);
                     self.drop_channel().await;
                 }
                 _ => {
-                    previous = None;
+                    previous_offset = None;
                     self.next_address().await;
                 }
             }

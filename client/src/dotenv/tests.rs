@@ -43,11 +43,11 @@ fn reads_values_and_warns_where_tools_differ() {
 fn errors_have_only_the_line_number() {
     let wrapped = format!("A={}\nIGF0IGFsbA==", "aB3+".repeat(16));
     for (text, error) in [
-        ("# c\n\nA=1\n  s3cret\nB=2", Error::NoPair(4)),
-        ("=s3cret", Error::NoPair(1)),
-        ("A: s3/cret=", Error::NoPair(1)),
+        ("# c\n\nA=1\n  s3cret\nB=2", Error::NotAnAssignment(4)),
+        ("=s3cret", Error::NotAnAssignment(1)),
+        ("A: s3/cret=", Error::NotAnAssignment(1)),
         ("A=1\nB=\"s3cret\nC=\"3\"", Error::Unclosed(2)),
-        (&wrapped, Error::Wrapped(2)),
+        (&wrapped, Error::WrappedValue(2)),
     ] {
         assert_eq!(File::parse(text).unwrap_err(), error, "{text}");
     }
@@ -59,12 +59,12 @@ fn quotes_only_values_that_need_it() {
     assert_eq!(line("A", "a\nb"), "A=\"a\\nb\"\n");
 }
 
-const AWKWARD: &str = "[an=#$'\"`\\\\ \t\r\né\u{a0}\u{feff}]{0,12}|a{64}|";
+const SPECIAL_CHARACTERS: &str = "[an=#$'\"`\\\\ \t\r\né\u{a0}\u{feff}]{0,12}|a{64}|";
 
 proptest! {
     #[test]
     fn written_variables_are_read_back(
-        variables in prop::collection::btree_map("[Ab]{1,3}|export", AWKWARD, 0..12),
+        variables in prop::collection::btree_map("[Ab]{1,3}|export", SPECIAL_CHARACTERS, 0..12),
     ) {
         prop_assert_eq!(File::parse(&write(&variables)).unwrap().variables, variables);
     }

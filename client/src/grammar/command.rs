@@ -4,8 +4,8 @@ use super::flags::needs_next_word;
 use super::words::is_app_name;
 
 /// Options that belong to fleet when they end the line, as in `exec web bash -a shop`.
-const TRAILING: &[&str] = &["-a", "--app", "-e", "--env", "-r", "--rack"];
-const TRAILING_OF_RUN: &[&str] = &[
+const TRAILING_OPTIONS: &[&str] = &["-a", "--app", "-e", "--env", "-r", "--rack"];
+const TRAILING_RUN_OPTIONS: &[&str] = &[
     "--release",
     "--timeout",
     "--cpu",
@@ -14,26 +14,27 @@ const TRAILING_OF_RUN: &[&str] = &[
     "--memory-limit",
     "--node-labels",
 ];
-const SWITCHES_OF_RUN: &[&str] = &[
+const TRAILING_RUN_SWITCHES: &[&str] = &[
     "--detach",
     "--entrypoint",
     "--entrypoint=true",
     "--entrypoint=false",
 ];
 
-/// Inserts `--` before the command, unless the user did. Other lines are unchanged.
+/// Inserts `--` before the remote command, unless the user did. Lines of other commands are
+/// unchanged.
 pub(super) fn separate(argv: &[String]) -> Vec<String> {
     let Some((noun, start)) = find_command(argv) else {
         return argv.to_vec();
     };
     let is_option = |flag: &str, value: &str| {
-        (TRAILING.contains(&flag) && (flag.starts_with("--") || is_app_name(value)))
-            || (noun == "run" && TRAILING_OF_RUN.contains(&flag))
+        (TRAILING_OPTIONS.contains(&flag) && (flag.starts_with("--") || is_app_name(value)))
+            || (noun == "run" && TRAILING_RUN_OPTIONS.contains(&flag))
     };
     let mut end = argv.len();
     loop {
         end -= match &argv[start + 1..end] {
-            [.., last] if noun == "run" && SWITCHES_OF_RUN.contains(&last.as_str()) => 1,
+            [.., last] if noun == "run" && TRAILING_RUN_SWITCHES.contains(&last.as_str()) => 1,
             [.., last] if last.split_once('=').is_some_and(|(f, v)| is_option(f, v)) => 1,
             [.., flag, value] if is_option(flag, value) => 2,
             _ => break,

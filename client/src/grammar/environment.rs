@@ -1,10 +1,10 @@
-//! Resolves `env` to environments or variables.
+//! Rewrites a command that starts with `env` to `envs` (environments) or `vars` (variables).
 //!
 //! The first positional is tried as a variable verb, as an environment verb and as a name, in that
 //! order. A verb that needs an environment takes it from its arguments or from `-e`. A missing
 //! argument is an error, so that `env load 8ef9d2f` cannot change the default environment.
 
-use super::error::{SyntaxError, shown};
+use super::error::{SyntaxError, redact_value};
 use super::flags::GlobalFlags;
 use super::positionals::Line;
 use super::words::{
@@ -210,7 +210,7 @@ fn check_name(word: &str) -> Result<(), SyntaxError> {
         return Ok(());
     }
     let hint = if word.contains('=') {
-        format!("to set a variable: fleet env set {}", shown(word))
+        format!("to set a variable: fleet env set {}", redact_value(word))
     } else if is_release_reference(word) {
         "it looks like a release; environments come first: fleet env ENV VERB".to_owned()
     } else if has_name_syntax(word) {
@@ -252,7 +252,7 @@ fn check_count(verb: &Verb, typed: String, line: &Line) -> Result<(), SyntaxErro
 fn unknown_pair(first: &str, second: &str) -> SyntaxError {
     let is_typo = |word| nearest(word, all_verbs()).is_some();
     if is_typo(second) || (!is_typo(first) && has_name_syntax(first)) {
-        return unknown(&format!("env {}", shown(first)), second);
+        return unknown(&format!("env {}", redact_value(first)), second);
     }
     match check_name(first) {
         Err(error) if !is_typo(first) => error,

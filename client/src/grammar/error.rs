@@ -5,21 +5,21 @@ use crate::failure::Failure;
 /// An invalid command line. The exit code is always 2.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SyntaxError {
-    #[error("no command \"{}\"", shown(.word))]
+    #[error("no command \"{}\"", redact_value(.word))]
     UnknownNoun { word: String },
-    #[error("\"{noun}\" has no verb \"{}\"", shown(.word))]
+    #[error("\"{noun}\" has no verb \"{}\"", redact_value(.word))]
     UnknownVerb { noun: String, word: String },
     #[error("fleet {command} is not available yet")]
     NotYet { command: String },
     #[error("too few arguments for \"fleet {verb}\"")]
     TooFew { verb: String, usage: String },
-    #[error("too many arguments for \"fleet {verb}\": \"{}\"", shown(.extra))]
+    #[error("too many arguments for \"fleet {verb}\": \"{}\"", redact_value(.extra))]
     TooMany {
         verb: String,
         extra: String,
         usage: String,
     },
-    #[error("\"{}\" cannot be the name of an environment", shown(.word))]
+    #[error("\"{}\" cannot be the name of an environment", redact_value(.word))]
     NotAName { word: String, hint: String },
     #[error("two environments: \"{name}\" and -e \"{flag}\"")]
     TwoEnvironments { name: String, flag: String },
@@ -65,7 +65,7 @@ impl From<SyntaxError> for Failure {
 }
 
 /// Hides the text after `=`, which may be a secret.
-pub(super) fn shown(word: &str) -> String {
+pub(super) fn redact_value(word: &str) -> String {
     match word.split_once('=') {
         Some((name, _)) => format!("{name}=..."),
         None => word.to_owned(),

@@ -25,7 +25,7 @@ pub(super) struct GlobalFlags {
 
 impl GlobalFlags {
     /// Splits the line into its global flags and the rest. `--` ends the flags.
-    pub(super) fn from(argv: &[String]) -> Result<(Self, Vec<String>), SyntaxError> {
+    pub(super) fn extract(argv: &[String]) -> Result<(Self, Vec<String>), SyntaxError> {
         let mut flags = Self::default();
         let mut rest = Vec::with_capacity(argv.len());
         let mut tokens = argv.iter();
@@ -87,11 +87,11 @@ impl GlobalFlags {
     }
 
     fn set(&mut self, flag: &'static str, value: String) -> Result<(), SyntaxError> {
-        match self.values.iter().find(|(known, _)| *known == flag) {
-            Some((_, known)) if *known == value => Ok(()),
-            Some((_, known)) => Err(SyntaxError::FlagTwice {
+        match self.values.iter().find(|(existing, _)| *existing == flag) {
+            Some((_, existing)) if *existing == value => Ok(()),
+            Some((_, existing)) => Err(SyntaxError::FlagTwice {
                 flag,
-                first: known.clone(),
+                first: existing.clone(),
                 second: value,
             }),
             None => {

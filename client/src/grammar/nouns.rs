@@ -1,11 +1,12 @@
-//! Aliases, default verbs and unavailable commands of all nouns except `env`.
+//! Resolves aliases and default verbs, and reports unavailable commands. In `fleet apps list`,
+//! `apps` is the noun and `list` is the verb. The noun `env` has its own module, `environment`.
 
 use super::environment;
 use super::error::SyntaxError;
 use super::positionals::Line;
 use crate::args::COMMANDS;
 
-/// Alternative nouns and their canonical words.
+/// Each alias with the command that it stands for.
 const ALIASES: &[(&str, &[&str])] = &[
     ("nodes", &["node"]),
     ("registry", &["registries"]),
@@ -15,10 +16,11 @@ const ALIASES: &[(&str, &[&str])] = &[
     ("switch", &["context", "use"]),
 ];
 
-/// A noun without a verb means the first of these that it has.
+/// If the verb is omitted, the first of these verbs that the noun supports is used.
 const DEFAULT_VERBS: [&str; 3] = ["list", "show", "status"];
 
-/// Nouns of Anchor Fleet and Convox that this version does not have.
+/// Nouns that this version does not implement. They come from Anchor Fleet and Convox, two
+/// platforms whose commands fleet accepts, and get a "not available yet" error.
 const UNAVAILABLE_NOUNS: &[&str] = &[
     "api",
     "auth",
@@ -40,7 +42,7 @@ const UNAVAILABLE_NOUNS: &[&str] = &[
     "updates",
 ];
 
-/// Verbs of Anchor Fleet and Convox that this version does not have, by noun.
+/// The same for single verbs, listed by noun.
 const UNAVAILABLE_VERBS: &[(&str, &[&str])] = &[
     ("apps", &["params", "export", "import", "wait"]),
     ("builds", &["export", "import", "import-image"]),
@@ -49,7 +51,7 @@ const UNAVAILABLE_VERBS: &[(&str, &[&str])] = &[
     ("log", &["delete"]),
 ];
 
-/// Handles a line that does not start with `env` or `envs`.
+/// Returns the canonical words of a line that does not start with `env` or `envs`.
 pub(super) fn dispatch(line: Line) -> Result<Vec<String>, SyntaxError> {
     let noun = line.first().unwrap_or_default().to_owned();
     let line = line.without_first();
@@ -68,7 +70,9 @@ pub(super) fn dispatch(line: Line) -> Result<Vec<String>, SyntaxError> {
     };
     let has_verb = |verb: &&str| command.find_subcommand(verb).is_some();
     match line.first() {
-        Some(verb) if lookup(UNAVAILABLE_VERBS, &noun).is_some_and(|all| all.contains(&verb)) => {
+        Some(verb)
+            if lookup(UNAVAILABLE_VERBS, &noun).is_some_and(|verbs| verbs.contains(&verb)) =>
+        {
             let command = format!("{noun} {verb}");
             return Err(SyntaxError::NotYet { command });
         }

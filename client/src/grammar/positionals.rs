@@ -7,7 +7,8 @@ use crate::args::COMMANDS;
 
 /// The options of all commands that take the next word as their value, which is then not a name.
 static VALUE_OPTIONS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
-    // This one belongs to `env newrelic`, which is not available yet.
+    // This option belongs to `env newrelic`, which is not available yet and so is not in
+    // `COMMANDS`.
     let mut options = BTreeSet::from(["--newrelic-licence".to_owned()]);
     let mut commands: Vec<_> = COMMANDS.get_subcommands().collect();
     while let Some(command) = commands.pop() {

@@ -63,12 +63,12 @@ proptest! {
     /// A verb must never act on an environment, app or release that the user did not type.
     #[test]
     fn every_argument_comes_from_the_input(line in prop::collection::vec(word(), 0..8)) {
-        let own = ["envs", "vars", "list", "describe", "recycling", "status", "show", "releases", "--help"];
+        let inserted_words = ["envs", "vars", "list", "describe", "recycling", "status", "show", "releases", "--help"];
         for token in canonical(&line).unwrap_or_default() {
             let value = token.strip_prefix("--").and_then(|flag| flag.split_once('='));
             let typed = |word: &str| line.iter().any(|w| w == word || w.ends_with(word));
             prop_assert!(
-                own.contains(&token.as_str()) || typed(&token) || value.is_some_and(|(_, v)| typed(v))
+                inserted_words.contains(&token.as_str()) || typed(&token) || value.is_some_and(|(_, v)| typed(v))
                     || ["--wait", "--stale"].contains(&token.as_str()),
                 "{token} comes from nowhere in {line:?}"
             );
@@ -78,15 +78,16 @@ proptest! {
     #[test]
     fn a_verb_with_one_word_too_few_is_refused(
         verb in prop::sample::select(ENVIRONMENT_VERBS.iter().filter(|v| v.min >= 2).collect::<Vec<_>>()),
-        only in word(),
+        argument in word(),
         name_first in any::<bool>(),
     ) {
-        // Of two verbs, the first is the verb and the second may be a name.
-        let is_verb = ENVIRONMENT_VERBS.iter().chain(VARIABLE_VERBS).any(|v| v.word == only);
-        prop_assume!(!only.starts_with('-') && !is_verb);
-        let (first, second) = if name_first { (&*only, verb.word) } else { (verb.word, &*only) };
-        let got = canonical(&["env", first, second].map(str::to_owned));
-        prop_assert!(got.is_err(), "{got:?}");
+        // Exclude verbs as the argument: the grammar could read that word as the verb and the other
+        // as a name.
+        let is_verb = ENVIRONMENT_VERBS.iter().chain(VARIABLE_VERBS).any(|v| v.word == argument);
+        prop_assume!(!argument.starts_with('-') && !is_verb);
+        let (first, second) = if name_first { (&*argument, verb.word) } else { (verb.word, &*argument) };
+        let result = canonical(&["env", first, second].map(str::to_owned));
+        prop_assert!(result.is_err(), "{result:?}");
     }
 
     #[test]

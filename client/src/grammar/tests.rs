@@ -24,16 +24,18 @@ fn canonical_form(line: &str) -> String {
 
 #[track_caller]
 fn check(table: &str) {
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for row in table.lines().map(str::trim).filter(|row| !row.is_empty()) {
         let (typed, expected) = row.split_once(" => ").expect("every row has an arrow");
         let (typed, expected) = (typed.trim(), expected.trim());
-        let got = canonical_form(typed);
-        if got != expected {
-            wrong.push(format!("{typed}\n  expected {expected}\n  got      {got}"));
+        let actual = canonical_form(typed);
+        if actual != expected {
+            mismatches.push(format!(
+                "{typed}\n  expected {expected}\n  got      {actual}"
+            ));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 #[test]
@@ -191,10 +193,10 @@ fn unavailable_commands_are_reported_as_such() {
         "apps params",
     ];
     for line in unavailable.iter().filter(|line| **line != "release create") {
-        let got = canonical(&words(line));
+        let actual = canonical(&words(line));
         assert!(
-            matches!(got, Err(SyntaxError::NotYet { .. })),
-            "{line}: {got:?}"
+            matches!(actual, Err(SyntaxError::NotYet { .. })),
+            "{line}: {actual:?}"
         );
     }
 }
@@ -330,8 +332,8 @@ fn wrong_arguments_get_the_usage() {
         ("env create load", "it is a reserved word"),
     ];
     for (line, hint) in cases {
-        let got = canonical(&words(line));
-        let error = got.expect_err(line);
+        let actual = canonical(&words(line));
+        let error = actual.expect_err(line);
         assert_eq!(error.hint().as_deref(), Some(hint), "{line}: {error}");
     }
 }
@@ -367,10 +369,10 @@ fn two_environments_on_one_line_are_refused() {
         "env autoscaling thresholds prod 20 80 -e qa",
         "env create dev -e qa",
     ] {
-        let got = canonical(&words(line));
+        let actual = canonical(&words(line));
         assert!(
-            matches!(got, Err(SyntaxError::TwoEnvironments { .. })),
-            "{line}: {got:?}"
+            matches!(actual, Err(SyntaxError::TwoEnvironments { .. })),
+            "{line}: {actual:?}"
         );
     }
     let twice = canonical(&words("ps -e qa -e prod"));

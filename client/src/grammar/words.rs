@@ -1,4 +1,5 @@
-//! The verbs of `env`, and the syntax that distinguishes names from release references.
+//! The verbs of `env`, and the syntax that distinguishes names from release references. A git name
+//! is an abbreviated commit hash that names a build, such as `8ef9d2f`.
 
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
@@ -85,13 +86,14 @@ const AUTOSCALING_VERBS: &[Verb] = &[
     Verb::new("describe", 1..=2, "ENV [RELEASE]"),
 ];
 
-/// The verb of `env NAME`.
+/// The verb that `env NAME` implies.
 pub(super) const DESCRIBE: Verb = Verb::new("describe", 1..=1, "ENV");
 
 /// Words other than verbs that cannot be the name of an environment.
 const RESERVED_NAMES: &[&str] = &["active", "previous", "none", "all", "help"];
 
-/// The settings of version 0.1.0. Do not add newer ones: an environment may already have that name.
+/// The setting verbs of version 0.1.0, which are reserved words. Do not add newer ones: an
+/// environment may already have that name.
 const RESERVED_SETTINGS: &[&str] = &[
     "cert",
     "guard",
@@ -174,7 +176,8 @@ pub(super) fn is_reserved_verb(word: &str) -> bool {
     (verb.is_some() && !matches!(word, "logs" | "track")) || RESERVED_SETTINGS.contains(&word)
 }
 
-/// Ignores reserved words, because a name that an older version allowed may now be a verb.
+/// Checks only the syntax of a name. Reserved words pass, because a name that an older version
+/// allowed may now be a verb.
 pub(super) fn has_name_syntax(word: &str) -> bool {
     is_label(word) && word.len() <= 31 && !is_git_name(word)
 }

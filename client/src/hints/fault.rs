@@ -20,8 +20,8 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    /// `None` if the line parses or asks for a help page.
-    pub(super) fn of(argv: &[String]) -> Option<Self> {
+    /// Returns the fault of a line, or `None` if the line parses or asks for a help page.
+    pub(super) fn find(argv: &[String]) -> Option<Self> {
         let error = match grammar::canonical(argv) {
             Ok(words) => args::parse(&words).err().filter(clap::Error::use_stderr)?,
             Err(SyntaxError::UnknownNoun { word } | SyntaxError::UnknownVerb { word, .. }) => {

@@ -1,8 +1,9 @@
 //! Commands of Kamal, Heroku, Fly, Convox, Docker and Nomad, and their equivalents in fleet.
 
-/// Pattern and template. In a pattern, `a|b` is either word. In a template, `{NAME}` is the user's
-/// next argument or else the placeholder, `[NAME]` is that argument or nothing, `...` takes all
-/// remaining arguments, and `#` starts a note. The first row that parses is used.
+/// Each row has a pattern that matches the typed words, and a template for the fleet command. In a
+/// pattern, `a|b` is either word. In a template, `{NAME}` is the user's next argument or else the
+/// placeholder, `[NAME]` is that argument or nothing, `...` takes all remaining arguments, and `#`
+/// starts a note. The first row that parses is used.
 pub(super) const COMMANDS: &[(&str, &str)] = &[
     // Variables
     (
@@ -170,7 +171,8 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("compose|stack|dyno|machine|alloc|container", "--help"),
 ];
 
-/// Nouns (`*`: all), the flag's spellings in other tools, and fleet's flag.
+/// Each row has the commands that it applies to (`*`: all), the flag's spellings in other tools,
+/// and fleet's flag.
 pub(super) const FLAGS: &[(&str, &str, &str)] = &[
     ("logs", "--tail|-t", "--follow"),
     ("logs", "-n|--num|--lines", "--tail"),

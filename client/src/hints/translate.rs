@@ -1,4 +1,4 @@
-//! Applies the table to a line.
+//! Translates commands and flags of other tools into those of fleet, using the tables in `table`.
 
 use super::Suggestion;
 use super::fault::Fault;
@@ -6,10 +6,11 @@ use super::table::{COMMANDS, FLAGS};
 use super::words::{self, Words};
 use crate::nearest::nearest;
 
-/// Short flags that have the same meaning in other tools. All long flags are carried over.
+/// Short flags that have the same meaning in other tools. A suggestion keeps these and all long
+/// flags.
 const PORTABLE: &[&str] = &["-a", "-e", "-f", "-o", "-r", "-w"];
 
-/// Placeholders that do not parse, and values that do.
+/// Sample values that replace placeholders when a suggestion is checked by parsing it.
 const SAMPLES: &[(&str, &str)] = &[
     ("ENV", "prod"),
     ("N", "1"),
@@ -19,11 +20,12 @@ const SAMPLES: &[(&str, &str)] = &[
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Match {
-    /// All words of the pattern. A pattern of one word must not leave arguments unused.
+    /// The line matches all words of the pattern. A one-word pattern matches only a line without
+    /// arguments.
     Exact,
-    /// All words of a longer pattern, with typos.
+    /// The line matches all words of a pattern of several words, allowing for typos.
     Misspelt,
-    /// A pattern of one word, whatever follows.
+    /// The first word of the line matches a one-word pattern, whatever follows.
     FirstWord,
 }
 
@@ -34,7 +36,11 @@ pub(super) fn flags(argv: &[String]) -> Vec<String> {
     let (options, command) = argv.split_at(end.unwrap_or(argv.len()));
     let mut options = options.to_vec();
     for (nouns, spellings, flag) in FLAGS {
-        if *nouns != "*" && !nouns.split('|').any(|one| Some(one) == noun.as_deref()) {
+        if *nouns != "*"
+            && !nouns
+                .split('|')
+                .any(|candidate| Some(candidate) == noun.as_deref())
+        {
             continue;
         }
         for old in spellings.split('|') {
@@ -46,7 +52,8 @@ pub(super) fn flags(argv: &[String]) -> Vec<String> {
     [&options, command].concat()
 }
 
-/// `--tail` and `-a` are fleet's own flags if they have a value.
+/// Returns whether the line uses fleet's meaning of `flag`. `--tail` and `-a` take a value in
+/// fleet, but not in other tools.
 fn is_own_flag(options: &[String], flag: &str) -> bool {
     let value = options.iter().skip_while(|word| *word != flag).nth(1);
     let is_joined = options
@@ -60,46 +67,51 @@ fn is_own_flag(options: &[String], flag: &str) -> bool {
 }
 
 /// Returns the first row that fits the user's arguments, or else the first row with its
-/// placeholders. The first `known` words of the line are a fleet command, so shorter patterns do
-/// not apply.
-pub(super) fn command(words: &Words, known: usize, how: Match) -> Option<Suggestion> {
+/// placeholders. The first `command_length` words of the line are a valid fleet command, so shorter
+/// patterns do not apply.
+pub(super) fn command(
+    words: &Words,
+    command_length: usize,
+    match_mode: Match,
+) -> Option<Suggestion> {
     // A word in the table is not a typo: `domains` is not `drains`.
     let is_listed = |word: &str| {
         let mut listed = COMMANDS
             .iter()
             .flat_map(|(pattern, _)| pattern.split([' ', '|']));
-        listed.any(|one| one == word)
+        listed.any(|candidate| candidate == word)
     };
     let rows = COMMANDS.iter().filter_map(|(pattern, template)| {
         let length = pattern.split(' ').count();
         let (typed, arguments) = words.positionals.split_at_checked(length)?;
-        let fits = |(choices, word): (&str, &String)| match how {
+        let fits = |(choices, word): (&str, &String)| match match_mode {
             Match::Misspelt if !is_listed(word) => nearest(word, choices.split('|')).is_some(),
             _ => choices.split('|').any(|choice| choice == word),
         };
-        let applies = match how {
-            Match::Exact => length > 1 || (known == 0 && arguments.is_empty()),
+        let applies = match match_mode {
+            Match::Exact => length > 1 || (command_length == 0 && arguments.is_empty()),
             Match::Misspelt => length > 1,
             Match::FirstWord => length == 1,
         };
-        let matches = applies && length >= known && pattern.split(' ').zip(typed).all(fits);
+        let matches =
+            applies && length >= command_length && pattern.split(' ').zip(typed).all(fits);
         matches.then_some((*template, arguments))
     });
-    let bare = rows.clone().map(|(template, _)| (template, &[][..]));
+    let rows_without_arguments = rows.clone().map(|(template, _)| (template, &[][..]));
     let mut found = rows
-        .chain(bare)
+        .chain(rows_without_arguments)
         .map(|(template, arguments)| fill(template, arguments))
         .find(|found| parses(&found.argv))?;
     for option in &words.options {
         let end = found.argv.iter().position(|word| word == "--");
         let (front, back) = found.argv.split_at(end.unwrap_or(found.argv.len()));
-        let longer = flags(&[front, option, back].concat());
+        let with_option = flags(&[front, option, back].concat());
         let is_portable = option[0].starts_with("--") || PORTABLE.contains(&option[0].as_str());
-        if (is_portable || longer.get(front.len()) != option.first()) && parses(&longer) {
-            found.argv = longer;
+        if (is_portable || with_option.get(front.len()) != option.first()) && parses(&with_option) {
+            found.argv = with_option;
         }
     }
-    found.is_guess = how == Match::Misspelt;
+    found.is_guess = match_mode == Match::Misspelt;
     Some(found)
 }
 
@@ -115,11 +127,11 @@ fn fill(template: &'static str, arguments: &[String]) -> Suggestion {
         let count = if name.contains("...") { usize::MAX } else { 1 };
         let name = name.trim_end_matches(['}', ']', '.']);
         let fits = |argument: &String| argument.contains('=') || !name.contains('=');
-        let given: Vec<_> = arguments.by_ref().take(count).filter(fits).collect();
-        if given.is_empty() && word.starts_with('{') {
+        let values: Vec<_> = arguments.by_ref().take(count).filter(fits).collect();
+        if values.is_empty() && word.starts_with('{') {
             argv.push(name.to_owned());
         }
-        argv.extend(given);
+        argv.extend(values);
     }
     Suggestion {
         note,
@@ -132,7 +144,7 @@ fn parses(argv: &[String]) -> bool {
         let found = SAMPLES.iter().find(|(name, _)| name == word);
         found.map_or(word.as_str(), |(_, value)| value).to_owned()
     };
-    Fault::of(&argv.iter().map(sample).collect::<Vec<_>>()).is_none()
+    Fault::find(&argv.iter().map(sample).collect::<Vec<_>>()).is_none()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::grammar::{needs_next_word, quoted};
 
 #[derive(Default)]
 pub(super) struct Words {
-    /// Heroku's `ps:scale` is two words.
+    /// A first word with a colon, such as Heroku's `ps:scale`, is split in two.
     pub(super) positionals: Vec<String>,
     /// Each flag with its value.
     pub(super) options: Vec<Vec<String>>,
@@ -35,9 +35,9 @@ impl Words {
     }
 }
 
-/// Also knows the flags of other tools.
+/// Returns whether the next word is the value of `flag`, which may be a flag of another tool.
 fn has_value(flag: &str) -> bool {
-    let is_spelling = |spellings: &str| spellings.split('|').any(|one| one == flag);
+    let is_spelling = |spellings: &str| spellings.split('|').any(|spelling| spelling == flag);
     needs_next_word(flag)
         || FLAGS
             .iter()
@@ -71,13 +71,13 @@ pub(super) fn printable(argv: &[String]) -> String {
     let names: Vec<_> = positionals.iter().map(String::as_str).collect();
     let secrets = match names[..] {
         ["registries" | "registry", "add", _, _, ..] => &names[4..],
-        // A value that was separated from its name by a space.
+        // In `env set NAME VALUE`, the user typed a space instead of `=`.
         ["env" | "vars", "set", _, ..] => &names[3..],
         ["env", name, "set", _, ..] if name != "mask" => &names[4..],
         _ => &[],
     };
     let has_public_pairs = matches!(names[..], ["scale", ..] | ["node", "labels", ..]);
-    let shown = |(index, word): (usize, &String)| {
+    let redact = |(index, word): (usize, &String)| {
         let (flag, value) = match word.split_once('=') {
             Some((flag, _)) if flag.starts_with("--") => word.split_at(flag.len() + 1),
             _ => ("", word.as_str()),
@@ -94,6 +94,6 @@ pub(super) fn printable(argv: &[String]) -> String {
             _ => quoted(word),
         }
     };
-    let words: Vec<_> = argv.iter().enumerate().map(shown).collect();
+    let words: Vec<_> = argv.iter().enumerate().map(redact).collect();
     words.join(" ")
 }

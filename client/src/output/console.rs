@@ -37,7 +37,7 @@ pub(crate) struct Console {
 impl Console {
     /// Takes the streams out of `invocation`.
     pub(crate) fn new(invocation: &mut Invocation, format: Format) -> Self {
-        let plain = invocation.variable("NO_COLOR").is_some()
+        let no_colour = invocation.variable("NO_COLOR").is_some()
             || invocation.variable("TERM") == Some("dumb");
         Self {
             stdin: std::mem::replace(&mut invocation.stdin, Box::new(io::empty())),
@@ -46,10 +46,10 @@ impl Console {
             format,
             stdin_is_terminal: invocation.stdin_is_terminal,
             stdout_is_terminal: invocation.stdout_is_terminal,
-            stdout_has_colour: invocation.stdout_is_terminal && !plain,
+            stdout_has_colour: invocation.stdout_is_terminal && !no_colour,
             stderr_is_terminal: invocation.stderr_is_terminal,
             id_only: false,
-            colour: invocation.stderr_is_terminal && !plain,
+            colour: invocation.stderr_is_terminal && !no_colour,
             animated: invocation.stderr_is_terminal && invocation.variable("TERM") != Some("dumb"),
             tasks: None,
         }
@@ -59,8 +59,9 @@ impl Console {
         self.format == Format::Json
     }
 
-    /// Returns whether tables have all columns. Scripts written for Anchor Fleet and Convox rely on the
-    /// columns of those tools, so a pipe gets only these.
+    /// Returns whether tables include fleet's additional columns. A pipe gets only the columns of
+    /// Anchor Fleet and Convox, two platforms whose commands fleet accepts, because scripts parse
+    /// them.
     pub(crate) fn is_wide(&self) -> bool {
         self.stdout_is_terminal || self.format == Format::Wide
     }
@@ -84,7 +85,8 @@ impl Console {
         self.tasks.iter().for_each(|tasks| tasks.detail(lines));
     }
 
-    /// Sets the reason that is printed to a pipe if the current task takes long.
+    /// Sets the explanation that is printed if the current task takes long and the output is not a
+    /// terminal.
     pub(crate) fn task_waits_for(&self, reason: Option<String>) {
         if let Some(tasks) = &self.tasks {
             tasks.waiting_for(reason);
@@ -133,7 +135,7 @@ impl Console {
     /// Writes to standard output without escaping.
     pub(crate) fn write(&mut self, text: &str) -> Result {
         self.write_and_flush(text)
-            .map_err(|error| unwritable(&error))
+            .map_err(|error| write_failure(&error))
     }
 
     fn write_and_flush(&mut self, text: &str) -> io::Result<()> {
@@ -146,7 +148,7 @@ impl Console {
     fn write_status(&mut self, text: &str) -> Result {
         match self.write_and_flush(text) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-            written => written.map_err(|error| unwritable(&error)),
+            written => written.map_err(|error| write_failure(&error)),
         }
     }
 
@@ -261,7 +263,7 @@ impl Console {
                 Ok(_) if byte[0] == b'\n' => break,
                 Ok(_) => bytes.push(byte[0]),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(unreadable(&error)),
+                Err(error) => return Err(read_failure(&error)),
             }
         }
         Ok(String::from_utf8_lossy(&bytes)
@@ -290,7 +292,7 @@ impl Console {
         let mut limited = (&mut self.stdin).take(MAX_INPUT_BYTES + 1);
         limited
             .read_to_end(&mut bytes)
-            .map_err(|error| unreadable(&error))?;
+            .map_err(|error| read_failure(&error))?;
         if limited.limit() == 0 {
             return Err(Failure::usage(format!(
                 "standard input has more than {} MiB",
@@ -313,7 +315,7 @@ pub(crate) fn decode(bytes: Vec<u8>) -> Option<String> {
         .collect()
 }
 
-fn unwritable(error: &io::Error) -> Failure {
+fn write_failure(error: &io::Error) -> Failure {
     if error.kind() == io::ErrorKind::BrokenPipe {
         // The reader has exited, as in `fleet events | head`. That is not an error.
         return Failure::new(Exit::Done, "", "");
@@ -321,7 +323,7 @@ fn unwritable(error: &io::Error) -> Failure {
     Failure::failed(format!("cannot write the result: {error}"))
 }
 
-fn unreadable(error: &io::Error) -> Failure {
+fn read_failure(error: &io::Error) -> Failure {
     Failure::failed(format!("cannot read standard input: {error}"))
 }
 

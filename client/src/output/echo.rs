@@ -2,24 +2,25 @@
 
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
-/// Turns the terminal's echo off until it is dropped. After ^C the shell restores it.
+/// Turns the terminal's echo off until it is dropped. If Ctrl-C kills the client, the shell
+/// restores the echo.
 pub(crate) struct EchoOff(Option<Termios>);
 
 impl EchoOff {
     pub(crate) fn begin() -> Self {
-        let before = tcgetattr(std::io::stdin()).ok();
-        if let Some(mut silent) = before.clone() {
-            silent.local_modes.remove(LocalModes::ECHO);
-            let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, &silent);
+        let original = tcgetattr(std::io::stdin()).ok();
+        if let Some(mut without_echo) = original.clone() {
+            without_echo.local_modes.remove(LocalModes::ECHO);
+            let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, &without_echo);
         }
-        Self(before)
+        Self(original)
     }
 }
 
 impl Drop for EchoOff {
     fn drop(&mut self) {
-        if let Some(before) = &self.0 {
-            let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, before);
+        if let Some(original) = &self.0 {
+            let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, original);
         }
     }
 }

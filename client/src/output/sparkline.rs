@@ -13,11 +13,11 @@ fn bar(value: Option<f64>, max: f64) -> char {
     let Some(value) = value.filter(|value| value.is_finite() && *value >= 0.0) else {
         return ' ';
     };
-    let full = BARS.len() - 1;
+    let highest_bar = BARS.len() - 1;
     let share = if max > 0.0 { value / max } else { 0.0 };
     // The cast saturates.
-    let step = (share * full as f64).round() as usize;
-    BARS[step.min(full)]
+    let step = (share * highest_bar as f64).round() as usize;
+    BARS[step.min(highest_bar)]
 }
 
 #[cfg(test)]

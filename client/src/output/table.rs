@@ -1,4 +1,5 @@
-//! Text tables, in the layouts of Anchor Fleet and Convox, which scripts parse.
+//! Text tables. Scripts parse them, so they have the layouts of Anchor Fleet and Convox, two
+//! platforms whose commands fleet accepts.
 //!
 //! Columns are separated by two spaces, and no line ends in a space. All cells are escaped.
 
@@ -20,7 +21,7 @@ struct Column {
 }
 
 impl<'a, R> Table<'a, R> {
-    /// The layout of Convox: a header and no rule.
+    /// Returns a table in the layout of Convox, with no line below the header.
     pub(crate) fn plain(rows: &'a [R]) -> Self {
         Self {
             rows,
@@ -29,8 +30,8 @@ impl<'a, R> Table<'a, R> {
         }
     }
 
-    /// The layout of Anchor Fleet: a rule below the header, and each column at least two characters
-    /// wider than its header.
+    /// Returns a table in the layout of Anchor Fleet: a line of dashes below the header, and each
+    /// column at least two characters wider than its header.
     pub(crate) fn ruled(rows: &'a [R]) -> Self {
         Self {
             ruled: true,
@@ -98,7 +99,7 @@ impl Block {
         self.names.is_empty()
     }
 
-    /// Renders the rows between two rules, as Anchor Fleet does.
+    /// Renders the rows between two lines of dashes, as Anchor Fleet does.
     pub(crate) fn render(self) -> String {
         let mut columns = self.into_columns();
         for column in &mut columns {
@@ -108,7 +109,7 @@ impl Block {
         render(&columns)
     }
 
-    /// Renders the rows without rules, as Convox does.
+    /// Renders the rows without lines of dashes, as Convox does.
     pub(crate) fn render_plain(self) -> String {
         render(&self.into_columns())
     }
@@ -120,7 +121,7 @@ impl Block {
 
 impl Column {
     fn new(cells: Vec<String>, min_width: usize) -> Self {
-        // The number of characters is the display width of every valid name.
+        // Counting characters is enough, because valid names have no wide characters.
         let widths = cells.iter().map(|cell| cell.chars().count());
         Self {
             width: widths.fold(min_width, usize::max),
@@ -143,7 +144,8 @@ fn render(columns: &[Column]) -> String {
     (0..height).map(line).collect()
 }
 
-/// `format!` cannot do this: it panics for a width above 65,535, which a variable can have.
+/// Returns the spaces that fill `cell` to `width`. The padding of `format!` panics for a width
+/// above 65,535, and the value of a variable can be longer.
 fn padding(cell: &str, width: usize) -> String {
     " ".repeat(width - cell.chars().count())
 }

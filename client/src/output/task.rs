@@ -1,4 +1,4 @@
-//! A step that takes a while, shown as one line.
+//! Shows the progress of a slow step, such as a build, in one line.
 //!
 //! On a terminal it is a spinner with details below it, replaced by the line when the step ends. In
 //! a pipe the line is written at once and grows by a dot every few seconds, so that output never
@@ -34,7 +34,7 @@ struct Task {
     started: Instant,
     spinner: Option<ProgressBar>,
     /// Whether the text was written and still lacks its newline.
-    open: bool,
+    line_is_open: bool,
     waiting_for: Option<String>,
     explained: bool,
 }
@@ -74,7 +74,7 @@ impl Tasks {
             spinner: screen.terminal.then(|| spinner(&text)),
             text,
             started: Instant::now(),
-            open: false,
+            line_is_open: false,
             waiting_for: None,
             explained: false,
         });
@@ -97,7 +97,7 @@ impl Tasks {
         }
     }
 
-    /// Does nothing if there is no step.
+    /// Ends the current step, if any, with `result`.
     pub(super) fn end(&self, result: &str) {
         let mut screen = self.lock();
         if let Some(spinner) = screen.task.as_mut().and_then(|task| task.spinner.take()) {
@@ -116,7 +116,7 @@ impl Screen {
     /// Ignores write errors, because a closed pipe must not stop a deploy.
     fn append(&mut self, text: &str) {
         let Some(task) = &mut self.task else { return };
-        if !std::mem::replace(&mut task.open, true) {
+        if !std::mem::replace(&mut task.line_is_open, true) {
             let _ = write!(self.stream, "{}...", task.text);
         }
         let _ = self.stream.write_all(text.as_bytes());
@@ -131,9 +131,10 @@ async fn tick(screen: Weak<Mutex<Screen>>) {
             return;
         };
         let mut screen = tasks.lock();
-        let slow = screen.task.as_mut();
-        let slow = slow.filter(|task| !task.explained && task.started.elapsed() >= EXPLAIN_AFTER);
-        let reason = slow.and_then(|task| {
+        let slow_task = screen.task.as_mut();
+        let slow_task =
+            slow_task.filter(|task| !task.explained && task.started.elapsed() >= EXPLAIN_AFTER);
+        let reason = slow_task.and_then(|task| {
             let reason = task.waiting_for.take()?;
             task.explained = true;
             Some(format!(" ({}) ", escape(&reason)))
@@ -147,7 +148,7 @@ impl Write for SharedWriter {
         let screen = &mut *self.tasks.lock();
         let task = screen.task.as_mut();
         let spinner = task.as_ref().and_then(|task| task.spinner.clone());
-        if task.is_some_and(|task| std::mem::take(&mut task.open)) {
+        if task.is_some_and(|task| std::mem::take(&mut task.line_is_open)) {
             let _ = writeln!(screen.stream);
         }
         let stream = self.stream.as_mut().unwrap_or(&mut screen.stream);

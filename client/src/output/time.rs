@@ -10,7 +10,7 @@ use serde::{Serialize, Serializer};
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Time(pub(crate) Option<Instant>);
 
-/// `2015-06-09 01:50:25+00:00`, as in the tables of Anchor Fleet.
+/// Formats as `2015-06-09 01:50:25+00:00`, the format of tables.
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.format("%Y-%m-%d %H:%M:%S+00:00"))
@@ -26,17 +26,17 @@ impl Serialize for Time {
 }
 
 impl Time {
-    /// `2019-01-01T00:00:49Z`.
+    /// Formats as `2019-01-01T00:00:49Z`.
     pub(crate) fn to_the_second(self) -> String {
         self.format("%Y-%m-%dT%H:%M:%SZ")
     }
 
-    /// `2019-01-01T00:00:49.120Z`.
+    /// Formats as `2019-01-01T00:00:49.120Z`.
     pub(crate) fn to_the_millisecond(self) -> String {
         self.format("%Y-%m-%dT%H:%M:%S%.3fZ")
     }
 
-    /// `5 minutes ago`. A time in the future is `now`, because clocks differ.
+    /// Formats as `5 minutes ago`. A future time, which clock skew can cause, is shown as `now`.
     pub(crate) fn ago(self, now_ms: u64) -> String {
         let Some(at) = self.0 else {
             return String::new();

@@ -1,4 +1,5 @@
 //! Summarises a promotion in a few lines: the releases, the services, the guard period and the URL.
+//! During the guard period, a failure of the new release causes an automatic rollback.
 
 use fleet_proto::v1::{
     ProgressLine, ProgressOutcome, RolloutProgress, ServiceProgress, WaitTarget,
@@ -7,7 +8,7 @@ use fleet_proto::v1::{
 use crate::failure::Result;
 use crate::output::Console;
 
-/// `deploy` prints seven other lines, and at most ten in total.
+/// Keeps the output of `fleet deploy`, which has seven other lines, within ten lines.
 const MAX_SERVICE_LINES: usize = 3;
 /// The maximum number of URLs or variables in one line.
 const MAX_NAMES: usize = 3;
@@ -23,7 +24,8 @@ enum Stage {
 pub(super) struct Summary {
     target_name: String,
     stage: Stage,
-    /// A cluster of version 0.1.0 does not send this. In that case only the release id is set.
+    /// The last progress from the cluster. Version 0.1.0 sends none, so only the release id is set
+    /// then.
     rollout: RolloutProgress,
 }
 
@@ -70,7 +72,8 @@ impl Summary {
             }
             _ => {}
         }
-        // The first sentences repeat the counts; the last one is the most specific.
+        // Show only the last pending condition. It is the most specific, and the earlier ones
+        // repeat the counts.
         let reason = line.waiting_for.last().filter(|_| line.phase != "watching");
         let mut details = match self.stage {
             Stage::Rolling => services(&self.rollout.services),
@@ -133,7 +136,9 @@ fn services(all: &[ServiceProgress]) -> Vec<String> {
         true => all.split_at(MAX_SERVICE_LINES - 1),
         false => (all, &[][..]),
     };
-    let named = named.chunks(1).map(|one| line(&one[0].name, one));
+    let named = named
+        .chunks(1)
+        .map(|service| line(&service[0].name, service));
     let rest = (!rest.is_empty()).then(|| line(&format!("{} more services", rest.len()), rest));
     named.chain(rest).collect()
 }

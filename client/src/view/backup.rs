@@ -114,8 +114,11 @@ impl BackupList {
         }
         if let Some(keep) = self.keep {
             block.row("kept", keep);
-            let own = "backups in the leader's data directory";
-            block.row("directory", self.directory.as_deref().unwrap_or(own));
+            let default_directory = "backups in the leader's data directory";
+            block.row(
+                "directory",
+                self.directory.as_deref().unwrap_or(default_directory),
+            );
             block.row("next", self.next);
         }
         block.optional_row("last failed", self.failure.as_deref().unwrap_or_default());
@@ -152,6 +155,7 @@ pub(crate) struct RestoredView {
     index: u64,
     state_hash: String,
     artefacts: u64,
+    /// The builds whose artefacts could not be restored.
     lost: Vec<String>,
 }
 
@@ -197,11 +201,13 @@ pub(crate) struct RecoveredView {
     cluster_id: String,
     node_id: u64,
     name: String,
+    /// The log epoch, which every recovery increments.
     generation: u64,
     last_index: u64,
     index: u64,
     state_hash: String,
     removed: Vec<String>,
+    /// The directories to which the old Raft log was moved.
     set_aside: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     damage: Option<DamageView>,

@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::{List, PromotionView, enum_name, release_cell};
 use crate::output::{Block, Table, Time, escape, escape_lines};
 
-/// The maximum length of a message in the table, as in Anchor Fleet.
+/// The maximum length of a message in the table.
 const MESSAGE_WIDTH: usize = 32;
 
 /// `release list` and `builds`.
@@ -18,7 +18,7 @@ pub(crate) struct BuildView {
     id: String,
     /// CREATING, AVAILABLE, FAILED.
     status: String,
-    /// The status in the words of `builds`: running, complete or failed.
+    /// The same status as `fleet builds` prints it: running, complete or failed.
     state: &'static str,
     reason: String,
     message: String,
@@ -85,7 +85,7 @@ impl From<&Build> for BuildView {
 }
 
 impl BuildList {
-    /// `builds`.
+    /// Returns the table of `fleet builds`, which lists builds by id.
     pub(crate) fn table(&self, now_ms: u64, wide: bool) -> String {
         let release = |b: &BuildView| release_cell(&b.release_id, &b.name, wide, &b.release_id);
         Table::plain(&self.0)
@@ -98,8 +98,8 @@ impl BuildList {
             .render()
     }
 
-    /// `release list`.
-    pub(crate) fn library(&self, wide: bool) -> String {
+    /// Returns the table of `fleet release list`, which lists builds by commit name.
+    pub(crate) fn table_by_name(&self, wide: bool) -> String {
         let table = Table::ruled(&self.0)
             .column("name", |build| &build.name)
             .column("status", |build| &build.status)
@@ -222,6 +222,6 @@ fn truncate(message: &str) -> String {
     if first.chars().count() <= MESSAGE_WIDTH {
         return first.to_owned();
     }
-    let kept: String = first.chars().take(MESSAGE_WIDTH - 3).collect();
-    kept + "..."
+    let prefix: String = first.chars().take(MESSAGE_WIDTH - 3).collect();
+    prefix + "..."
 }

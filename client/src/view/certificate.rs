@@ -19,22 +19,22 @@ pub(crate) struct CertificateView {
     names: Vec<String>,
     begins: Time,
     expires: Time,
-    /// The number of whole days until it expires; negative after that.
+    /// The number of whole days until the certificate expires. It is negative after the expiry.
     days_left: Option<i64>,
     uploaded: Time,
     environments: Vec<String>,
     issuer: String,
     /// Present for a certificate that is ordered with ACME.
     acme: Option<AcmeView>,
-    /// `cert show`: its certificates as PEM.
+    /// The certificate and its chain as PEM. Only `cert show` sets it.
     #[serde(skip_serializing_if = "Option::is_none")]
     chain: Option<String>,
 }
 
 impl CertificateView {
     pub(crate) fn new(certificate: &Certificate, now_ms: u64) -> Self {
-        let until = |ms: u64| (i128::from(ms) - i128::from(now_ms)).div_euclid(DAY_MS);
-        let days = certificate.expires.map(|at| until(at.unix_ms));
+        let days_until = |ms: u64| (i128::from(ms) - i128::from(now_ms)).div_euclid(DAY_MS);
+        let days = certificate.expires.map(|at| days_until(at.unix_ms));
         Self {
             name: certificate.name.clone(),
             common_name: certificate.common_name.clone(),
@@ -90,8 +90,12 @@ pub(crate) type CertificateList = List<CertificateView>;
 
 impl CertificateList {
     pub(crate) fn at(certificates: &[Certificate], now_ms: u64) -> Self {
-        let all = certificates.iter();
-        Self(all.map(|one| CertificateView::new(one, now_ms)).collect())
+        let certificates = certificates.iter();
+        Self(
+            certificates
+                .map(|certificate| CertificateView::new(certificate, now_ms))
+                .collect(),
+        )
     }
 
     pub(crate) fn text(&self) -> String {

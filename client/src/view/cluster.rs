@@ -17,11 +17,14 @@ pub(crate) struct ClusterView {
     applied_index: u64,
     snapshot_index: u64,
     state_hash: String,
+    /// The version of the route table.
     route_generation: u64,
     version: String,
+    /// The version of the stored and replicated data that the cluster writes.
     format_level: u32,
     ca_fingerprints: Vec<String>,
     rotation: String,
+    /// The log epoch, which every `cluster recover` increments.
     generation: u64,
     restored_from: String,
     members: Vec<MemberView>,

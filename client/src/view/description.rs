@@ -1,5 +1,5 @@
-//! `env describe`, in the layout of Anchor Fleet. Additional rows appear only when they differ from
-//! the default.
+//! The output of `env describe`. It has the layout of Anchor Fleet, a platform whose commands fleet
+//! accepts. Rows that only fleet has appear only when they differ from the default.
 
 use fleet_proto::v1::{
     Endpoint, EnvironmentDescription, LoadedRelease, PreviousReleaseState, Rollout, Waiting,
@@ -180,7 +180,8 @@ impl DescriptionView {
     }
 
     fn releases_table(&self, wide: bool) -> String {
-        // At format level 1, `frontends` leaves out services that have their own `scale`.
+        // A cluster that still writes the data format of version 0.1.0 (format level 1) leaves
+        // services with their own `scale` out of `frontends`.
         let frontends = |release: &LoadedReleaseView| {
             let healthy = release.services.iter().map(|service| service.healthy);
             release.frontends.max(healthy.sum())

@@ -73,7 +73,8 @@ fn prod() -> EnvironmentDescription {
     }
 }
 
-/// The output of Anchor Fleet's `fleet env describe prod`, byte for byte.
+/// The output of `env describe prod` in Anchor Fleet, a platform whose commands fleet accepts.
+/// fleet must print the same bytes.
 const ANCHOR_DESCRIBE: &str = "
 ----------------  -------------------------
 name              prod
@@ -186,14 +187,14 @@ fn describe_of_an_empty_environment() {
 }
 
 #[test]
-fn lists() {
+fn environment_and_build_lists() {
     let environment = prod().environment.unwrap();
-    let mut fresh = environment.clone();
-    fresh.name = "qa".to_owned();
-    fresh.active_release.clear();
-    fresh.loaded_releases = 0;
-    fresh.status = EnvironmentStatus::Creating.into();
-    let list = EnvironmentList::new(&[environment, fresh]);
+    let mut new_environment = environment.clone();
+    new_environment.name = "qa".to_owned();
+    new_environment.active_release.clear();
+    new_environment.loaded_releases = 0;
+    new_environment.status = EnvironmentStatus::Creating.into();
+    let list = EnvironmentList::new(&[environment, new_environment]);
     assert_snapshot!("env_list", list.text(false));
     assert_snapshot!("env_list_json", to_json(&list));
     assert_snapshot!("env_list_none", EnvironmentList::new(&[]).text(false));
@@ -215,7 +216,7 @@ fn lists() {
     failed.loaded_in.clear();
     assert_snapshot!(
         "release_list",
-        BuildList::new(&[build, failed]).library(false)
+        BuildList::new(&[build, failed]).table_by_name(false)
     );
 }
 

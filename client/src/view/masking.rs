@@ -13,7 +13,7 @@ pub(crate) struct Masking {
 
 impl Masking {
     /// Masks nothing if `reveal` is set or the output is not a terminal.
-    pub(crate) fn on(console: &Console, masked: &[String], reveal: bool) -> Self {
+    pub(crate) fn new(console: &Console, masked: &[String], reveal: bool) -> Self {
         if reveal || !console.stdout_is_terminal {
             return Self::default();
         }

@@ -21,7 +21,7 @@ pub(crate) struct NodeView {
     frontends: u32,
     version: String,
     labels: BTreeMap<String, String>,
-    /// "promoted", "demoted", or empty if the cluster chooses.
+    /// "promoted" or "demoted" if an operator has set whether the node votes, and otherwise empty.
     vote: String,
     last_seen: Time,
     joined: Time,
@@ -196,9 +196,9 @@ impl NodeDescriptionView {
         block.row("address", &node.address);
         block.row("frontends reached at", &self.advertise_host);
         block.row("labels", labels.join(", "));
-        let about = [&*self.kernel, &*self.architecture];
-        let about: Vec<&str> = about.into_iter().filter(|word| !word.is_empty()).collect();
-        block.row("host", format!("{} ({})", self.hostname, about.join(", ")));
+        let system = [&*self.kernel, &*self.architecture];
+        let system: Vec<&str> = system.into_iter().filter(|word| !word.is_empty()).collect();
+        block.row("host", format!("{} ({})", self.hostname, system.join(", ")));
         block.row("version", &node.version);
         block.row("joined", node.joined);
         block.row("last seen", node.last_seen);

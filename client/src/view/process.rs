@@ -104,7 +104,7 @@ impl ProcessView {
 }
 
 impl ProcessList {
-    /// Has the columns of Convox. JSON also has the environment and the node.
+    /// Returns the table of `fleet ps`. Only the JSON output has the environment and the node.
     pub(crate) fn text(&self, now_ms: u64, wide: bool) -> String {
         Table::plain(&self.0)
             .column("ID", |process| &process.id)

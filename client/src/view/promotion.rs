@@ -9,7 +9,7 @@ pub(crate) struct PromotionView {
     release_id: String,
     /// The release that was copied, for a rollback.
     pub(crate) source_id: Option<String>,
-    /// 0 when there was nothing to do.
+    /// The id of the rollout, or 0 if there was nothing to change.
     rollout: u64,
     /// Whether the rollout was already running before this command.
     attached: bool,

@@ -75,7 +75,8 @@ impl From<&ListServicesResponse> for ServiceList {
 }
 
 impl ServiceList {
-    /// `scale`. Scripts count the columns, so none may be omitted.
+    /// Returns the table of `fleet scale`. Scripts select columns by position, so none may be
+    /// omitted.
     pub(crate) fn counts(&self) -> String {
         Table::plain(&self.services)
             .column("SERVICE", |service| &service.name)
@@ -90,7 +91,8 @@ impl ServiceList {
             .render()
     }
 
-    /// `services`: `443:3000`, or the bare port of an internal one.
+    /// Returns the table of `fleet services`. A port is shown as `443:3000`, or as `3000` if it is
+    /// internal.
     pub(crate) fn hosts(&self) -> String {
         let port = |port: &PortView| match port.outside {
             Some(outside) => format!("{outside}:{}", port.inside),

@@ -7,7 +7,7 @@ use super::{Masking, PromotionView};
 use crate::dotenv;
 use crate::output::escape;
 
-/// Bare `env`.
+/// The output of `fleet env` without a verb.
 #[derive(Debug, Serialize)]
 pub(crate) struct VariablesView {
     app: String,
@@ -17,7 +17,7 @@ pub(crate) struct VariablesView {
     masked: Vec<String>,
     /// Names whose values differ from those of the active release.
     pending: Vec<String>,
-    /// The values that the active release has for them.
+    /// The values of the `pending` variables in the active release.
     running: BTreeMap<String, String>,
 }
 

@@ -10,6 +10,7 @@ use crate::output::{Table, Time, escape};
 pub(crate) struct WhitelistView {
     name: String,
     rules: Vec<String>,
+    /// The maximum number of rules.
     most_rules: u32,
     read_only: bool,
     environments: Vec<String>,
@@ -30,7 +31,7 @@ impl From<&Whitelist> for WhitelistView {
 }
 
 impl WhitelistView {
-    /// Prints the rules in Anchor Fleet's format.
+    /// Returns one line for each rule.
     pub(crate) fn text(&self) -> String {
         let rules = self.rules.iter();
         rules.map(|rule| format!(" - {}\n", escape(rule))).collect()

@@ -10,23 +10,23 @@ use crate::run::fleet;
 async fn a_backup_is_complete_after_a_broken_stream() {
     let here = tempfile::tempdir().unwrap();
     let fake = Fake::default();
-    fake.script.lock().unwrap().backup_breaks = [1].into();
+    fake.script.lock().unwrap().backup_failures_after_chunks = [1].into();
     let address = fake.serve().await;
     let outcome = fleet("cluster backup state.backup --with-artefacts", &[&address])
         .directory(here.path())
         .run()
         .await;
     assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
-    let kept = std::fs::read(here.path().join("state.backup")).unwrap();
-    assert_eq!(kept, CHUNKS.concat());
+    let backup_file = std::fs::read(here.path().join("state.backup")).unwrap();
+    assert_eq!(backup_file, CHUNKS.concat());
     assert_eq!(std::fs::read_dir(here.path()).unwrap().count(), 1);
-    let shown = outcome
+    let output = outcome
         .output
         .replace(here.path().to_str().unwrap(), "HERE");
-    // The length of the rules depends on the path.
-    let rules = shown.lines().filter(|line| !line.starts_with("---"));
-    let shown = rules.collect::<Vec<_>>().join("\n");
-    insta::assert_snapshot!(shown, @r"
+    // Drop the lines of dashes, whose length depends on the temporary path.
+    let rows = output.lines().filter(|line| !line.starts_with("---"));
+    let output = rows.collect::<Vec<_>>().join("\n");
+    insta::assert_snapshot!(output, @r"
     backup      HERE/state.backup
     cluster     c0ffee
     index       42
@@ -104,10 +104,10 @@ async fn schedules_are_set_shown_and_disabled() {
     let off: serde_json::Value = serde_json::from_str(&off.output).unwrap();
     assert_eq!(off["every_ms"], serde_json::Value::Null);
     assert_eq!(off["backups"][0]["index"], 42);
-    let wrong = fleet("cluster backup schedule often", &[&address])
+    let invalid = fleet("cluster backup schedule often", &[&address])
         .run()
         .await;
-    assert_eq!(wrong.exit, Exit::Usage);
+    assert_eq!(invalid.exit, Exit::Usage);
 }
 
 #[tokio::test]

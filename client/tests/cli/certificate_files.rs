@@ -1,5 +1,5 @@
-//! `cert add` sends the same three blocks whatever the format of the files is. The fixtures were
-//! made with OpenSSL 3 (`pkcs12 -export`, with `-legacy` for all but `aes.pfx`).
+//! `cert add` sends the same certificate, chain and key whatever the format of the files is. The
+//! fixtures were made with OpenSSL 3 (`pkcs12 -export`, with `-legacy` for all but `aes.pfx`).
 
 use std::fs;
 use std::path::Path;
@@ -67,7 +67,7 @@ fn files() -> tempfile::TempDir {
 }
 
 #[tokio::test]
-async fn every_format_is_sent_as_the_same_blocks() {
+async fn every_format_is_sent_as_the_same_pem() {
     let (here, fake) = (files(), Fake::default());
     let address = fake.serve().await;
     let piped = format!("{KEY}{CHAIN}{CERT}");
@@ -106,7 +106,7 @@ async fn every_format_is_sent_as_the_same_blocks() {
 #[tokio::test]
 async fn every_error_has_a_hint() {
     let here = files();
-    let mut answers = String::new();
+    let mut transcript = String::new();
     for flags in [
         "--cert aes.pfx",
         "--cert aes.pfx --password-file wrong",
@@ -122,7 +122,7 @@ async fn every_error_has_a_hint() {
         let add = fleet(&format!("cert add shop {flags}"), &[]);
         let errors = add.directory(here.path()).run().await.errors;
         assert!(errors.contains("\nhint: "), "{flags}: {errors}");
-        answers += &format!("$ fleet cert add shop {flags}\n{errors}\n");
+        transcript += &format!("$ fleet cert add shop {flags}\n{errors}\n");
     }
-    insta::assert_snapshot!(answers);
+    insta::assert_snapshot!(transcript);
 }

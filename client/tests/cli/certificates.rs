@@ -11,7 +11,7 @@ const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nAA\n-----END CERTIFICATE
 const KEY: &str = "-----BEGIN PRIVATE KEY-----\nBB\n-----END PRIVATE KEY-----\n";
 
 #[tokio::test]
-async fn three_blocks_come_from_standard_input_or_from_files() {
+async fn certificate_chain_and_key_come_from_standard_input_or_from_files() {
     let here = tempfile::tempdir().unwrap();
     let fake = Fake::default();
     let address = fake.serve().await;
@@ -41,14 +41,16 @@ async fn three_blocks_come_from_standard_input_or_from_files() {
     assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     let sent = fake.script.lock().unwrap().certificates.clone();
     assert_eq!(sent.len(), 3);
-    for one in &sent {
-        assert_eq!(one.name, "shop");
-        assert_eq!(one.certificate, CERTIFICATE);
-        assert_eq!(one.chain, CERTIFICATE.repeat(2));
-        assert_eq!(one.private_key, KEY);
+    for request in &sent {
+        assert_eq!(request.name, "shop");
+        assert_eq!(request.certificate, CERTIFICATE);
+        assert_eq!(request.chain, CERTIFICATE.repeat(2));
+        assert_eq!(request.private_key, KEY);
     }
     assert_eq!(
-        sent.iter().map(|one| one.replace).collect::<Vec<_>>(),
+        sent.iter()
+            .map(|request| request.replace)
+            .collect::<Vec<_>>(),
         [false, false, true]
     );
 
@@ -126,12 +128,12 @@ async fn certificates_are_listed_shown_and_removed() {
 
     let shown = fleet("cert show shop", &[&address]).run().await;
     assert_eq!(shown.output, "-----BEGIN CERTIFICATE-----\n");
-    let early = fleet("cert show self-signed", &[&address]).run().await;
-    assert_eq!(early.exit, Exit::Failed);
+    let not_issued = fleet("cert show self-signed", &[&address]).run().await;
+    assert_eq!(not_issued.exit, Exit::Failed);
     assert!(
-        early.errors.contains("is not created yet"),
+        not_issued.errors.contains("is not created yet"),
         "{}",
-        early.errors
+        not_issued.errors
     );
     let removed = fleet("cert remove shop", &[&address]).run().await;
     assert_eq!(removed.output, "Certificate shop is removed\n");
@@ -209,7 +211,7 @@ async fn an_acme_order_is_sent_and_its_state_is_shown() {
     assert_eq!(sent[1].acme, Some(plain));
     assert!(
         sent.iter()
-            .all(|one| one.certificate.is_empty() && one.private_key.is_empty())
+            .all(|request| request.certificate.is_empty() && request.private_key.is_empty())
     );
 
     for words in [
@@ -229,10 +231,10 @@ async fn an_acme_order_is_sent_and_its_state_is_shown() {
         "standard output has only PEM"
     );
     assert_eq!(shown.errors, "next order 2015-06-18 04:00:00+00:00\n");
-    let early = fleet("cert show looked", &[&address]).run().await;
-    assert_eq!(early.exit, Exit::Failed);
+    let not_issued = fleet("cert show looked", &[&address]).run().await;
+    assert_eq!(not_issued.exit, Exit::Failed);
     assert_eq!(
-        early.errors,
+        not_issued.errors,
         "error: certificate looked is not issued yet: the CA is validating the challenge\n"
     );
     let json = fleet("cert show looked -o json", &[&address]).run().await;

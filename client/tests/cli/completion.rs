@@ -2,13 +2,13 @@
 
 use fleet_client::Exit;
 
-use crate::fake::{Fake, closed, fingerprint, unresponsive};
+use crate::fake::{Fake, fingerprint, refusing_address, unresponsive_address};
 use crate::run::fleet;
 
 const RELEASES: &str = "0a1b2c3 RCDEFGHIJK active previous";
 
 /// Returns the candidates at the end of `typed`, separated by spaces.
-async fn offered(typed: &str, address: &str) -> String {
+async fn candidates(typed: &str, address: &str) -> String {
     let (before, current) = typed.rsplit_once(' ').unwrap_or(("", typed));
     let complete = fleet(&format!("__complete {before}"), &[address]).word(current);
     let outcome = complete.run().await;
@@ -44,7 +44,7 @@ async fn names_come_from_the_cluster() {
         ("cert add shop --cert ", ":files"),
         ("exec web -- ", ""),
     ] {
-        assert_eq!(offered(typed, &address).await, expected, "{typed}");
+        assert_eq!(candidates(typed, &address).await, expected, "{typed}");
     }
 }
 
@@ -56,20 +56,20 @@ async fn the_app_and_the_environment_of_the_line_are_used() {
         "rollback -ashop --env = qa ",
     ] {
         let fake = Fake::default();
-        offered(typed, &fake.serve().await).await;
+        candidates(typed, &fake.serve().await).await;
         let sent = fake.calls().remove(0);
         assert_eq!((&*sent.app, &*sent.environment), ("shop", "qa"), "{typed}");
     }
     let address = Fake::default().serve().await;
-    assert_eq!(offered("-r unknown restart ", &address).await, "");
+    assert_eq!(candidates("-r unknown restart ", &address).await, "");
 }
 
 #[tokio::test]
 async fn an_unreachable_cluster_offers_nothing() {
-    for address in [closed().await, unresponsive().await] {
-        // The timeout of an ordinary call is 15 s.
+    for address in [refusing_address().await, unresponsive_address().await] {
+        // The limit is well below the 15 s timeout of an ordinary call.
         let limit = std::time::Duration::from_secs(4);
-        let names = tokio::time::timeout(limit, offered("rollback ", &address)).await;
+        let names = tokio::time::timeout(limit, candidates("rollback ", &address)).await;
         assert_eq!(names.unwrap(), "");
     }
 }

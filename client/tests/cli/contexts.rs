@@ -14,14 +14,14 @@ async fn contexts_are_kept_private_and_used() {
     let home = tempfile::tempdir().unwrap();
     let (first, second) = (Fake::default(), Fake::default());
     let (one, two) = (first.serve().await, second.serve().await);
-    let at_home = |words: &str| -> FleetCommand {
+    let fleet_with_home = |words: &str| -> FleetCommand {
         fleet(words, &[])
             .without("FLEET_TOKEN")
             .without("FLEET_CA_FINGERPRINT")
             .variable("HOME", home.path().to_str().unwrap())
     };
-    std::fs::write(home.path().join("token"), "of one\n").unwrap();
-    let added = at_home(&format!(
+    std::fs::write(home.path().join("token"), "token-1\n").unwrap();
+    let added = fleet_with_home(&format!(
         "context add one --address {one} --ca-fingerprint {} --token-file token",
         fingerprint()
     ))
@@ -33,36 +33,40 @@ async fn contexts_are_kept_private_and_used() {
         "context add two --address {two} --ca-fingerprint {} --token-file -",
         fingerprint()
     );
-    at_home(&piped).input("of two\n").run().await;
+    fleet_with_home(&piped).input("token-2\n").run().await;
 
     let file = home.path().join(".config/fleet/contexts.toml");
     let mode = std::fs::metadata(&file).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 
     // The first context is the current one. `-r`, FLEET_CONTEXT and `switch` select another.
-    assert_eq!(at_home(LIST).run().await.exit, Exit::Done);
-    at_home(&format!("{LIST} -r two")).run().await;
-    at_home(LIST).variable("FLEET_CONTEXT", "two").run().await;
+    assert_eq!(fleet_with_home(LIST).run().await.exit, Exit::Done);
+    fleet_with_home(&format!("{LIST} -r two")).run().await;
+    fleet_with_home(LIST)
+        .variable("FLEET_CONTEXT", "two")
+        .run()
+        .await;
     assert_eq!(
-        at_home("switch two").run().await.output,
+        fleet_with_home("switch two").run().await.output,
         "Context two is in use\n"
     );
-    at_home(LIST).run().await;
+    fleet_with_home(LIST).run().await;
     let bearers = |fake: &Fake| -> Vec<String> {
-        let seen = fake.calls();
+        let calls = fake.calls();
         // Each list requests two pages.
-        seen.iter()
+        calls
+            .iter()
             .step_by(2)
             .map(|call| call.authorization.clone())
             .collect()
     };
-    assert_eq!(bearers(&first), ["Bearer of one"]);
-    assert_eq!(bearers(&second), ["Bearer of two"; 3]);
+    assert_eq!(bearers(&first), ["Bearer token-1"]);
+    assert_eq!(bearers(&second), ["Bearer token-2"; 3]);
 
-    let listed = at_home("racks").run().await.output;
+    let listed = fleet_with_home("racks").run().await.output;
     assert!(listed.contains("two     *"), "{listed}");
-    assert!(!listed.contains("of two"), "a token is shown: {listed}");
-    let unknown = at_home(&format!("{LIST} -r tow")).run().await;
+    assert!(!listed.contains("token-2"), "a token is shown: {listed}");
+    let unknown = fleet_with_home(&format!("{LIST} -r tow")).run().await;
     assert_eq!(unknown.exit, Exit::NotFound);
     assert!(
         unknown.errors.contains("did you mean: two"),
@@ -86,12 +90,12 @@ async fn the_local_daemon_is_the_fallback() {
             .variable("FLEET_SOCKET", socket.to_str().unwrap())
             .variable("HOME", here.path().to_str().unwrap())
     };
-    let waiting = local(LIST).run().await;
-    assert_eq!(waiting.exit, Exit::Refused);
+    let uninitialised = local(LIST).run().await;
+    assert_eq!(uninitialised.exit, Exit::Refused);
     assert!(
-        waiting.errors.contains("fleet node init"),
+        uninitialised.errors.contains("fleet node init"),
         "{}",
-        waiting.errors
+        uninitialised.errors
     );
 
     daemon.script.lock().unwrap().apps = vec![address.clone()];
@@ -104,11 +108,11 @@ async fn the_local_daemon_is_the_fallback() {
     let found = local(LIST).without("FLEET_SOCKET").run().await;
     assert_eq!(found.exit, Exit::Done, "{}", found.errors);
     local("context add home --local").run().await;
-    let elsewhere = local(LIST)
+    let without_daemon = local(LIST)
         .variable("FLEET_SOCKET", "/nonexistent")
         .run()
         .await;
-    assert_eq!(elsewhere.exit, Exit::Done, "{}", elsewhere.errors);
+    assert_eq!(without_daemon.exit, Exit::Done, "{}", without_daemon.errors);
 }
 
 #[tokio::test]
@@ -173,8 +177,8 @@ async fn init_and_join_use_the_local_socket() {
         "{}",
         replaced.errors
     );
-    let without = local("node join 10.0.0.1:7400").run().await;
-    assert_eq!(without.exit, Exit::Usage);
+    let without_token = local("node join 10.0.0.1:7400").run().await;
+    assert_eq!(without_token.exit, Exit::Usage);
     let by_variable = local("node join 10.0.0.1:7400")
         .variable("FLEET_JOIN_TOKEN", "fj1.token")
         .run()
@@ -190,15 +194,15 @@ async fn init_and_join_use_the_local_socket() {
 async fn only_a_cluster_with_a_trusted_ca_gets_requests() {
     let cluster = Fake::default();
     let address = cluster.serve().await;
-    let nowhere = fleet(LIST, &[&address])
+    let without_fingerprint = fleet(LIST, &[&address])
         .without("FLEET_CA_FINGERPRINT")
         .run()
         .await;
-    assert_eq!(nowhere.exit, Exit::Usage);
+    assert_eq!(without_fingerprint.exit, Exit::Usage);
     assert!(
-        nowhere.errors.contains("FLEET_CA_FINGERPRINT"),
+        without_fingerprint.errors.contains("FLEET_CA_FINGERPRINT"),
         "{}",
-        nowhere.errors
+        without_fingerprint.errors
     );
     let invalid = fleet(LIST, &[&address])
         .variable("FLEET_CA_FINGERPRINT", "abc")
@@ -220,14 +224,19 @@ async fn only_a_cluster_with_a_trusted_ca_gets_requests() {
         refused.errors
     );
     assert!(cluster.calls().is_empty());
-    let both = fleet(LIST, &[&address])
+    let with_both_fingerprints = fleet(LIST, &[&address])
         .variable(
             "FLEET_CA_FINGERPRINT",
             &format!("{other},{}", fingerprint()),
         )
         .run()
         .await;
-    assert_eq!(both.exit, Exit::Done, "{}", both.errors);
+    assert_eq!(
+        with_both_fingerprints.exit,
+        Exit::Done,
+        "{}",
+        with_both_fingerprints.errors
+    );
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use tonic::{Code, Status};
 use crate::fake::{Fake, status};
 use crate::run::fleet;
 
+/// Scripts written for Anchor Fleet, a platform whose commands fleet accepts, match these messages.
 #[tokio::test]
 async fn load_and_activate_print_the_messages_of_anchor_fleet() {
     let fake = Fake::default();
@@ -155,14 +156,18 @@ async fn destroy_prompts_for_the_name() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let destroy = || fleet("env destroy qa -a shop", &[&address]);
-    let wrong = destroy().input("prod\n").run().await;
-    assert_eq!(wrong.exit, Exit::Failed);
+    let unconfirmed = destroy().input("prod\n").run().await;
+    assert_eq!(unconfirmed.exit, Exit::Failed);
     assert!(
-        wrong.output.contains("name              qa\n"),
+        unconfirmed.output.contains("name              qa\n"),
         "{}",
-        wrong.output
+        unconfirmed.output
     );
-    assert!(wrong.errors.contains("not confirmed"), "{}", wrong.errors);
+    assert!(
+        unconfirmed.errors.contains("not confirmed"),
+        "{}",
+        unconfirmed.errors
+    );
     assert_eq!(
         destroy().run().await.exit,
         Exit::Failed,
@@ -170,13 +175,13 @@ async fn destroy_prompts_for_the_name() {
     );
     assert!(fake.calls().iter().all(|call| call.method == "Describe"));
 
-    let right = destroy().input("qa\n").run().await;
+    let confirmed = destroy().input("qa\n").run().await;
     assert!(
-        right
+        confirmed
             .output
             .ends_with("Environment qa is now being destroyed\n"),
         "{}",
-        right.output
+        confirmed.output
     );
     let unprompted = fleet("env qa destroy --no-confirm -a shop", &[&address])
         .run()
@@ -185,7 +190,7 @@ async fn destroy_prompts_for_the_name() {
     let json = fleet("env destroy qa -a shop -o json", &[&address])
         .run()
         .await;
-    assert_eq!(json.exit, Exit::Usage, "JSON cannot ask");
+    assert_eq!(json.exit, Exit::Usage, "JSON output cannot prompt");
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use fleet_client::Exit;
 use tonic::{Code, Status};
 
-use crate::fake::{Fake, closed, resetting, status, unresponsive};
+use crate::fake::{Fake, refusing_address, resetting_address, status, unresponsive_address};
 use crate::run::fleet;
 
 const LOAD: &str = "env load prod 8ef9d2f -a shop";
@@ -16,8 +16,12 @@ const LOADED: &str = "Release 8ef9d2f is now being loaded into environment prod\
 #[tokio::test]
 async fn fails_over_to_the_next_address() {
     let fake = Fake::default();
-    let (gone, broken, good) = (closed().await, resetting().await, fake.serve().await);
-    let outcome = fleet(LOAD, &[&gone, &broken, &good]).run().await;
+    let (refusing, broken, healthy) = (
+        refusing_address().await,
+        resetting_address().await,
+        fake.serve().await,
+    );
+    let outcome = fleet(LOAD, &[&refusing, &broken, &healthy]).run().await;
     assert_eq!(
         (outcome.exit, outcome.output.as_str()),
         (Exit::Done, LOADED),
@@ -64,7 +68,7 @@ async fn a_rejected_request_is_not_retried() {
 
 #[tokio::test]
 async fn refused_connections_exit_as_unreachable() {
-    let (one, two) = (closed().await, closed().await);
+    let (one, two) = (refusing_address().await, refusing_address().await);
     let start = Instant::now();
     let outcome = fleet(LOAD, &[&one, &two]).run().await;
     assert_eq!(outcome.exit, Exit::Unreachable, "{}", outcome.errors);
@@ -90,21 +94,21 @@ async fn unavailable_nodes_exit_as_unreachable() {
 
 #[tokio::test]
 async fn a_lost_response_leaves_the_outcome_unknown() {
-    let (broken, gone) = (resetting().await, closed().await);
-    let outcome = fleet(LOAD, &[&broken, &gone]).run().await;
+    let (broken, refusing) = (resetting_address().await, refusing_address().await);
+    let outcome = fleet(LOAD, &[&broken, &refusing]).run().await;
     assert_eq!(outcome.exit, Exit::TimedOut, "{}", outcome.errors);
     assert!(
         outcome.errors.contains("the change may have been applied"),
         "{}",
         outcome.errors
     );
-    let read = fleet("env list -a shop", &[&gone]).run().await;
+    let read = fleet("env list -a shop", &[&refusing]).run().await;
     assert_eq!(read.exit, Exit::Unreachable);
 }
 
 #[tokio::test]
 async fn an_unresponsive_node_times_out() {
-    let address = unresponsive().await;
+    let address = unresponsive_address().await;
     let start = Instant::now();
     let outcome = fleet(&format!("{LOAD} --timeout 5s"), &[&address])
         .run()

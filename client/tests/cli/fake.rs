@@ -1,9 +1,9 @@
 //! A fake node that returns scripted responses and records the requests.
 
 mod backups;
+mod builds;
 mod certificates;
 mod environments;
-mod library;
 mod logs;
 mod registries;
 mod releases;
@@ -63,17 +63,17 @@ pub(crate) struct Script {
     pub(crate) apps: Vec<String>,
     /// The response to Apps.List.
     pub(crate) listed_apps: Vec<String>,
-    /// One stream for each wait; a stream without a final line ends early.
+    /// The progress lines for each `Progress.Wait` call. A stream without a final line ends early.
     pub(crate) streams: VecDeque<Vec<ProgressLine>>,
     pub(crate) waits: Vec<WaitRequest>,
     /// The stored blobs, by digest.
     pub(crate) blobs: Vec<(String, Vec<u8>)>,
-    /// Blobs of which some bytes have arrived.
+    /// Partially uploaded blobs, by digest.
     pub(crate) partial: Vec<(String, Vec<u8>)>,
     /// Offset at which each upload began.
     pub(crate) offsets: Vec<u64>,
     /// The next uploads fail after this many bytes.
-    pub(crate) breaks: VecDeque<usize>,
+    pub(crate) upload_failures_after_bytes: VecDeque<usize>,
     pub(crate) builds: Vec<fleet_proto::v1::CreateBuildRequest>,
     /// The response to Builds.Check. `None` simulates a cluster without this call.
     pub(crate) check: Option<fleet_proto::v1::CheckBuildResponse>,
@@ -86,7 +86,7 @@ pub(crate) struct Script {
     /// Returned in addition to the fixed variables.
     pub(crate) variables: Vec<(String, String)>,
     /// The next backups fail after this many chunks.
-    pub(crate) backup_breaks: VecDeque<usize>,
+    pub(crate) backup_failures_after_chunks: VecDeque<usize>,
     /// If set, the next backup stalls after its first chunk. The sender is notified when it starts.
     pub(crate) backup_stalls: Option<tokio::sync::oneshot::Sender<()>>,
     /// The last backup schedule that was set.
@@ -98,7 +98,7 @@ pub(crate) struct Script {
     /// The remaining pages that ViewLog returns.
     pub(crate) pages: VecDeque<Vec<fleet_proto::v1::LogLine>>,
     pub(crate) log_reads: Vec<fleet_proto::v1::ReadLogsRequest>,
-    /// Each stream ends after one of these.
+    /// The responses to ReadLogs. Each call returns one of them and then ends its stream.
     pub(crate) log_responses: VecDeque<fleet_proto::v1::ReadLogsResponse>,
     /// The received Certificates.Add requests.
     pub(crate) certificates: Vec<fleet_proto::v1::AddCertificateRequest>,
@@ -106,7 +106,7 @@ pub(crate) struct Script {
     pub(crate) limits: Vec<fleet_proto::v1::SetRequestLimitsRequest>,
     /// Whether Promote reports that the rollout is already running.
     pub(crate) rollout_running: bool,
-    /// The git name of the active release of every environment.
+    /// The commit name of the active release of every environment.
     pub(crate) active_release: String,
 }
 
@@ -206,7 +206,7 @@ pub(crate) fn fingerprint() -> String {
 }
 
 /// Returns an address that refuses connections.
-pub(crate) async fn closed() -> String {
+pub(crate) async fn refusing_address() -> String {
     static BOUND: Mutex<Vec<TcpSocket>> = Mutex::new(Vec::new());
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -217,21 +217,21 @@ pub(crate) async fn closed() -> String {
 }
 
 /// Returns an address that accepts connections and never responds.
-pub(crate) async fn unresponsive() -> String {
+pub(crate) async fn unresponsive_address() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
-        let mut kept = Vec::new();
+        let mut open_streams = Vec::new();
         let mut incoming = Incoming::new(listener, || CREDENTIALS.clone());
         while let Some(Ok(stream)) = incoming.next().await {
-            kept.push(stream);
+            open_streams.push(stream);
         }
     });
     address
 }
 
 /// Returns an address that reads a request and then closes the connection.
-pub(crate) async fn resetting() -> String {
+pub(crate) async fn resetting_address() -> String {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -242,7 +242,8 @@ pub(crate) async fn resetting() -> String {
             let _ = stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await;
             let mut received = Vec::new();
             let mut buffer = [0; 4096];
-            // 200 bytes include the path and the message of the request.
+            // The first 200 bytes contain the path and the message, so the request has been
+            // delivered by then.
             while received.len() < 200 {
                 match stream.read(&mut buffer).await {
                     Ok(n) if n > 0 => received.extend_from_slice(&buffer[..n]),

@@ -5,7 +5,8 @@ use crate::releases::names;
 use crate::repository::Repository;
 use crate::run::fleet;
 
-/// An app in `shop`, with one file for each place that ignore rules come from.
+/// Returns a repository with an app in `shop`, and one ignored file for each source of ignore
+/// rules.
 fn monorepo() -> Repository {
     let repository = Repository::new("one");
     repository.write(&[
@@ -25,7 +26,7 @@ fn monorepo() -> Repository {
     repository
 }
 
-const KEPT: [&str; 4] = [".gitignore", "fleet.yml", "kept.log", "new/page"];
+const UPLOADED_FILES: [&str; 4] = [".gitignore", "fleet.yml", "kept.log", "new/page"];
 
 async fn uploaded(repository: &Repository, variables: &[(&str, &str)]) -> Vec<String> {
     let fake = Fake::default();
@@ -47,12 +48,12 @@ async fn uploaded(repository: &Repository, variables: &[(&str, &str)]) -> Vec<St
 #[tokio::test]
 async fn rules_outside_the_directory_apply_with_and_without_git() {
     let repository = monorepo();
-    assert_eq!(uploaded(&repository, &[]).await, KEPT);
+    assert_eq!(uploaded(&repository, &[]).await, UPLOADED_FILES);
     for variable in [
         ("PATH", "/nonexistent"),
         ("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1"),
     ] {
-        assert_eq!(uploaded(&repository, &[variable]).await, KEPT);
+        assert_eq!(uploaded(&repository, &[variable]).await, UPLOADED_FILES);
     }
 }
 
@@ -61,15 +62,15 @@ async fn rules_apply_in_a_git_hook() {
     let repository = monorepo();
     let git_dir = repository.path().join(".git");
     let variable = ("GIT_DIR", git_dir.to_str().unwrap());
-    assert_eq!(uploaded(&repository, &[variable]).await, KEPT);
+    assert_eq!(uploaded(&repository, &[variable]).await, UPLOADED_FILES);
 }
 
 #[tokio::test]
-async fn tracked_files_stay() {
+async fn tracked_files_are_uploaded_despite_ignore_rules() {
     let repository = monorepo();
     repository.write(&[("shop/vendor/patched", "")]);
     repository.git(&["add", "-f", "shop/vendor/patched"]);
-    let expected = [&KEPT[..], &["vendor/patched"]].concat();
+    let expected = [&UPLOADED_FILES[..], &["vendor/patched"]].concat();
     assert_eq!(uploaded(&repository, &[]).await, expected);
 }
 
@@ -82,7 +83,7 @@ async fn a_nested_repository_has_its_own_rules() {
         ("shop/theme/key", ""),
         ("shop/theme/a.log", ""),
     ]);
-    let expected = [&KEPT[..], &["theme/a.log"]].concat();
+    let expected = [&UPLOADED_FILES[..], &["theme/a.log"]].concat();
     assert_eq!(uploaded(&repository, &[]).await, expected);
 }
 
@@ -101,16 +102,23 @@ async fn an_ignored_directory_can_be_released_by_name() {
 
 #[tokio::test]
 async fn other_rules_apply_inside_an_ignored_directory() {
-    for whole in ["shop/", "shop/*", "/shop/**", "*", "shop/*\n!.gitignore"] {
+    for directory_rule in ["shop/", "shop/*", "/shop/**", "*", "shop/*\n!.gitignore"] {
         let repository = monorepo();
         repository.write(&[
-            (".gitignore", &format!(".env\n{whole}\n*.log\nvendor/")),
-            ("home/git/ignore", &format!("*.swp\n{whole}")),
+            (
+                ".gitignore",
+                &format!(".env\n{directory_rule}\n*.log\nvendor/"),
+            ),
+            ("home/git/ignore", &format!("*.swp\n{directory_rule}")),
             ("shop/.gitignore", ""),
             ("shop/new/shop/page", ""),
         ]);
         let expected = [".gitignore", "fleet.yml", "new/page", "new/shop/page"];
-        assert_eq!(uploaded(&repository, &[]).await, expected, "{whole}");
+        assert_eq!(
+            uploaded(&repository, &[]).await,
+            expected,
+            "{directory_rule}"
+        );
     }
 }
 
@@ -118,5 +126,5 @@ async fn other_rules_apply_inside_an_ignored_directory() {
 async fn a_list_of_allowed_files_applies() {
     let repository = monorepo();
     repository.write(&[(".gitignore", "*\n!*/\n!page")]);
-    assert_eq!(uploaded(&repository, &[]).await, KEPT[1..]);
+    assert_eq!(uploaded(&repository, &[]).await, UPLOADED_FILES[1..]);
 }

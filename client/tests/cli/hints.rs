@@ -4,7 +4,7 @@ use fleet_client::{Exit, args, grammar};
 
 use crate::run::fleet;
 
-/// Replaces the placeholders with sample values first.
+/// Asserts that a suggestion parses once its placeholders are replaced with sample values.
 fn assert_parses(suggestion: &str) {
     let value = |word: String| match word.as_str() {
         "ENV" => "prod".to_owned(),
@@ -22,7 +22,7 @@ fn assert_parses(suggestion: &str) {
 
 #[tokio::test]
 async fn mistyped_commands_get_a_command_that_parses() {
-    let mut answers = String::new();
+    let mut transcript = String::new();
     for typed in include_str!("hints.txt").lines() {
         let outcome = fleet(typed, &[]).run().await;
         assert_eq!(outcome.exit, Exit::Usage, "{typed}: {}", outcome.errors);
@@ -30,9 +30,9 @@ async fn mistyped_commands_get_a_command_that_parses() {
         if let Some((_, suggestion)) = hint.and_then(|(_, hint)| hint.split_once(": fleet ")) {
             assert_parses(suggestion);
         }
-        answers += &format!("$ fleet {typed}\n{}\n", outcome.errors);
+        transcript += &format!("$ fleet {typed}\n{}\n", outcome.errors);
     }
-    insta::assert_snapshot!(answers);
+    insta::assert_snapshot!(transcript);
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use crate::project::Project;
-use crate::transcript::end;
+use crate::transcript::final_line;
 
 const FILES: [(&str, &str); 2] = [("fleet.yml", "services: {web: {}}"), ("web/app", "")];
 
@@ -26,7 +26,7 @@ fn digest(bytes: &[u8]) -> String {
 }
 
 /// Returns the output of `docker save` for an image with a base layer and two copies of `top`.
-fn saved(top: &[u8]) -> Vec<u8> {
+fn docker_archive(top: &[u8]) -> Vec<u8> {
     let base = tar(&[("base", b"")]);
     let ids = [&base, top, top].map(|layer| format!("sha256:{}", digest(layer)));
     let config = json!({
@@ -48,11 +48,15 @@ async fn only_the_manifest_and_missing_layers_are_uploaded() {
     let project = Project::new(&FILES).await;
     for version in ["one", "two"] {
         let top = tar(&[(version, b"")]);
-        std::fs::write(project.repository.path().join("i.tar"), saved(&top)).unwrap();
+        std::fs::write(
+            project.repository.path().join("i.tar"),
+            docker_archive(&top),
+        )
+        .unwrap();
         project.script().check.as_mut().unwrap().missing_layers = vec![digest(&top)];
         project.script().blobs.clear();
         project
-            .create("--image i.tar")
+            .create_release("--image i.tar")
             .await
             .expect(Exit::Done, &["(1/1)", "Layers: 1 of 2 new"]);
         let script = project.script();
@@ -60,7 +64,10 @@ async fn only_the_manifest_and_missing_layers_are_uploaded() {
         assert_eq!(script.blobs[0].0, digest(&top));
         assert_eq!(zstd::decode_all(&*script.blobs[0].1).unwrap(), top);
     }
-    assert_eq!(project.paths("--image i.tar HEAD").await, "fleet.yml");
+    assert_eq!(
+        project.packed_paths("--image i.tar HEAD").await,
+        "fleet.yml"
+    );
     let builds = &project.script().builds;
     assert_ne!(builds[0].name, builds[1].name);
     assert_eq!(builds[1].name, builds[2].name);
@@ -71,10 +78,10 @@ async fn only_the_manifest_and_missing_layers_are_uploaded() {
 async fn an_image_reference_is_sent_without_layers() {
     let project = Project::new(&FILES).await;
     project.repository.git(&["archive", "-o", "a.tar", "HEAD"]);
-    assert_eq!(project.paths("--image web a.tar").await, "fleet.yml");
-    project.script().streams = [vec![end(ProgressOutcome::Ok, "")]].into();
+    assert_eq!(project.packed_paths("--image web a.tar").await, "fleet.yml");
+    project.script().streams = [vec![final_line(ProgressOutcome::Ok, "")]].into();
     project
-        .line("build --image web")
+        .command("build --image web")
         .run()
         .await
         .expect(Exit::Done, &[]);
@@ -82,7 +89,7 @@ async fn an_image_reference_is_sent_without_layers() {
     assert_eq!(script.blobs.len(), 1);
     assert_ne!(
         script.builds[0].name, script.builds[1].name,
-        "a tag can move"
+        "a tag can point to another image later, so each build gets a new name"
     );
     let image = script.builds[1].options.clone().unwrap().image;
     assert_eq!(image, Some(Image::Reference("web".to_owned())));
@@ -103,11 +110,11 @@ async fn bad_options_upload_nothing() {
         (". --build-arg UNSET", Exit::Usage, "NAME=VALUE"),
         (". --build-arg =1", Exit::Usage, "NAME=VALUE"),
     ] {
-        project.create(words).await.expect(exit, &[text]);
+        project.create_release(words).await.expect(exit, &[text]);
     }
     project.script().check = None;
     project
-        .create("--image a")
+        .create_release("--image a")
         .await
         .expect(Exit::Failed, &["upgrade fleetd"]);
     assert!(project.script().offsets.is_empty());
@@ -115,7 +122,7 @@ async fn bad_options_upload_nothing() {
     let empty = Project::new(&[]).await;
     let example = "  services:\n    web:\n      port: 3000\n";
     empty
-        .create("--image a HEAD")
+        .create_release("--image a HEAD")
         .await
         .expect(Exit::Usage, &[example]);
 }
@@ -123,9 +130,9 @@ async fn bad_options_upload_nothing() {
 #[tokio::test]
 async fn build_options_reach_check_and_create() {
     let project = Project::new(&FILES).await;
-    project.script().streams = [vec![end(ProgressOutcome::Ok, "")]].into();
-    let line =
-        project.line("build --build-args A=0 --build-arg A=1,b=2 --build-arg C --no-cache -e qa");
+    project.script().streams = [vec![final_line(ProgressOutcome::Ok, "")]].into();
+    let line = project
+        .command("build --build-args A=0 --build-arg A=1,b=2 --build-arg C --no-cache -e qa");
     line.variable("C", "3").run().await.expect(Exit::Done, &[]);
     let script = project.script();
     let options = script.builds[0].options.as_ref().unwrap();
@@ -151,13 +158,13 @@ async fn builds_info_shows_images() {
         ..pending.clone()
     };
     project.script().images = vec![pending, built];
-    let output = project.line("builds info B").run().await.output;
+    let output = project.command("builds info B").run().await.output;
     assert_eq!(
         output.split_once("\n\n").unwrap().1,
         "SERVICES  IMAGE         ARCH   LAYERS  SIZE      SOURCE\n\
          job, web  -             -      -       -         Dockerfile\n\
          job, web  abababababab  amd64  3       2.00 KiB  Dockerfile\n"
     );
-    let json = project.line("builds info B -o json").run().await.json();
+    let json = project.command("builds info B -o json").run().await.json();
     assert_eq!(json["images"][1]["size"], 2048);
 }

@@ -8,7 +8,7 @@ use crate::run::{FleetCommand, Outcome, fleet};
 
 const NOW: u64 = 1_433_814_925_000;
 
-const GOLDEN: &str = "\
+const EXPECTED_OUTPUT: &str = "\
 www www-12 2015-06-09T01:55:25.000Z [init] migrated
 www www-12 2015-06-09T01:55:25.000Z [stderr] \tat main\\x1b[2J
 ";
@@ -45,6 +45,7 @@ async fn run(
     (outcome, fake.script.lock().unwrap().log_reads.clone())
 }
 
+/// fleet accepts the commands of these two platforms.
 #[tokio::test]
 async fn the_options_of_convox_and_anchor_fleet_work() {
     let ago = |seconds: u64| {
@@ -90,7 +91,7 @@ async fn the_options_of_convox_and_anchor_fleet_work() {
         let (outcome, requests) = run(words, |line| line).await;
         let warning = "warning: logs are missing from node b: not connected\n";
         assert_eq!((outcome.exit, &*outcome.errors), (Exit::Done, warning));
-        assert_eq!(outcome.output, GOLDEN, "{words}");
+        assert_eq!(outcome.output, EXPECTED_OUTPUT, "{words}");
         assert_eq!(requests[0], expected);
         expected.resume_token = "token".into();
         assert_eq!(requests[1..], [expected]);
@@ -103,7 +104,7 @@ async fn only_terminals_get_colours() {
     assert!(outcome.output.starts_with("\x1b[33mwww www-12\x1b[0m "));
     assert!(outcome.output.contains("\x1b[31m[stderr]\x1b[0m"));
     let (outcome, _) = run("logs", |line| line.terminal().variable("NO_COLOR", "1")).await;
-    assert_eq!(outcome.output, GOLDEN);
+    assert_eq!(outcome.output, EXPECTED_OUTPUT);
 }
 
 #[tokio::test]

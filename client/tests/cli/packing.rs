@@ -6,7 +6,7 @@ use rustix::fs::{CWD, FileType, Mode, mknodat};
 
 use crate::project::Project;
 
-/// A directory and a commit follow the same rules.
+/// The working directory and a commit, which are packed by the same rules.
 const SOURCES: [&str; 2] = [".", "HEAD"];
 const MANIFEST: (&str, &str) = ("fleet.yml", "services: {web: {port: 80}}");
 
@@ -23,13 +23,13 @@ async fn no_rule_removes_the_manifest_or_the_dockerfile() {
     .await;
     let expected = ".dockerignore Dockerfile fleet.yml src/app";
     for source in SOURCES {
-        assert_eq!(project.paths(source).await, expected);
+        assert_eq!(project.packed_paths(source).await, expected);
     }
     project
         .repository
         .git(&["rm", "--cached", "Dockerfile", "fleet.yml"]);
     project.repository.write(&[(".gitignore", "*")]);
-    assert_eq!(project.paths(".").await, expected);
+    assert_eq!(project.packed_paths(".").await, expected);
 }
 
 #[tokio::test]
@@ -59,13 +59,16 @@ async fn each_context_has_its_own_ignore_file() {
     .await;
     for source in SOURCES {
         assert_eq!(
-            project.paths(source).await,
+            project.packed_paths(source).await,
             "Dockerfile.api Dockerfile.api.dockerignore api/app convox.yml \
              web/.dockerignore web/Dockerfile web/app web/log"
         );
     }
     project.repository.git(&["archive", "-o", "a.tgz", "HEAD"]);
-    project.create("a.tgz").await.expect(Exit::Done, &[]);
+    project
+        .create_release("a.tgz")
+        .await
+        .expect(Exit::Done, &[]);
     assert_eq!(project.script().checks.len(), 3);
     for check in &project.script().checks {
         assert_eq!(
@@ -88,7 +91,7 @@ async fn a_context_without_an_ignore_file_has_the_root_rules() {
     .await;
     for source in SOURCES {
         assert_eq!(
-            project.paths(source).await,
+            project.packed_paths(source).await,
             ".dockerignore fleet.yml web/Dockerfile"
         );
     }
@@ -108,10 +111,10 @@ async fn an_app_without_a_dockerfile_keeps_its_digest() {
     repository.link("link", "web");
     repository.commit();
     assert_eq!(
-        project.paths(".").await,
+        project.packed_paths(".").await,
         ".dockerignore fleet.yml link web/.dockerignore web/app"
     );
-    project.paths("HEAD").await;
+    project.packed_paths("HEAD").await;
     let archive = repository.git(&["archive", "HEAD"]);
     assert_eq!(project.script().blobs[1].1, archive.as_bytes());
     assert_eq!(project.script().checks[1].directories, ["link", "web"]);
@@ -133,7 +136,7 @@ async fn a_file_is_packed_if_any_service_needs_it() {
     ])
     .await;
     assert_eq!(
-        project.paths(".").await,
+        project.packed_paths(".").await,
         "Dockerfile Dockerfile.dockerignore fleet.yml for-a for-b"
     );
 }
@@ -167,14 +170,18 @@ async fn linked_manifests_dockerfiles_and_contexts_are_followed() {
     .map(|(path, text)| (path.to_owned(), text.to_owned()));
     for source in [".", "HEAD", "../current"] {
         project
-            .create_in("shop", source)
+            .create_release_in("shop", source)
             .await
             .expect(Exit::Done, &[]);
-        assert_eq!(project.uploaded(), expected.clone().into(), "{source}");
+        assert_eq!(
+            project.uploaded_files(),
+            expected.clone().into(),
+            "{source}"
+        );
     }
     repository.link("shop/v1/index", repository.path().join("shop/v1/page"));
-    project.paths("./shop").await;
-    assert_eq!(project.uploaded()["v1/index"], "-> ./page");
+    project.packed_paths("./shop").await;
+    assert_eq!(project.uploaded_files()["v1/index"], "-> ./page");
 }
 
 #[tokio::test]
@@ -202,13 +209,16 @@ async fn all_problems_are_reported_before_the_upload() {
         "odd is a link",
     ];
     for source in SOURCES {
-        project.create(source).await.expect(Exit::Usage, &expected);
+        project
+            .create_release(source)
+            .await
+            .expect(Exit::Usage, &expected);
     }
     let sparse = std::fs::File::create(project.repository.path().join("dump")).unwrap();
     sparse.set_len(3 << 30).unwrap();
     project.repository.write(&[(&("d/".repeat(64) + "f"), "")]);
     project
-        .create(".")
+        .create_release(".")
         .await
         .expect(Exit::Usage, &["the largest part is dump", "64 levels"]);
     assert!(project.script().offsets.is_empty());
@@ -226,7 +236,7 @@ async fn a_missing_manifest_has_a_hint() {
         let project = Project::new(&[(file, ""), ("app/main", "")]).await;
         for source in SOURCES {
             project
-                .create_in("app", source)
+                .create_release_in("app", source)
                 .await
                 .expect(Exit::Usage, &[hint]);
         }
@@ -239,15 +249,17 @@ async fn another_manifest_replaces_the_default() {
     let project = Project::new(&[MANIFEST, ("convox.yml", "a: 1"), ("ci/qa.yml", "b: [")]).await;
     for source in SOURCES {
         project
-            .paths(&format!("{source} --manifest ./ci/qa.yml"))
+            .packed_paths(&format!("{source} --manifest ./ci/qa.yml"))
             .await;
-        assert_eq!(project.uploaded()["fleet.yml"], "b: [");
+        assert_eq!(project.uploaded_files()["fleet.yml"], "b: [");
         assert_eq!(project.script().builds.last().unwrap().manifest_path, "");
         let paths = project
-            .paths(&format!("{source} --manifest convox.yml"))
+            .packed_paths(&format!("{source} --manifest convox.yml"))
             .await;
         assert_eq!(paths, "ci/qa.yml convox.yml");
-        let missing = project.create(&format!("{source} --manifest x.yml")).await;
+        let missing = project
+            .create_release(&format!("{source} --manifest x.yml"))
+            .await;
         missing.expect(Exit::Usage, &["no x.yml in"]);
     }
 }
@@ -266,9 +278,12 @@ async fn sockets_and_pipes_are_skipped_with_a_note() {
         .unwrap();
     }
     let note = "skipped sockets, pipes and devices: pipe, sock";
-    assert_eq!(project.paths(".").await, "fleet.yml");
-    project.create(".").await.expect(Exit::Done, &[note]);
-    let outcome = project.create(". -o json").await;
+    assert_eq!(project.packed_paths(".").await, "fleet.yml");
+    project
+        .create_release(".")
+        .await
+        .expect(Exit::Done, &[note]);
+    let outcome = project.create_release(". -o json").await;
     assert_eq!(outcome.json()["notices"][0], note);
     assert_eq!(outcome.errors, "");
 }
@@ -293,12 +308,12 @@ async fn missing_content_is_named_in_warnings() {
     repository.git(&["commit", "-qm", "submodule"]);
     for source in SOURCES {
         project
-            .create(source)
+            .create_release(source)
             .await
             .expect(Exit::Done, &[": theme;", ": photo.jpg;"]);
     }
     repository.write(&[("theme/a.css", "")]);
-    let outcome = project.create(".").await;
+    let outcome = project.create_release(".").await;
     outcome.expect(Exit::Done, &["the build uses target,"]);
     assert_eq!(outcome.errors.matches("warning:").count(), 2, "{outcome:?}");
 }
@@ -311,11 +326,14 @@ async fn a_tag_that_hides_a_branch_is_reported() {
     project.repository.commit();
     for word in ["main", "main~0"] {
         let expected = ["main is ambiguous: using the tag", "heads/main"];
-        project.create(word).await.expect(Exit::Done, &expected);
+        project
+            .create_release(word)
+            .await
+            .expect(Exit::Done, &expected);
     }
     assert!(
         !project
-            .create("heads/main")
+            .create_release("heads/main")
             .await
             .errors
             .contains("warning")
@@ -335,11 +353,15 @@ async fn equal_content_is_one_artefact_and_keeps_the_executable_bit() {
     repository.git(&["clone", "-q", "--bare", ".", "bare"]);
     for (directory, source) in [("a", "."), ("b", "."), ("a", "HEAD"), ("bare", "HEAD")] {
         project
-            .create_in(directory, source)
+            .create_release_in(directory, source)
             .await
             .expect(Exit::Done, &[]);
     }
-    assert_eq!(project.script().blobs.len(), 2, "a commit has its time");
+    assert_eq!(
+        project.script().blobs.len(),
+        2,
+        "one artefact for the directories and one for the commit, whose files have the commit time"
+    );
     for (_, bytes) in &project.script().blobs {
         let mut tar = tar::Archive::new(bytes.as_slice());
         let modes = tar
@@ -363,7 +385,7 @@ async fn only_deploy_requests_the_checks_of_a_promotion() {
         ("build", false),
         ("release create .", false),
     ] {
-        let outcome = project.line(words).run().await;
+        let outcome = project.command(words).run().await;
         outcome.expect(Exit::Refused, &["SECRET is not set"]);
         assert_eq!(project.script().checks.pop().unwrap().deploy, deploy);
     }

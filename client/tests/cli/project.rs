@@ -1,4 +1,4 @@
-//! A repository together with a fake cluster to release it to.
+//! A test fixture: a git repository with an app, and a fake cluster to which commands upload it.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -17,7 +17,7 @@ pub(crate) struct Project {
 }
 
 impl Project {
-    /// Commits exactly these files.
+    /// Creates a repository whose latest commit has exactly these files, given as path and content.
     pub(crate) async fn new(files: &[(&str, &str)]) -> Self {
         let repository = Repository::new("one");
         repository.git(&["rm", "-q", "fleet.yml"]);
@@ -33,27 +33,32 @@ impl Project {
         }
     }
 
+    /// Returns the scripted responses and recorded requests of the fake cluster.
     pub(crate) fn script(&self) -> MutexGuard<'_, Script> {
         self.fake.script.lock().unwrap()
     }
 
-    pub(crate) fn line(&self, words: &str) -> FleetCommand {
-        fleet(&format!("{words} -a shop"), &[&self.address]).directory(self.repository.path())
+    /// Returns a `fleet` command for the app `shop` that runs in the repository.
+    pub(crate) fn command(&self, arguments: &str) -> FleetCommand {
+        fleet(&format!("{arguments} -a shop"), &[&self.address]).directory(self.repository.path())
     }
 
-    pub(crate) async fn create(&self, words: &str) -> Outcome {
-        self.create_in("", words).await
+    /// Runs `fleet release create` with the space-separated `arguments`.
+    pub(crate) async fn create_release(&self, arguments: &str) -> Outcome {
+        self.create_release_in("", arguments).await
     }
 
-    pub(crate) async fn create_in(&self, directory: &str, words: &str) -> Outcome {
-        let line = self.line(&format!("release create {words} --no-wait"));
-        line.directory(self.repository.path().join(directory))
+    pub(crate) async fn create_release_in(&self, directory: &str, arguments: &str) -> Outcome {
+        let command = self.command(&format!("release create {arguments} --no-wait"));
+        command
+            .directory(self.repository.path().join(directory))
             .run()
             .await
     }
 
-    /// Returns the entries of the last build's artefact: the content, or `-> TARGET` for links.
-    pub(crate) fn uploaded(&self) -> BTreeMap<String, String> {
+    /// Returns the files in the archive of the last build. Each path maps to its content, or to `->
+    /// TARGET` for a symbolic link.
+    pub(crate) fn uploaded_files(&self) -> BTreeMap<String, String> {
         let script = self.script();
         let digest = &script.builds.last().unwrap().sha256;
         let (_, tar) = script.blobs.iter().find(|blob| blob.0 == *digest).unwrap();
@@ -61,7 +66,7 @@ impl Project {
         for entry in tar::Archive::new(tar.as_slice()).entries().unwrap() {
             let mut entry = entry.unwrap();
             let target = entry.link_name().unwrap();
-            let mut text = target.map_or(String::new(), |to| format!("-> {}", to.display()));
+            let mut text = target.map_or(String::new(), |path| format!("-> {}", path.display()));
             entry.read_to_string(&mut text).unwrap();
             entries.insert(entry.path().unwrap().display().to_string(), text);
         }
@@ -69,8 +74,11 @@ impl Project {
     }
 
     /// Creates a release and returns the uploaded paths, separated by spaces.
-    pub(crate) async fn paths(&self, words: &str) -> String {
-        self.create(words).await.expect(Exit::Done, &[]);
-        self.uploaded().into_keys().collect::<Vec<_>>().join(" ")
+    pub(crate) async fn packed_paths(&self, arguments: &str) -> String {
+        self.create_release(arguments).await.expect(Exit::Done, &[]);
+        self.uploaded_files()
+            .into_keys()
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 }

@@ -7,7 +7,7 @@ use tonic::Code;
 use crate::fake::{Fake, status};
 use crate::repository::Repository;
 use crate::run::fleet;
-use crate::transcript::{end, step};
+use crate::transcript::{final_line, step_line};
 
 const PROMOTE: &str = "releases promote RCDEFGHIJK -a myapp";
 
@@ -16,9 +16,9 @@ async fn a_rollback_fails_with_its_cause_and_the_last_output() {
     let fake = Fake::default();
     let cause = "web-f-7 exited with status 3\nlistening\npanic: no database";
     fake.script.lock().unwrap().streams.push_back(vec![
-        step(1, "system/myapp", "Status: Running => Pending"),
-        step(9, "system/myapp", "Status: Updating => Rollback"),
-        end(ProgressOutcome::Failed, cause),
+        step_line(1, "system/myapp", "Status: Running => Pending"),
+        step_line(9, "system/myapp", "Status: Updating => Rollback"),
+        final_line(ProgressOutcome::Failed, cause),
     ]);
     let address = fake.serve().await;
     let outcome = fleet(PROMOTE, &[&address]).run().await;
@@ -40,7 +40,8 @@ async fn a_rollback_fails_with_its_cause_and_the_last_output() {
 async fn a_failed_rollout_names_the_live_release() {
     let fake = Fake::default();
     fake.script.lock().unwrap().active_release = "8ef9d2f".to_owned();
-    fake.script.lock().unwrap().streams = [vec![end(ProgressOutcome::Failed, "crashed")]].into();
+    fake.script.lock().unwrap().streams =
+        [vec![final_line(ProgressOutcome::Failed, "crashed")]].into();
     let outcome = fleet(PROMOTE, &[&fake.serve().await]).run().await;
     outcome.expect(Exit::Failed, &["hint: release 8ef9d2f is live in prod\n"]);
 }
@@ -51,10 +52,10 @@ async fn a_broken_stream_resumes_at_the_last_index() {
     {
         let mut script = fake.script.lock().unwrap();
         // The first stream has no final line, as if the node had failed.
-        let first = vec![step(1, "system/myapp", "Status: Running => Pending")];
+        let first = vec![step_line(1, "system/myapp", "Status: Running => Pending")];
         let rest = vec![
-            step(5, "system/myapp", "Status: Pending => Updating"),
-            end(ProgressOutcome::Ok, "done"),
+            step_line(5, "system/myapp", "Status: Pending => Updating"),
+            final_line(ProgressOutcome::Ok, "done"),
         ];
         script.streams = [first, rest].into();
     }
@@ -85,8 +86,8 @@ async fn promote_attaches_to_a_running_rollout() {
         let mut script = fake.script.lock().unwrap();
         script.rollout_running = true;
         let rest = vec![
-            step(30, "system/web-f-9", "Healthy"),
-            end(ProgressOutcome::Ok, "done"),
+            step_line(30, "system/web-f-9", "Healthy"),
+            final_line(ProgressOutcome::Ok, "done"),
         ];
         script.streams = [rest].into();
     }
@@ -146,7 +147,7 @@ async fn deploy_is_build_and_promote() {
     let fake = Fake::default();
     {
         let mut script = fake.script.lock().unwrap();
-        let built = vec![end(ProgressOutcome::Ok, "")];
+        let built = vec![final_line(ProgressOutcome::Ok, "")];
         script.streams = [built.clone(), built].into();
     }
     let address = fake.serve().await;
@@ -168,8 +169,8 @@ async fn deploy_is_build_and_promote() {
 async fn a_build_that_fails_promotes_nothing() {
     let fake = Fake::default();
     fake.script.lock().unwrap().streams = [vec![
-        step(1, "build", "cc: not found"),
-        end(ProgressOutcome::Failed, "the build ended with status 127"),
+        step_line(1, "build", "cc: not found"),
+        final_line(ProgressOutcome::Failed, "the build ended with status 127"),
     ]]
     .into();
     let address = fake.serve().await;
@@ -189,9 +190,9 @@ async fn a_build_that_fails_promotes_nothing() {
 }
 
 #[tokio::test]
-async fn setting_a_variable_may_promote_at_once() {
+async fn setting_a_variable_can_promote_the_new_release() {
     let fake = Fake::default();
-    let done = vec![end(ProgressOutcome::Ok, "")];
+    let done = vec![final_line(ProgressOutcome::Ok, "")];
     fake.script.lock().unwrap().streams = [done.clone(), done].into();
     let address = fake.serve().await;
     let outcome = fleet("env set FOO=bar -p -v -a myapp", &[&address])
@@ -215,16 +216,16 @@ async fn setting_a_variable_may_promote_at_once() {
 #[tokio::test]
 async fn a_mutation_continues_after_the_output_pipe_closes() {
     let fake = Fake::default();
-    let failed = vec![end(ProgressOutcome::Failed, "no database")];
+    let failed = vec![final_line(ProgressOutcome::Failed, "no database")];
     fake.script.lock().unwrap().streams = vec![failed; 3].into();
     let address = fake.serve().await;
-    let closed = |words: &str| fleet(words, &[&address]).closed().run();
+    let run_with_closed_stdout = |words: &str| fleet(words, &[&address]).closed_stdout().run();
     for words in [
         "env set FOO=bar -p -a myapp",
         "env set FOO=bar -p --id -a myapp",
         "env load prod 8ef9d2f --wait -a myapp",
     ] {
-        let outcome = closed(words).await;
+        let outcome = run_with_closed_stdout(words).await;
         assert_eq!(
             outcome.exit,
             Exit::Failed,
@@ -232,14 +233,14 @@ async fn a_mutation_continues_after_the_output_pipe_closes() {
         );
         assert!(outcome.errors.contains("error: no database\n"), "{words}");
     }
-    let list = closed("releases -a myapp").await;
+    let list = run_with_closed_stdout("releases -a myapp").await;
     assert_eq!((list.exit, list.errors.as_str()), (Exit::Done, ""));
 }
 
 #[tokio::test]
 async fn a_release_is_created_from_two_others() {
     let fake = Fake::default();
-    fake.script.lock().unwrap().streams = [vec![end(ProgressOutcome::Ok, "")]].into();
+    fake.script.lock().unwrap().streams = [vec![final_line(ProgressOutcome::Ok, "")]].into();
     let address = fake.serve().await;
     let words = "releases create-from --build-from RBCDEFGHIJ --use-active-release-env --promote";
     let outcome = fleet(&format!("{words} -a myapp"), &[&address]).run().await;

@@ -24,7 +24,7 @@ fn value(argument: &Arg) -> String {
             .iter()
             .map(ToString::to_string),
     );
-    // Of several names, the first ones may be omitted.
+    // If an argument has more value names than required values, the leading ones are optional.
     let optional = names
         .len()
         .saturating_sub(argument.get_num_args().unwrap().min_values().max(1));

@@ -25,9 +25,9 @@ async fn registries_are_added_listed_and_removed() {
     run("registries add b.test --mirror m1 --mirror m2 --insecure")
         .await
         .expect(Exit::Done, &[]);
-    let convox = run("registries add c.test cy s3cret").await;
-    convox.expect(Exit::Done, &["warning: a password on the command line"]);
-    assert!(!format!("{convox:?}").contains("s3cret"));
+    let with_password_argument = run("registries add c.test cy s3cret").await;
+    with_password_argument.expect(Exit::Done, &["warning: a password on the command line"]);
+    assert!(!format!("{with_password_argument:?}").contains("s3cret"));
     assert_eq!(
         logins(&fake),
         ["a.test ann  two\nlines ", "b.test  ", "c.test cy s3cret"]
@@ -84,7 +84,8 @@ async fn logins_are_imported_from_docker() {
         ("broken.json", r#"{"auths": {"a.test": "s3cret"}}"#),
         ("empty.json", "\u{feff}{}"),
     ]);
-    // The helper is `sh get`: executing a freshly written file can fail with ETXTBSY.
+    // The credential helper is a link to `sh`, which runs the script `get`. Executing a freshly
+    // written script directly can fail with ETXTBSY.
     home.link("docker-credential-shell", "/bin/sh");
     let fake = Fake::default();
     let address = fake.serve().await;

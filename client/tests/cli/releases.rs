@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 use crate::fake::{Fake, status};
 use crate::repository::Repository;
 use crate::run::fleet;
-use crate::transcript::end;
+use crate::transcript::final_line;
 
 /// Returns the paths in an archive.
 pub(crate) fn names(tar: &[u8]) -> Vec<String> {
@@ -20,7 +20,7 @@ pub(crate) fn names(tar: &[u8]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_git_object_becomes_a_release_once() {
+async fn a_git_object_is_uploaded_only_once() {
     let repository = Repository::new("Sell things\n\nMore.");
     let hash = repository.head();
     std::fs::write(repository.path().join("uncommitted"), "x").unwrap();
@@ -100,7 +100,11 @@ async fn a_directory_and_an_archive_become_releases() {
         outcome.errors
     );
     let script = fake.script.lock().unwrap();
-    assert_eq!(script.blobs.len(), 1, "the archive is the directory's");
+    assert_eq!(
+        script.blobs.len(),
+        1,
+        "the archive has the same digest as the directory"
+    );
     assert_eq!(
         (
             script.builds[0].message.as_str(),
@@ -184,16 +188,16 @@ async fn missing_and_ambiguous_sources_are_errors() {
     assert_eq!(missing.exit, Exit::NotFound);
     assert!(missing.errors.contains("git fetch"), "{}", missing.errors);
     assert_eq!(create("notes.txt").await.exit, Exit::Usage);
-    let both = create("one").await;
-    assert_eq!(both.exit, Exit::Usage);
-    assert!(both.errors.contains("./one"), "{}", both.errors);
+    let ambiguous = create("one").await;
+    assert_eq!(ambiguous.exit, Exit::Usage);
+    assert!(ambiguous.errors.contains("./one"), "{}", ambiguous.errors);
 }
 
 #[tokio::test]
 async fn errors_of_git_are_passed_on() {
     let repository = Repository::new("Sell things");
     let fake = Fake::default();
-    fake.script.lock().unwrap().streams = [vec![end(ProgressOutcome::Ok, "")]].into();
+    fake.script.lock().unwrap().streams = [vec![final_line(ProgressOutcome::Ok, "")]].into();
     let address = fake.serve().await;
     let as_other_user = |words: &str| {
         fleet(words, &[&address])

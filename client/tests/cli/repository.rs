@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-/// Removed when dropped.
+/// The repository is deleted when this value is dropped.
 pub(crate) struct Repository {
     directory: tempfile::TempDir,
 }

@@ -19,7 +19,7 @@ pub(crate) struct FleetCommand {
     directory: PathBuf,
     input: String,
     terminal: bool,
-    closed: bool,
+    closed_stdout: bool,
 }
 
 /// The exit code and the output of a command.
@@ -60,7 +60,7 @@ pub(crate) fn fleet(words: &str, addresses: &[&str]) -> FleetCommand {
         directory: PathBuf::from("/"),
         input: String::new(),
         terminal: false,
-        closed: false,
+        closed_stdout: false,
     }
 }
 
@@ -98,8 +98,8 @@ impl FleetCommand {
     }
 
     /// Makes standard output a closed pipe.
-    pub(crate) fn closed(mut self) -> Self {
-        self.closed = true;
+    pub(crate) fn closed_stdout(mut self) -> Self {
+        self.closed_stdout = true;
         self
     }
 
@@ -124,7 +124,7 @@ impl FleetCommand {
             variables: self.variables,
             directory: self.directory,
             stdin: Box::new(io::Cursor::new(self.input.into_bytes())),
-            stdout: if self.closed {
+            stdout: if self.closed_stdout {
                 Box::new(ClosedPipe)
             } else {
                 Box::new(output.clone())

@@ -1,5 +1,6 @@
-//! The commands of Convox's documentation page about releases, in the same order and with the same
-//! ids. Only the text of the `system/...` lines is specific to fleet.
+//! Checks that the release commands print the same output as those of Convox, a platform whose
+//! commands fleet accepts. The commands, their order and the ids come from Convox's documentation
+//! about releases. Only the text of the `system/...` progress lines differs.
 
 use fleet_client::Exit;
 use fleet_proto::v1::{Instant, ProgressLine, ProgressOutcome};
@@ -8,8 +9,8 @@ use crate::fake::Fake;
 use crate::repository::Repository;
 use crate::run::fleet;
 
-/// Returns one step of a rollout.
-pub(crate) fn step(second: u64, source: &str, text: &str) -> ProgressLine {
+/// Returns the progress line for one step of a rollout, `second` seconds after a fixed start time.
+pub(crate) fn step_line(second: u64, source: &str, text: &str) -> ProgressLine {
     ProgressLine {
         at: Some(Instant {
             unix_ms: 1_546_300_800_000 + second * 1_000,
@@ -21,8 +22,8 @@ pub(crate) fn step(second: u64, source: &str, text: &str) -> ProgressLine {
     }
 }
 
-/// Returns the final line of a stream.
-pub(crate) fn end(outcome: ProgressOutcome, text: &str) -> ProgressLine {
+/// Returns the final line of a progress stream.
+pub(crate) fn final_line(outcome: ProgressOutcome, text: &str) -> ProgressLine {
     ProgressLine {
         text: text.to_owned(),
         r#final: true,
@@ -31,24 +32,25 @@ pub(crate) fn end(outcome: ProgressOutcome, text: &str) -> ProgressLine {
     }
 }
 
-fn promotion(release: &str, frontend: &str) -> Vec<ProgressLine> {
+fn promotion_lines(release: &str, frontend: &str) -> Vec<ProgressLine> {
     vec![
-        step(49, "system/myapp", "Status: Running => Pending"),
-        step(51, "system/web", &format!("Scaled up {release} to 1")),
-        step(
+        step_line(49, "system/myapp", "Status: Running => Pending"),
+        step_line(51, "system/web", &format!("Scaled up {release} to 1")),
+        step_line(
             51,
             &format!("system/{frontend}"),
             "Placed on instance-0a1b2c3d4e5f",
         ),
-        // A pending condition is not printed as a step.
+        // The client must not print this line: it has no source, so it is a pending condition and
+        // not a step.
         ProgressLine {
             text: format!("waiting for {frontend}"),
             waiting_for: vec![format!("waiting for {frontend}")],
             ..Default::default()
         },
-        step(53, "system/myapp", "Status: Pending => Updating"),
-        step(56, &format!("system/{frontend}"), "Started"),
-        end(ProgressOutcome::Ok, "release is ACTIVE"),
+        step_line(53, "system/myapp", "Status: Pending => Updating"),
+        step_line(56, &format!("system/{frontend}"), "Started"),
+        final_line(ProgressOutcome::Ok, "release is ACTIVE"),
     ]
 }
 
@@ -57,14 +59,14 @@ async fn release_commands_print_the_output_of_convox() {
     let fake = Fake::default();
     {
         let mut script = fake.script.lock().unwrap();
-        let built = vec![
-            step(1, "build", "..."),
-            end(ProgressOutcome::Ok, "release is AVAILABLE"),
+        let build_lines = vec![
+            step_line(1, "build", "..."),
+            final_line(ProgressOutcome::Ok, "release is AVAILABLE"),
         ];
         script.streams = [
-            built,
-            promotion("RCDEFGHIJK", "web-f-7"),
-            promotion("RDEFGHIJKL", "web-f-9"),
+            build_lines,
+            promotion_lines("RCDEFGHIJK", "web-f-7"),
+            promotion_lines("RDEFGHIJKL", "web-f-9"),
         ]
         .into();
     }
@@ -107,13 +109,16 @@ async fn a_dirty_work_tree_is_not_described_by_its_commit() {
     let repository = Repository::new("my commit message");
     std::fs::write(repository.path().join("new"), "x").unwrap();
     let build = |words: &str| {
-        let stream = vec![end(ProgressOutcome::Ok, "")];
+        let stream = vec![final_line(ProgressOutcome::Ok, "")];
         fake.script.lock().unwrap().streams.push_back(stream);
         fleet(words, &[&address]).directory(repository.path()).run()
     };
     build("build -a myapp").await;
     let with_id = build("build -a myapp -d -urgent --id").await;
-    assert_eq!(with_id.output, "RBCDEFGHIJ\n", "the id alone");
+    assert_eq!(
+        with_id.output, "RBCDEFGHIJ\n",
+        "standard output has only the id"
+    );
     assert!(
         with_id.errors.contains("Build: BABCDEFGHI\n"),
         "{}",
@@ -127,10 +132,10 @@ async fn a_dirty_work_tree_is_not_described_by_its_commit() {
 
     let builds = fake.script.lock().unwrap().builds.clone();
     let descriptions: Vec<_> = builds.iter().map(|b| b.description.as_deref()).collect();
-    let clean = format!("build {} my commit message", &repository.head()[..12]);
+    let clean_description = format!("build {} my commit message", &repository.head()[..12]);
     assert_eq!(
         descriptions,
-        [Some(""), Some("build -urgent"), Some(&*clean)]
+        [Some(""), Some("build -urgent"), Some(&*clean_description)]
     );
     assert_eq!(builds[0].name, builds[0].sha256[..7]);
 }

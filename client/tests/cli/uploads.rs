@@ -20,7 +20,7 @@ const CREATE: &str = "release create ./ --no-wait -a shop";
 async fn an_upload_resumes_after_a_broken_connection() {
     let here = source();
     let fake = Fake::default();
-    fake.script.lock().unwrap().breaks = [300_000, 600_000].into();
+    fake.script.lock().unwrap().upload_failures_after_bytes = [300_000, 600_000].into();
     let (address, other) = (fake.serve().await, Fake::default());
     let second = other.serve().await;
     let outcome = fleet(CREATE, &[&address, &second])
@@ -38,13 +38,13 @@ async fn an_upload_resumes_after_a_broken_connection() {
 #[tokio::test]
 async fn an_upload_resumes_in_a_new_command() {
     let here = source();
-    let whole = Fake::default();
-    let address = whole.serve().await;
+    let first_node = Fake::default();
+    let address = first_node.serve().await;
     fleet(CREATE, &[&address])
         .directory(here.path())
         .run()
         .await;
-    let (sha256, bytes) = whole.script.lock().unwrap().blobs[0].clone();
+    let (sha256, bytes) = first_node.script.lock().unwrap().blobs[0].clone();
 
     let fake = Fake::default();
     let beginning = bytes[..500_000].to_vec();
@@ -65,11 +65,11 @@ async fn an_upload_without_progress_fails_over() {
     let here = source();
     let fake = Fake::default();
     // No attempt gets further than the previous one.
-    fake.script.lock().unwrap().breaks = vec![1; 50].into();
+    fake.script.lock().unwrap().upload_failures_after_bytes = vec![1; 50].into();
     let address = fake.serve().await;
     let other = Fake::default();
     let second = other.serve().await;
-    let moved = fleet(CREATE, &[&address, &second]);
-    let outcome = moved.directory(here.path()).run().await;
+    let create = fleet(CREATE, &[&address, &second]);
+    let outcome = create.directory(here.path()).run().await;
     assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
 }

@@ -36,8 +36,8 @@ async fn counts_are_shown_and_changed() {
         (sent.method.as_str(), sent.release.as_str()),
         ("scale", "web Some(4) None Some(8) None Some(268435456)")
     );
-    let nameless = fleet("scale --count 4 -a myapp", &[&address]).run().await;
-    assert_eq!(nameless.exit, Exit::Usage);
+    let without_service = fleet("scale --count 4 -a myapp", &[&address]).run().await;
+    assert_eq!(without_service.exit, Exit::Usage);
 }
 
 #[tokio::test]
@@ -168,7 +168,7 @@ async fn variables_are_edited_in_a_private_file() {
     let here = tempfile::tempdir().unwrap();
     let editor = here.path().join("editor");
     let record = here.path().join("record");
-    let script = |change: &str| {
+    let edit_with = |change: &str| {
         let text = format!(
             "#!/bin/sh\n{{ stat -c %a \"$2\"; cat \"$2\"; }} > {}\n{change}\n",
             record.display()
@@ -179,15 +179,19 @@ async fn variables_are_edited_in_a_private_file() {
         edit.variable("EDITOR", &format!("{} --wait", editor.display()))
             .run()
     };
-    let same = script("").await;
-    assert_eq!(same.output, "Nothing was changed\n", "{}", same.errors);
+    let unchanged = edit_with("").await;
+    assert_eq!(
+        unchanged.output, "Nothing was changed\n",
+        "{}",
+        unchanged.errors
+    );
     let seen_by_editor = std::fs::read_to_string(&record).unwrap();
     assert_eq!(
         seen_by_editor,
         "600\nFOO=bar\n# KEY has several lines and cannot be edited here\n"
     );
 
-    let changed = script("printf 'BAR=$(id) `x`\\n' > \"$2\"").await;
+    let changed = edit_with("printf 'BAR=$(id) `x`\\n' > \"$2\"").await;
     assert_eq!(
         changed.output, "Setting BAR, FOO... OK\nRelease: RCDEFGHIJK\n",
         "{}",
@@ -195,22 +199,25 @@ async fn variables_are_edited_in_a_private_file() {
     );
     assert_eq!(fake.calls().last().unwrap().release, "BAR=$(id) `x` -FOO");
 
-    let failed = script("exit 1").await;
+    let failed = edit_with("exit 1").await;
     assert_eq!(failed.exit, Exit::Failed);
 
-    let invalid = script("printf 'A=1\\ns3cret\\n' > \"$2\"").await;
+    let invalid = edit_with("printf 'A=1\\ns3cret\\n' > \"$2\"").await;
     assert_eq!(invalid.exit, Exit::Usage);
     let expected = "error: line 2 is not NAME=VALUE\nhint: names have letters, digits, _, . and -; \
                 a value of several lines needs quotes; your text is kept in ";
-    let kept = invalid
+    let saved_file = invalid
         .errors
         .strip_prefix(expected)
         .expect(&invalid.errors);
-    let kept = std::path::Path::new(kept.trim_end());
-    assert_eq!(std::fs::read_to_string(kept).unwrap(), "A=1\ns3cret\n");
-    let mode = std::fs::metadata(kept).unwrap().permissions().mode();
+    let saved_file = std::path::Path::new(saved_file.trim_end());
+    assert_eq!(
+        std::fs::read_to_string(saved_file).unwrap(),
+        "A=1\ns3cret\n"
+    );
+    let mode = std::fs::metadata(saved_file).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
-    std::fs::remove_dir_all(kept.parent().unwrap()).unwrap();
+    std::fs::remove_dir_all(saved_file.parent().unwrap()).unwrap();
 }
 
 #[tokio::test]
@@ -248,7 +255,7 @@ async fn several_counts_are_validated_before_the_first_change() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let run = async |words: &str| fleet(&format!("{words} -a myapp"), &[&address]).run().await;
-    let scaled = || -> Vec<String> {
+    let scale_requests = || -> Vec<String> {
         let calls = fake
             .calls()
             .into_iter()
@@ -271,7 +278,7 @@ async fn several_counts_are_validated_before_the_first_change() {
     ] {
         run(words).await.expect(exit, &[text]);
     }
-    assert!(scaled().is_empty());
+    assert!(scale_requests().is_empty());
     let both = run("scale web=3 queue=2").await;
     assert_eq!(both.output, "Scaling web... OK\nScaling queue... OK\n");
     run("scale web=12 --max 12").await.expect(Exit::Done, &[]);
@@ -280,7 +287,7 @@ async fn several_counts_are_validated_before_the_first_change() {
         "queue Some(2) None None None None",
         "web Some(12) None Some(12) None None",
     ];
-    assert_eq!(scaled(), expected);
+    assert_eq!(scale_requests(), expected);
     let json = run("scale web=3 queue=2 -o json").await.json();
     assert_eq!(json["message"], "Scaling web, queue... OK");
 }

@@ -55,7 +55,8 @@ pub(crate) enum BodyError {
     TooLarge,
 }
 
-/// The progress of a request body, for code that does not own the body.
+/// The progress of a request body, shared with the timeouts and the metrics, which do not own the
+/// body.
 #[derive(Debug)]
 pub(crate) struct Progress {
     started_at: Instant,
@@ -118,12 +119,12 @@ impl Progress {
     }
 
     /// Records a poll of the body. Repeated polls without data do not restart the timeout.
-    pub(crate) fn record_poll(&self, waits: bool) {
-        if !waits || !self.waiting_for_client.load(Ordering::Relaxed) {
+    pub(crate) fn record_poll(&self, is_pending: bool) {
+        if !is_pending || !self.waiting_for_client.load(Ordering::Relaxed) {
             self.last_activity_ms
                 .store(now_ms(self.started_at), Ordering::Release);
         }
-        self.waiting_for_client.store(waits, Ordering::Release);
+        self.waiting_for_client.store(is_pending, Ordering::Release);
     }
 
     fn set(&self, stage: u8) {
@@ -206,10 +207,10 @@ impl Body for RequestBody {
                     progress.set(TOO_LARGE);
                     return Poll::Ready(Some(Err(BodyError::TooLarge)));
                 }
-                // If the length is known, hyper does not poll again after the last byte. Nothing
-                // follows trailers.
-                let last = frame.is_trailers() || source.is_end_stream();
-                progress.set(if last { DONE } else { OPEN });
+                // Detect the end now: hyper does not poll again after the last byte of a body with
+                // a known length, or after trailers.
+                let is_last = frame.is_trailers() || source.is_end_stream();
+                progress.set(if is_last { DONE } else { OPEN });
             }
             Some(Err(_)) => progress.set(FAILED),
             None => progress.set(DONE),

@@ -39,9 +39,10 @@
 
 use fleet_local::{config, descriptors, trust};
 
-/// The allocator of every `fleetd` process. A connection allocates tens of kilobytes in blocks that
-/// exceed glibc's thread cache, which cost a seventh of its instructions. It is declared here
-/// because this crate is always compiled with optimisation. RocksDB still uses glibc.
+/// The allocator of every `fleetd` process. Each connection allocates tens of kilobytes in blocks
+/// that are too large for glibc's thread cache, and glibc's malloc took a seventh of a connection's
+/// instructions. The allocator is declared in this crate because it is always compiled with
+/// optimisation. RocksDB still uses glibc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

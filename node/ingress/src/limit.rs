@@ -19,13 +19,13 @@ use crate::config::IngressTimeouts;
 pub(crate) const MAX_HEAD_BYTES: usize = 64 << 10;
 /// A request with more headers gets 431. The limit also applies to responses.
 pub(crate) const MAX_HEADERS: usize = 100;
-/// From the first byte of a request head to its last. A slower client is an attack or has a broken
-/// network.
+/// The time from the first byte of a request head to its last. A slower client is an attacker or
+/// has a broken network.
 pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two reads of a request body. A phone that briefly loses its network recovers within this
-/// time.
+/// The timeout between two reads of a request body. A phone that briefly loses its network recovers
+/// within this time.
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Between two writes to a client, like nginx's `send_timeout`.
+/// The timeout between two writes to a client, like nginx's `send_timeout`.
 pub(crate) const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// The client timeouts. Tests use shorter ones.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +38,7 @@ pub struct Timeouts {
     pub idle: Duration,
     /// For a trusted proxy's connection without requests.
     pub proxy_idle: Duration,
-    /// From failing health checks to closing the listeners.
+    /// The delay between failing the load balancer's health checks and closing the listeners.
     pub stop_delay: Duration,
 }
 
@@ -89,7 +89,7 @@ pub(crate) const CLIENT_KEEPALIVE_PROBES: u32 = 4;
 /// A client that has closed its side is dropped after this time without traffic, even if it has
 /// unread input.
 pub(crate) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(30);
-/// For all listeners together. Further connections wait in the backlog.
+/// The limit for all listeners together. Further connections wait in the backlog.
 pub(crate) const MAX_CLIENT_CONNECTIONS: usize = 50_000;
 
 /// The concurrent HTTP/2 streams of a connection, and the initial stream and connection windows.
@@ -101,9 +101,11 @@ pub(crate) const CONNECTION_WINDOW: u32 = 1 << 20;
 pub(crate) const MAX_STREAM_WINDOW: u32 = 4 << 20;
 /// The total number of bytes by which the windows of all connections can grow.
 pub(crate) const MAX_WINDOW_GROWTH: u64 = 256 << 20;
-/// Streams that a client resets before they are accepted. More cause GOAWAY (Rapid Reset attack).
+/// The maximum number of streams that a client may reset before they are accepted. More cause
+/// GOAWAY (Rapid Reset attack).
 pub(crate) const MAX_PENDING_RESETS: usize = MAX_STREAMS as usize;
-/// Streams that the server resets because of client errors (MadeYouReset attack).
+/// The maximum number of streams that the server resets because of client errors (MadeYouReset
+/// attack).
 pub(crate) const MAX_LOCAL_RESETS: usize = 1024;
 /// The frames that one connection reads before it yields. tokio's cooperative budget counts reads,
 /// and one read can contain hundreds of small frames, which would take milliseconds.
@@ -121,20 +123,20 @@ pub(crate) const RETIRE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// closing handshake.
 pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// For connecting to an upstream. Upstreams are on the local network, so a slower one is considered
-/// down.
+/// The timeout for connecting to an upstream. Upstreams are on the local network, so a slower one
+/// is considered down.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this time, a retryable request starts to check whether the upstream's machine is
 /// reachable. Nearly all responses arrive sooner.
 pub(crate) const SLOW_RESPONSE: Duration = Duration::from_millis(500);
-/// How long that machine may acknowledge nothing before the request is retried elsewhere: three or
-/// four retransmissions. A machine that is only busy still acknowledges.
+/// How long the upstream's machine may leave packets unacknowledged before the request is retried
+/// elsewhere: three or four retransmissions. A machine that is only busy still acknowledges them.
 pub(crate) const TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
-/// For an idle upstream connection. It is below the 5 s of Node.js and uvicorn, because a
-/// non-idempotent request fails if the upstream closes the connection at the same time.
+/// The timeout for an idle upstream connection. It is below the 5 s of Node.js and uvicorn, because
+/// a non-idempotent request fails if the upstream closes the connection at the same time.
 pub(crate) const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// The lower bound of that timeout for upstreams that close sooner. Busy connections are still
-/// reused.
+/// The idle timeout is lowered for upstreams that close connections sooner, but not below this
+/// value, so that busy connections are still reused.
 pub(crate) const MIN_UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 /// The response bytes that are read ahead of the client. This bounds the response head, and the
 /// memory of each stream.
@@ -149,7 +151,7 @@ pub(crate) const UPSTREAM_WINDOW: u32 = (1 << 31) - 1;
 /// How much of a request body is kept until the response begins, in case an HTTP/2 upstream refuses
 /// the stream.
 pub(crate) const MAX_REPLAYED_BODY: usize = 256 << 10;
-/// How long an upstream's machine may acknowledge nothing on a shared HTTP/2 connection.
+/// How long an upstream's machine may leave packets unacknowledged on a shared HTTP/2 connection.
 pub(crate) const HTTP2_TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Per upstream.
+/// The maximum number of idle connections to one upstream.
 pub(crate) const MAX_IDLE_CONNECTIONS: usize = 256;

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use self::inherited::{Inherited, Listeners};
-use self::signals::{Command, commanded};
+use self::signals::{Command, wait_for_command};
 use crate::body::buffering::Buffers;
 use crate::clock::now_ms;
 use crate::config::{AccessLogMode, Network, Node};
@@ -47,7 +47,7 @@ use crate::trust::Trust;
 /// How long startup waits for the control plane to confirm or replace the stored table. Clients
 /// wait in the listen backlog meanwhile.
 const TABLE_REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same wait without a stored table, when every response would be 503.
+/// How long startup waits if there is no stored table, in which case every response would be 503.
 const FIRST_TABLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long aborted connections may take to release their upstreams.
@@ -100,8 +100,8 @@ pub struct DrainOutcome {
 
 /// Runs the ingress of a node until a signal arrives (see [`Command`]), and then drains it.
 ///
-/// It uses the sockets named `http` and `https` that the supervisor has passed. Without any, it
-/// binds the node's `http_listen` and `https_listen`.
+/// It uses the sockets named `http` and `https` that it inherits from the node's supervisor
+/// process. Without any, it binds the node's `http_listen` and `https_listen`.
 pub async fn run(node: &Node) -> anyhow::Result<()> {
     let mut inherited = Inherited::take().context("failed to take over the sockets")?;
     descriptors::raise_limit();
@@ -148,9 +148,9 @@ pub async fn run(node: &Node) -> anyhow::Result<()> {
             tracing::warn!(%error, "failed to notify the supervisor of readiness");
         }
     };
-    let renewed = tokio::spawn(node.trust.clone().watch(paths));
+    let certificate_watch = tokio::spawn(node.trust.clone().watch(paths));
     let outcome = serve(options, listeners, ready, commands).await;
-    renewed.abort();
+    certificate_watch.abort();
     let outcome = outcome?;
     tracing::info!(aborted = outcome.aborted, "ingress stopped");
     Ok(())
@@ -181,13 +181,13 @@ pub async fn serve(
 
     let stopped_early = tokio::select! {
         () = wait_for_table(&mut control_status, had_table, first_table_timeout) => false,
-        () = commanded(&mut commands, Command::Retire) => true,
+        () = wait_for_command(&mut commands, Command::Retire) => true,
     };
     if !stopped_early {
         ingress.accept(listeners.into(), https_port)?;
         tracing::info!(had_table, control_status = ?*control_status.borrow(), "ingress is accepting connections");
         ready();
-        commanded(&mut commands, Command::Retire).await;
+        wait_for_command(&mut commands, Command::Retire).await;
     }
     if *commands.borrow() == Command::Retire {
         ingress.proxy.lifecycle.set_replaced();
@@ -200,14 +200,14 @@ pub async fn serve(
     }
     let outcome = ingress.drain(drain, retire_timeout, commands).await;
     ingress.proxy.lifecycle.enter(Phase::Stopped);
-    // Without a final report, the control plane would have to wait for this process's lease to
-    // expire.
-    let ended = session.abort_handle();
+    // Wait for the session to send its final report. Without it, the control plane would assume
+    // that this process still routes requests until its lease expires.
+    let session_abort = session.abort_handle();
     if tokio::time::timeout(FINAL_REPORT_TIMEOUT, session)
         .await
         .is_err()
     {
-        ended.abort();
+        session_abort.abort();
     }
     sweeper.abort();
     if let Some(log) = log {
@@ -264,13 +264,13 @@ impl Ingress {
         };
         let router = Arc::clone(&self.proxy.router);
         // Readiness does not depend on the control plane, because the last table works without it.
-        let unready = move || match router.has_table() {
+        let readiness_problems = move || match router.has_table() {
             true => Vec::new(),
             false => vec!["no route table yet".to_owned()],
         };
         AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::select! {
-                () = fleet_metrics::serve(address, page, unready) => {}
+                () = fleet_metrics::serve(address, page, readiness_problems) => {}
                 () = reached(&mut phase, Phase::Draining) => {}
             }
         }))
@@ -348,26 +348,29 @@ impl Ingress {
         self.proxy.lifecycle.enter(Phase::Draining);
         connections.close();
         tunnels.close();
-        let all = async {
+        let all_closed = async {
             connections.wait().await;
             tunnels.wait().await;
         };
-        let mut all = std::pin::pin!(all);
-        if tokio::time::timeout(idle_grace_period(drain), all.as_mut())
+        let mut all_closed = std::pin::pin!(all_closed);
+        if tokio::time::timeout(idle_grace_period(drain), all_closed.as_mut())
             .await
             .is_err()
         {
             self.proxy.lifecycle.enter(Phase::ClosingIdle);
-            if tokio::time::timeout_at(until, all.as_mut()).await.is_err() {
+            if tokio::time::timeout_at(until, all_closed.as_mut())
+                .await
+                .is_err()
+            {
                 self.proxy.lifecycle.enter(Phase::ClosingTunnels);
                 let deadline = async {
-                    let stop = commanded(&mut commands, Command::Stop);
+                    let stop = wait_for_command(&mut commands, Command::Stop);
                     let _ = tokio::time::timeout(retire_timeout, stop).await;
                     // WebSockets need this long for their closing handshake.
                     tokio::time::sleep(limit::LINGER_TIMEOUT * 5 / 4).await;
                 };
                 tokio::select! {
-                    () = all.as_mut() => {}
+                    () = all_closed.as_mut() => {}
                     () = deadline => {}
                 }
             }
@@ -375,14 +378,14 @@ impl Ingress {
         let aborted = connections.len() + tunnels.len();
         if aborted > 0 {
             self.proxy.lifecycle.enter(Phase::Aborting);
-            let released = async {
+            let wait_for_release = async {
                 // Wait again, because a connection may have been accepted after the first wait
                 // ended.
                 connections.wait().await;
                 tunnels.wait().await;
                 wait_until_idle(&self.proxy.router).await;
             };
-            let _ = tokio::time::timeout(ABORT_TIMEOUT, released).await;
+            let _ = tokio::time::timeout(ABORT_TIMEOUT, wait_for_release).await;
         }
         DrainOutcome { aborted }
     }
@@ -390,9 +393,9 @@ impl Ingress {
 
 /// Waits until no upstream is busy. HTTP/2 streams end shortly after their connection.
 async fn wait_until_idle(router: &Router<ConnectionPool>) {
-    let mut every = tokio::time::interval(Duration::from_millis(10));
+    let mut ticks = tokio::time::interval(Duration::from_millis(10));
     while !router.in_flight().busy.is_empty() {
-        every.tick().await;
+        ticks.tick().await;
     }
 }
 
@@ -440,7 +443,7 @@ async fn wait_for_table(
     had_table: bool,
     first_table_timeout: Duration,
 ) {
-    let decided = |control_status: &ControlStatus| match control_status {
+    let can_stop_waiting = |control_status: &ControlStatus| match control_status {
         ControlStatus::Unknown => false,
         ControlStatus::Unreachable => had_table,
         ControlStatus::Connected => true,
@@ -450,14 +453,14 @@ async fn wait_for_table(
     } else {
         first_table_timeout
     };
-    let _ = tokio::time::timeout(limit, control_status.wait_for(decided)).await;
+    let _ = tokio::time::timeout(limit, control_status.wait_for(can_stop_waiting)).await;
 }
 
 /// Periodically closes idle upstream connections.
 async fn sweep(router: Arc<Router<ConnectionPool>>) {
-    let mut every = tokio::time::interval(Duration::from_secs(1));
+    let mut ticks = tokio::time::interval(Duration::from_secs(1));
     loop {
-        every.tick().await;
+        ticks.tick().await;
         let now = Instant::now();
         for upstream in router.upstreams() {
             upstream.connections.close_unused(now);

@@ -1,4 +1,4 @@
-//! Collects the certificate, chain and key that the API takes from files or standard input.
+//! Collects the certificate, chain and key for `cert add` from files or standard input.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::failure::{Failure, Result};
 use crate::output::EchoOff;
 use crate::session::Session;
 
-/// PEM. The cluster validates the content.
+/// The three inputs in PEM format. The cluster validates their content.
 #[derive(Default)]
 pub(super) struct Blocks {
     pub(super) certificate: String,
@@ -22,7 +22,7 @@ pub(super) struct Blocks {
 pub(super) fn read(session: &mut Session, options: &CertificateAdd) -> Result<Blocks> {
     let password_file = options.password_file.as_deref();
     let bundle = match &options.cert {
-        Some(certificate) => files(session, certificate, options)?,
+        Some(certificate) => read_files(session, certificate, options)?,
         None if session.console.stdin_is_terminal => prompt(session)?,
         None => {
             let bytes = session.console.read_bytes()?;
@@ -52,17 +52,18 @@ pub(super) fn read(session: &mut Session, options: &CertificateAdd) -> Result<Bl
     })
 }
 
-fn files(session: &mut Session, first: &Path, options: &CertificateAdd) -> Result<Bundle> {
+fn read_files(session: &mut Session, first: &Path, options: &CertificateAdd) -> Result<Bundle> {
     let mut read = |path: &Path| input::file(session, path, options.password_file.as_deref());
-    // A pipe can be read only once, and a password should be typed only once.
-    let is_other = |path: &&Path| *path != first;
+    // Read each path only once: a pipe cannot be read again, and the user would have to repeat the
+    // password.
+    let differs_from_first = |path: &&Path| *path != first;
     let mut bundle = read(first)?;
-    if let Some(path) = options.chain.as_deref().filter(is_other) {
+    if let Some(path) = options.chain.as_deref().filter(differs_from_first) {
         bundle.extend(read(path)?);
     }
-    if let Some(path) = options.key.as_deref().filter(is_other) {
+    if let Some(path) = options.key.as_deref().filter(differs_from_first) {
         let other = read(path)?;
-        // --key wins: the key in the first file may be an encrypted copy.
+        // `--key` takes precedence, because the key in the first file may be an encrypted copy.
         if !other.keys.is_empty() {
             bundle.keys = other.keys;
         }
@@ -73,16 +74,16 @@ fn files(session: &mut Session, first: &Path, options: &CertificateAdd) -> Resul
     Ok(bundle)
 }
 
-/// A terminal can be read again after each ^D.
+/// Prompts for the certificate, the chain and the key. The user ends each of them with Ctrl-D.
 fn prompt(session: &mut Session) -> Result<Bundle> {
-    let mut block = |message: &str| {
+    let mut prompt_for = |message: &str| {
         session.console.eprintln(&format!("{message}, then ^D:"));
         session.console.read_all()
     };
-    let mut text = block("Certificate")? + "\n" + &block("Chain (may be empty)")? + "\n";
+    let mut text = prompt_for("Certificate")? + "\n" + &prompt_for("Chain (may be empty)")? + "\n";
     if !text.contains("PRIVATE KEY-----") {
         let _echo_off = EchoOff::begin();
-        text += &block("Private key (it is not shown)")?;
+        text += &prompt_for("Private key (it is not shown)")?;
     }
     input::parse(session, None, text.into_bytes(), None)
 }

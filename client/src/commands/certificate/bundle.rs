@@ -2,47 +2,49 @@
 
 use fleet_trust::{pem_section, separate_pem_sections};
 
-/// One PEM section each.
+/// The certificates and private keys of one input. Each string is one PEM section.
 #[derive(Default)]
 pub(super) struct Bundle {
     pub(super) certificates: Vec<String>,
     pub(super) keys: Vec<String>,
+    /// Whether the input has a PKCS #7 section, which is not supported.
     pub(super) has_pkcs7: bool,
 }
 
-/// A section that is not complete. It is an error, because a truncated chain would go unnoticed.
+/// A PEM section without its BEGIN or END line. Skipping it would silently shorten the chain.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Truncated {
     #[error("the PEM section at line {0} has no END line")]
-    End(usize),
+    MissingEnd(usize),
     #[error("the PEM section that ends at line {0} has no BEGIN line")]
-    Begin(usize),
+    MissingBegin(usize),
 }
 
 impl Bundle {
     /// Skips text between sections, such as `Bag Attributes`, and sections such as `EC PARAMETERS`.
     pub(super) fn from_pem(text: &str) -> Result<Self, Truncated> {
-        // Concatenated files have a byte order mark each. ^D separates blocks typed by a script.
+        // Remove byte order marks, of which concatenated files can have several, and the Ctrl-D
+        // characters that a script sends between the certificate, the chain and the key.
         let text = text.replace(['\u{feff}', '\u{4}'], "");
         let text = separate_pem_sections(&text.replace("\r\n", "\n").replace('\r', "\n"));
         let mut bundle = Self::default();
         let mut lines = text.lines().map(str::trim).zip(1..);
         while let Some((line, number)) = lines.next() {
             if line.starts_with("-----END ") {
-                return Err(Truncated::Begin(number));
+                return Err(Truncated::MissingBegin(number));
             }
             let Some(label) = line.strip_prefix("-----BEGIN ") else {
                 continue;
             };
             let mut section = format!("{line}\n");
             loop {
-                let (line, _) = lines.next().ok_or(Truncated::End(number))?;
+                let (line, _) = lines.next().ok_or(Truncated::MissingEnd(number))?;
                 section.extend([line, "\n"]);
                 if line.strip_prefix("-----END ") == Some(label) {
                     break;
                 }
                 if line.starts_with("-----") {
-                    return Err(Truncated::End(number));
+                    return Err(Truncated::MissingEnd(number));
                 }
             }
             match label.trim_end_matches('-') {
@@ -59,7 +61,8 @@ impl Bundle {
         self.certificates.push(pem_section("CERTIFICATE", der));
     }
 
-    /// The cluster detects PKCS #1, PKCS #8 and SEC 1 by content, whatever the label is.
+    /// Adds a key with the generic label `PRIVATE KEY`. The cluster ignores the label and detects
+    /// PKCS #1, PKCS #8 and SEC 1 by content.
     pub(super) fn add_der_key(&mut self, der: &[u8]) {
         self.add_key(pem_section("PRIVATE KEY", der));
     }

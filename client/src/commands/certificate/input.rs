@@ -14,7 +14,7 @@ use crate::grammar::quoted;
 use crate::output::decode;
 use crate::session::Session;
 
-/// Four times what the cluster accepts for a chain.
+/// The size limit of an input file: four times the largest chain that the cluster accepts.
 const MAX_BYTES: u64 = 1 << 20;
 
 pub(super) fn file(
@@ -32,7 +32,7 @@ pub(super) fn file(
 }
 
 /// Returns the certificates of a file as PEM.
-pub(super) fn authorities(session: &mut Session, path: &Path) -> Result<String> {
+pub(super) fn read_ca_certificates(session: &mut Session, path: &Path) -> Result<String> {
     let certificates = file(session, path, None)?.certificates;
     if certificates.is_empty() {
         return Err(Failure::unreadable(path, &"it contains no certificate")
@@ -41,21 +41,22 @@ pub(super) fn authorities(session: &mut Session, path: &Path) -> Result<String> 
     Ok(certificates.concat())
 }
 
-/// Without `path`, the bytes came from standard input.
+/// Detects the format of `bytes` and parses them. `path` is `None` for standard input.
 pub(super) fn parse(
     session: &mut Session,
     path: Option<&Path>,
     bytes: Vec<u8>,
     password_file: Option<&Path>,
 ) -> Result<Bundle> {
-    let error = |why: &str| Failure::unreadable(path.unwrap_or("standard input".as_ref()), &why);
+    let error =
+        |reason: &str| Failure::unreadable(path.unwrap_or("standard input".as_ref()), &reason);
     let file = path.map_or("FILE".to_owned(), |path| quoted(&path.to_string_lossy()));
-    let pkcs7 = |form: &str| {
+    let pkcs7_error = |form: &str| {
         error("PKCS #7 is not supported").hint(format!(
             "convert it: openssl pkcs7 -print_certs -inform {form} -in {file} -out certs.pem"
         ))
     };
-    let convert = format!(
+    let convert_hint = format!(
         "convert it: openssl pkcs12 -legacy -nodes -in {file} -out bundle.pem; \
          then use --cert bundle.pem"
     );
@@ -63,17 +64,17 @@ pub(super) fn parse(
         let opened = match pfx::open(&archive, "") {
             Err(pfx::Error::Password) => {
                 let Some(password) = password(session, password_file)? else {
-                    let hint = format!("add --password-file FILE, or {convert}");
+                    let hint = format!("add --password-file FILE, or {convert_hint}");
                     return Err(error("it needs a password").hint(hint));
                 };
                 pfx::open(&archive, &password)
             }
             opened => opened,
         };
-        return opened.map_err(|why| {
-            error(&why.to_string()).hint(match why {
-                pfx::Error::Password => format!("check the password, or {convert}"),
-                pfx::Error::Unsupported => convert,
+        return opened.map_err(|reason| {
+            error(&reason.to_string()).hint(match reason {
+                pfx::Error::Password => format!("check the password, or {convert_hint}"),
+                pfx::Error::Unsupported => convert_hint,
             })
         });
     }
@@ -82,7 +83,7 @@ pub(super) fn parse(
     match elements.iter().map(Any::tag).collect::<Vec<_>>()[..] {
         [Tag::Sequence, Tag::Sequence, Tag::BitString] => bundle.add_der_certificate(&bytes),
         [Tag::Integer, ..] if elements[0].value() == [3] => {
-            return Err(error(&pfx::Error::Unsupported.to_string()).hint(convert));
+            return Err(error(&pfx::Error::Unsupported.to_string()).hint(convert_hint));
         }
         [Tag::Integer, ..] => bundle.add_der_key(&bytes),
         [Tag::Sequence, Tag::OctetString] => {
@@ -91,31 +92,33 @@ pub(super) fn parse(
                  then use --key plain.key"
             )));
         }
-        [Tag::ObjectIdentifier, ..] => return Err(pkcs7("der")),
+        [Tag::ObjectIdentifier, ..] => return Err(pkcs7_error("der")),
         _ => {
             let text = text(bytes);
             if !text.contains("-----") && !text.trim().is_empty() {
                 return Err(error("it is not PEM, DER or PKCS #12").hint(format!(
-                    "check that it is the right file, and complete; for a .pfx file, {convert}"
+                    "check that it is the right file, and complete; for a .pfx file, {convert_hint}"
                 )));
             }
-            bundle = Bundle::from_pem(&text)
-                .map_err(|why| error(&why.to_string()).hint("copy or download the file again"))?;
+            bundle = Bundle::from_pem(&text).map_err(|reason| {
+                error(&reason.to_string()).hint("copy or download the file again")
+            })?;
         }
     }
     if bundle.has_pkcs7 {
-        return Err(pkcs7("pem"));
+        return Err(pkcs7_error("pem"));
     }
     Ok(bundle)
 }
 
-/// Text between PEM sections can have any encoding.
+/// Decodes a file. Invalid bytes are replaced, because text between PEM sections can have any
+/// encoding.
 fn text(bytes: Vec<u8>) -> String {
     let lossy = String::from_utf8_lossy(&bytes).into_owned();
     decode(bytes).unwrap_or(lossy)
 }
 
-/// `None` if there is neither a file nor a terminal.
+/// Reads the password from `file` or the terminal. Returns `None` if there is neither.
 fn password(session: &mut Session, file: Option<&Path>) -> Result<Option<String>> {
     let text = match file {
         Some(path) if path == Path::new("-") => session.console.read_all()?,

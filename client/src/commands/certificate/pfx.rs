@@ -91,21 +91,21 @@ fn decrypt(
             plain.filter(|plain| is_ber(plain))
         }
         pkcs12::PKCS_12_PBE_WITH_SHAAND3_KEY_TRIPLE_DES_CBC => {
-            legacy::<des::TdesEde3>(&parameters.decode_as()?, 24, content, password)
+            decrypt_legacy::<des::TdesEde3>(&parameters.decode_as()?, 24, content, password)
         }
         pkcs12::PKCS_12_PBE_WITH_SHAAND128_BIT_RC2_CBC => {
-            legacy::<rc2::Rc2>(&parameters.decode_as()?, 16, content, password)
+            decrypt_legacy::<rc2::Rc2>(&parameters.decode_as()?, 16, content, password)
         }
         pkcs12::PKCS_12_PBEWITH_SHAAND40_BIT_RC2_CBC => {
-            legacy::<rc2::Rc2>(&parameters.decode_as()?, 5, content, password)
+            decrypt_legacy::<rc2::Rc2>(&parameters.decode_as()?, 5, content, password)
         }
         _ => return Err(Error::Unsupported),
     };
     plain.ok_or(Error::Password)
 }
 
-/// The schemes of RFC 7292, appendix C, which Windows and OpenSSL 1 use.
-fn legacy<Cipher: BlockCipherDecrypt + KeyInit>(
+/// Decrypts with a scheme of RFC 7292, appendix C, as Windows and OpenSSL 1 use them.
+fn decrypt_legacy<Cipher: BlockCipherDecrypt + KeyInit>(
     parameters: &Pkcs12PbeParams,
     key_bytes: usize,
     content: &[u8],
@@ -126,7 +126,8 @@ fn legacy<Cipher: BlockCipherDecrypt + KeyInit>(
     attempt(&terminated).or_else(|| password.is_empty().then(|| attempt(&[]))?)
 }
 
-/// One wrong password in 256 yields valid padding.
+/// Checks decrypted data. The padding alone is not enough: it is valid for one wrong password in
+/// 256.
 fn is_ber(bytes: &[u8]) -> bool {
     Any::from_ber(bytes).is_ok()
 }

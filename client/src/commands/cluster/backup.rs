@@ -28,11 +28,11 @@ pub(super) async fn run(session: &mut Session, options: BackupArgs) -> Result {
             schedule(session, every, keep, dir).await
         }
         Some(BackupVerb::List) => list(session).await,
-        None => take(session, &file, options.with_artefacts).await,
+        None => create_backup(session, &file, options.with_artefacts).await,
     }
 }
 
-async fn take(session: &mut Session, file: &Path, with_artefacts: bool) -> Result {
+async fn create_backup(session: &mut Session, file: &Path, with_artefacts: bool) -> Result {
     let connection = session.connection().await?;
     let path = session.invocation.directory.join(file);
     let mut download = Download::new(&path)?;
@@ -107,7 +107,7 @@ impl Download {
             .truncate(true)
             .mode(0o600)
             .open(&self.temporary);
-        let file = file.map_err(|error| self.failed(&error))?;
+        let file = file.map_err(|error| self.write_error(&error))?;
         self.out = Some(BufWriter::new(file));
         self.hash = Sha256::new();
         self.bytes = 0;
@@ -126,7 +126,7 @@ impl Download {
                     Some(out) => out.write_all(&chunk),
                     None => Ok(()),
                 };
-                written.map_err(|error| self.failed(&error))?;
+                written.map_err(|error| self.write_error(&error))?;
                 self.hash.update(&chunk);
                 self.bytes += chunk.len() as u64;
                 Ok(Next::More)
@@ -163,10 +163,10 @@ impl Download {
                 None => Ok(()),
             }
         };
-        publish().map_err(|error| self.failed(&error))
+        publish().map_err(|error| self.write_error(&error))
     }
 
-    fn failed(&self, error: &io::Error) -> Failure {
+    fn write_error(&self, error: &io::Error) -> Failure {
         Failure::failed(format!("cannot write {}: {error}", self.path.display()))
     }
 }

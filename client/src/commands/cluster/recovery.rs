@@ -29,16 +29,16 @@ pub(super) async fn restore(session: &mut Session, file: &Path, name: Option<Str
         name: name.unwrap_or_default(),
     });
     let head = futures::stream::once(async move { request(head) });
-    let sent = bar.clone();
+    let progress = bar.clone();
     // A read error ends the stream early, and the daemon rejects the incomplete backup.
     let chunks = futures::stream::unfold(file, move |mut file| {
-        let sent = sent.clone();
+        let progress = progress.clone();
         async move {
             let mut chunk = Vec::with_capacity(CHUNK);
             let mut limited = (&mut file).take(CHUNK as u64);
             let read = limited.read_to_end(&mut chunk).await.ok()?;
-            if let Some(sent) = sent {
-                sent.inc(read as u64);
+            if let Some(progress) = progress {
+                progress.inc(read as u64);
             }
             (read > 0).then(|| (request(Part::Chunk(chunk.into())), file))
         }

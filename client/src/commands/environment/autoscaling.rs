@@ -1,4 +1,4 @@
-//! `env autoscaling`.
+//! `fleet env autoscaling`: shows and changes the autoscaling settings of an environment.
 
 use fleet_proto::v1::environments_client::EnvironmentsClient;
 use fleet_proto::v1::set_autoscaling_request::Change;
@@ -115,8 +115,12 @@ fn targets_text(targets: &TargetOptions) -> String {
         ("rps", targets.rps),
         ("concurrency", targets.concurrency),
     ];
-    let given = all.map(|(name, target)| Some(format!("{name} {}", target?)));
-    given.into_iter().flatten().collect::<Vec<_>>().join(", ")
+    let descriptions = all.map(|(name, target)| Some(format!("{name} {}", target?)));
+    descriptions
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 async fn describe(
@@ -138,9 +142,9 @@ async fn describe(
     if let Some(service) = service {
         keep_service(&mut response, &service)?;
     }
-    let bars = session.console.stdout_is_terminal;
+    let show_charts = session.console.stdout_is_terminal;
     let view = AutoscalingView::from(&response);
-    session.console.print(&view, |view| view.text(bars))
+    session.console.print(&view, |view| view.text(show_charts))
 }
 
 /// Removes all other services from the response. Fails if `service` is not in it.

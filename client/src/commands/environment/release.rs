@@ -11,7 +11,8 @@ use crate::connection::request_id;
 use crate::failure::Result;
 use crate::session::Session;
 
-/// Scripts written for Anchor Fleet match this wording.
+/// Returns the result message. Scripts written for Anchor Fleet, a platform whose commands fleet
+/// accepts, match this wording.
 pub(super) fn message(receipt: &Receipt, action: &str) -> String {
     let (release, environment) = (&receipt.release, &receipt.environment);
     format!("Release {release} is now being {action} environment {environment}")
@@ -24,7 +25,7 @@ pub(super) async fn load(session: &mut Session, environment: String, release: St
         environment,
         release,
     };
-    let loaded = WaitTarget {
+    let wait_target = WaitTarget {
         goal: WaitGoal::Loaded.into(),
         app: request.app.clone(),
         environment: request.environment.clone(),
@@ -32,7 +33,7 @@ pub(super) async fn load(session: &mut Session, environment: String, release: St
         ..WaitTarget::default()
     };
     let result = session.write(EnvironmentsClient::load, request).await;
-    let receipt = or_done(session, result, "ALREADY_LOADED", Some(loaded))?;
+    let receipt = accept_already_done(session, result, "ALREADY_LOADED", Some(wait_target))?;
     receipt::report_with(session, receipt, |r| message(r, "loaded into")).await
 }
 
@@ -50,24 +51,27 @@ pub(super) async fn activate(
         now,
     };
     let result = session.write(EnvironmentsClient::activate, request).await;
-    let receipt = or_done(session, result, "ALREADY_ACTIVE", None)?;
+    let receipt = accept_already_done(session, result, "ALREADY_ACTIVE", None)?;
     receipt::report_with(session, receipt, |r| message(r, "activated for")).await
 }
 
-/// `--wait` attaches to an operation in progress, so it must also succeed if that has just ended.
-fn or_done(
+/// With `--wait`, treats the rejection `already_done_reason` as success. `--wait` attaches to an
+/// operation in progress, which may have just ended.
+fn accept_already_done(
     session: &Session,
     result: Result<EnvironmentResponse>,
-    done: &str,
+    already_done_reason: &str,
     wait: Option<WaitTarget>,
 ) -> Result<Option<Receipt>> {
     match result {
-        Err(failure) if session.globals.wait && failure.reason == done => Ok(Some(Receipt {
-            unchanged: true,
-            notices: vec![failure.message],
-            wait,
-            ..Receipt::default()
-        })),
+        Err(failure) if session.globals.wait && failure.reason == already_done_reason => {
+            Ok(Some(Receipt {
+                unchanged: true,
+                notices: vec![failure.message],
+                wait,
+                ..Receipt::default()
+            }))
+        }
         result => Ok(result?.receipt),
     }
 }

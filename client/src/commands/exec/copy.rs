@@ -1,4 +1,5 @@
-//! `cp`: one side packs, the other unpacks.
+//! `fleet cp`: the source side packs the files into an archive, and the destination side unpacks
+//! it.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +19,10 @@ use crate::session::Session;
 
 pub(crate) async fn run(session: &mut Session, options: CopyArgs) -> Result {
     let directory = session.invocation.directory.clone();
-    let totals = match (remote(&options.source), remote(&options.destination)) {
+    let totals = match (
+        parse_remote_path(&options.source),
+        parse_remote_path(&options.destination),
+    ) {
         (Some((target, path)), None) => {
             let (name, destination) = (base_name(&path), directory.join(&options.destination));
             let unpack = move |from, _: &mut _, _: &mut _| tools::unpack(from, &destination, &name);
@@ -46,7 +50,7 @@ pub(crate) async fn run(session: &mut Session, options: CopyArgs) -> Result {
         .print_json(&serde_json::json!({ "files": files, "bytes": bytes }))
 }
 
-/// Runs `tool` in the frontend, and `local` on its output and input.
+/// Runs `tool` in the frontend, and connects its output and input to the function `local`.
 async fn transfer(
     session: &mut Session,
     target: &str,
@@ -82,15 +86,15 @@ async fn transfer(
         failure = time_limit(limit) => Err(failure),
     };
     close(client, exit.is_ok()).await;
-    // Also after a signal, so that the incomplete file is removed.
+    // Wait for the local thread even after a signal, so that it removes the incomplete file.
     let (totals, warnings) = tokio::select! {
         done = &mut local => done.map_err(failed)?,
         Some(signal) = signals.next() => return Err(signals::ended_by(signal)),
     };
-    // A stream that ends early is the effect of a failure on the other side.
-    let effects = [io::ErrorKind::UnexpectedEof, io::ErrorKind::BrokenPipe];
+    // These errors only mean that the remote side has failed. Its own message is reported below.
+    let secondary_errors = [io::ErrorKind::UnexpectedEof, io::ErrorKind::BrokenPipe];
     if let Err(error) = &totals
-        && !effects.contains(&error.kind())
+        && !secondary_errors.contains(&error.kind())
     {
         return Err(failed(error));
     }
@@ -112,7 +116,7 @@ fn failed(error: impl ToString) -> Failure {
 }
 
 /// Splits `NAME:PATH`. As for scp, a slash before the colon makes it a local path.
-fn remote(text: &str) -> Option<(&str, String)> {
+fn parse_remote_path(text: &str) -> Option<(&str, String)> {
     let (name, path) = text.split_once(':')?;
     let path = if path.is_empty() { "." } else { path };
     (!name.is_empty() && !name.contains(['/', '.'])).then(|| (name, path.to_owned()))

@@ -1,4 +1,5 @@
-//! Blocking ends of a session, for threads that read or write files.
+//! Blocking adapters for the input and output of an exec session, for threads that read or write
+//! files.
 
 use std::io::{self, Write};
 
@@ -9,7 +10,8 @@ use tokio::sync::{mpsc, oneshot};
 /// The capacity of the channels between a thread and its session.
 pub(super) const QUEUE_LENGTH: usize = 4;
 
-/// Unlike a task of `spawn_blocking`, this thread does not delay the exit of the process.
+/// Runs `work` on a new thread. Unlike a `spawn_blocking` task, it does not delay the exit of the
+/// process.
 pub(super) fn spawn<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> oneshot::Receiver<T> {
@@ -60,7 +62,7 @@ pub(super) fn write_output(
     Ok(())
 }
 
-/// The last 16 KiB that a tool wrote to standard error.
+/// The last 16 KiB that the remote side of `cp` or `proxy` wrote to standard error.
 #[derive(Default)]
 pub(super) struct Messages(Vec<u8>);
 
@@ -74,7 +76,7 @@ impl Messages {
         String::from_utf8_lossy(&self.0).trim_end().to_owned()
     }
 
-    /// Returns why the tool failed.
+    /// Returns the last line as the reason for a failure, or the exit code if there is no line.
     pub(super) fn reason(&self, code: u32) -> String {
         match self.text().lines().last() {
             Some(last) => last.to_owned(),

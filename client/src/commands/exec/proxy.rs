@@ -1,4 +1,4 @@
-//! `proxy`: one session for each local TCP connection.
+//! `fleet proxy`: forwards local ports, with one exec session for each TCP connection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -51,13 +51,13 @@ pub(crate) async fn run(session: &mut Session, options: ProxyArgs) -> Result {
         .console
         .print(&serde_json::json!({ "forwards": rows }), |_| text)?;
 
-    let (stop, stopped) = watch::channel(());
+    let (stop, stop_signal) = watch::channel(());
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
             Some((socket, forward)) = listeners.next(), if connections.len() < MAX_CONNECTIONS => {
                 let socket = socket.map_err(|error| Failure::failed(format!("cannot accept: {error}")))?;
-                connections.push(serve(socket, forward, transport.clone(), stopped.clone()));
+                connections.push(serve(socket, forward, transport.clone(), stop_signal.clone()));
             }
             Some(result) = connections.next() => {
                 if let Err(failure) = result {
@@ -91,7 +91,7 @@ async fn serve(
     mut socket: TcpStream,
     forward: &Forward,
     transport: ExecTransport,
-    mut stopped: watch::Receiver<()>,
+    mut stop_signal: watch::Receiver<()>,
 ) -> Result {
     drop(socket.set_nodelay(true));
     let mut client = Client::open(transport, start(forward), OPEN_TIMEOUT).await?;
@@ -104,15 +104,16 @@ async fn serve(
             download(from_output, writer)
         )
     };
-    // Errors of the local socket are normal: the local program has gone.
+    // Errors of the local socket are not reported: they mean that the local program has
+    // disconnected.
     let result = tokio::select! {
-        ended = session => match ended {
+        results = session => match results {
             (Ok(exit), Ok(messages)) if exit.code != 0 => Err(Failure::failed(messages.reason(exit.code))),
             (Err(error), Ok(_)) => Err(error.into()),
             _ => Ok(()),
         },
         Err(_) = upload(reader, &to_input) => Ok(()),
-        _ = stopped.changed() => Ok(()),
+        _ = stop_signal.changed() => Ok(()),
     };
     drop(socket);
     client.close(CLOSE_TIMEOUT).await;

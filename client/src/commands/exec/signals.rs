@@ -15,10 +15,10 @@ pub(crate) fn catch(signals: &[Signal]) -> Result<BoxStream<'static, Signal>> {
         if ignored & (1 << (kind.as_raw() - 1)) != 0 {
             continue;
         }
-        let mut caught = signal(SignalKind::from_raw(kind.as_raw()))
+        let mut receiver = signal(SignalKind::from_raw(kind.as_raw()))
             .map_err(|error| Failure::failed(format!("cannot handle signals: {error}")))?;
-        let caught = stream::poll_fn(move |task| caught.poll_recv(task));
-        streams.push(caught.map(move |()| kind).boxed());
+        let receiver = stream::poll_fn(move |task| receiver.poll_recv(task));
+        streams.push(receiver.map(move |()| kind).boxed());
     }
     Ok(stream::select_all(streams).boxed())
 }
@@ -31,7 +31,7 @@ fn ignored() -> Option<u64> {
     u64::from_str_radix(mask.trim(), 16).ok()
 }
 
-/// Exits with the code that a shell reports for this signal.
+/// Returns a `Failure` with the exit code that a shell reports for this signal.
 pub(crate) fn ended_by(signal: Signal) -> Failure {
     exit_with(128 + signal.as_raw())
 }

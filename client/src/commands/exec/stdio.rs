@@ -27,7 +27,8 @@ const SIGNALS: [Signal; 7] = [
     Signal::WINCH,
 ];
 
-/// Returns the exit code of the command as a failure without a message, unless it is 0.
+/// Runs the session. A nonzero exit code of the command is returned as a `Failure` without a
+/// message.
 pub(super) async fn run(
     console: &mut Console,
     mut client: Client<ExecTransport>,
@@ -57,7 +58,7 @@ pub(super) async fn run(
     };
     close(client, result.is_ok()).await;
 
-    // The reader of the output can be slow, like a pager.
+    // After a normal exit, wait without a limit for the output to be read, for example by a pager.
     let wait = if result.is_ok() {
         Duration::MAX
     } else {
@@ -80,7 +81,8 @@ pub(super) async fn run(
     }
 }
 
-/// Passes signals on, and returns the one that ends the client.
+/// Forwards signals to the remote command. Returns the first signal that must end the client
+/// instead.
 async fn forward(
     signals: &mut BoxStream<'static, Signal>,
     session: &mpsc::Sender<Input>,
@@ -89,7 +91,7 @@ async fn forward(
     // With a terminal, Ctrl-C is sent as a key, so a signal is meant for the client. Without one,
     // the first signal is passed on and the second ends the client.
     let mut pass_on = !terminal;
-    // The size may have changed since the command started.
+    // Start with a resize, because the terminal size may have changed since the command started.
     let mut signal = Signal::WINCH;
     loop {
         match signal {

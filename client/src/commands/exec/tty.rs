@@ -26,7 +26,7 @@ pub(super) fn resize() -> Input {
     Input::Resize { rows, columns }
 }
 
-/// Passes every key on unchanged until it is dropped.
+/// Keeps the terminal in raw mode, and restores the previous mode when dropped.
 pub(super) struct RawMode(Termios);
 
 impl RawMode {
@@ -56,7 +56,7 @@ pub(super) enum Escape {
 impl Escape {
     /// Returns the keys to send, or `None` to disconnect.
     pub(super) fn filter(&mut self, keys: &[u8]) -> Option<Vec<u8>> {
-        let mut passed = Vec::with_capacity(keys.len() + 1);
+        let mut output = Vec::with_capacity(keys.len() + 1);
         for &key in keys {
             match (*self, key) {
                 (Self::LineStart, b'~') => {
@@ -64,15 +64,15 @@ impl Escape {
                     continue;
                 }
                 (Self::Tilde, b'.') => return None,
-                (Self::Tilde, _) if key != b'~' => passed.extend([b'~', key]),
-                _ => passed.push(key),
+                (Self::Tilde, _) if key != b'~' => output.extend([b'~', key]),
+                _ => output.push(key),
             }
             *self = match key {
                 b'\r' | b'\n' => Self::LineStart,
                 _ => Self::Text,
             };
         }
-        Some(passed)
+        Some(output)
     }
 }
 

@@ -55,7 +55,8 @@ pub(super) async fn print(
         return Err(Failure::usage("the start time is after the end time"));
     }
     request.stale = session.globals.stale;
-    // A stream retries for 30 s. This call reports an unreachable cluster at once.
+    // Opening a stream is retried for 30 s, so make a unary call first to report an unreachable
+    // cluster at once.
     let app = GetAppRequest {
         app: request.app.clone(),
         stale: request.stale,

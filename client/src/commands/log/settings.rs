@@ -50,12 +50,13 @@ pub(crate) async fn settings(session: &mut Session, options: LogSettingsArgs) ->
     receipt::report_with(session, receipt, message).await
 }
 
-/// A failure is only a warning, because the unload has succeeded.
-pub(crate) async fn delete_release(session: &mut Session, unloaded: Receipt) {
+/// Deletes the logs of an unloaded release. A failure is only a warning, because the unload has
+/// succeeded.
+pub(crate) async fn delete_release(session: &mut Session, unload_receipt: Receipt) {
     let request = SetLogSettingsRequest {
-        app: unloaded.app,
-        environment: unloaded.environment,
-        delete_release: unloaded.release_id,
+        app: unload_receipt.app,
+        environment: unload_receipt.environment,
+        delete_release: unload_receipt.release_id,
         ..SetLogSettingsRequest::default()
     };
     if let Err(failure) = set(session, request).await {

@@ -62,21 +62,21 @@ pub(super) async fn leave(session: &mut Session, force: bool, no_confirm: bool) 
         request_id: request_id(),
         force,
     };
-    let done = "this machine has left the cluster";
-    print_progress(session, LocalClient::leave, request, done).await
+    let done_message = "this machine has left the cluster";
+    print_progress(session, LocalClient::leave, request, done_message).await
 }
 
 pub(super) async fn replace_ingress(session: &mut Session) -> Result {
     let request = ReplaceIngressRequest {
         request_id: request_id(),
     };
-    let done = "the ingress is replaced";
-    print_progress(session, LocalClient::replace_ingress, request, done).await
+    let done_message = "the ingress is replaced";
+    print_progress(session, LocalClient::replace_ingress, request, done_message).await
 }
 
 pub(super) async fn reconnect(session: &mut Session, addresses: Vec<String>) -> Result {
-    let (request, done) = (ReconnectRequest { addresses }, "the addresses are stored");
-    print_progress(session, LocalClient::reconnect, request, done).await
+    let (request, done_message) = (ReconnectRequest { addresses }, "the addresses are stored");
+    print_progress(session, LocalClient::reconnect, request, done_message).await
 }
 
 pub(super) async fn status(session: &mut Session) -> Result {
@@ -91,18 +91,18 @@ pub(super) async fn disk_usage(session: &mut Session) -> Result {
     session.console.print(&view, DiskUsageView::text)
 }
 
-/// Starts an operation and prints its progress lines. JSON output has only the message `done`.
+/// Starts an operation and prints its progress lines. JSON output has only `done_message`.
 async fn print_progress<C, Q>(
     session: &mut Session,
     method: impl Method<C, Q, Streaming<LocalProgress>>,
     request: Q,
-    done: &str,
+    done_message: &str,
 ) -> Result {
     let daemon = session.daemon().await?;
     let mut lines = daemon.call_without_timeout(method, request).await?;
     while let Some(line) = lines.message().await.map_err(|e| Failure::from(&e))? {
         session.console.line(&line.text)?;
     }
-    let view = serde_json::json!({ "message": done });
+    let view = serde_json::json!({ "message": done_message });
     session.console.print_json(&view)
 }

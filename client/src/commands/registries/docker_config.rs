@@ -25,7 +25,7 @@ struct Config {
     cred_helpers: BTreeMap<String, String>,
 }
 
-/// An entry of `auths`; with the aliases, the output of a credential helper.
+/// An entry of `auths`, or the output of a credential helper, which uses the aliased field names.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 struct Login {
@@ -46,7 +46,7 @@ pub(super) fn logins(
 ) -> Result<Vec<AddRegistryRequest>> {
     let path = file.map_or_else(|| default_path(invocation), Path::to_owned);
     let config = read(&invocation.directory.join(&path))
-        .map_err(|why| Failure::unreadable(&path, &why).hint(HINT))?;
+        .map_err(|reason| Failure::unreadable(&path, &reason).hint(HINT))?;
     let mut servers: BTreeSet<_> = config
         .auths
         .keys()
@@ -63,7 +63,7 @@ pub(super) fn logins(
                 password: login.password,
                 ..AddRegistryRequest::default()
             }),
-            Err(why) => warnings.push(format!("skipped {server}: {why}")),
+            Err(reason) => warnings.push(format!("skipped {server}: {reason}")),
         }
     }
     if requests.is_empty() {
@@ -91,7 +91,7 @@ fn read(path: &Path) -> Result<Config, String> {
     if read.map_err(|error| error.to_string())? as u64 > MAX_BYTES {
         return Err(format!("it is larger than {MAX_BYTES} bytes"));
     }
-    // The parser's own message may quote a password.
+    // Report only the position, because the parser's own message may quote a password.
     serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
         let (line, column) = (error.line(), error.column());
         format!("invalid Docker configuration at line {line}, column {column}")
@@ -104,7 +104,7 @@ impl Config {
         let mut login = if helper.is_empty() {
             self.auths.get(server).cloned().unwrap_or_default()
         } else {
-            ask_helper(helper, server, invocation)?
+            run_credential_helper(helper, server, invocation)?
         };
         if !login.auth.is_empty() {
             (login.username, login.password) =
@@ -126,7 +126,11 @@ fn decode(auth: &str) -> Option<(String, String)> {
     Some((username.to_owned(), password.to_owned()))
 }
 
-fn ask_helper(helper: &str, server: &str, invocation: &Invocation) -> Result<Login, String> {
+fn run_credential_helper(
+    helper: &str,
+    server: &str,
+    invocation: &Invocation,
+) -> Result<Login, String> {
     if helper.contains('/') {
         return Err(format!("invalid credential helper \"{helper}\""));
     }

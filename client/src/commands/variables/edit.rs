@@ -118,7 +118,7 @@ fn edit(editor: &str, file: &Path) -> Result {
     let program = words
         .next()
         .ok_or_else(|| Failure::usage("EDITOR is empty"))?;
-    let ended = Command::new(program)
+    let exit_status = Command::new(program)
         .args(words)
         .arg(file)
         .status()
@@ -126,11 +126,11 @@ fn edit(editor: &str, file: &Path) -> Result {
             Failure::failed(format!("cannot run the editor {program}: {error}"))
                 .hint("set EDITOR to the program to run")
         })?;
-    if ended.success() {
+    if exit_status.success() {
         return Ok(());
     }
     Err(Failure::failed(format!(
-        "the editor ended with {ended}: nothing was changed"
+        "the editor ended with {exit_status}: nothing was changed"
     )))
 }
 
@@ -156,15 +156,15 @@ mod tests {
         assert_eq!(multi_line, variables(&[("C", "x\ny")]));
         assert_eq!(difference(&before, before.clone()), None);
 
-        let sent = difference(
+        let request = difference(
             &before,
             variables(&[("A", "9"), ("C", "x\ny"), ("D", "$(id)")]),
         );
-        let sent = sent.unwrap();
+        let request = request.unwrap();
         assert_eq!(
-            sent.variables.into_iter().collect::<BTreeMap<_, _>>(),
+            request.variables.into_iter().collect::<BTreeMap<_, _>>(),
             variables(&[("A", "9"), ("D", "$(id)")])
         );
-        assert_eq!(sent.unset, ["B"]);
+        assert_eq!(request.unset, ["B"]);
     }
 }

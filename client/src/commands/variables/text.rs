@@ -56,8 +56,8 @@ mod tests {
     #[test]
     fn an_invalid_pair_is_reported_only_by_position() {
         let words = ["PASSWORD=correct", "horse"].map(str::to_owned);
-        let split = pairs(&words).unwrap_err();
-        assert_eq!(split.message, "pair 2 is not NAME=VALUE");
+        let error = pairs(&words).unwrap_err();
+        assert_eq!(error.message, "pair 2 is not NAME=VALUE");
         assert_eq!(
             pairs(&["s3/cret=".to_owned()]).unwrap_err().message,
             "pair 1 is not NAME=VALUE"

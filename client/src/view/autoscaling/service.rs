@@ -14,6 +14,7 @@ const BARS: usize = 48;
 #[derive(Debug, Serialize)]
 pub(super) struct ServiceView {
     name: String,
+    /// Whether the service has a fixed count.
     pinned: bool,
     from_manifest: bool,
     /// Absent for a service with a fixed count.
@@ -42,6 +43,7 @@ struct SignalView {
     aim: Option<&'static str>,
     window: u32,
     age_ms: Option<u64>,
+    /// The number of sources that have reported recently, out of `expected`.
     heard: u32,
     expected: u32,
 }
@@ -140,7 +142,8 @@ impl SignalView {
     }
 }
 
-/// Skips the points before the first measurement, which a new leader or a new service has.
+/// Skips the points before the first measurement. They occur after a leader change and for a new
+/// service.
 fn skip_unmeasured(history: &[PointView]) -> &[PointView] {
     let first = history.iter().position(|point| point.load.is_some());
     first.map_or(&[], |first| &history[first..])
@@ -155,13 +158,13 @@ fn history_lines(history: &[PointView], bars: bool) -> String {
     let rows = [("load ", loads, unit), ("count", counts, "frontends")];
     let line = |(name, values, unit): (&str, Vec<Option<f64>>, &str)| {
         let max = values.iter().flatten().copied().fold(0.0, f64::max);
-        let shown = if bars {
+        let chart = if bars {
             format!("{}  0 to {}", sparkline(&values, max), number(max))
         } else {
             let numbers = values.iter().map(|v| v.map_or("-".to_owned(), number));
             numbers.collect::<Vec<_>>().join(" ")
         };
-        escape(&format!("{name}  {shown} {unit}")) + "\n"
+        escape(&format!("{name}  {chart} {unit}")) + "\n"
     };
     rows.map(line).concat()
 }
@@ -169,10 +172,10 @@ fn history_lines(history: &[PointView], bars: bool) -> String {
 /// Reduces the points to at most [`BARS`] columns, each with the maximum load and count of its
 /// points.
 fn downsample(points: &[PointView]) -> Vec<(Option<f64>, Option<f64>)> {
-    let each = points.len().div_ceil(BARS).max(1);
+    let points_per_column = points.len().div_ceil(BARS).max(1);
     let max = |values: &mut dyn Iterator<Item = f64>| values.reduce(f64::max);
     points
-        .chunks(each)
+        .chunks(points_per_column)
         .map(|chunk| {
             let load = max(&mut chunk.iter().filter_map(|point| point.load));
             let count = max(&mut chunk.iter().map(|point| f64::from(point.count)));

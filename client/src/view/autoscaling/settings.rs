@@ -3,24 +3,24 @@ use serde::Serialize;
 
 use crate::output::Block;
 
-/// The autoscaling settings, under Anchor Fleet's names where it has them.
+/// The autoscaling settings of an environment or a service.
 #[derive(Debug, Serialize)]
 pub(in crate::view) struct SettingsView {
-    /// `step`, `target`, `unknown`.
+    /// `step`, `target` or `unknown`.
     autoscaling_policy: &'static str,
-    /// Percent.
+    /// Both thresholds are in percent.
     scale_down_threshold: u32,
     scale_up_threshold: u32,
-    /// Frontends per step.
+    /// The number of frontends that one step removes.
     scale_down_rate: u32,
-    /// Percent of the count per step.
+    /// The percentage of the current count that one step adds.
     scale_up_rate: u32,
-    /// Seconds, like `cooldown`.
+    /// In seconds, as is `cooldown`.
     grace_period: u32,
     targets: TargetsView,
     cooldown: u32,
     #[serde(skip)]
-    as_created: bool,
+    is_default: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -65,7 +65,7 @@ impl SettingsView {
 
     /// Returns whether any setting differs from its default.
     pub(in crate::view) fn differs_from_default(&self) -> bool {
-        !self.as_created
+        !self.is_default
     }
 }
 
@@ -107,7 +107,7 @@ impl From<&AutoscalingSettings> for SettingsView {
             grace_period: settings.grace_seconds,
             targets: TargetsView::from(&settings.targets.unwrap_or_default()),
             cooldown: settings.cooldown_seconds,
-            as_created: settings.as_created,
+            is_default: settings.as_created,
         }
     }
 }

@@ -12,12 +12,15 @@ pub(super) struct AcmeView {
     challenge: &'static str,
     domains: Vec<String>,
     domains_of_environments: bool,
+    /// `unasked`: no domain to order for yet. `due`: the next order is scheduled. `placing`: the
+    /// order is being placed. `telling`: the challenge is being sent to the ingresses. `looked`:
+    /// the CA is validating the challenge.
     state: &'static str,
     next_order: Time,
     failures: u32,
     last_error: String,
 
-    /// The condition for the first order.
+    /// What must exist before the first order can be placed.
     #[serde(skip)]
     prerequisite: String,
 }
@@ -50,7 +53,10 @@ impl AcmeView {
                     "an environment with a domain (fleet env cert ENV {})",
                     escape(&certificate.name)
                 ),
-                all => format!("a domain in the active release of {}", all.join(", ")),
+                environments => format!(
+                    "a domain in the active release of {}",
+                    environments.join(", ")
+                ),
             },
         }
     }

@@ -42,16 +42,16 @@ fn describe_shows_changed_autoscaling_settings() {
 
 #[test]
 fn autoscaling_describe_shows_signals_and_decisions() {
-    let view = AutoscalingView::from(&scaled());
+    let view = AutoscalingView::from(&describe_response());
     assert_snapshot!("autoscaling_describe", view.text(true));
     assert_snapshot!("autoscaling_describe_piped", view.text(false));
-    let mut few = scaled();
-    let services = &mut few.releases[0].services;
+    let mut short_response = describe_response();
+    let services = &mut short_response.releases[0].services;
     services[1].history.drain(..118);
     services[1].signals.truncate(1);
     assert_snapshot!(
         "autoscaling_describe_json",
-        to_json(&AutoscalingView::from(&few))
+        to_json(&AutoscalingView::from(&short_response))
     );
 }
 
@@ -114,7 +114,7 @@ fn target() -> AutoscalingSettings {
     }
 }
 
-fn scaled() -> DescribeAutoscalingResponse {
+fn describe_response() -> DescribeAutoscalingResponse {
     let cpu = AutoscalingSignal {
         name: "cpu".to_owned(),
         unit: "%".to_owned(),
@@ -126,7 +126,7 @@ fn scaled() -> DescribeAutoscalingResponse {
         heard: 3,
         expected: 4,
     };
-    let shrink = AutoscalingSignal {
+    let scale_down_signal = AutoscalingSignal {
         value: None,
         target: Some(20.0),
         aim: SignalAim::Below.into(),
@@ -166,7 +166,7 @@ fn scaled() -> DescribeAutoscalingResponse {
         desired: 4,
         ready: 3,
         starting: 1,
-        signals: vec![cpu, shrink, latency],
+        signals: vec![cpu, scale_down_signal, latency],
         decisions: vec![AutoscalingDecision {
             at: at("2015-06-09 01:55:25Z"),
             from: 3,

@@ -60,21 +60,23 @@ impl OutputLine<'_> {
         } else {
             self.service
         };
-        // ANSI colours from green to cyan, so that consecutive frontends differ.
+        // Derive one of the ANSI colours green to cyan from the frontend's id, so that consecutive
+        // ids differ.
         let code = 32 + self.frontend.bytes().map(u32::from).sum::<u32>() % 5;
         let label = paint(code, escape(&format!("{service} {}", self.frontend)));
         let mut line = format!("{label} {} ", self.at);
-        for (tag, usual, code) in [
+        for (tag, default_tag, code) in [
             (self.group, service, 2),
             (self.step, "", 2),
             (self.stream, "stdout", 31),
         ] {
-            if tag != usual {
+            if tag != default_tag {
                 line += &paint(code, format!("[{}]", escape(tag)));
                 line.push(' ');
             }
         }
-        // Stack traces are indented with tabs, and escaped colour codes would only be noise.
+        // Remove the app's colour codes, which would be unreadable when escaped. Keep tabs, which
+        // indent stack traces.
         let text = COLOUR_CODES.replace_all(self.text.trim_end_matches('\r'), "");
         let parts: Vec<_> = text.split('\t').map(escape).collect();
         line + &parts.join("\t") + "\n"

@@ -33,7 +33,12 @@ impl cluster_server::Cluster for Fake {
 
     async fn backup(&self, request: Request<BackupRequest>) -> RpcResult<Self::BackupStream> {
         let artefacts = u64::from(request.into_inner().with_artefacts);
-        let breaks = self.script.lock().unwrap().backup_breaks.pop_front();
+        let fail_after_chunks = self
+            .script
+            .lock()
+            .unwrap()
+            .backup_failures_after_chunks
+            .pop_front();
         let mut parts = vec![Ok(Part::Head(BackupHead {
             cluster_id: "c0ffee".to_owned(),
             index: 42,
@@ -45,7 +50,7 @@ impl cluster_server::Cluster for Fake {
             artefact_bytes: artefacts * 7,
         }))];
         parts.extend(CHUNKS.map(|chunk| Ok(Part::Chunk(chunk.into()))));
-        match breaks {
+        match fail_after_chunks {
             Some(chunks) => {
                 parts.truncate(1 + chunks);
                 parts.push(Err(Status::unavailable("this node stops")));
@@ -60,8 +65,8 @@ impl cluster_server::Cluster for Fake {
             .map(|part| part.map(|part| BackupResponse { part: Some(part) }));
         let parts: Vec<_> = parts.collect();
         let parts = futures::stream::iter(parts);
-        let stalls = self.script.lock().unwrap().backup_stalls.take();
-        let parts: Self::BackupStream = match stalls {
+        let stall_notifier = self.script.lock().unwrap().backup_stalls.take();
+        let parts: Self::BackupStream = match stall_notifier {
             Some(started) => {
                 started.send(()).unwrap();
                 Box::pin(parts.take(2).chain(futures::stream::pending()))

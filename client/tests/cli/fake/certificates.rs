@@ -4,7 +4,7 @@ use fleet_proto::v1::*;
 use tonic::{Request, Response, Status};
 
 use super::Fake;
-use super::services::{RpcResult, recorded};
+use super::services::{RpcResult, new_call};
 
 fn certificate(name: &str) -> Certificate {
     let at = |unix_ms| Some(Instant { unix_ms });
@@ -23,7 +23,7 @@ fn certificate(name: &str) -> Certificate {
     }
 }
 
-fn ordered(state: AcmeState, failures: u32, last_error: &str) -> Acme {
+fn acme_order(state: AcmeState, failures: u32, last_error: &str) -> Acme {
     Acme {
         directory: "https://ca.test/dir".to_owned(),
         email: "ops@shop.test".to_owned(),
@@ -47,12 +47,12 @@ impl certificates_server::Certificates for Fake {
     ) -> RpcResult<AddCertificateResponse> {
         self.record(
             &request,
-            recorded("add", &request.get_ref().request_id, "", ""),
+            new_call("add", &request.get_ref().request_id, "", ""),
         )?;
         let message = request.into_inner();
         let mut added = certificate(&message.name);
         if message.acme.is_some() {
-            added.acme = Some(ordered(AcmeState::Unasked, 0, ""));
+            added.acme = Some(acme_order(AcmeState::Unasked, 0, ""));
         }
         self.script.lock().unwrap().certificates.push(message);
         Ok(Response::new(AddCertificateResponse {
@@ -65,27 +65,27 @@ impl certificates_server::Certificates for Fake {
         &self,
         _: Request<ListCertificatesRequest>,
     ) -> RpcResult<ListCertificatesResponse> {
-        let own = Certificate {
+        let self_signed = Certificate {
             name: "self-signed".to_owned(),
             ..Certificate::default()
         };
-        let over = Certificate {
+        let expired = Certificate {
             expires: Some(Instant {
                 unix_ms: 1_433_814_924_999,
             }),
             ..certificate("old")
         };
         let renewed = Certificate {
-            acme: Some(ordered(AcmeState::Due, 0, "")),
+            acme: Some(acme_order(AcmeState::Due, 0, "")),
             ..certificate("renewed")
         };
         let refused = Certificate {
             name: "refused".to_owned(),
-            acme: Some(ordered(AcmeState::Due, 2, "dns: no \x1baddress")),
+            acme: Some(acme_order(AcmeState::Due, 2, "dns: no \x1baddress")),
             ..Certificate::default()
         };
         Ok(Response::new(ListCertificatesResponse {
-            certificates: vec![over, refused, renewed, own, certificate("shop")],
+            certificates: vec![expired, refused, renewed, self_signed, certificate("shop")],
         }))
     }
 
@@ -100,8 +100,8 @@ impl certificates_server::Certificates for Fake {
             _ => return Err(Status::not_found("there is no such certificate")),
         };
         let acme = match name.as_str() {
-            "looked" => Some(ordered(AcmeState::Looked, 0, "")),
-            "renewed" => Some(ordered(AcmeState::Due, 0, "")),
+            "looked" => Some(acme_order(AcmeState::Looked, 0, "")),
+            "renewed" => Some(acme_order(AcmeState::Due, 0, "")),
             _ => None,
         };
         let certificate = Certificate {
@@ -120,7 +120,7 @@ impl certificates_server::Certificates for Fake {
     ) -> RpcResult<RemoveCertificateResponse> {
         self.record(
             &request,
-            recorded("remove", &request.get_ref().request_id, "", ""),
+            new_call("remove", &request.get_ref().request_id, "", ""),
         )?;
         Ok(Response::new(RemoveCertificateResponse {
             receipt: Some(Receipt::default()),

@@ -15,7 +15,7 @@ use tonic::server::{Grpc, NamedService};
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-use super::services::recorded;
+use super::services::new_call;
 use super::{Call, Fake};
 
 #[derive(Clone)]
@@ -95,10 +95,11 @@ impl Rpc {
         .boxed()
     }
 
-    /// Records a mutation and returns a receipt. `detail` returns the detail of the recorded call.
+    /// Records a mutation and returns a receipt. `main_argument` returns the value for
+    /// `Call::release`.
     fn mutation<Q: prost::Message + Default + 'static>(
         self,
-        detail: fn(&Fake, Q) -> String,
+        main_argument: fn(&Fake, Q) -> String,
     ) -> HttpResponse {
         let method = self.method.clone();
         self.unary(move |fake, request: Request<Q>| {
@@ -106,8 +107,8 @@ impl Rpc {
             let bytes = request.get_ref().encode_to_vec();
             let target: EnvironmentRequest = prost::Message::decode(&*bytes).unwrap();
             let call = Call {
-                release: detail(fake, Q::decode(&*bytes).unwrap()),
-                ..recorded(
+                release: main_argument(fake, Q::decode(&*bytes).unwrap()),
+                ..new_call(
                     &method,
                     &target.request_id,
                     &target.app,
@@ -125,7 +126,7 @@ fn list(
     fake: &Fake,
     request: Request<ListEnvironmentsRequest>,
 ) -> Result<ListEnvironmentsResponse, Status> {
-    fake.record(&request, recorded("List", "", &request.get_ref().app, ""))?;
+    fake.record(&request, new_call("List", "", &request.get_ref().app, ""))?;
     // Two pages, so that the client must send a second request.
     let (name, next) = match request.get_ref().page_token.as_str() {
         "" => ("prod", "more"),
@@ -148,7 +149,7 @@ fn describe(
     request: Request<DescribeEnvironmentRequest>,
 ) -> Result<DescribeEnvironmentResponse, Status> {
     let message = request.get_ref();
-    let call = recorded("Describe", "", &message.app, &message.environment);
+    let call = new_call("Describe", "", &message.app, &message.environment);
     fake.record(&request, call)?;
     let environment = Environment {
         name: message.environment.clone(),
@@ -173,7 +174,7 @@ fn describe_autoscaling(
     let message = request.get_ref();
     let call = Call {
         release: message.release.clone(),
-        ..recorded(
+        ..new_call(
             "DescribeAutoscaling",
             "",
             &message.app,

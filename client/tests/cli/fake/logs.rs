@@ -5,7 +5,7 @@ use fleet_proto::v1::*;
 use tonic::{Request, Response, Status};
 
 use super::Fake;
-use super::services::{RpcResult, recorded};
+use super::services::{RpcResult, new_call};
 
 #[tonic::async_trait]
 impl logs_server::Logs for Fake {
@@ -37,7 +37,7 @@ impl logs_server::Logs for Fake {
 
     async fn list_logs(&self, request: Request<ListLogsRequest>) -> RpcResult<ListLogsResponse> {
         let message = request.get_ref();
-        let mut call = recorded("list_logs", "", &message.app, &message.environment);
+        let mut call = new_call("list_logs", "", &message.app, &message.environment);
         call.release = message.release.clone();
         self.record(&request, call)?;
         Ok(Response::new(ListLogsResponse {
@@ -61,7 +61,7 @@ impl logs_server::Logs for Fake {
         let lines = match page {
             Some(lines) => lines,
             None => {
-                let call = recorded("view_log", "", &message.app, &message.environment);
+                let call = new_call("view_log", "", &message.app, &message.environment);
                 self.record(&request, call)?;
                 Vec::new()
             }

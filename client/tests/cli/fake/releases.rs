@@ -1,9 +1,9 @@
-//! Releases and services of the fake node, with the values in Convox's documentation.
+//! Releases and services of the fake node.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response};
 
-use super::services::{RpcResult, recorded};
+use super::services::{RpcResult, new_call};
 use super::{Call, Fake};
 
 /// The fixed time of the tests, in milliseconds.
@@ -31,7 +31,7 @@ impl releases_server::Releases for Fake {
         let message = request.get_ref();
         self.record(
             &request,
-            recorded("list_releases", "", &message.app, &message.environment),
+            new_call("list_releases", "", &message.app, &message.environment),
         )?;
         // Always two pages, regardless of the page size.
         let (row, next_page_token) = match message.page_token.as_str() {
@@ -51,7 +51,7 @@ impl releases_server::Releases for Fake {
         let message = request.get_ref();
         self.record(
             &request,
-            recorded("get_release", "", &message.app, &message.environment),
+            new_call("get_release", "", &message.app, &message.environment),
         )?;
         let mut found = release(&message.release, false, 61, "env add:FOO");
         found.variables = [("FOO".to_owned(), "bar".to_owned())].into();
@@ -67,7 +67,7 @@ impl releases_server::Releases for Fake {
 
     async fn promote(&self, request: Request<PromoteRequest>) -> RpcResult<PromoteResponse> {
         let message = request.get_ref();
-        let mut call = recorded(
+        let mut call = new_call(
             "promote",
             &message.request_id,
             &message.app,
@@ -75,8 +75,8 @@ impl releases_server::Releases for Fake {
         );
         call.release.clone_from(&message.release);
         self.record(&request, call.clone())?;
-        let named = Some(message.release.clone()).filter(|named| !named.is_empty());
-        let receipt = self.started(&call, named.as_deref().unwrap_or("RCDEFGHIJK"));
+        let release_id = Some(message.release.clone()).filter(|release_id| !release_id.is_empty());
+        let receipt = self.rollout_receipt(&call, release_id.as_deref().unwrap_or("RCDEFGHIJK"));
         Ok(Response::new(PromoteResponse {
             receipt: Some(receipt),
             attached: self.script.lock().unwrap().rollout_running,
@@ -85,7 +85,7 @@ impl releases_server::Releases for Fake {
 
     async fn rollback(&self, request: Request<RollbackRequest>) -> RpcResult<RollbackResponse> {
         let message = request.get_ref();
-        let mut call = recorded(
+        let mut call = new_call(
             "rollback",
             &message.request_id,
             &message.app,
@@ -94,7 +94,7 @@ impl releases_server::Releases for Fake {
         call.release.clone_from(&message.release);
         self.record(&request, call.clone())?;
         Ok(Response::new(RollbackResponse {
-            receipt: Some(self.started(&call, "RDEFGHIJKL")),
+            receipt: Some(self.rollout_receipt(&call, "RDEFGHIJKL")),
             source_id: "RBCDEFGHIJ".to_owned(),
         }))
     }
@@ -104,7 +104,7 @@ impl releases_server::Releases for Fake {
         request: Request<CreateFromRequest>,
     ) -> RpcResult<CreateFromResponse> {
         let message = request.get_ref();
-        let mut call = recorded(
+        let mut call = new_call(
             "create_from",
             &message.request_id,
             &message.app,
@@ -121,7 +121,7 @@ impl releases_server::Releases for Fake {
 
 impl Fake {
     /// Returns the receipt of a rollout of `release`.
-    fn started(&self, call: &Call, release: &str) -> Receipt {
+    fn rollout_receipt(&self, call: &Call, release: &str) -> Receipt {
         let mut receipt = self.receipt(call, WaitGoal::Promoted);
         receipt.release_id = release.to_owned();
         if let Some(wait) = &mut receipt.wait {
@@ -137,7 +137,7 @@ impl services_server::Services for Fake {
         let message = request.get_ref();
         self.record(
             &request,
-            recorded("list_services", "", &message.app, &message.environment),
+            new_call("list_services", "", &message.app, &message.environment),
         )?;
         let service = |name: &str, outside: u32| Service {
             name: name.to_owned(),
@@ -169,7 +169,7 @@ impl services_server::Services for Fake {
 
     async fn scale(&self, request: Request<ScaleRequest>) -> RpcResult<ServicesResponse> {
         let message = request.get_ref();
-        let mut call = recorded(
+        let mut call = new_call(
             "scale",
             &message.request_id,
             &message.app,
@@ -192,7 +192,7 @@ impl services_server::Services for Fake {
 
     async fn restart(&self, request: Request<RestartRequest>) -> RpcResult<ServicesResponse> {
         let message = request.get_ref();
-        let mut call = recorded(
+        let mut call = new_call(
             "restart",
             &message.request_id,
             &message.app,

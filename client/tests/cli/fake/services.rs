@@ -64,7 +64,7 @@ impl apps_server::Apps for Fake {
 
     async fn create(&self, request: Request<CreateAppRequest>) -> RpcResult<CreateAppResponse> {
         let message = request.get_ref();
-        let call = recorded("create_app", &message.request_id, &message.name, "");
+        let call = new_call("create_app", &message.request_id, &message.name, "");
         self.record(&request, call)?;
         Ok(Response::new(CreateAppResponse::default()))
     }
@@ -79,7 +79,7 @@ impl apps_server::Apps for Fake {
 
     async fn set_locked(&self, request: Request<SetLockedRequest>) -> RpcResult<SetLockedResponse> {
         let message = request.get_ref();
-        let mut call = recorded("set_locked", &message.request_id, &message.app, "");
+        let mut call = new_call("set_locked", &message.request_id, &message.app, "");
         call.release = message.on.to_string();
         self.record(&request, call.clone())?;
         let mut receipt = self.receipt(&call, WaitGoal::Unspecified);
@@ -94,7 +94,7 @@ impl apps_server::Apps for Fake {
         request: Request<CancelRolloutRequest>,
     ) -> RpcResult<CancelRolloutResponse> {
         let message = request.get_ref();
-        let call = recorded(
+        let call = new_call(
             "cancel_rollout",
             &message.request_id,
             &message.app,
@@ -194,7 +194,7 @@ impl local_server::Local for Fake {
     }
 }
 
-pub(super) fn recorded(method: &str, request_id: &str, app: &str, environment: &str) -> Call {
+pub(super) fn new_call(method: &str, request_id: &str, app: &str, environment: &str) -> Call {
     Call {
         method: method.to_owned(),
         request_id: request_id.to_owned(),

@@ -4,7 +4,7 @@ use fleet_proto::v1::*;
 use tonic::{Request, Response};
 
 use super::Fake;
-use super::services::{RpcResult, recorded};
+use super::services::{RpcResult, new_call};
 
 #[tonic::async_trait]
 impl variables_server::Variables for Fake {
@@ -15,7 +15,7 @@ impl variables_server::Variables for Fake {
         let message = request.get_ref();
         self.record(
             &request,
-            recorded("list_variables", "", &message.app, &message.environment),
+            new_call("list_variables", "", &message.app, &message.environment),
         )?;
         let script = self.script.lock().unwrap();
         Ok(Response::new(ListVariablesResponse {
@@ -40,7 +40,7 @@ impl variables_server::Variables for Fake {
         let set = message.variables.iter().map(|(k, v)| format!("{k}={v}"));
         let unset = message.unset.iter().map(|name| format!("-{name}"));
         let pairs: Vec<String> = set.chain(unset).collect();
-        let mut call = recorded(
+        let mut call = new_call(
             "set",
             &message.request_id,
             &message.app,
@@ -63,7 +63,7 @@ impl variables_server::Variables for Fake {
         let message = request.get_ref();
         self.record(
             &request,
-            recorded(
+            new_call(
                 "unset",
                 &message.request_id,
                 &message.app,
@@ -78,7 +78,7 @@ impl variables_server::Variables for Fake {
         request: Request<MaskVariablesRequest>,
     ) -> RpcResult<MaskVariablesResponse> {
         let message = request.get_ref();
-        let mut call = recorded(
+        let mut call = new_call(
             "mask",
             &message.request_id,
             &message.app,

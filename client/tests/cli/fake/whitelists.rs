@@ -4,7 +4,7 @@ use fleet_proto::v1::*;
 use tonic::{Request, Response};
 
 use super::Fake;
-use super::services::{RpcResult, recorded};
+use super::services::{RpcResult, new_call};
 
 fn whitelist(name: &str) -> Whitelist {
     let (rules, environments) = match name {
@@ -37,7 +37,7 @@ impl whitelists_server::Whitelists for Fake {
     async fn create(&self, request: Request<WhitelistRequest>) -> RpcResult<WhitelistResponse> {
         self.record(
             &request,
-            recorded("create", &request.get_ref().request_id, "", ""),
+            new_call("create", &request.get_ref().request_id, "", ""),
         )?;
         Ok(response(&request.get_ref().name, ""))
     }
@@ -56,7 +56,7 @@ impl whitelists_server::Whitelists for Fake {
         let message = request.get_ref();
         self.record(
             &request,
-            recorded("allow", &message.request_id, "", &message.network),
+            new_call("allow", &message.request_id, "", &message.network),
         )?;
         // A real node also returns the address in CIDR form.
         Ok(response(&message.name, &format!("{}/32", message.network)))
@@ -66,7 +66,7 @@ impl whitelists_server::Whitelists for Fake {
         let message = request.get_ref();
         self.record(
             &request,
-            recorded("revoke", &message.request_id, "", &message.network),
+            new_call("revoke", &message.request_id, "", &message.network),
         )?;
         Ok(response(&message.name, &message.network))
     }
@@ -74,7 +74,7 @@ impl whitelists_server::Whitelists for Fake {
     async fn destroy(&self, request: Request<WhitelistRequest>) -> RpcResult<WhitelistResponse> {
         self.record(
             &request,
-            recorded("destroy", &request.get_ref().request_id, "", ""),
+            new_call("destroy", &request.get_ref().request_id, "", ""),
         )?;
         Ok(Response::new(WhitelistResponse {
             receipt: Some(Receipt::default()),

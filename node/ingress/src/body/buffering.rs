@@ -70,7 +70,7 @@ impl Buffers {
         let Some(progress) = body.progress() else {
             return Ok(body);
         };
-        let large = body.size_hint().lower() > limit::MAX_BODY_IN_MEMORY;
+        let is_large = body.size_hint().lower() > limit::MAX_BODY_IN_MEMORY;
         let (mut pending, mut memory) = (Vec::new(), self.memory.share());
         let (mut spool, mut trailers) = (None, None);
         while !progress.is_done() {
@@ -90,10 +90,10 @@ impl Buffers {
             if progress.is_done() && pending.is_empty() && spool.is_none() {
                 return Ok(Buffered::replay(data, None, body, progress));
             }
-            // Copied, because a small piece can keep a large read buffer alive.
+            // Copy the data, because a small slice can keep a large read buffer alive.
             pending.extend_from_slice(&data);
             let fits = memory.grow_to(pending.capacity() as u64);
-            if !progress.is_done() && (!fits || (large && pending.len() >= WRITE_SIZE)) {
+            if !progress.is_done() && (!fits || (is_large && pending.len() >= WRITE_SIZE)) {
                 let spool = spool.get_or_insert_with(|| Spool::new(self.disk.share()));
                 if let Err(error) = spool.append(&self.directory, &mut pending).await {
                     tracing::debug!(%error, "cannot buffer the rest of a request body");
@@ -112,7 +112,7 @@ impl Buffers {
     }
 }
 
-/// A body must not be polled after its end.
+/// Returns `Absent` for a body that has ended, because a body must not be polled after its end.
 fn unfinished(body: RequestBody, progress: &Progress) -> RequestBody {
     match body {
         RequestBody::Streamed { .. } if progress.is_done() => RequestBody::Absent,

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use h2::RecvStream;
 use http_body::{Frame, SizeHint};
 
-/// Smaller DATA frames do not make the window grow, because h2 closes a connection that has too
-/// many of them queued.
+/// Only DATA frames of at least this size make the receive window grow. A large window full of
+/// small frames would exceed h2's limit on queued frames, which closes the connection.
 const LARGE_FRAME: usize = 1 << 10;
 
-/// Counters for all streams of one connection. `ValidatingStream` resets the first two when it
-/// reads them.
+/// Counters for all streams of one connection. `ValidatingStream` resets `responses` and `pieces`
+/// when it reads them.
 #[derive(Debug, Default)]
 pub(crate) struct Http2Counters {
     /// Response heads sent.
@@ -29,7 +29,7 @@ pub(crate) struct Http2Counters {
 #[derive(Debug)]
 pub(crate) struct Http2BodyReader {
     stream: RecvStream,
-    /// According to `content-length`, which h2 enforces.
+    /// The unread bytes according to `content-length`, which h2 enforces.
     remaining: Option<u64>,
     counters: Arc<Http2Counters>,
 }

@@ -126,7 +126,7 @@ mod tests {
         #[test]
         fn a_lookup_matches_a_linear_search(
             generated in proptest::collection::vec((any::<bool>(), 0..64_u32, 0..7_u8), 0..50),
-            probe in 0..80_u32,
+            client_number in 0..80_u32,
         ) {
             let network = |(v4, number, bits): &(bool, u32, u8)| {
                 let number = number >> bits << bits;
@@ -138,8 +138,8 @@ mod tests {
             };
             let networks: Vec<Network> = generated.iter().map(network).collect();
             let addresses = IpSet::new(&networks);
-            let v6 = Ipv6Addr::from_bits((1 << 100) + u128::from(probe));
-            for address in [IpAddr::V4(Ipv4Addr::from_bits(probe)), IpAddr::V6(v6)] {
+            let v6 = Ipv6Addr::from_bits((1 << 100) + u128::from(client_number));
+            for address in [IpAddr::V4(Ipv4Addr::from_bits(client_number)), IpAddr::V6(v6)] {
                 let expected = networks.iter().any(|network| network.contains(address));
                 prop_assert_eq!(addresses.contains(address), expected, "{} in {:?}", address, networks);
             }

@@ -52,8 +52,8 @@ impl ConnectionLimiter {
     /// Counts a connection until the returned permit is dropped.
     ///
     /// # Errors
-    /// If the client exceeds a limit. The connection is then closed without a response, which would
-    /// cost more than the connection did.
+    /// If the client exceeds a limit. The caller then closes the connection without a response,
+    /// because responding would cost more than accepting it did.
     pub(crate) fn acquire(&self, client: IpAddr, tls: bool) -> io::Result<Option<IpPermit>> {
         let PerIpLimits {
             connections,

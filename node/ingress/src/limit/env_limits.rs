@@ -10,7 +10,8 @@ use fleet_proto::internal::{EnvironmentRoutes, RouteLimit};
 use super::per_ip::{IpPermit, PerIpTable};
 use super::rate_limit::{RateLimit, RetryAfter};
 
-/// The scopes of the node-wide limits in the [`PerIpTable`]. Environments use the numbers above.
+/// A scope is a number that separates the counters of one limit from others in the [`PerIpTable`].
+/// The node-wide limits use 0 and 1, and each environment gets a higher number.
 pub(super) const CONNECTIONS: u64 = 0;
 pub(super) const HANDSHAKES: u64 = 1;
 static NEXT_SCOPE: AtomicU64 = AtomicU64::new(2);
@@ -57,7 +58,8 @@ impl EnvironmentUsage {
         now: u64,
     ) -> Result<Permit, RetryAfter> {
         let total = routes.requests.unwrap_or_default();
-        // Checked first, so that a rejection does not use up the client's own allowance.
+        // Check the total limit first, so that its rejection does not use up the client's own
+        // allowance.
         self.check_total(total, now)?;
         let ip_permit = routes.address_requests.map(|limit| {
             per_ip.acquire(self.scope, client, max_in_flight(limit), rate(limit), now)
@@ -80,20 +82,22 @@ impl EnvironmentUsage {
     }
 
     fn acquire_total(self: &Arc<Self>, limit: RouteLimit, now: u64) -> Result<Permit, RetryAfter> {
-        let (set, fetch) = (Ordering::AcqRel, Ordering::Acquire);
+        let (set_order, fetch_order) = (Ordering::AcqRel, Ordering::Acquire);
         // Concurrency comes first because it can be undone: if the rate limit rejects the request,
         // the permit is dropped.
         let mut permit = Permit::default();
         if let Some(max) = max_in_flight(limit) {
             let increment = |n: u32| (n < max).then(|| n + 1);
-            let counted = self.in_flight.fetch_update(set, fetch, increment);
+            let counted = self
+                .in_flight
+                .fetch_update(set_order, fetch_order, increment);
             counted.map_err(|_| RetryAfter(0))?;
             permit.usage = Some(Arc::clone(self));
         }
         if let Some(rate) = rate(limit) {
             let mut retry_after = RetryAfter(0);
             let next = |due| rate.admit(due, now).map_err(|wait| retry_after = wait).ok();
-            if self.due.fetch_update(set, fetch, next).is_err() {
+            if self.due.fetch_update(set_order, fetch_order, next).is_err() {
                 return Err(retry_after);
             }
         }

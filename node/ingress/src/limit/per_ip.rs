@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use super::rate_limit::{RateLimit, RetryAfter};
 
 const BUCKET_SIZE: usize = 8;
-/// 1.6 MiB at 24 bytes per entry, allocated on first use.
+/// The table takes 1.6 MiB at 24 bytes per entry, and is allocated on first use.
 const BUCKETS: usize = 8_192;
 
 #[derive(Debug, Default)]
@@ -144,7 +144,7 @@ mod tests {
 
     use super::*;
 
-    fn slow() -> Option<RateLimit> {
+    fn one_per_second() -> Option<RateLimit> {
         RateLimit::new(1, 2)
     }
 
@@ -177,7 +177,7 @@ mod tests {
     fn a_rate_limited_request_gets_a_retry_time_and_is_not_counted() {
         let table = Arc::new(PerIpTable::default());
         let client = address("192.0.2.1");
-        let acquire = |now| table.acquire(1, client, Some(9), slow(), now);
+        let acquire = |now| table.acquire(1, client, Some(9), one_per_second(), now);
         let _held = [acquire(5).unwrap(), acquire(5).unwrap()];
         assert_eq!(acquire(5).unwrap_err(), RetryAfter(1_000_000_000));
         let tag = table.tag(1, client);
@@ -193,21 +193,21 @@ mod tests {
     #[test]
     fn a_flood_of_addresses_evicts_only_idle_entries() {
         let table = Arc::new(PerIpTable::default());
-        let steady = address("192.0.2.1");
+        let busy_client = address("192.0.2.1");
         let mut held: Vec<IpPermit> = (0..3)
-            .map(|_| table.acquire(1, steady, Some(3), None, 0).unwrap())
+            .map(|_| table.acquire(1, busy_client, Some(3), None, 0).unwrap())
             .collect();
         let flood = 3 * (BUCKETS * BUCKET_SIZE) as u128;
         for number in 0..flood {
             let v6 = IpAddr::V6(Ipv6Addr::from_bits(number << 64));
-            let ip_permit = table.acquire(1, v6, None, slow(), 7);
+            let ip_permit = table.acquire(1, v6, None, one_per_second(), 7);
             assert!(ip_permit.is_ok(), "new client {number} was rejected");
         }
         // An entry with something in flight is never evicted.
-        assert!(table.acquire(1, steady, Some(3), None, 0).is_err());
+        assert!(table.acquire(1, busy_client, Some(3), None, 0).is_err());
         held.pop();
-        held.push(table.acquire(1, steady, Some(3), None, 0).unwrap());
-        assert!(table.acquire(1, steady, Some(3), None, 0).is_err());
+        held.push(table.acquire(1, busy_client, Some(3), None, 0).unwrap());
+        assert!(table.acquire(1, busy_client, Some(3), None, 0).is_err());
 
         // When all entries have something in flight, further clients are admitted without being
         // counted.

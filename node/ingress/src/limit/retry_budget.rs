@@ -3,8 +3,8 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// Allows retries for a fifth of all requests. A reserve lets an environment with little traffic
-/// lose an upstream without failing requests.
+/// A token bucket that allows retries for a fifth of all requests. It starts full, so that an
+/// environment with little traffic can lose an upstream without failing requests.
 #[derive(Debug)]
 pub(crate) struct RetryBudget {
     tokens: AtomicI64,
@@ -34,9 +34,9 @@ impl RetryBudget {
 
     /// Takes the tokens for one retry. Returns false if there are too few.
     pub(crate) fn withdraw(&self) -> bool {
-        let pay = |tokens: i64| (tokens >= RETRY_COST).then_some(tokens - RETRY_COST);
+        let subtract_cost = |tokens: i64| (tokens >= RETRY_COST).then_some(tokens - RETRY_COST);
         self.tokens
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay)
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract_cost)
             .is_ok()
     }
 }
@@ -48,8 +48,8 @@ mod tests {
     #[test]
     fn sustained_retries_are_limited_to_a_fifth_of_requests() {
         let budget = RetryBudget::new();
-        let reserve = (0..).take_while(|_| budget.withdraw()).count();
-        assert_eq!(reserve, 200);
+        let initial_retries = (0..).take_while(|_| budget.withdraw()).count();
+        assert_eq!(initial_retries, 200);
         let mut retries = 0;
         for _ in 0..1_000 {
             budget.deposit();

@@ -1,4 +1,4 @@
-//! The address of an upstream, as its worker reported it.
+//! The address of an upstream, as the node that runs it has reported it.
 
 use std::fmt;
 use std::io;

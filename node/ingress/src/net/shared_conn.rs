@@ -50,8 +50,8 @@ impl RequestBodyReader {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         if state.unread.is_empty() {
-            // Slightly more than needed, because a read that fills the buffer is followed by
-            // another system call.
+            // Allocate slightly more than needed, because a read that fills the buffer is followed
+            // by another system call.
             let remaining = usize::try_from(self.remaining).unwrap_or(usize::MAX);
             let mut unread = BytesMut::with_capacity(remaining.min(limit::UPSTREAM_BUFFER) + 64);
             let read = poll_read_buf(Pin::new(state.stream()?), cx, &mut unread);
@@ -148,10 +148,10 @@ impl ConnState {
 
     /// Discards the unconsumed part of the body. Returns false if some of it has not arrived.
     pub(crate) fn skip_body(&mut self) -> bool {
-        let whole = self.body_received();
+        let is_complete = self.body_received();
         self.end_request();
         head::take(&mut self.unread, &mut self.body_remaining);
-        whole
+        is_complete
     }
 
     /// Invalidates the current body reader and wakes it.

@@ -199,19 +199,19 @@ mod tests {
         const SEND_TIMEOUT: Duration = Duration::from_secs(2);
         let (mut client, server) = tokio::io::duplex(1 << 10);
         let mut stream = WriteTimeout::new(server, SEND_TIMEOUT);
-        let writing = tokio::spawn(async move { stream.write_all(&[7; 64 << 10]).await });
+        let write_task = tokio::spawn(async move { stream.write_all(&[7; 64 << 10]).await });
         // Read slowly, for longer than the timeout in total.
-        let mut pace = tokio::time::interval(SEND_TIMEOUT / 20);
-        let began = Instant::now();
-        while began.elapsed() < 2 * SEND_TIMEOUT {
-            pace.tick().await;
+        let mut read_interval = tokio::time::interval(SEND_TIMEOUT / 20);
+        let started_at = Instant::now();
+        while started_at.elapsed() < 2 * SEND_TIMEOUT {
+            read_interval.tick().await;
             client.read_exact(&mut [0; 64]).await.unwrap();
             assert!(
-                !writing.is_finished(),
+                !write_task.is_finished(),
                 "timed out although the client is reading"
             );
         }
-        let error = writing.await.unwrap().unwrap_err();
+        let error = write_task.await.unwrap().unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::log_file::LogFile;
 use crate::config::AccessLogMode;
 
-/// A few megabytes, or half a second on a very busy machine.
+/// The queue holds a few megabytes, or the lines of half a second on a very busy machine.
 const QUEUE_LINES: usize = 8_192;
 /// Queued lines are combined into writes of up to this size.
 const BATCH_BYTES: usize = 64 << 10;
@@ -101,10 +101,10 @@ impl AccessLog {
 
     /// Blocks until all queued lines are written, or for at most `limit`.
     pub(crate) fn flush(&self, limit: Duration) {
-        let (done, waited) = sync_channel(1);
+        let (done, done_receiver) = sync_channel(1);
         if self.0.queue.try_send(Message::Flush(done)).is_ok() {
             // After the timeout, the remaining lines are lost when the process exits.
-            let _ = waited.recv_timeout(limit);
+            let _ = done_receiver.recv_timeout(limit);
         }
     }
 }
@@ -205,7 +205,7 @@ mod tests {
         let interval = std::num::NonZeroU32::new(10).unwrap();
         let (log, _queue) = AccessLog::queue(AccessLogMode::OneIn(interval));
         let sampled = (0..10_000).filter(|_| log.sample()).count();
-        // Ten standard deviations.
+        // The range allows ten standard deviations on either side.
         assert!((700..1_300).contains(&sampled), "{sampled}");
     }
 }

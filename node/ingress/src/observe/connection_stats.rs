@@ -9,7 +9,7 @@ pub(crate) struct ConnectionStats {
     pub(crate) refused: Counter,
     /// Closed because of invalid or ambiguous HTTP.
     pub(crate) malformed: Counter,
-    /// Descriptors or memory had run out.
+    /// Calls to `accept` that failed because descriptors or memory had run out.
     pub(crate) accept_errors: Counter,
     /// Request bodies that were streamed because the buffers were full.
     pub(crate) unbuffered: Counter,

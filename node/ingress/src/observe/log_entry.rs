@@ -16,7 +16,7 @@ use super::request_stats::{RequestStats, RequestSummary};
 use crate::protocol::error_page;
 use crate::protocol::forwarded_headers::Client;
 
-/// For hosts and methods.
+/// The length limit for the host and the method.
 const MAX_NAME_BYTES: usize = 256;
 const MAX_PATH_BYTES: usize = 1024;
 
@@ -249,19 +249,19 @@ mod tests {
             !text.contains("secret") && !text.contains("token"),
             "{text}"
         );
-        let read: serde_json::Value = serde_json::from_str(&text).unwrap();
-        assert_eq!(read["time"], "2023-11-14T22:13:20.123Z");
-        assert_eq!(read["client"], "192.0.2.7");
+        let line: serde_json::Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(line["time"], "2023-11-14T22:13:20.123Z");
+        assert_eq!(line["client"], "192.0.2.7");
         assert_eq!(
-            (&read["host"], &read["path"]),
+            (&line["host"], &line["path"]),
             (&"a\"b.test".into(), &"/pay".into())
         );
         assert_eq!(
-            (&read["head_ms"], &read["duration_ms"]),
+            (&line["head_ms"], &line["duration_ms"]),
             (&1.25.into(), &2.0.into())
         );
-        assert_eq!(read["reason"], error_page::REASON_LABELS[0]);
-        assert!(read.get("release").is_none());
+        assert_eq!(line["reason"], error_page::REASON_LABELS[0]);
+        assert!(line.get("release").is_none());
     }
 
     #[test]

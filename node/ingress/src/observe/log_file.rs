@@ -16,14 +16,14 @@ const ROTATED_FILES: u32 = 4;
 pub(super) struct LogFile {
     path: PathBuf,
     limit: u64,
-    open: Option<Open>,
+    open: Option<OpenFile>,
     /// The last write stopped in the middle of a line.
     partial_line: bool,
     failing: bool,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenFile {
     file: File,
     /// Only regular files are rotated, not pipes or devices.
     regular: bool,
@@ -111,7 +111,7 @@ impl LogFile {
 
 /// Opens the file for appending. Opening a pipe blocks until it has a reader. Only the owner can
 /// read the file, because it contains client addresses.
-fn open(path: &Path) -> io::Result<Open> {
+fn open(path: &Path) -> io::Result<OpenFile> {
     if let Some(parent) = path.parent() {
         DirBuilder::new()
             .recursive(true)
@@ -121,7 +121,7 @@ fn open(path: &Path) -> io::Result<Open> {
     let mut options = OpenOptions::new();
     let file = options.append(true).create(true).mode(0o600).open(path)?;
     let regular = file.metadata()?.is_file();
-    Ok(Open { file, regular })
+    Ok(OpenFile { file, regular })
 }
 
 /// Renames each file to the next higher number, which overwrites the oldest.
@@ -151,11 +151,11 @@ mod tests {
     fn the_file_is_rotated_by_size_and_the_oldest_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("logs/access.log");
-        let limited = || LogFile {
+        let small_log = || LogFile {
             limit: 10,
             ..LogFile::new(path.clone())
         };
-        let (mut log, mut other) = (limited(), limited());
+        let (mut log, mut other) = (small_log(), small_log());
         let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
         for batch in 0..12 {
             // Two lines fill a file, and two processes write in turn.

@@ -84,7 +84,7 @@ mod tests {
         registry.sweep();
         assert_eq!(registry.releases().count(), 0);
         assert_eq!(total(&registry), 2);
-        // A release that returns starts again at zero.
+        // A release that is used again starts at zero.
         registry.get_or_create(labels()).shard().0.record(&summary);
         assert_eq!(total(&registry), 3);
     }

@@ -58,6 +58,7 @@ pub(super) struct RequestSummary {
     pub(super) reason: Option<usize>,
 }
 
+/// The offsets of the counters in [`Shard`] and [`Totals`].
 const CLASS: usize = 0;
 const LATENCY: usize = CLASS + CLASSES.len();
 const LATENCY_MICROS: usize = LATENCY + BOUNDS.len() + 1;
@@ -132,14 +133,14 @@ impl Shard {
             self.add(LATENCY + bucket(latency), 1);
             self.add(LATENCY_MICROS, micros);
         }
-        // These are 0 for most requests.
-        let rare = [
+        // Skip the atomic addition for values that are 0, as most of these are.
+        let optional_counts = [
             (RECEIVED, summary.received),
             (SENT, summary.sent),
             (RETRIES, summary.retries.into()),
             (RESENDS, summary.resends.into()),
         ];
-        for (field, value) in rare {
+        for (field, value) in optional_counts {
             if value != 0 {
                 self.add(field, value);
             }

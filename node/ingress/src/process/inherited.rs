@@ -1,4 +1,5 @@
-//! The descriptors that the supervisor passes: the listening sockets and the readiness pipe.
+//! The descriptors that this process inherits from the node's supervisor, which starts it: the
+//! listening sockets and the readiness pipe.
 //!
 //! Their numbers are in `LISTEN_FDS`, `LISTEN_FDNAMES` and `NOTIFY_FD`. Taking ownership of a raw
 //! descriptor is unsafe, and only the supervisor may contain unsafe code. So each descriptor is

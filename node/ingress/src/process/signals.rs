@@ -44,6 +44,6 @@ pub(crate) fn watch_signals() -> io::Result<(watch::Receiver<Command>, AbortOnDr
 }
 
 /// Waits for `command` or a later one. A dropped sender counts as [`Command::Stop`].
-pub(crate) async fn commanded(commands: &mut watch::Receiver<Command>, command: Command) {
+pub(crate) async fn wait_for_command(commands: &mut watch::Receiver<Command>, command: Command) {
     let _ = commands.wait_for(|last| *last >= command).await;
 }

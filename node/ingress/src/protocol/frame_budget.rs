@@ -54,7 +54,7 @@ const WINDOW_UPDATE: u8 = 8;
 const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 1;
 
-/// Bursts of cancelled page loads or of settings stay far below this.
+/// The maximum credit. Legitimate bursts, such as cancelled page loads, cost far less.
 const MAX_BALANCE: i64 = 2_000;
 /// Enough for 50 pings per second.
 const CREDIT_PER_SECOND: i64 = 100;
@@ -70,8 +70,8 @@ const REPLIES_PER_FRAME: u64 = 3;
 /// Enough for a client that reads ten thousand small messages late.
 const MAX_FREE_REPLIES: u64 = 10_000 * REPLIES_PER_FRAME;
 const MAX_FREE_RESETS: u64 = 2 * crate::limit::MAX_STREAMS as u64;
-/// Streams that may be reset before their response, per second and at once: calls whose deadline
-/// expires.
+/// The rate per second and the burst size for streams that are reset before their response, such as
+/// gRPC calls whose deadline expires.
 const EARLY_RESETS: i64 = 500;
 
 impl FrameBudget {
@@ -228,7 +228,7 @@ mod tests {
     }
 
     /// Returns how many of `max` repetitions of `frames` are accepted while no time passes.
-    fn rounds(frames: &[Vec<u8>], written: u64, max: usize) -> usize {
+    fn accepted_rounds(frames: &[Vec<u8>], written: u64, max: usize) -> usize {
         let mut budget = FrameBudget::new(0, 0);
         let round = frames.concat();
         (0..max)
@@ -259,7 +259,11 @@ mod tests {
             ),
         ];
         for (frames, written) in legitimate {
-            assert_eq!(rounds(&frames, written, 50_000), 50_000, "{frames:?}");
+            assert_eq!(
+                accepted_rounds(&frames, written, 50_000),
+                50_000,
+                "{frames:?}"
+            );
         }
     }
 
@@ -270,12 +274,12 @@ mod tests {
         let cancelled = [frame(HEADERS, 5, 20), frame(RST_STREAM, 0, 4)].concat();
         for (round, (responses, pieces)) in [(replies, (0, 1)), (cancelled, (1, 0))] {
             let mut budget = FrameBudget::new(0, 0);
-            let mut passes = |bytes: &[u8]| {
+            let mut is_accepted = |bytes: &[u8]| {
                 budget.sent(responses, pieces);
                 budget.scan(bytes, 0, 0).is_ok()
             };
-            assert!((0..50_000).all(|_| passes(&round)));
-            assert!(!(0..1_000).all(|_| passes(&round.repeat(2))));
+            assert!((0..50_000).all(|_| is_accepted(&round)));
+            assert!(!(0..1_000).all(|_| is_accepted(&round.repeat(2))));
         }
     }
 
@@ -305,7 +309,7 @@ mod tests {
             ("unknown", vec![frame(0xfa, 0, 0)], 1_001),
         ];
         for (name, frames, max) in floods {
-            let passed = rounds(&frames, 0, 50_000);
+            let passed = accepted_rounds(&frames, 0, 50_000);
             assert!(passed < max, "{passed} rounds of {name}");
         }
     }
@@ -319,8 +323,12 @@ mod tests {
             assert_eq!(result, Ok(()), "second {second_number}");
         }
         let faster = frame(PING, 0, 8).repeat(100);
-        let ends = (1_000..2_000).find(|second| budget.scan(&faster, 0, second * 1_000).is_err());
-        assert!(ends.is_some_and(|second| second < 1_050), "{ends:?}");
+        let rejected_at =
+            (1_000..2_000).find(|second| budget.scan(&faster, 0, second * 1_000).is_err());
+        assert!(
+            rejected_at.is_some_and(|second| second < 1_050),
+            "{rejected_at:?}"
+        );
     }
 
     proptest! {

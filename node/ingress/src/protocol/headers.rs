@@ -58,7 +58,7 @@ const MAX_REQUEST_ID_BYTES: usize = 128;
 ///
 /// [`Forwarded`]: super::forwarded_headers::Forwarded
 pub(crate) fn to_upstream(headers: &mut HeaderMap) -> bool {
-    // `TE: trailers` is restored below.
+    // `TE` is dropped too, but `TE: trailers` is restored below.
     let is_dropped = |name: &str| is_hop_by_hop(name) || is_forgeable(name) || name == "te";
     let [mut any_dropped, mut cookies, mut length, mut id] = [false; 4];
     for name in headers.keys() {
@@ -140,8 +140,8 @@ pub(crate) fn requested_upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
             .iter()
             .any(|http| name.eq_ignore_ascii_case(http))
     };
-    let passes = only.to_str().is_ok() && !tokens(only).any(http);
-    passes.then(|| only.clone())
+    let is_allowed = only.to_str().is_ok() && !tokens(only).any(http);
+    is_allowed.then(|| only.clone())
 }
 
 fn accepts_trailers(headers: &HeaderMap) -> bool {
@@ -209,7 +209,7 @@ pub(crate) fn is_allowed_trailer(name: &str) -> bool {
     );
     let kinds = ["content-", "transfer-", "proxy"];
     let head_only = head_only || kinds.iter().any(|kind| name.starts_with(kind));
-    // Designed to be a trailer (RFC 9530).
+    // `Content-Digest` is designed to be a trailer (RFC 9530).
     name == "content-digest" || !(head_only || is_forgeable(name))
 }
 

@@ -61,7 +61,8 @@ fn is_normal(text: &str) -> bool {
     text.len() <= MAX_HOST_BYTES && text.bytes().all(valid) && previous != DOT
 }
 
-/// Byte classes. Their values make two consecutive dots add up to an invalid byte.
+/// Byte classes for `is_normal`. The values are chosen so that the sum for two adjacent bytes
+/// reaches `OTHER` if one is invalid or both are dots.
 const LETTER: u8 = 1;
 const DOT: u8 = 2;
 const OTHER: u8 = 4;
@@ -79,10 +80,10 @@ const KINDS: [u8; 256] = {
 };
 
 /// Normalises a host of the route table: a name, optionally with `*` as its first label.
-pub(crate) fn pattern(given: &str) -> Option<String> {
-    let (wildcard, name) = match given.strip_prefix("*.") {
+pub(crate) fn pattern(input: &str) -> Option<String> {
+    let (wildcard, name) = match input.strip_prefix("*.") {
         Some(name) => ("*.", name),
-        None => ("", given),
+        None => ("", input),
     };
     let wildcard_on_ip = !wildcard.is_empty() && name.parse::<Ipv4Addr>().is_ok();
     if name.contains(':') || wildcard_on_ip {
@@ -137,11 +138,11 @@ mod tests {
             ("a:80:80", Err(InvalidHost::Port)),
             ("a:+1", Err(InvalidHost::Port)),
         ];
-        for (given, expected) in table {
+        for (input, expected) in table {
             assert_eq!(
-                normalise(given).as_deref(),
+                normalise(input).as_deref(),
                 expected.as_ref().copied(),
-                "{given:?}"
+                "{input:?}"
             );
         }
         assert_eq!(normalise(&"a".repeat(254)), Err(InvalidHost::TooLong));

@@ -62,14 +62,14 @@ pub(crate) async fn read(stream: &mut TcpStream) -> Result<Option<ProxyHeader>, 
         }
         // Peek first, so that nothing after the header is consumed.
         let mut ahead = [0; MAX_LINE_BYTES];
-        let seen = stream
+        let peeked_len = stream
             .peek(&mut ahead[..MAX_LINE_BYTES - line.len()])
             .await?;
-        if seen == 0 {
+        if peeked_len == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
-        let end = ahead[..seen].iter().position(|byte| *byte == b'\n');
-        let mut piece = vec![0; end.map_or(seen, |end| end + 1)];
+        let end = ahead[..peeked_len].iter().position(|byte| *byte == b'\n');
+        let mut piece = vec![0; end.map_or(peeked_len, |end| end + 1)];
         stream.read_exact(&mut piece).await?;
         line.extend(piece);
         if end.is_some() && !line.ends_with(b"\r\n") {
@@ -168,14 +168,14 @@ mod tests {
     use super::*;
 
     /// Sends `bytes` in writes of `piece` bytes. Returns the parsed header and the unread rest.
-    async fn received(
+    async fn send_and_parse(
         bytes: &[u8],
         piece: usize,
     ) -> (Result<Option<ProxyHeader>, ProxyHeaderError>, Vec<u8>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let pieces: Vec<Vec<u8>> = bytes.chunks(piece).map(<[u8]>::to_vec).collect();
-        let sending = tokio::spawn(async move {
+        let send_task = tokio::spawn(async move {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.set_nodelay(true).unwrap();
             for piece in pieces {
@@ -193,7 +193,7 @@ mod tests {
             stream.read_to_end(&mut rest).await.unwrap();
         }
         drop(stream);
-        drop(sending.await.unwrap());
+        drop(send_task.await.unwrap());
         (read, rest)
     }
 
@@ -236,7 +236,7 @@ mod tests {
         for (encoded, expected) in headers {
             for piece in [1, 7, 4096] {
                 let bytes = [&encoded[..], b"GET / HTTP/1.1\r\n\r\nPROXY"].concat();
-                let (read, rest) = received(&bytes, piece).await;
+                let (read, rest) = send_and_parse(&bytes, piece).await;
                 let header = read.unwrap().map(|header| (header.client, header.local));
                 let expected = expected
                     .map(|(client, local)| (client.parse().unwrap(), local.parse().unwrap()));
@@ -283,7 +283,7 @@ mod tests {
             &version_2(0x21, 0x11, &[0; 11]),
         ];
         for bytes in cases {
-            let (read, _) = received(bytes, 4096).await;
+            let (read, _) = send_and_parse(bytes, 4096).await;
             assert!(read.is_err(), "{:?}", String::from_utf8_lossy(bytes));
         }
     }

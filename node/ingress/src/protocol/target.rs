@@ -174,22 +174,25 @@ mod tests {
         ];
         for (method, uri, hosts, expected) in table {
             let expected = expected.clone().map(|(h, p)| (h.to_owned(), p.to_owned()));
-            let given = target(Version::HTTP_11, method, uri, hosts);
-            assert_eq!(given, expected, "{method} {uri} {hosts:?}");
+            let actual = target(Version::HTTP_11, method, uri, hosts);
+            assert_eq!(actual, expected, "{method} {uri} {hosts:?}");
         }
     }
 
     #[test]
     fn too_many_headers_are_rejected() {
-        let with = |count| {
+        let parse_with_headers = |count| {
             let mut request = Request::get("https://www.test/").version(Version::HTTP_2);
             for _ in 1..count {
                 request = request.header("x", "y").header(COOKIE, "a=b");
             }
             RequestTarget::parse(&request.body(()).expect("a request"), "https").map(drop)
         };
-        assert_eq!(with(MAX_HEADERS), Ok(()));
-        assert_eq!(with(MAX_HEADERS + 1), Err(InvalidTarget::Headers));
+        assert_eq!(parse_with_headers(MAX_HEADERS), Ok(()));
+        assert_eq!(
+            parse_with_headers(MAX_HEADERS + 1),
+            Err(InvalidTarget::Headers)
+        );
     }
 
     #[test]

@@ -43,11 +43,11 @@ impl FrameTracker {
 
     /// Tracks `bytes` up to the end of the current frame, and returns how many belong to it.
     pub(crate) fn finish(&mut self, bytes: &[u8]) -> usize {
-        let mut passed = 0;
-        while !self.at_boundary() && passed < bytes.len() {
-            passed += self.step(&bytes[passed..]);
+        let mut consumed = 0;
+        while !self.at_boundary() && consumed < bytes.len() {
+            consumed += self.step(&bytes[consumed..]);
         }
-        passed
+        consumed
     }
 
     /// Consumes one header byte or the available payload, and returns the number of bytes.
@@ -72,24 +72,24 @@ impl FrameTracker {
 
     /// Returns the payload length once the header is complete (5.2).
     fn payload(&self) -> Option<u64> {
-        let (_, head_len) = self.head[..self.head_len].split_first()?;
-        let (second, head_len) = head_len.split_first()?;
+        let (_, rest) = self.head[..self.head_len].split_first()?;
+        let (second, rest) = rest.split_first()?;
         let mask = if second & MASKED == 0 { 0 } else { 4 };
         let extended = match second & LENGTH {
             126 => 2,
             127 => 8,
             _ => 0,
         };
-        if head_len.len() < extended + mask {
+        if rest.len() < extended + mask {
             return None;
         }
-        let long = head_len[..extended]
+        let extended_length = rest[..extended]
             .iter()
             .fold(0, |length, byte| length << 8 | u64::from(*byte));
         Some(if extended == 0 {
             u64::from(second & LENGTH)
         } else {
-            long
+            extended_length
         })
     }
 }
@@ -131,11 +131,15 @@ mod tests {
         for size in [1, 2, 3, 7, 64, 100_000] {
             let mut tracker = FrameTracker::default();
             for frame in frames() {
-                let mut passed = 0;
+                let mut consumed = 0;
                 for piece in frame.chunks(size) {
-                    assert_eq!(tracker.at_boundary(), passed == 0, "after {passed} bytes");
+                    assert_eq!(
+                        tracker.at_boundary(),
+                        consumed == 0,
+                        "after {consumed} bytes"
+                    );
                     tracker.track(piece);
-                    passed += piece.len();
+                    consumed += piece.len();
                 }
                 assert!(tracker.at_boundary() && !tracker.is_closed(), "{frame:?}");
             }
@@ -145,8 +149,8 @@ mod tests {
     #[test]
     fn finish_stops_at_the_end_of_the_current_frame() {
         let all = frames().concat();
-        let mut begins = vec![0];
-        begins.extend(frames().iter().scan(0, |at, frame| {
+        let mut frame_starts = vec![0];
+        frame_starts.extend(frames().iter().scan(0, |at, frame| {
             *at += frame.len();
             Some(*at)
         }));
@@ -154,7 +158,10 @@ mod tests {
         for at in (0..all.len()).step_by(11).chain(0..300) {
             let mut tracker = FrameTracker::default();
             tracker.track(&all[..at]);
-            let end = begins.iter().find(|begin| **begin >= at).expect("an end");
+            let end = frame_starts
+                .iter()
+                .find(|begin| **begin >= at)
+                .expect("an end");
             assert_eq!(at + tracker.finish(&all[at..]), *end, "from {at}");
             assert!(tracker.at_boundary());
         }

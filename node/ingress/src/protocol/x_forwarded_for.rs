@@ -72,7 +72,7 @@ impl TrustedProxies {
 /// Splits a header value from the right. Invalid bytes in one element do not affect the others.
 fn elements_reversed(value: &HeaderValue) -> impl Iterator<Item = &str> {
     let elements = value.as_bytes().rsplit(|byte| *byte == b',');
-    elements.map(|one| std::str::from_utf8(one).map_or("?", str::trim))
+    elements.map(|element| std::str::from_utf8(element).map_or("?", str::trim))
 }
 
 /// Parses an address. Some proxies add a port, or brackets around an IPv6 address.
@@ -81,7 +81,8 @@ fn address(text: &str) -> Option<IpAddr> {
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'));
     let without_port = bare.unwrap_or(text).parse().ok();
-    let address = without_port.or_else(|| text.parse::<SocketAddr>().ok().map(|both| both.ip()))?;
+    let address =
+        without_port.or_else(|| text.parse::<SocketAddr>().ok().map(|socket| socket.ip()))?;
     Some(address.to_canonical())
 }
 
@@ -240,9 +241,9 @@ mod tests {
                 .collect();
             let connection = connection(peer);
             let client = trusted().client(&connection, &headers(&received));
-            let found = (client.address.ip().to_string(), chain_of(&client));
+            let actual = (client.address.ip().to_string(), chain_of(&client));
             let expected = ((*expected).to_owned(), (*chain).to_owned());
-            assert_eq!(found, expected, "{peer} {received:?}");
+            assert_eq!(actual, expected, "{peer} {received:?}");
         }
     }
 

@@ -74,13 +74,13 @@ impl Proxy {
         let protocol = upgrade.as_ref().map(|(protocol, _)| protocol.clone());
         let mut outgoing = outgoing(client, request, target, protocol, progress.clone());
         record.set_request_id(|| outgoing.request_id());
-        let failed = |failure, headers: &HeaderMap| {
+        let failure_page = |failure, headers: &HeaderMap| {
             error_page_for(failure, &target.host, progress.as_deref(), headers, version)
         };
         if progress.is_some() && self.is_buffered(client, target, &outgoing.headers, &body) {
             outgoing.headers.remove(EXPECT);
             let buffered = Box::pin(self.buffer(body)).await;
-            body = buffered.map_err(|failure| failed(failure, &outgoing.headers))?;
+            body = buffered.map_err(|failure| failure_page(failure, &outgoing.headers))?;
         }
         let attempts = Attempts {
             router: &self.router,
@@ -92,7 +92,7 @@ impl Proxy {
             started: self.started,
         };
         let response = attempts.run(&outgoing, body, record).await;
-        let mut response = response.map_err(|failure| failed(failure, &outgoing.headers))?;
+        let mut response = response.map_err(|failure| failure_page(failure, &outgoing.headers))?;
         response.exchange.set_permit(permit);
         if response.head.status == StatusCode::SWITCHING_PROTOCOLS {
             return self

@@ -18,10 +18,11 @@ const BALANCER_PRESENT_MS: u64 = 120_000;
 pub(crate) struct Health {
     /// The process stops, and no other takes over its sockets.
     stopping: AtomicBool,
+    /// The time until which a load balancer counts as present.
     checked_until_ms: AtomicU64,
 }
 
-/// haproxy checks with OPTIONS by default.
+/// OPTIONS is accepted because haproxy uses it for checks by default.
 pub(crate) fn is_health_check<B>(request: &Request<B>) -> bool {
     request.uri().path() == HEALTH_PATH
         && [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method())

@@ -70,14 +70,14 @@ struct RetryState {
     /// Retries since the request last waited for a new table.
     retries: u32,
     /// Failed attempts that may have reached an upstream.
-    sent: u32,
+    delivered_attempts: u32,
     /// The last attempt failed, and the retry has not been approved yet.
     retry_pending: bool,
     /// An idle connection has failed, so further attempts use new connections.
     fresh_only: bool,
     /// The upstream whose connection broke during the request. The request may have crashed it.
     broken: Option<BrokenConnection>,
-    deposited: bool,
+    has_added_to_budget: bool,
     failure: Option<Failure>,
     /// Set when the request first waits for a new table.
     hold_deadline: Option<tokio::time::Instant>,
@@ -94,7 +94,7 @@ struct BrokenConnection {
 /// The state of a request that waits for a new table.
 #[derive(Debug)]
 struct TableWait {
-    /// `None` during an attempt, because each subscriber is counted as a held request.
+    /// Subscribed only while waiting, because the metrics count each subscriber as a held request.
     changes: Option<watch::Receiver<u64>>,
     /// The revision of the routes that could not serve the request.
     revision: Option<Arc<Environment<ConnectionPool>>>,
@@ -138,7 +138,7 @@ impl Attempts<'_> {
             let (guard, started_at) = self.choose(&mut state, outgoing).await?;
             record.upstream_chosen(guard.upstream.id, &guard.upstream.stats, || guard.service());
             let id = guard.upstream.id;
-            if !std::mem::replace(&mut state.deposited, true) {
+            if !std::mem::replace(&mut state.has_added_to_budget, true) {
                 guard.environment.retry_budget.deposit();
             }
             let requirements = ConnectionRequirements {
@@ -170,8 +170,8 @@ impl Attempts<'_> {
         }
     }
 
-    /// Selects an upstream, and returns it with the time of selection. If none is available, waits
-    /// for a new table until the hold timeout.
+    /// Selects an upstream, and returns it with the time of selection. If none is available, holds
+    /// the request until a new route table arrives or the hold timeout expires.
     async fn choose(
         &self,
         state: &mut RetryState,
@@ -248,7 +248,8 @@ impl Attempts<'_> {
         let head = guard.response_timeout();
         let timeout = ResponseTimeout {
             head,
-            // Both sides of a gRPC call may be idle from the start.
+            // Use the longer timeout for gRPC, where both sides of a stream may be idle from the
+            // start.
             body: match outgoing.progress.is_some() && is_grpc(&outgoing.headers) {
                 true => self.body_timeout.max(head),
                 false => self.body_timeout,
@@ -256,14 +257,14 @@ impl Attempts<'_> {
             retryable: requirements.retryable,
         };
         let progress = outgoing.progress.as_deref();
-        let sent = timeout
+        let result = timeout
             .wait(&mut connection, progress, self.interim, started_at)
             .await;
-        let ended = clock::now();
-        let now = millis(ended.duration_since(self.started));
-        let error = match sent {
+        let ended_at = clock::now();
+        let now = millis(ended_at.duration_since(self.started));
+        let error = match result {
             Ok(head) => {
-                let (status, latency) = (head.status.as_u16(), ended.duration_since(started_at));
+                let (status, latency) = (head.status.as_u16(), ended_at.duration_since(started_at));
                 guard
                     .upstream
                     .attempt_ended(Outcome::Responded { status, latency }, now);
@@ -361,7 +362,7 @@ impl FailedAttempt {
 impl RetryState {
     fn record_failure(&mut self, id: UpstreamId, failed: &FailedAttempt) {
         self.retry_pending = true;
-        self.sent += u32::from(failed.failure != Failure::NotConnected);
+        self.delivered_attempts += u32::from(failed.failure != Failure::NotConnected);
         self.failure = Some(failed.failure);
         if failed.failure == Failure::ClosedEarly {
             let (upstream, reused) = (id, failed.stale);
@@ -438,9 +439,9 @@ impl RetryState {
         table_wait.revision = revision();
         // The upstreams that failed may work again according to the new table.
         self.tried.clear();
-        self.retries = self.sent;
+        self.retries = self.delivered_attempts;
         // The next attempt is not a retry, unless an earlier one may have reached an upstream.
-        self.retry_pending &= self.sent > 0;
+        self.retry_pending &= self.delivered_attempts > 0;
         matches!(changed, Ok(Ok(())))
     }
 }

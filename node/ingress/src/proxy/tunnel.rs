@@ -77,7 +77,7 @@ where
     let up = Direction::new(protocol, || {
         websocket::close_frame_for_server(rand::random())
     });
-    let both = async {
+    let both_directions = async {
         let down = down.copy(&mut from_upstream, &mut to_client, &closing);
         let up = up.copy(&mut from_client, &mut to_upstream, &closing);
         match protocol {
@@ -91,14 +91,14 @@ where
         }
         Ok(())
     };
-    let mut both = std::pin::pin!(both);
+    let mut both_directions = std::pin::pin!(both_directions);
     tokio::select! {
-        ended = both.as_mut() => return ended,
+        result = both_directions.as_mut() => return result,
         () = expired => {}
     }
     closing.cancel();
-    match tokio::time::timeout(limit::LINGER_TIMEOUT, both).await {
-        Ok(ended) => ended,
+    match tokio::time::timeout(limit::LINGER_TIMEOUT, both_directions).await {
+        Ok(result) => result,
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
     }
 }
@@ -110,12 +110,12 @@ async fn until_either_ends(
 ) -> io::Result<()> {
     let (mut down, mut up) = (std::pin::pin!(down), std::pin::pin!(up));
     let rest = tokio::select! {
-        ended = down.as_mut() => {
-            ended?;
+        result = down.as_mut() => {
+            result?;
             tokio::time::timeout(limit::LINGER_TIMEOUT, up).await
         }
-        ended = up.as_mut() => {
-            ended?;
+        result = up.as_mut() => {
+            result?;
             tokio::time::timeout(limit::LINGER_TIMEOUT, down).await
         }
     };
@@ -237,9 +237,9 @@ mod tests {
     async fn a_half_closed_websocket_times_out() {
         let ends = tunnel(Protocol::WebSocket);
         drop(ends.upstream);
-        let ended = tokio::time::timeout(Duration::from_secs(20), ends.task).await;
-        let ended = ended.expect("the tunnel did not end").unwrap();
-        assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        let result = tokio::time::timeout(Duration::from_secs(20), ends.task).await;
+        let result = result.expect("the tunnel did not end").unwrap();
+        assert_eq!(result.unwrap_err().kind(), io::ErrorKind::TimedOut);
         drop((ends.client, ends.expired));
     }
 

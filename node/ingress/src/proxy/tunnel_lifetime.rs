@@ -54,7 +54,8 @@ impl<C: Connections> TunnelLifetime<C> {
             let changed = async move {
                 match &resolution.revision {
                     Some(revision) => {
-                        // Each subscriber is counted as a held request in the metrics.
+                        // Unsubscribe, because the metrics count each subscriber as a request that
+                        // waits for a table.
                         drop(tables);
                         revision.replaced().await;
                     }
@@ -71,8 +72,8 @@ impl<C: Connections> TunnelLifetime<C> {
                 None => Instant::now() + self.drain.max(MIN_CHECK_INTERVAL),
             };
             let unchanged = tokio::time::timeout_at(next_check, changed).await.is_err();
-            // The host may have returned to the wildcard without a change to the revision that was
-            // watched.
+            // Look the host up again: another environment may have given it back to the wildcard,
+            // which does not change the watched routes.
             let still_routed = || {
                 self.router
                     .resolve(&self.host, self.upstream)

@@ -82,7 +82,8 @@ impl IdleList {
         let age = now.duration_since(idle.since);
         let open = idle.conn.is_idle(ask_kernel);
         if !open {
-            // The upstream closed it up to one sweep earlier, hence the wide margin.
+            // The upstream's timeout is shorter than `age`. Idle connections are checked only once
+            // a second, so leave a wide margin.
             self.shorten(age / 2);
         }
         open && age < self.timeout

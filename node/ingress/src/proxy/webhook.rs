@@ -20,14 +20,14 @@ use crate::config::Node;
 const SIGNATURE_HEADERS: [&str; 3] = ["x-hub-signature-256", "x-gitea-signature", "x-gitlab-token"];
 
 const MAX_BODY: u64 = 8 << 20;
-/// For all bodies together. Bytes are counted rather than requests, so that idle clients cannot
-/// block others.
+/// The memory limit for all webhook bodies together. Bytes are counted rather than requests, so
+/// that idle clients cannot block others.
 const MAX_BUFFERED: usize = 64 << 20;
 /// Bounds the load that unauthenticated clients put on the control nodes.
 const MAX_CALLS: usize = 4;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// For one control node, before the next is tried.
+/// The timeout for one control node, before the next is tried.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 

@@ -13,7 +13,7 @@ use ring::hmac;
 use super::upstream::UpstreamId;
 
 pub(crate) const COOKIE: &str = "fleet_frontend";
-/// 128 bits cannot be guessed.
+/// The HMAC is truncated to 128 bits, which still cannot be guessed.
 const DIGEST_BYTES: usize = 16;
 
 /// The cookie values of a pool's upstreams, in the pool's order.
@@ -68,7 +68,7 @@ mod tests {
         AffinityCookies::new(&[key; 32], upstreams.iter().copied())
     }
 
-    fn sent(cookies: &AffinityCookies, upstream: usize) -> String {
+    fn cookie_pair(cookies: &AffinityCookies, upstream: usize) -> String {
         let set = cookies.set(upstream, false).expect("a cookie");
         let set = set.to_str().expect("ASCII").to_owned();
         set.split(';').next().expect("a value").to_owned()
@@ -77,11 +77,11 @@ mod tests {
     #[test]
     fn the_cookie_is_found_among_other_cookies() {
         let (before, after) = (cookies(1, &[7, 8]), cookies(1, &[5, 6, 8]));
-        let sent = sent(&before, 1);
+        let cookie_pair = cookie_pair(&before, 1);
         let headers = [
-            sent.clone(),
-            format!("a=b; {sent}"),
-            format!("{COOKIE}=stale; {sent};c=d"),
+            cookie_pair.clone(),
+            format!("a=b; {cookie_pair}"),
+            format!("{COOKIE}=stale; {cookie_pair};c=d"),
         ];
         for header in headers {
             let header = HeaderValue::try_from(header).expect("a header");
@@ -94,12 +94,12 @@ mod tests {
     #[test]
     fn unknown_cookie_values_are_ignored() {
         let valid = cookies(1, &[7, 8]);
-        let foreign = sent(&cookies(2, &[7, 8]), 0);
-        let gone = sent(&cookies(1, &[9]), 0);
-        let truncated = sent(&valid, 0)[..30].to_owned();
+        let other_key = cookie_pair(&cookies(2, &[7, 8]), 0);
+        let removed_upstream = cookie_pair(&cookies(1, &[9]), 0);
+        let truncated = cookie_pair(&valid, 0)[..30].to_owned();
         for header in [
-            foreign,
-            gone,
+            other_key,
+            removed_upstream,
             truncated,
             "7".to_owned(),
             format!("{COOKIE}=7"),

@@ -32,13 +32,14 @@ pub(crate) enum Availability {
 /// compiled their request path.
 const SLOW_START_MS: u64 = 10_000;
 pub(crate) const FULL_WEIGHT: u32 = 1_000;
-/// Not zero, because only requests warm an upstream up.
+/// The weight of a new upstream. It is not zero, because only requests warm an upstream up.
 const INITIAL_WEIGHT: u32 = 100;
 
 /// Returns the weight of an upstream that was first seen `age_ms` ago.
 pub(crate) fn slow_start_weight(age_ms: u64) -> u32 {
-    let grown = u64::from(FULL_WEIGHT - INITIAL_WEIGHT) * age_ms.min(SLOW_START_MS) / SLOW_START_MS;
-    INITIAL_WEIGHT + grown as u32
+    let added_weight =
+        u64::from(FULL_WEIGHT - INITIAL_WEIGHT) * age_ms.min(SLOW_START_MS) / SLOW_START_MS;
+    INITIAL_WEIGHT + added_weight as u32
 }
 
 /// Random pairs that are drawn before all candidates are scanned. If at least half are available,
@@ -215,16 +216,19 @@ mod tests {
     #[test]
     fn the_share_of_a_new_upstream_grows_during_slow_start() {
         for count in [2, 5] {
-            let fair = 10_000 / count as u64;
+            let fair_share = 10_000 / count as u64;
             let shares: Vec<u64> = (0..=10)
                 .map(|second| share_of_the_newest(count, second * 1_000, 10_000))
                 .collect();
             assert!(
-                shares.windows(2).all(|w| w[0] < w[1] + fair / 20),
+                shares.windows(2).all(|w| w[0] < w[1] + fair_share / 20),
                 "{shares:?}"
             );
-            assert!((1..=fair / 5).contains(&shares[0]), "{shares:?}");
-            assert!(shares[10].abs_diff(fair) < fair / 10, "{shares:?}");
+            assert!((1..=fair_share / 5).contains(&shares[0]), "{shares:?}");
+            assert!(
+                shares[10].abs_diff(fair_share) < fair_share / 10,
+                "{shares:?}"
+            );
         }
         assert_eq!(
             (

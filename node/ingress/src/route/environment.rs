@@ -161,8 +161,9 @@ impl<C> Environment<C> {
             .map_or(limit::DRAIN_TIMEOUT, millis)
     }
 
-    /// Counts a request as in flight. The returned shard must be passed to `end_request`. Then no
-    /// shard ever counts fewer requests than it has, and `is_idle` can read the shards one by one.
+    /// Counts a request as in flight. The returned shard must be passed to `end_request`, so that
+    /// the same counter is decremented. No counter is then ever too low, and `is_idle` can read
+    /// them one by one.
     pub(super) fn start_request(&self) -> usize {
         let shard = shards::current_shard();
         self.requests.at(shard).fetch_add(1, Ordering::SeqCst);
@@ -226,8 +227,8 @@ fn parse_allowlists(
     };
     let common = routes.admitted.as_mut().map(parse).transpose()?;
     let allowlists = routes.pools.iter_mut().map(|pool| {
-        let own: Result<Vec<_>, _> = pool.admitted.iter_mut().map(parse).collect();
-        own.map(|own| Allowlist::new(common.iter().chain(&own)))
+        let pool_lists: Result<Vec<_>, _> = pool.admitted.iter_mut().map(parse).collect();
+        pool_lists.map(|pool_lists| Allowlist::new(common.iter().chain(&pool_lists)))
     });
     allowlists.collect()
 }

@@ -1,27 +1,5 @@
-//! Holds the current route table, replaces it, and tracks the requests that still use older ones.
-//!
-//! # Why a report never misses a request
-//!
-//! The control plane stops a withdrawn upstream when a report shows that route version N is
-//! applied and the upstream is not busy. Every request that was routed by an older table must
-//! therefore be visible in the counters that this report reads. Routing and replacement run
-//! concurrently without a lock, so each writes before it reads what the other writes:
-//!
-//! ```text
-//! request                                   replacement
-//! 1. load the table                         a. store the new table
-//! 2. select an upstream, increment          b. store its epoch
-//! 3. load the epoch; if it is newer than    c. read the counters, report
-//!    the table, decrement and start over
-//! ```
-//!
-//! Steps 2, 3, b and c are sequentially consistent, so all threads see them in the same order. If
-//! 2 comes before c, the report counts the request. Otherwise b comes before 3, so the request
-//! sees the new epoch and starts over with a table that is at least as new. A request that has
-//! passed 3 stays counted until its response is sent or dropped. An increment that is undone in 3
-//! can show an upstream as busy in one report, which only delays stopping it.
-//!
-//! The same argument applies to `outdated`, which is counted per revision of an environment.
+//! The same argument applies to the requests that still use replaced routes (`outdated` in a
+//! report). They are counted per revision, which is one version of an environment's routes.
 
 mod metrics;
 
@@ -45,6 +23,7 @@ use crate::observe::StatsRegistry;
 #[derive(Debug)]
 pub(crate) struct Router<C> {
     pub(crate) current: ArcSwap<Table<C>>,
+    /// The number of tables that this process has installed.
     epoch: AtomicU64,
     /// Wakes requests that wait for a new table.
     changed: watch::Sender<u64>,
@@ -146,7 +125,7 @@ impl<C: Connections> Router<C> {
         let table = Table::new(epoch, environments.values(), tls);
         self.current.store(Arc::new(table));
         self.epoch.store(epoch, Ordering::SeqCst);
-        // Only now can the replaced parts be considered idle, because no new request enters them.
+        // Mark the old routes as replaced only now, when no new request can use them.
         state.replace(environments, upstreams);
         state.version = version;
         state.applied_at = Some(Instant::now());
@@ -202,7 +181,7 @@ impl<C: Connections> Router<C> {
         }
     }
 
-    /// Returns whether a table has been applied. Until then, a missing host is not an unknown one.
+    /// Returns whether a table has been applied. Until then, no host can be reported as unknown.
     pub(crate) fn has_table(&self) -> bool {
         self.state().applied_at.is_some()
     }
@@ -338,19 +317,19 @@ impl<C: Connections> State<C> {
 /// Indexes upstreams by id. An upstream may be in several pools of one environment, as it is
 /// during a promotion, but only once in each and always with the same address and protocol.
 fn index_upstreams<C>(environments: &Environments<C>) -> Result<Upstreams<C>, InvalidRoutes> {
-    let mut seen = HashMap::new();
+    let mut owners = HashMap::new();
     for (key, environment) in environments {
         for pool in &environment.pools {
             let mut members = HashSet::new();
             for upstream in &pool.upstreams {
-                let (owner, first) = *seen.entry(upstream.id).or_insert((key, upstream));
+                let (owner, first) = *owners.entry(upstream.id).or_insert((key, upstream));
                 if owner != key || !Arc::ptr_eq(first, upstream) || !members.insert(upstream.id) {
                     return Err(InvalidRoutes::DuplicateUpstream(upstream.id));
                 }
             }
         }
     }
-    let upstreams = seen
+    let upstreams = owners
         .into_iter()
         .map(|(id, (_, upstream))| (id, Arc::clone(upstream)));
     Ok(upstreams.collect())

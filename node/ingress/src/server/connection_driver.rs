@@ -36,14 +36,14 @@ impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
         phase: watch::Receiver<Phase>,
     ) -> Option<C::Output> {
         let mut timer = std::pin::pin!(tokio::time::sleep(activity.idle_timeout));
-        let mut next = std::pin::pin!(reached_owned(phase.clone(), closes_at));
+        let mut next_phase = std::pin::pin!(reached_owned(phase.clone(), closes_at));
         let (mut closing, mut last_progress, mut wakers_registered) = (false, None, false);
         loop {
             let event = poll_fn(|cx| {
-                if let Poll::Ready(ended) =
+                if let Poll::Ready(output) =
                     clock::with_cached_time(|| self.connection.as_mut().poll(cx))
                 {
-                    return Poll::Ready(Event::Ended(ended));
+                    return Poll::Ready(Event::Ended(output));
                 }
                 // A connection is polled several times per request. The timer and the phase wake
                 // this task themselves, so they are not polled each time.
@@ -51,17 +51,17 @@ impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
                 {
                     return Poll::Pending;
                 }
-                if next.as_mut().poll(cx).is_ready() {
+                if next_phase.as_mut().poll(cx).is_ready() {
                     return Poll::Ready(if closing { Event::Abort } else { Event::Close });
                 }
-                let fired = timer.as_mut().poll(cx).map(|()| Event::Timer);
+                let timer_event = timer.as_mut().poll(cx).map(|()| Event::Timer);
                 // If the connection used up tokio's cooperative budget, the two futures have not
                 // registered their wakers and must be polled again.
                 wakers_registered = tokio::task::coop::has_budget_remaining();
-                fired
+                timer_event
             });
             let wait = match event.await {
-                Event::Ended(ended) => return Some(ended),
+                Event::Ended(output) => return Some(output),
                 Event::Close => Duration::ZERO,
                 Event::Abort => return None,
                 Event::Timer if !closing => activity.idle_time_left(),
@@ -76,7 +76,7 @@ impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
             };
             let wait = if wait.is_zero() {
                 closing = true;
-                next.set(reached_owned(phase.clone(), Phase::Aborting));
+                next_phase.set(reached_owned(phase.clone(), Phase::Aborting));
                 (self.close)(self.connection.as_mut());
                 limit::SEND_TIMEOUT
             } else {
@@ -113,10 +113,10 @@ mod tests {
     async fn a_connection_that_exhausted_its_budget_is_still_closed() {
         let (set_phase, phase) = watch::channel(Phase::Serving);
         let close_requested = Arc::new(AtomicBool::new(false));
-        let requested = Arc::clone(&close_requested);
+        let close_flag = Arc::clone(&close_requested);
         let polled_again = Arc::new(Notify::new());
         let (polled, mut polls) = (Arc::clone(&polled_again), 0);
-        let busy = poll_fn(move |cx| {
+        let busy_connection = poll_fn(move |cx| {
             polls += 1;
             if polls == 2 {
                 polled.notify_one();
@@ -127,17 +127,18 @@ mod tests {
                 };
                 restore.made_progress();
             }
-            match requested.load(Ordering::Relaxed) {
+            match close_flag.load(Ordering::Relaxed) {
                 true => Poll::Ready(()),
                 false => Poll::Pending,
             }
         });
         // A separate task, so that nothing else wakes it.
         let driver = tokio::spawn(async move {
-            let busy = std::pin::pin!(busy);
+            let busy_connection = std::pin::pin!(busy_connection);
             let activity = Activity::new(&Arc::default(), limit::SEND_TIMEOUT, Instant::now());
-            let driver =
-                ConnectionDriver::new(busy, |_| close_requested.store(true, Ordering::Relaxed));
+            let driver = ConnectionDriver::new(busy_connection, |_| {
+                close_requested.store(true, Ordering::Relaxed)
+            });
             driver.drive(Phase::Draining, &activity, phase).await
         });
         // The runtime wakes a task once after its budget ran out. Then the task sleeps.
@@ -145,9 +146,9 @@ mod tests {
         let woken = tokio::time::timeout(limit, polled_again.notified()).await;
         woken.expect("the task was not polled again");
         set_phase.send_replace(Phase::Draining);
-        let ended = tokio::time::timeout(limit, driver).await;
+        let output = tokio::time::timeout(limit, driver).await;
         assert_eq!(
-            ended.expect("the connection was not closed").unwrap(),
+            output.expect("the connection was not closed").unwrap(),
             Some(())
         );
     }

@@ -70,9 +70,10 @@ impl ConnectionContext {
         };
         // The framing validator stops checking after an upgrade request without a body. The
         // connection must therefore close unless the upgrade succeeds.
-        let upgrades = request.headers().contains_key(UPGRADE) && request.body().is_end_stream();
+        let is_upgrade = request.headers().contains_key(UPGRADE) && request.body().is_end_stream();
         let version = request.version();
-        // HTTP/1.0 has no interim responses, and nginx 1.22 takes one for the final response.
+        // HTTP/1.0 has no interim responses. Proxies get none over HTTP/1.1 either, because nginx
+        // 1.22 mistakes one for the final response.
         let supports_interim =
             version == Version::HTTP_2 || (version == Version::HTTP_11 && !self.from_proxy);
         let interim = supports_interim.then_some(interim);
@@ -86,7 +87,7 @@ impl ConnectionContext {
         };
         let keeps_connection =
             response.status() == StatusCode::SWITCHING_PROTOCOLS || version >= Version::HTTP_2;
-        if !keeps_connection && (upgrades || proxy.lifecycle.is_closing()) {
+        if !keeps_connection && (is_upgrade || proxy.lifecycle.is_closing()) {
             close(&mut response);
         }
         let stats_for_host = |host: &str| {

@@ -45,14 +45,17 @@ pub(crate) async fn serve(
         Arc::clone(&counters),
     ));
     let connection = std::pin::pin!(accept_streams(io, context, &counters));
-    let coalescing = std::pin::pin!(CoalescingConnection::new(
+    let coalescing_connection = std::pin::pin!(CoalescingConnection::new(
         connection,
         flush_handle,
         &context.activity
     ));
-    let driver = ConnectionDriver::new(coalescing, |_| context.activity.close());
-    let ended = driver.drive(Phase::Draining, &context.activity, phase);
-    ended.await.unwrap_or(Ok(())).map_err(io::Error::other)
+    let driver = ConnectionDriver::new(coalescing_connection, |_| context.activity.close());
+    let serve_to_end = driver.drive(Phase::Draining, &context.activity, phase);
+    serve_to_end
+        .await
+        .unwrap_or(Ok(()))
+        .map_err(io::Error::other)
 }
 
 async fn accept_streams(

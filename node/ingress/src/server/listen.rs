@@ -185,7 +185,8 @@ impl Server {
         let tls = stream.tls();
         let mut stream =
             WriteTimeout::new(stream, self.proxy.timeouts.send).with_permits((permit, ip_permit));
-        // Proxies open connections before they have a request for them.
+        // Trusted proxies get a longer time for the first request, because they open connections in
+        // advance.
         let (first_read, idle) = match origin.trusted {
             true => (
                 self.proxy.timeouts.proxy_idle,
@@ -215,10 +216,10 @@ impl Server {
             return Box::pin(http2::serve(stream, first, &context, phase)).await;
         }
         // The fast path serves requests until one needs hyper, which then keeps the connection.
-        let served = std::pin::pin!(server_conn::serve(stream, first, &context));
-        let served = ConnectionDriver::new(served, |_| context.activity.close());
-        let served = served.drive(Phase::ClosingIdle, &context.activity, phase.clone());
-        match served.await.transpose()?.flatten() {
+        let fast_path = std::pin::pin!(server_conn::serve(stream, first, &context));
+        let fast_path = ConnectionDriver::new(fast_path, |_| context.activity.close());
+        let fast_path = fast_path.drive(Phase::ClosingIdle, &context.activity, phase.clone());
+        match fast_path.await.transpose()?.flatten() {
             Some((stream, first)) => {
                 Box::pin(hyper_conn::serve(stream, first, &context, phase)).await
             }

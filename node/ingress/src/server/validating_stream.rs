@@ -270,8 +270,8 @@ impl<S: AsyncRead + AsyncWrite + PeerClosed + Unpin> AsyncWrite for ValidatingSt
             Validator::Http1(validator, _) => this.rejected || validator.in_message(),
             Validator::Http2(..) => false,
         };
-        // Checked before reading, because a client that never stops sending would use up tokio's
-        // cooperative budget.
+        // Check the deadline before reading. A client that never stops sending would use up tokio's
+        // cooperative budget, and the timer would then never fire.
         if !unread_input || this.linger_deadline.poll_expired(limit::LINGER_TIMEOUT, cx) {
             return Poll::Ready(Ok(()));
         }
@@ -319,13 +319,13 @@ mod tests {
         let (protocol, prefix) = detect_protocol(&mut server).await.unwrap().unwrap();
         assert_eq!(protocol, Protocol::Http2);
         let stream = WriteTimeout::new(server, limit::SEND_TIMEOUT);
-        let mut guarded = ValidatingStream::http2(stream, prefix, Arc::default());
+        let mut validating_stream = ValidatingStream::http2(stream, prefix, Arc::default());
         let (mut yields, mut read) = (1, 0);
         let mut buffer = [0; 10 * 17];
         while read < PREFACE.len() + 500 * ping.len() {
             let step = std::future::poll_fn(|cx| {
                 let mut into = ReadBuf::new(&mut buffer);
-                let polled = Pin::new(&mut guarded).poll_read(cx, &mut into);
+                let polled = Pin::new(&mut validating_stream).poll_read(cx, &mut into);
                 Poll::Ready(polled.map_ok(|()| into.filled().len()))
             });
             match step.await {

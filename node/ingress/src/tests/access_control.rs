@@ -17,21 +17,24 @@ fn networks(texts: &[&str]) -> wire::Admitted {
 }
 
 /// Returns a table in which prod allows only these networks.
-fn open_to(version: u64, upstreams: &[&MockUpstream], texts: &[&str]) -> wire::RouteTable {
+fn table_allowing(version: u64, upstreams: &[&MockUpstream], texts: &[&str]) -> wire::RouteTable {
     let mut table = table(version, upstreams);
     table.environments[0].admitted = Some(networks(texts));
     table
 }
 
-/// Starts an ingress that treats loopback clients as trusted proxies, or else as PROXY protocol
-/// balancers.
-async fn start_behind(table: wire::RouteTable, proxies: bool) -> (MockControl, Ingress) {
+/// Starts an ingress that treats loopback clients as trusted proxies if `as_trusted_proxy` is set,
+/// and otherwise as load balancers that use the PROXY protocol.
+async fn start_behind_proxy(
+    table: wire::RouteTable,
+    as_trusted_proxy: bool,
+) -> (MockControl, Ingress) {
     let control = MockControl::start().await;
     let version = table.generation;
     control.send_table(table);
     let loopback = vec!["127.0.0.1".parse().unwrap()];
-    let mut setup = Setup::with(&[&control]);
-    match proxies {
+    let mut setup = Setup::new(&[&control]);
+    match as_trusted_proxy {
         true => setup.trusted = loopback,
         false => setup.balancers = loopback,
     }
@@ -54,7 +57,8 @@ async fn status(client: &mut RawConnection, headers: &str) -> u16 {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_outside_the_allowlist_gets_403_and_reaches_no_upstream() {
     let upstream = MockUpstream::start(1).await;
-    let (_control, ingress) = start_ingress(open_to(1, &[&upstream], &["192.0.2.0/24"])).await;
+    let (_control, ingress) =
+        start_ingress(table_allowing(1, &[&upstream], &["192.0.2.0/24"])).await;
     let mut client = ingress.connect().await;
     let refused = request(&mut client, "").await;
     assert_eq!(refused.status, 403);
@@ -87,7 +91,8 @@ async fn a_client_outside_the_allowlist_gets_403_and_reaches_no_upstream() {
 async fn the_allowlist_uses_the_address_from_the_proxy_header() {
     let upstream = MockUpstream::start(1).await;
     let rules = ["192.0.2.0/24", "2001:db8::/32"];
-    let (control, ingress) = start_behind(open_to(1, &[&upstream], &rules), false).await;
+    let (control, ingress) =
+        start_behind_proxy(table_allowing(1, &[&upstream], &rules), false).await;
     for (header, expected) in [
         ("PROXY TCP4 192.0.2.7 198.51.100.1 4001 443\r\n", 200),
         ("PROXY TCP4 192.0.3.7 198.51.100.1 4001 443\r\n", 403),
@@ -106,9 +111,9 @@ async fn the_allowlist_uses_the_address_from_the_proxy_header() {
     }
 
     // A client must be allowed by both the environment and the service.
-    let mut both = open_to(2, &[&upstream], &rules);
-    both.environments[0].pools[0].admitted = vec![networks(&["192.0.2.0/28", "0.0.0.0/1"])];
-    control.send_table(both);
+    let mut routes = table_allowing(2, &[&upstream], &rules);
+    routes.environments[0].pools[0].admitted = vec![networks(&["192.0.2.0/28", "0.0.0.0/1"])];
+    control.send_table(routes);
     control.applied(2).await;
     for (client, expected) in [("192.0.2.7", 200), ("192.0.2.99", 403), ("10.0.0.1", 403)] {
         let mut connection = ingress.connect().await;
@@ -122,7 +127,8 @@ async fn the_allowlist_uses_the_address_from_the_proxy_header() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_allowlist_uses_x_forwarded_for_from_a_trusted_proxy() {
     let upstream = MockUpstream::start(1).await;
-    let (_control, ingress) = start_behind(open_to(1, &[&upstream], &["192.0.2.0/24"]), true).await;
+    let (_control, ingress) =
+        start_behind_proxy(table_allowing(1, &[&upstream], &["192.0.2.0/24"]), true).await;
     // One proxy connection carries the requests of many clients.
     let mut client = ingress.connect().await;
     for (headers, expected) in [
@@ -145,7 +151,12 @@ async fn the_allowlist_uses_x_forwarded_for_from_a_trusted_proxy() {
     let forwarded_for: Vec<_> = upstream
         .requests()
         .iter()
-        .map(|seen| seen.headers["x-forwarded-for"].to_str().unwrap().to_owned())
+        .map(|received| {
+            received.headers["x-forwarded-for"]
+                .to_str()
+                .unwrap()
+                .to_owned()
+        })
         .collect();
     assert_eq!(
         forwarded_for,
@@ -160,30 +171,34 @@ async fn the_allowlist_uses_x_forwarded_for_from_a_trusted_proxy() {
 #[tokio::test(flavor = "multi_thread")]
 async fn allowlist_changes_apply_to_open_connections() {
     let upstream = MockUpstream::start(1).await;
-    let (control, ingress) = start_ingress(open_to(1, &[&upstream], &["127.0.0.0/8"])).await;
+    let (control, ingress) = start_ingress(table_allowing(1, &[&upstream], &["127.0.0.0/8"])).await;
     let mut client = ingress.connect().await;
     for version in 2..12_u64 {
         assert_eq!(status(&mut client, "").await, 200);
         let base = 2 * version - 3;
-        for (at, rules, expected) in [
+        for (new_version, rules, expected) in [
             (base + 1, &["10.0.0.0/8"][..], 403),
             (base + 2, &["10.0.0.0/8", "127.0.0.1/32"][..], 200),
         ] {
             control.send_delta(wire::RouteDelta {
-                base_generation: at - 1,
-                generation: at,
-                upsert: open_to(at, &[&upstream], rules).environments,
+                base_generation: new_version - 1,
+                generation: new_version,
+                upsert: table_allowing(new_version, &[&upstream], rules).environments,
                 ..wire::RouteDelta::default()
             });
-            control.applied(at).await;
+            control.applied(new_version).await;
             // After the acknowledgement, every request uses the new rules.
             for _ in 0..5 {
-                assert_eq!(status(&mut client, "").await, expected, "version {at}");
+                assert_eq!(
+                    status(&mut client, "").await,
+                    expected,
+                    "version {new_version}"
+                );
             }
         }
     }
     // An empty allowlist rejects all clients.
-    control.send_table(open_to(100, &[&upstream], &[]));
+    control.send_table(table_allowing(100, &[&upstream], &[]));
     control.applied(100).await;
     assert_eq!(status(&mut client, "").await, 403);
 }
@@ -192,8 +207,8 @@ async fn allowlist_changes_apply_to_open_connections() {
 async fn allowlists_survive_a_restart_without_the_control_plane() {
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
-    control.send_table(open_to(1, &[&upstream], &["10.0.0.0/8"]));
-    let mut setup = Setup::with(&[&control]);
+    control.send_table(table_allowing(1, &[&upstream], &["10.0.0.0/8"]));
+    let mut setup = Setup::new(&[&control]);
     let ingress = setup.start();
     control.applied(1).await;
     assert_eq!(ingress.get(HOST, "/").await.0, 403);
@@ -208,12 +223,12 @@ async fn allowlists_survive_a_restart_without_the_control_plane() {
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_requests_are_limited_per_environment() {
     let upstream = MockUpstream::start(1).await;
-    let mut limited = table(1, &[&upstream]);
-    limited.environments[0].requests = Some(wire::RouteLimit {
+    let mut routes = table(1, &[&upstream]);
+    routes.environments[0].requests = Some(wire::RouteLimit {
         in_flight: 2,
         ..wire::RouteLimit::default()
     });
-    let (control, ingress) = start_ingress(limited.clone()).await;
+    let (control, ingress) = start_ingress(routes.clone()).await;
     let mut held = [ingress.connect().await, ingress.connect().await];
     for client in &mut held {
         client.get(HOST, "/held").await;
@@ -228,39 +243,39 @@ async fn concurrent_requests_are_limited_per_environment() {
     let grpc = request(&mut client, "Content-Type: application/grpc\r\n").await;
     assert_eq!((grpc.status, grpc.header("grpc-status")), (200, Some("8")));
     // A new revision of the routes does not reset the count.
-    limited.generation = 2;
-    limited.environments[0].active_release = "R2".to_owned();
-    control.send_table(limited);
+    routes.generation = 2;
+    routes.environments[0].active_release = "R2".to_owned();
+    control.send_table(routes);
     control.applied(2).await;
     assert_eq!(status(&mut client, "").await, 429);
     assert_eq!(upstream.requests().len(), 2);
     // A finished response frees a permit, and so does a client that disconnects.
-    let [mut staying, leaving] = held;
-    drop(leaving);
-    let freed = async {
+    let [mut connected_client, disconnecting_client] = held;
+    drop(disconnecting_client);
+    let wait_for_permit = async {
         while status(&mut client, "").await != 200 {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(super::harness::TIMEOUT, freed)
+    tokio::time::timeout(super::harness::TIMEOUT, wait_for_permit)
         .await
         .expect("a free permit");
     upstream.release();
-    assert_eq!(staying.response().await.status, 200);
+    assert_eq!(connected_client.response().await.status, 200);
     assert_eq!(status(&mut client, "").await, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_address_has_its_own_rate_limit() {
     let upstream = MockUpstream::start(1).await;
-    let mut limited = open_to(1, &[&upstream], &["192.0.2.0/24", "2001:db8::/32"]);
-    limited.environments[0].address_requests = Some(wire::RouteLimit {
+    let mut routes = table_allowing(1, &[&upstream], &["192.0.2.0/24", "2001:db8::/32"]);
+    routes.environments[0].address_requests = Some(wire::RouteLimit {
         in_flight: 0,
         // Slow enough that a busy test machine hardly affects the result.
         per_second: 1,
         burst: 3,
     });
-    let (_control, ingress) = start_behind(limited, true).await;
+    let (_control, ingress) = start_behind_proxy(routes, true).await;
     let mut client = ingress.connect().await;
     let mut count_admitted = async |address: &str, attempts: usize| {
         let mut admitted = 0;
@@ -274,12 +289,12 @@ async fn each_address_has_its_own_rate_limit() {
         }
         admitted
     };
-    let began = std::time::Instant::now();
+    let started_at = std::time::Instant::now();
     let first = count_admitted("192.0.2.1", 20).await;
     let other = count_admitted("192.0.2.2", 3).await;
     // An IPv6 /64 counts as one address.
     let ipv6 = count_admitted("2001:db8::1", 2).await + count_admitted("2001:db8::2", 18).await;
-    let seconds = 1 + usize::try_from(began.elapsed().as_secs()).unwrap();
+    let seconds = 1 + usize::try_from(started_at.elapsed().as_secs()).unwrap();
     assert!((3..=3 + seconds).contains(&first), "{first} in {seconds} s");
     assert_eq!(other, 3, "addresses are limited separately");
     assert!((3..=3 + seconds).contains(&ipv6), "{ipv6} in {seconds} s");
@@ -288,9 +303,9 @@ async fn each_address_has_its_own_rate_limit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_body_size_limit_applies_to_every_framing() {
     let upstream = MockUpstream::start(1).await;
-    let mut limited = table(1, &[&upstream]);
-    limited.environments[0].body_bytes = 5;
-    let (_control, ingress) = start_ingress(limited).await;
+    let mut routes = table(1, &[&upstream]);
+    routes.environments[0].body_bytes = 5;
+    let (_control, ingress) = start_ingress(routes).await;
     let post = |framing: &str, body: &str| {
         format!("POST /count HTTP/1.1\r\nHost: {HOST}\r\n{framing}\r\n\r\n{body}")
     };
@@ -324,7 +339,7 @@ async fn connections_are_limited_per_address() {
             connections: NonZeroU32::new(2),
             handshakes: None,
         },
-        ..Setup::with(&[&control])
+        ..Setup::new(&[&control])
     };
     let ingress = setup.start();
     control.applied(1).await;
@@ -359,14 +374,14 @@ async fn connections_are_limited_per_address() {
 #[tokio::test(flavor = "multi_thread")]
 async fn forbidden_requests_do_not_count_against_limits() {
     let upstream = MockUpstream::start(1).await;
-    let mut limited = open_to(1, &[&upstream], &["192.0.2.0/24"]);
-    limited.environments[0].requests = Some(wire::RouteLimit {
+    let mut routes = table_allowing(1, &[&upstream], &["192.0.2.0/24"]);
+    routes.environments[0].requests = Some(wire::RouteLimit {
         in_flight: 0,
         per_second: 1,
         burst: 1,
     });
-    limited.environments[0].pools = vec![pool("R1", &[&upstream])];
-    let (_control, ingress) = start_behind(limited, true).await;
+    routes.environments[0].pools = vec![pool("R1", &[&upstream])];
+    let (_control, ingress) = start_behind_proxy(routes, true).await;
     let mut client = ingress.connect().await;
     for _ in 0..20 {
         let refused = status(&mut client, "X-Forwarded-For: 198.51.100.7\r\n").await;

@@ -6,7 +6,7 @@ use super::harness::{HOST, Setup, pool, start_ingress, table};
 use super::mock_upstream::MockUpstream;
 use super::raw_connection::RawConnection;
 
-fn sticky(version: u64, upstreams: &[&MockUpstream]) -> wire::RouteTable {
+fn table_with_affinity(version: u64, upstreams: &[&MockUpstream]) -> wire::RouteTable {
     let mut table = table(version, upstreams);
     table.environments[0].pools = vec![wire::ReleasePool {
         sticky_key: vec![9; 32].into(),
@@ -37,7 +37,7 @@ async fn a_client_keeps_its_upstream_until_that_is_removed() {
         MockUpstream::start(3).await,
     ];
     let [one, two, three] = &upstreams;
-    let (control, ingress) = start_ingress(sticky(1, &[one, two, three])).await;
+    let (control, ingress) = start_ingress(table_with_affinity(1, &[one, two, three])).await;
     let mut client = ingress.connect().await;
     let (first, cookie) = request(&mut client, None).await;
     let cookie = cookie.expect("a cookie for a new client");
@@ -49,30 +49,30 @@ async fn a_client_keeps_its_upstream_until_that_is_removed() {
         );
     }
     // Another ingress with the same table accepts the cookie.
-    let other = Setup::with(&[&control]).start();
+    let other = Setup::new(&[&control]).start();
     while other.get(HOST, "/").await.0 != 200 {
         tokio::task::yield_now().await;
     }
-    let mut elsewhere = other.connect().await;
+    let mut other_client = other.connect().await;
     assert_eq!(
-        request(&mut elsewhere, Some(&cookie)).await,
+        request(&mut other_client, Some(&cookie)).await,
         (first.clone(), None)
     );
     other.kill().await;
 
     // When the upstream is removed, the client is assigned to another one.
-    let stay: Vec<_> = upstreams
+    let remaining: Vec<_> = upstreams
         .iter()
         .filter(|upstream| upstream.id.to_string() != first)
         .collect();
-    control.send_table(sticky(2, &stay));
+    control.send_table(table_with_affinity(2, &remaining));
     control.applied(2).await;
-    let (second, renewed) = request(&mut client, Some(&cookie)).await;
-    let renewed = renewed.expect("a new cookie");
+    let (second, new_cookie) = request(&mut client, Some(&cookie)).await;
+    let new_cookie = new_cookie.expect("a new cookie");
     assert_ne!(second, first);
     for _ in 0..30 {
         assert_eq!(
-            request(&mut client, Some(&renewed)).await,
+            request(&mut client, Some(&new_cookie)).await,
             (second.clone(), None)
         );
     }
@@ -81,12 +81,13 @@ async fn a_client_keeps_its_upstream_until_that_is_removed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_is_reassigned_when_its_upstream_dies() {
     let mut upstreams = [MockUpstream::start(1).await, MockUpstream::start(2).await];
-    let (_control, ingress) = start_ingress(sticky(1, &[&upstreams[0], &upstreams[1]])).await;
+    let (_control, ingress) =
+        start_ingress(table_with_affinity(1, &[&upstreams[0], &upstreams[1]])).await;
     let mut client = ingress.connect().await;
     let (first, cookie) = request(&mut client, None).await;
     let dead = usize::from(first == "2");
     upstreams[dead].kill().await;
-    let (second, renewed) = request(&mut client, cookie.as_deref()).await;
+    let (second, new_cookie) = request(&mut client, cookie.as_deref()).await;
     assert_ne!(second, first);
-    assert!(renewed.is_some());
+    assert!(new_cookie.is_some());
 }

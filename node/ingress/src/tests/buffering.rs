@@ -12,8 +12,10 @@ use super::mock_upstream::MockUpstream;
 use crate::BufferLimits;
 use crate::config::has_space;
 
-fn head(path: &str, length: usize, more: &str) -> String {
-    format!("POST {path} HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: {length}\r\n{more}\r\n")
+fn head(path: &str, length: usize, extra_headers: &str) -> String {
+    format!(
+        "POST {path} HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: {length}\r\n{extra_headers}\r\n"
+    )
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,13 +49,13 @@ async fn echo(ingress: &Ingress, length: usize) {
     let (mut http1, connection) = hyper::client::conn::http1::handshake(io).await.unwrap();
     tokio::spawn(connection);
     let mut http2 = super::http2::client(ingress).await;
-    let both = async {
+    let echoes = async {
         let first = http1.send_request(request()).await.unwrap().collect().await;
         let second = http2.send_request(request()).await.unwrap().collect().await;
         [first, second].map(|echoed| echoed.unwrap().to_bytes())
     };
-    let both = tokio::time::timeout(TIMEOUT, both).await.unwrap();
-    assert!(both == [body.clone(), body], "{length} bytes");
+    let echoes = tokio::time::timeout(TIMEOUT, echoes).await.unwrap();
+    assert!(echoes == [body.clone(), body], "{length} bytes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,7 +68,7 @@ async fn bodies_arrive_unchanged_however_little_space_there_is() {
         (0, 0),
     ] {
         let control = MockControl::start().await;
-        let mut setup = Setup::with(&[&control]);
+        let mut setup = Setup::new(&[&control]);
         setup.buffers = BufferLimits { memory, disk };
         let ingress = setup.serve(&control, table(1, &[&upstream])).await;
         for length in [1, 100_000, 1_000_003] {
@@ -79,7 +81,7 @@ async fn bodies_arrive_unchanged_however_little_space_there_is() {
 async fn without_space_or_after_a_write_error_the_rest_is_streamed() {
     for (disk, writable) in [(100_000, true), (1 << 30, false)] {
         let (control, upstream) = (MockControl::start().await, MockUpstream::start(1).await);
-        let mut setup = Setup::with(&[&control]);
+        let mut setup = Setup::new(&[&control]);
         setup.buffers.disk = disk;
         let ingress = setup.serve(&control, table(1, &[&upstream])).await;
         if !writable {
@@ -119,9 +121,9 @@ async fn streaming_requests_reach_the_upstream_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_will_be_refused_is_not_buffered() {
-    let mut closed = table(1, &[]);
-    closed.environments[0].maintenance = true;
-    let (_control, ingress) = start_ingress(closed).await;
+    let mut routes = table(1, &[]);
+    routes.environments[0].maintenance = true;
+    let (_control, ingress) = start_ingress(routes).await;
     for (host, status) in [(HOST, 503), ("other.test", 404)] {
         let mut client = ingress.connect().await;
         client.send(head("/", 9, "").replace(HOST, host)).await;
@@ -129,6 +131,7 @@ async fn a_request_that_will_be_refused_is_not_buffered() {
     }
 }
 
+/// The reserve is the disk space that a node keeps free: a tenth of the disk, up to 2 GiB.
 #[test]
 fn the_disk_reserve_is_not_available_for_buffers() {
     let file = tempfile::tempfile().unwrap();

@@ -1,4 +1,5 @@
-//! A mock control plane that sends orders and records reports, and the tests of the session.
+//! A mock control plane, and the tests of the ingress's session with it. The control plane sends
+//! orders, which carry route tables, and records the status reports of the ingress.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -73,7 +74,7 @@ impl MockControl {
     }
 
     /// Rejects sessions as a follower does, optionally with a hint at the leader.
-    pub(super) fn follow(&self, leader: Option<SocketAddr>) {
+    pub(super) fn become_follower(&self, leader: Option<SocketAddr>) {
         let mut status = Status::failed_precondition("not the leader");
         if let Some(leader) = leader {
             status
@@ -87,7 +88,7 @@ impl MockControl {
         }
     }
 
-    pub(super) fn lead(&self, term: u64) {
+    pub(super) fn become_leader(&self, term: u64) {
         let mut state = self.inner.state.lock().unwrap();
         (state.refusal, state.term) = (None, term);
     }
@@ -165,7 +166,7 @@ impl MockControl {
         later.cloned().collect()
     }
 
-    /// Waits for the hello with this index.
+    /// Waits for the first message of the session with this index, counted from 0.
     pub(super) async fn hello(&self, index: usize) -> wire::IngressHello {
         self.wait("a hello", |state| state.hellos.get(index).cloned())
             .await
@@ -251,21 +252,21 @@ async fn the_ingress_follows_leader_hints_and_failovers() {
     let upstream = MockUpstream::start(1).await;
     let first = MockControl::start().await;
     let second = MockControl::start_with(first.authority.clone()).await;
-    first.follow(Some(second.address));
+    first.become_follower(Some(second.address));
     second.send_table(table(3, &[&upstream]));
     // The ingress knows only the follower, and learns the leader from its hint.
-    let ingress = Setup::with(&[&first]).start();
+    let ingress = Setup::new(&[&first]).start();
     second.applied(3).await;
     assert_eq!(
         ingress.get(super::harness::HOST, "/").await,
         (200, "1".to_owned())
     );
 
-    let both = [first.address.to_string(), second.address.to_string()];
-    second.send_addresses(&both);
+    let addresses = [first.address.to_string(), second.address.to_string()];
+    second.send_addresses(&addresses);
     first.send_table(table(4, &[&upstream]));
-    first.lead(2);
-    second.follow(None);
+    first.become_leader(2);
+    second.become_follower(None);
     first.applied(4).await;
     let hello = first.hello(0).await;
     assert_eq!(
@@ -278,12 +279,12 @@ async fn the_ingress_follows_leader_hints_and_failovers() {
 async fn an_order_of_a_replaced_leader_is_refused() {
     let (old, new) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let control = MockControl::start().await;
-    control.lead(7);
+    control.become_leader(7);
     control.send_table(table(5, &[&new]));
-    let ingress = Setup::with(&[&control]).start();
+    let ingress = Setup::new(&[&control]).start();
     control.applied(5).await;
 
-    control.lead(6);
+    control.become_leader(6);
     control.send_table(table(9, &[&old]));
     // The ingress ends the session, and reconnects with its table unchanged.
     let hello = control.hello(1).await;

@@ -56,7 +56,7 @@ pub(super) struct Setup {
 }
 
 impl Setup {
-    pub(super) fn with(control: &[&MockControl]) -> Self {
+    pub(super) fn new(control: &[&MockControl]) -> Self {
         Self {
             control: control
                 .iter()
@@ -98,8 +98,8 @@ impl Setup {
     pub(super) fn start(&self) -> Ingress {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let secure = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let https = secure.local_addr().unwrap();
+        let https_listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let https = https_listener.local_addr().unwrap();
         let table = self.directory.path().join("ingress/table.pb");
         let options = Options {
             cluster_id: "c1".to_owned(),
@@ -124,12 +124,12 @@ impl Setup {
         };
         let (commands, receiver) = watch::channel(Command::Serve);
         let ready = Arc::new(AtomicBool::new(false));
-        let set = Arc::clone(&ready);
+        let ready_flag = Arc::clone(&ready);
         let task = tokio::spawn(async move {
-            let ready = move || set.store(true, Ordering::SeqCst);
+            let ready = move || ready_flag.store(true, Ordering::SeqCst);
             let listeners = Listeners {
                 http: vec![listener],
-                https: vec![secure],
+                https: vec![https_listener],
             };
             serve(options, listeners, ready, receiver).await
         });
@@ -157,7 +157,7 @@ impl Ingress {
         self.commands.send_replace(Command::Retire);
     }
 
-    pub(super) async fn stopped(self) -> DrainOutcome {
+    pub(super) async fn wait_until_stopped(self) -> DrainOutcome {
         tokio::time::timeout(TIMEOUT, self.task)
             .await
             .expect("drains")
@@ -189,7 +189,7 @@ pub(super) async fn start_ingress(table: wire::RouteTable) -> (MockControl, Ingr
     let control = MockControl::start().await;
     let version = table.generation;
     control.send_table(table);
-    let ingress = Setup::with(&[&control]).start();
+    let ingress = Setup::new(&[&control]).start();
     control.applied(version).await;
     (control, ingress)
 }

@@ -15,10 +15,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::frames::{
+use super::harness::{HOST, Ingress, TIMEOUT, start_ingress, table};
+use super::http2_frames::{
     DATA, END_HEADERS, HEADERS, RST_STREAM, SETTINGS, frame, header_block, read_frame,
 };
-use super::harness::{HOST, Ingress, TIMEOUT, start_ingress, table};
 use super::mock_upstream::MockUpstream;
 
 type Piece = Result<Frame<Bytes>, std::io::Error>;
@@ -90,12 +90,12 @@ async fn both_sides_of_a_call_stream_at_once_and_trailers_pass_both_ways() {
     let rest = response.into_body().collect().await.unwrap();
     assert_eq!(rest.trailers(), Some(&trailers));
 
-    let seen = &upstream.requests()[0];
-    assert_eq!(seen.line, "POST /echo");
-    assert_eq!(seen.headers["te"], "trailers");
-    assert_eq!(seen.headers["x-forwarded-host"], HOST);
-    for gone in ["connection", "transfer-encoding", "upgrade"] {
-        assert!(!seen.headers.contains_key(gone), "{gone}");
+    let received = &upstream.requests()[0];
+    assert_eq!(received.line, "POST /echo");
+    assert_eq!(received.headers["te"], "trailers");
+    assert_eq!(received.headers["x-forwarded-host"], HOST);
+    for removed in ["connection", "transfer-encoding", "upgrade"] {
+        assert!(!received.headers.contains_key(removed), "{removed}");
     }
 }
 
@@ -191,9 +191,9 @@ async fn a_pool_can_override_the_response_timeout() {
         let mut table = table(1, &[&upstream]);
         table.environments[0].pools[0].response_timeout_ms = 5_000;
         let (_control, ingress) = start_ingress(table).await;
-        let began = std::time::Instant::now();
+        let started_at = std::time::Instant::now();
         assert_eq!(ingress.get(HOST, "/held").await.0, 504, "{protocol:?}");
-        assert!(began.elapsed() >= Duration::from_secs(5));
+        assert!(started_at.elapsed() >= Duration::from_secs(5));
         assert_eq!(ingress.get(HOST, "/").await.0, 200, "{protocol:?}");
     }
 }
@@ -229,11 +229,11 @@ async fn a_truncated_response_is_not_forwarded_as_complete() {
         .await
         .unwrap();
     while read_frame(&mut upstream).await.0 != HEADERS {}
-    // 200, by its index in HPACK.
-    let mut half = frame(HEADERS, END_HEADERS, 1, &[0x88]);
-    half.extend(frame(DATA, 0, 1, b"half"));
-    half.extend(reset_without_error());
-    upstream.write_all(&half).await.unwrap();
+    // 0x88 is `:status 200` in HPACK's static table.
+    let mut partial_message = frame(HEADERS, END_HEADERS, 1, &[0x88]);
+    partial_message.extend(frame(DATA, 0, 1, b"half"));
+    partial_message.extend(reset_without_error());
+    upstream.write_all(&partial_message).await.unwrap();
     let head = client.read_until(b"\r\n\r\n").await.unwrap();
     assert!(head.starts_with(b"HTTP/1.1 200"));
     assert_eq!(client.chunk().await.unwrap(), b"half");
@@ -249,11 +249,11 @@ async fn a_truncated_upload_is_not_forwarded_as_complete() {
     let (listener, routes) = manual_upstream(Protocol::Http1).await;
     let (_control, ingress) = start_ingress(routes).await;
     let mut client = TcpStream::connect(ingress.address).await.unwrap();
-    let mut half = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
-    half.extend(frame(SETTINGS, 0, 0, &[]));
-    half.extend(frame(HEADERS, END_HEADERS, 1, &header_block("/")));
-    half.extend(frame(DATA, 0, 1, b"half"));
-    client.write_all(&half).await.unwrap();
+    let mut partial_message = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    partial_message.extend(frame(SETTINGS, 0, 0, &[]));
+    partial_message.extend(frame(HEADERS, END_HEADERS, 1, &header_block("/")));
+    partial_message.extend(frame(DATA, 0, 1, b"half"));
+    client.write_all(&partial_message).await.unwrap();
     let (mut upstream, _) = listener.accept().await.unwrap();
     let mut received = Vec::new();
     while !received.ends_with(b"half\r\n") {
@@ -261,8 +261,8 @@ async fn a_truncated_upload_is_not_forwarded_as_complete() {
     }
     client.write_all(&reset_without_error()).await.unwrap();
     let mut rest = Vec::new();
-    let ended = tokio::time::timeout(TIMEOUT, upstream.read_to_end(&mut rest)).await;
+    let read_result = tokio::time::timeout(TIMEOUT, upstream.read_to_end(&mut rest)).await;
     // The close may arrive as a TCP reset.
-    drop(ended.expect("an end"));
+    drop(read_result.expect("an end"));
     assert_eq!(rest, b"", "the truncated body was terminated normally");
 }

@@ -5,11 +5,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
 
-use super::frames::{
+use super::harness::{HOST, Ingress, TIMEOUT, start_ingress, table};
+use super::http2_frames::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PING, PREFACE, PRIORITY,
     RST_STREAM, SETTINGS, frame, header_block,
 };
-use super::harness::{HOST, Ingress, TIMEOUT, start_ingress, table};
 use super::mock_upstream::MockUpstream;
 
 const ENHANCE_YOUR_CALM: u32 = 11;
@@ -17,7 +17,7 @@ const ENHANCE_YOUR_CALM: u32 = 11;
 const MAX_ROUNDS: usize = 200_000;
 
 /// Reads until the connection closes. Returns the error code of its GOAWAY frame, if there was one.
-async fn goaway(mut stream: OwnedReadHalf) -> Option<u32> {
+async fn read_goaway_code(mut stream: OwnedReadHalf) -> Option<u32> {
     let mut code = None;
     loop {
         let mut header = [0; 9];
@@ -40,7 +40,7 @@ async fn goaway(mut stream: OwnedReadHalf) -> Option<u32> {
 async fn flood(ingress: &Ingress, round: impl Fn(u32) -> Vec<u8>) -> (Option<u32>, usize) {
     let stream = TcpStream::connect(ingress.address).await.unwrap();
     let (read, mut write) = stream.into_split();
-    let ended = tokio::spawn(goaway(read));
+    let goaway_task = tokio::spawn(read_goaway_code(read));
     let mut opening = PREFACE.to_vec();
     opening.extend(frame(SETTINGS, 0, 0, &[]));
     write.write_all(&opening).await.unwrap();
@@ -55,7 +55,7 @@ async fn flood(ingress: &Ingress, round: impl Fn(u32) -> Vec<u8>) -> (Option<u32
         }
         sent += 16;
     }
-    let code = tokio::time::timeout(TIMEOUT, ended).await;
+    let code = tokio::time::timeout(TIMEOUT, goaway_task).await;
     (code.expect("the connection ends").unwrap(), sent)
 }
 
@@ -63,7 +63,7 @@ async fn flood(ingress: &Ingress, round: impl Fn(u32) -> Vec<u8>) -> (Option<u32
 async fn floods_are_answered_by_goaway() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
-    let mut bystander = ingress.connect().await;
+    let mut other_client = ingress.connect().await;
     let request = |stream, flags| frame(HEADERS, flags, stream, &header_block("/held"));
     type Round<'a> = Box<dyn Fn(u32) -> Vec<u8> + 'a>;
     let floods: [(&str, Round<'_>); 7] = [
@@ -104,22 +104,22 @@ async fn floods_are_answered_by_goaway() {
             matches!(code, None | Some(ENHANCE_YOUR_CALM)),
             "{name}: {code:?} after {sent}"
         );
-        bystander.get(HOST, "/").await;
+        other_client.get(HOST, "/").await;
         assert_eq!(
-            bystander.response().await.text(),
+            other_client.response().await.text(),
             "1",
             "another client during {name}"
         );
     }
     // The budget limits how many of the cancelled requests reach the upstream.
-    let reached = upstream
+    let forwarded_count = upstream
         .requests()
         .iter()
-        .filter(|seen| seen.line == "GET /held")
+        .filter(|received| received.line == "GET /held")
         .count();
     assert!(
-        reached < 1_000,
-        "{reached} flood requests reached the upstream"
+        forwarded_count < 1_000,
+        "{forwarded_count} flood requests reached the upstream"
     );
 }
 

@@ -13,7 +13,7 @@ async fn the_stored_table_is_used_without_the_control_plane() {
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
     control.send_table(table(7, &[&upstream]));
-    let setup = Setup::with(&[&control]);
+    let setup = Setup::new(&[&control]);
     let first = setup.start();
     control.applied(7).await;
     drop(control);
@@ -55,12 +55,12 @@ async fn startup_prefers_a_new_table_to_the_stored_one() {
     let (old, new) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let control = MockControl::start().await;
     control.send_table(table(1, &[&old]));
-    let setup = Setup::with(&[&control]);
+    let setup = Setup::new(&[&control]);
     let first = setup.start();
     control.applied(1).await;
     first.kill().await;
-    // The table is not sent to the open session. That session outlives the aborted task, and would
-    // store the table.
+    // Set the table without sending it. The session of the killed ingress is still open in this
+    // process, and would store the table.
     control.set_table(table(2, &[&new]));
     // The connection waits in the backlog until the new table has arrived.
     let second = setup.start();
@@ -103,7 +103,7 @@ async fn a_stop_lets_requests_in_flight_finish() {
         (response.status, response.header("connection")),
         (200, Some("close"))
     );
-    assert_eq!(ingress.stopped().await.aborted, 0);
+    assert_eq!(ingress.wait_until_stopped().await.aborted, 0);
     // The final report shows that no upstream is busy.
     let final_status = control
         .status(|status| status.stopping && status.connections == 0)
@@ -117,7 +117,7 @@ async fn a_replaced_process_waits_until_a_stop_or_its_timeout() {
         let upstream = MockUpstream::start(1).await;
         let control = MockControl::start().await;
         control.send_table(table(1, &[&upstream]));
-        let mut setup = Setup::with(&[&control]);
+        let mut setup = Setup::new(&[&control]);
         setup.drain = Duration::from_secs(8);
         setup.retire_timeout = match stopped_early {
             true => Duration::from_secs(3_600),
@@ -125,18 +125,18 @@ async fn a_replaced_process_waits_until_a_stop_or_its_timeout() {
         };
         let ingress = setup.start();
         control.applied(1).await;
-        let (mut busy, mut silent) = (ingress.connect().await, ingress.connect().await);
-        silent.get(HOST, "/").await;
-        assert_eq!(silent.response().await.status, 200);
+        let (mut busy, mut idle) = (ingress.connect().await, ingress.connect().await);
+        idle.get(HOST, "/").await;
+        assert_eq!(idle.response().await.status, 200);
         busy.get(HOST, "/held").await;
         upstream.wait_for_requests(2).await;
         ingress.retire();
         // The idle connection is closed before the deadline, and the busy one at the deadline.
-        silent.wait_for_close().await;
+        idle.wait_for_close().await;
         if stopped_early {
             ingress.stop();
         }
-        assert_eq!(ingress.stopped().await.aborted, 1);
+        assert_eq!(ingress.wait_until_stopped().await.aborted, 1);
         busy.wait_for_close().await;
         let last = control
             .status(|status| status.stopping && status.connections == 0)
@@ -159,7 +159,7 @@ async fn an_http_2_client_gets_a_graceful_goaway() {
         .handshake::<_, Empty<Bytes>>(TokioIo::new(stream))
         .await
         .unwrap();
-    let driving = tokio::spawn(connection);
+    let connection_task = tokio::spawn(connection);
     let request = |path: &str| {
         http::Request::get(format!("http://{HOST}{path}"))
             .body(Empty::<Bytes>::new())
@@ -179,6 +179,6 @@ async fn an_http_2_client_gets_a_graceful_goaway() {
         response.into_body().collect().await.unwrap().to_bytes(),
         "1"
     );
-    driving.await.unwrap().unwrap();
-    assert_eq!(ingress.stopped().await.aborted, 0);
+    connection_task.await.unwrap().unwrap();
+    assert_eq!(ingress.wait_until_stopped().await.aborted, 0);
 }

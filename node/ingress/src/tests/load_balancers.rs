@@ -37,7 +37,7 @@ async fn the_health_check_is_answered_for_any_host() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ingress_without_routes_is_not_ready() {
-    let ingress = Setup::with(&[]).start();
+    let ingress = Setup::new(&[]).start();
     let expected = (503, "no route table\n".to_owned());
     assert_eq!(ingress.get("a", HEALTH_PATH).await, expected);
 }
@@ -45,13 +45,15 @@ async fn an_ingress_without_routes_is_not_ready() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_ingress_fails_checks_and_still_serves() {
     let (control, upstream) = (MockControl::start().await, MockUpstream::start(1).await);
-    let mut setup = Setup::with(&[&control]);
+    let mut setup = Setup::new(&[&control]);
     setup.timeouts.stop_delay = TIMEOUT;
     let ingress = setup.serve(&control, table(1, &[&upstream])).await;
     assert_eq!(ingress.get("a", HEALTH_PATH).await.0, 200);
     ingress.stop();
-    let failed = async { while ingress.get("a", HEALTH_PATH).await.0 != 503 {} };
-    tokio::time::timeout(TIMEOUT, failed).await.unwrap();
+    let wait_for_failed_check = async { while ingress.get("a", HEALTH_PATH).await.0 != 503 {} };
+    tokio::time::timeout(TIMEOUT, wait_for_failed_check)
+        .await
+        .unwrap();
     assert_eq!(ingress.get(HOST, "/").await.0, 200);
     ingress.kill().await;
 }
@@ -75,7 +77,7 @@ async fn a_replaced_ingress_passes_checks_on_open_connections() {
 
 async fn with_short_idle_timeout(upstream: &MockUpstream, trusted: &str) -> (MockControl, Ingress) {
     let control = MockControl::start().await;
-    let mut setup = Setup::with(&[&control]);
+    let mut setup = Setup::new(&[&control]);
     setup.timeouts.idle = Duration::from_secs(1);
     setup.trusted = vec![trusted.parse().unwrap()];
     let ingress = setup.serve(&control, table(1, &[upstream])).await;
@@ -85,9 +87,9 @@ async fn with_short_idle_timeout(upstream: &MockUpstream, trusted: &str) -> (Moc
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_connections_of_trusted_proxies_stay_open_longer() {
     let upstream = MockUpstream::start(1).await;
-    let (_control, trusting) = with_short_idle_timeout(&upstream, "127.0.0.1").await;
+    let (_control, trusting_ingress) = with_short_idle_timeout(&upstream, "127.0.0.1").await;
     let (_control, other) = with_short_idle_timeout(&upstream, "192.0.2.1").await;
-    let mut proxy = trusting.connect().await;
+    let mut proxy = trusting_ingress.connect().await;
     for _ in 0..2 {
         proxy.get(HOST, "/").await;
         assert_eq!(proxy.response().await.status, 200);

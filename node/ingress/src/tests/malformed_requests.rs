@@ -161,7 +161,7 @@ async fn an_invalid_chunked_body_closes_the_connection() {
         upstream
             .requests()
             .iter()
-            .all(|seen| seen.line == "POST /count"),
+            .all(|received| received.line == "POST /count"),
         "{:?}",
         upstream.requests()
     );

@@ -33,7 +33,7 @@ pub(super) struct MockUpstream {
     pub(super) address: SocketAddr,
     pub(super) protocol: Protocol,
     inner: Arc<Inner>,
-    accepting: Option<AbortOnDropHandle<()>>,
+    accept_task: Option<AbortOnDropHandle<()>>,
     /// Bound but not listening, so that the port is not reused after `kill`.
     _reserved: TcpSocket,
 }
@@ -77,14 +77,14 @@ impl MockUpstream {
             killed: CancellationToken::new(),
             tasks: TaskTracker::new(),
         });
-        let accepting = tokio::spawn(accept(listener, protocol, Arc::clone(&inner)));
-        let accepting = Some(AbortOnDropHandle::new(accepting));
+        let accept_task = tokio::spawn(accept(listener, protocol, Arc::clone(&inner)));
+        let accept_task = Some(AbortOnDropHandle::new(accept_task));
         Self {
             id,
             address,
             protocol,
             inner,
-            accepting,
+            accept_task,
             _reserved: reserved,
         }
     }
@@ -110,8 +110,8 @@ impl MockUpstream {
     /// Waits until `count` `/echo` responses have ended.
     pub(super) async fn wait_for_echoes(&self, count: usize) {
         let mut finished_echoes = self.inner.finished_echoes.subscribe();
-        let over = finished_echoes.wait_for(|finished_echoes| *finished_echoes >= count);
-        tokio::time::timeout(TIMEOUT, over)
+        let reached = finished_echoes.wait_for(|finished_echoes| *finished_echoes >= count);
+        tokio::time::timeout(TIMEOUT, reached)
             .await
             .expect("ends")
             .unwrap();
@@ -124,9 +124,9 @@ impl MockUpstream {
 
     /// Closes the port and all connections, as `kill -9` would.
     pub(super) async fn kill(&mut self) {
-        if let Some(accepting) = self.accepting.take() {
-            accepting.abort();
-            let _ = accepting.await;
+        if let Some(accept_task) = self.accept_task.take() {
+            accept_task.abort();
+            let _ = accept_task.await;
         }
         self.inner.killed.cancel();
         self.inner.tasks.close();
@@ -236,7 +236,7 @@ async fn respond(
             return Ok(Response::new(text(format!("{bytes} {}", trailers.len()))));
         }
         "/upgrade" => {
-            let wanted = request.headers()["upgrade"].clone();
+            let protocol = request.headers()["upgrade"].clone();
             let upgrade = hyper::upgrade::on(&mut request);
             let killed = inner.killed.clone();
             inner.tasks.spawn(async move {
@@ -250,7 +250,7 @@ async fn respond(
             let response = Response::builder()
                 .status(StatusCode::SWITCHING_PROTOCOLS)
                 .header("connection", "upgrade")
-                .header("upgrade", wanted)
+                .header("upgrade", protocol)
                 .header("sec-websocket-accept", "yes");
             return Ok(response.body(text(String::new())).unwrap());
         }

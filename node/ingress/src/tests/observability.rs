@@ -38,7 +38,7 @@ impl ObservedIngress {
         control.send_table(table);
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let metrics_address = free.local_addr().unwrap();
-        let mut setup = Setup::with(&[&control]);
+        let mut setup = Setup::new(&[&control]);
         (setup.metrics, setup.access_log) = (Some(metrics_address), AccessLogMode::All);
         prepare(&setup.directory.path().join("access.log"));
         // The port was reserved until now. If another test takes it briefly, the ingress retries.
@@ -132,18 +132,18 @@ fn release<'a>(environment: &'a str, release: &'a str) -> [(&'a str, &'a str); 3
 async fn every_request_is_counted_once_for_any_outcome() {
     let upstream = MockUpstream::start(1).await;
     let mut routes = table(1, &[&upstream]);
-    let mut closed = environment("closed", &[("closed.test", "R7")], vec![pool("R7", &[])]);
-    closed.maintenance = true;
+    let mut in_maintenance = environment("closed", &[("closed.test", "R7")], vec![pool("R7", &[])]);
+    in_maintenance.maintenance = true;
     let mut empty = environment("empty", &[("empty.test", "R8")], vec![pool("R8", &[])]);
     empty.settings = Some(wire::RouteSettings {
         hold_ms: 1,
         response_timeout_ms: 0,
     });
-    routes.environments.splice(0..0, [closed, empty]);
+    routes.environments.splice(0..0, [in_maintenance, empty]);
     let (_control, observed) = ObservedIngress::start(routes).await;
     let ingress = &observed.ingress;
 
-    // This comes first, because it would be retried if an idle connection existed.
+    // Send this request first: it would be retried if it failed on a reused connection.
     assert_eq!(ingress.get(HOST, "/break").await.0, 502);
     let mut client = ingress.connect().await;
     for _ in 0..3 {
@@ -162,20 +162,29 @@ async fn every_request_is_counted_once_for_any_outcome() {
     assert_eq!(ingress.get("unknown.test", "/").await.0, 404);
     assert_eq!(ingress.get("closed.test", "/").await.0, 503);
     assert_eq!(ingress.get("empty.test", "/").await.0, 503);
-    let mut aborting = ingress.connect().await;
-    aborting.get(HOST, "/held").await;
+    let mut aborting_client = ingress.connect().await;
+    aborting_client.get(HOST, "/held").await;
     upstream.wait_for_requests(7).await;
-    drop(aborting);
+    drop(aborting_client);
 
     let metrics = observed.metrics_after(10).await;
     let requests = &metrics["fleet_ingress_requests_total"];
-    let by = |code| requests.sum(&[("code", code)]);
-    assert_eq!(["2xx", "4xx", "5xx", "none"].map(by), [5.0, 1.0, 3.0, 1.0]);
-    let of = |environment, name| {
+    let count_by_code = |code| requests.sum(&[("code", code)]);
+    assert_eq!(
+        ["2xx", "4xx", "5xx", "none"].map(count_by_code),
+        [5.0, 1.0, 3.0, 1.0]
+    );
+    let release_requests = |environment, name| {
         metrics["fleet_release_requests_total"].sum(&release(environment, name))
     };
-    assert_eq!(of("prod", "R1"), 7.0);
-    assert_eq!((of("closed", "R7"), of("empty", "R8")), (1.0, 1.0));
+    assert_eq!(release_requests("prod", "R1"), 7.0);
+    assert_eq!(
+        (
+            release_requests("closed", "R7"),
+            release_requests("empty", "R8")
+        ),
+        (1.0, 1.0)
+    );
     let page = |reason| metrics["fleet_ingress_pages_total"].sum(&[("reason", reason)]);
     let reasons = [
         "unknown_host",
@@ -192,38 +201,38 @@ async fn every_request_is_counted_once_for_any_outcome() {
         8.0,
         "one request had no response"
     );
-    let one = |name: &str| metrics[name].sum(&[]);
-    assert_eq!(one("fleet_release_received_bytes_total"), 5.0);
+    let value = |name: &str| metrics[name].sum(&[]);
+    assert_eq!(value("fleet_release_received_bytes_total"), 5.0);
     // Each of the three releases has sent bytes, in responses or error pages.
     assert_eq!(metrics["fleet_release_sent_bytes_total"].samples.len(), 3);
-    assert_eq!(one("fleet_ingress_requests_in_flight"), 0.0);
-    assert_eq!(one("fleet_ingress_table_generation"), 1.0);
-    assert_eq!(one("fleet_ingress_frontends"), 1.0);
+    assert_eq!(value("fleet_ingress_requests_in_flight"), 0.0);
+    assert_eq!(value("fleet_ingress_table_generation"), 1.0);
+    assert_eq!(value("fleet_ingress_frontends"), 1.0);
 
     let lines = observed.log_lines(10).await;
     assert_eq!(lines.len(), 10);
     let line = |what: &dyn Fn(&Value) -> bool| lines.iter().find(|line| what(line)).unwrap();
-    let posted = line(&|line| line["method"] == "POST");
-    assert_eq!(posted["request_id"], "mine");
+    let post_line = line(&|line| line["method"] == "POST");
+    assert_eq!(post_line["request_id"], "mine");
     assert_eq!(
-        (&posted["bytes_received"], &posted["bytes_sent"]),
+        (&post_line["bytes_received"], &post_line["bytes_sent"]),
         (&5.into(), &3.into())
     );
-    let route = ["app", "environment", "release", "service"].map(|name| &posted[name]);
+    let route = ["app", "environment", "release", "service"].map(|name| &post_line[name]);
     assert_eq!(route, ["shop", "prod", "R1", "www"]);
     assert_eq!(
-        (&posted["frontend"], &posted["client"]),
+        (&post_line["frontend"], &post_line["client"]),
         (&1.into(), &"127.0.0.1".into())
     );
     assert_eq!(
-        (&posted["protocol"], &posted["scheme"]),
+        (&post_line["protocol"], &post_line["scheme"]),
         (&"HTTP/1.1".into(), &"http".into())
     );
-    assert!(posted.get("aborted_by").is_none() && posted.get("tls").is_none());
-    assert!(posted["duration_ms"].as_f64() >= posted["head_ms"].as_f64());
-    let left = line(&|line| line["path"] == "/held");
+    assert!(post_line.get("aborted_by").is_none() && post_line.get("tls").is_none());
+    assert!(post_line["duration_ms"].as_f64() >= post_line["head_ms"].as_f64());
+    let aborted = line(&|line| line["path"] == "/held");
     assert_eq!(
-        (&left["status"], &left["aborted_by"]),
+        (&aborted["status"], &aborted["aborted_by"]),
         (&0.into(), &"client".into())
     );
     let maintenance = line(&|line| line["reason"] == "maintenance");
@@ -274,12 +283,12 @@ async fn a_release_is_dropped_after_its_last_request_but_stays_in_the_totals() {
 
     old.release();
     assert_eq!(held.response().await.text(), "1");
-    let left = |metrics: &Metrics| {
+    let old_release_is_gone = |metrics: &Metrics| {
         let requests = &metrics["fleet_release_requests_total"];
-        let of_old = |sample: &fleet_metrics::Sample| sample.label("release") == Some("R1");
-        total(metrics) >= 8.0 && !requests.samples.iter().any(of_old)
+        let is_old_release = |sample: &fleet_metrics::Sample| sample.label("release") == Some("R1");
+        total(metrics) >= 8.0 && !requests.samples.iter().any(is_old_release)
     };
-    let metrics = observed.metrics(left).await;
+    let metrics = observed.metrics(old_release_is_gone).await;
     assert_eq!(total(&metrics), 8.0);
     assert_eq!(requests(&metrics, "R2"), 3.0);
     let releases: Vec<_> = observed.log_lines(8).await;
@@ -309,12 +318,16 @@ async fn releases_that_share_a_host_are_counted_separately() {
     let (_control, observed) = ObservedIngress::start(routes).await;
     let mut responses = BTreeMap::<String, f64>::new();
     for _ in 0..60 {
-        let (_, by) = observed.ingress.get(HOST, "/").await;
-        *responses.entry(by).or_default() += 1.0;
+        let (_, upstream_id) = observed.ingress.get(HOST, "/").await;
+        *responses.entry(upstream_id).or_default() += 1.0;
     }
     let metrics = observed.metrics_after(60).await;
-    let of = |name| metrics["fleet_release_requests_total"].sum(&release("prod", name));
-    assert_eq!([of("R1"), of("R2")], [responses["1"], responses["2"]]);
+    let release_requests =
+        |name| metrics["fleet_release_requests_total"].sum(&release("prod", name));
+    assert_eq!(
+        [release_requests("R1"), release_requests("R2")],
+        [responses["1"], responses["2"]]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -339,27 +352,27 @@ async fn retries_and_upgrades_are_counted_and_logged() {
     assert_eq!(metrics["fleet_ingress_requests_in_flight"].sum(&[]), 1.0);
     drop(client);
     let metrics = observed.metrics_after(21).await;
-    let one = |name: &str| metrics[name].sum(&[]);
+    let value = |name: &str| metrics[name].sum(&[]);
     assert_eq!(
         metrics["fleet_ingress_requests_total"].sum(&[("code", "1xx")]),
         1.0
     );
-    assert!(one("fleet_ingress_retries_total") >= 3.0);
+    assert!(value("fleet_ingress_retries_total") >= 3.0);
     assert_eq!(
-        one("fleet_ingress_resends_total"),
+        value("fleet_ingress_resends_total"),
         0.0,
         "the dead upstream received nothing"
     );
-    assert!(one("fleet_ingress_ejections_total") >= 1.0);
+    assert!(value("fleet_ingress_ejections_total") >= 1.0);
     let lines = observed.log_lines(21).await;
-    let switched = lines.iter().find(|line| line["status"] == 101).unwrap();
-    let bytes = (&switched["bytes_received"], &switched["bytes_sent"]);
+    let upgrade_line = lines.iter().find(|line| line["status"] == 101).unwrap();
+    let bytes = (&upgrade_line["bytes_received"], &upgrade_line["bytes_sent"]);
     assert_eq!(bytes, (&5.into(), &5.into()));
     let retries: u64 = lines
         .iter()
         .map(|line| line["retries"].as_u64().unwrap())
         .sum();
-    assert_eq!(retries as f64, one("fleet_ingress_retries_total"));
+    assert_eq!(retries as f64, value("fleet_ingress_retries_total"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -372,7 +385,7 @@ async fn an_unwritable_log_drops_lines_but_no_requests() {
     }
     let lost = |metrics: &Metrics| {
         let lines = &metrics["fleet_ingress_access_log_lines_total"];
-        let [lost, written] = ["lost", "written"].map(|how| lines.sum(&[("result", how)]));
+        let [lost, written] = ["lost", "written"].map(|result| lines.sum(&[("result", result)]));
         assert_eq!(written, 0.0);
         lost == 50.0
     };
@@ -393,7 +406,7 @@ async fn a_blocked_log_delays_neither_requests_nor_shutdown() {
     observed.metrics_after(50).await;
     let ObservedIngress { ingress, setup, .. } = observed;
     ingress.stop();
-    assert_eq!(ingress.stopped().await.aborted, 0);
+    assert_eq!(ingress.wait_until_stopped().await.aborted, 0);
     // Unblocks the writer thread, which waits for a reader.
     let path = setup.directory.path().join("access.log");
     drop(std::fs::File::open(path).unwrap());

@@ -15,7 +15,7 @@ pub(super) struct RawConnection {
 #[derive(Debug)]
 pub(super) struct RawResponse {
     pub(super) status: u16,
-    /// Lower case, one line each, without the status line.
+    /// The header lines in lower case, without the status line.
     pub(super) head: String,
     pub(super) body: Vec<u8>,
 }
@@ -28,7 +28,7 @@ impl RawResponse {
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         let lines = self.head.lines().filter_map(|line| line.split_once(": "));
         lines
-            .filter(|(given, _)| *given == name)
+            .filter(|(header_name, _)| *header_name == name)
             .map(|(_, value)| value)
             .next()
     }

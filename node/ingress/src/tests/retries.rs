@@ -135,7 +135,8 @@ async fn a_request_that_may_have_crashed_an_upstream_never_reaches_the_last_one(
         first.kill().await;
         assert!([502, 503].contains(&client.response().await.status));
         assert_eq!(last.requests().len(), 0, "reused: {reused}");
-        // Requests that only fail to connect still go there.
+        // A request that only failed to connect to the first upstream is still retried on the last
+        // one.
         for _ in 0..10 {
             assert_eq!(ingress.get(HOST, "/").await, (200, "2".to_owned()));
         }

@@ -11,17 +11,20 @@ use super::mock_upstream::{MockUpstream, RecordedRequest};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hosts_are_routed_to_their_release() {
-    let (active, idle) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
-    let mut closed = environment("shut", &[("www.shut.shop.test", "R1")], Vec::new());
-    closed.pools.push(pool("R1", &[]));
-    closed.maintenance = true;
-    let mut table = table(1, &[&active]);
-    table.environments[0].pools.push(pool("R2", &[&idle]));
-    let mut inactive = table.environments[0].hosts[0].clone();
-    inactive.host = "www.8ef9d2f.prod.shop.test".to_owned();
-    inactive.release = "R2".to_owned();
-    table.environments[0].hosts.push(inactive);
-    table.environments.push(closed);
+    let (active_upstream, inactive_upstream) =
+        (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let mut in_maintenance = environment("staging", &[("www.staging.shop.test", "R1")], Vec::new());
+    in_maintenance.pools.push(pool("R1", &[]));
+    in_maintenance.maintenance = true;
+    let mut table = table(1, &[&active_upstream]);
+    table.environments[0]
+        .pools
+        .push(pool("R2", &[&inactive_upstream]));
+    let mut inactive_host = table.environments[0].hosts[0].clone();
+    inactive_host.host = "www.8ef9d2f.prod.shop.test".to_owned();
+    inactive_host.release = "R2".to_owned();
+    table.environments[0].hosts.push(inactive_host);
+    table.environments.push(in_maintenance);
     let (_control, ingress) = start_ingress(table).await;
 
     let cases = [
@@ -37,14 +40,14 @@ async fn hosts_are_routed_to_their_release() {
         ),
         ("www.0000000.prod.shop.test", 404, "No app is configured"),
         (
-            "www.shut.shop.test",
+            "www.staging.shop.test",
             503,
-            "www.shut.shop.test is down for maintenance.",
+            "www.staging.shop.test is down for maintenance.",
         ),
     ];
-    for (host, status, expected) in cases {
-        let (given, body) = ingress.get(host, "/").await;
-        assert_eq!(given, status, "{host}: {body}");
+    for (host, expected_status, expected) in cases {
+        let (actual_status, body) = ingress.get(host, "/").await;
+        assert_eq!(actual_status, expected_status, "{host}: {body}");
         assert!(body.contains(expected), "{host}: {body}");
     }
 }
@@ -80,10 +83,10 @@ async fn forwarded_headers_are_set_and_forged_ones_removed() {
         ))
         .await;
     assert_eq!(client.response().await.status, 200);
-    let seen = upstream.requests().remove(0);
-    assert_eq!(seen.line, "GET /a%20b?c");
+    let received = upstream.requests().remove(0);
+    assert_eq!(received.line, "GET /a%20b?c");
     let header = |name: &str| {
-        let values: Vec<_> = seen
+        let values: Vec<_> = received
             .headers
             .get_all(name)
             .iter()
@@ -101,13 +104,13 @@ async fn forwarded_headers_are_set_and_forged_ones_removed() {
     );
     assert_eq!(header("x-request-id").len(), 32);
     assert_eq!(header("traceparent"), "00-1-2-00");
-    for gone in ["x_forwarded_for", "forwarded", "x-mine", "connection"] {
-        assert_eq!(header(gone), "", "{gone}");
+    for removed in ["x_forwarded_for", "forwarded", "x-mine", "connection"] {
+        assert_eq!(header(removed), "", "{removed}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn head_and_http_1_0_are_served() {
+async fn head_requests_and_http_1_0_requests_are_served() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
@@ -137,7 +140,7 @@ async fn head_and_http_1_0_are_served() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn http_2_clients_share_a_connection() {
+async fn concurrent_http_2_requests_share_one_client_connection() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let stream = ingress.connect().await.stream;
@@ -146,7 +149,7 @@ async fn http_2_clients_share_a_connection() {
         .handshake::<_, Empty<Bytes>>(TokioIo::new(stream))
         .await
         .unwrap();
-    let driving = tokio::spawn(connection);
+    let connection_task = tokio::spawn(connection);
     let requests = (0..20).map(|number| {
         let mut sender = sender.clone();
         async move {
@@ -165,10 +168,18 @@ async fn http_2_clients_share_a_connection() {
         }
     });
     futures::future::join_all(requests).await;
-    let seen = upstream.requests();
-    assert_eq!(seen.len(), 20);
-    assert!(seen.iter().all(|seen| seen.headers["cookie"] == "a=1; b=2"));
-    assert!(seen.iter().all(|seen| seen.headers["host"] == HOST));
+    let received = upstream.requests();
+    assert_eq!(received.len(), 20);
+    assert!(
+        received
+            .iter()
+            .all(|received| received.headers["cookie"] == "a=1; b=2")
+    );
+    assert!(
+        received
+            .iter()
+            .all(|received| received.headers["host"] == HOST)
+    );
 
     let request = Request::get("http://other.test/")
         .body(Empty::new())
@@ -177,7 +188,7 @@ async fn http_2_clients_share_a_connection() {
         sender.clone().send_request(request).await.unwrap().status(),
         404
     );
-    driving.abort();
+    connection_task.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -187,7 +198,7 @@ async fn the_proxy_header_sets_the_forwarded_address() {
     control.send_table(table(1, &[&upstream]));
     let ingress = Setup {
         balancers: vec!["127.0.0.1".parse().unwrap()],
-        ..Setup::with(&[&control])
+        ..Setup::new(&[&control])
     }
     .start();
     control.applied(1).await;
@@ -199,8 +210,8 @@ async fn the_proxy_header_sets_the_forwarded_address() {
         client.get(HOST, "/").await;
         assert_eq!(client.response().await.text(), "1");
     }
-    let forwarded = |seen: &RecordedRequest| {
-        let header = |name: &str| seen.headers[name].to_str().unwrap().to_owned();
+    let forwarded = |received: &RecordedRequest| {
+        let header = |name: &str| received.headers[name].to_str().unwrap().to_owned();
         (header("x-forwarded-for"), header("x-forwarded-port"))
     };
     let expected = ("192.0.2.7".to_owned(), "443".to_owned());
@@ -208,7 +219,7 @@ async fn the_proxy_header_sets_the_forwarded_address() {
         upstream
             .requests()
             .iter()
-            .all(|seen| forwarded(seen) == expected)
+            .all(|received| forwarded(received) == expected)
     );
 
     // A connection without the PROXY header is closed.

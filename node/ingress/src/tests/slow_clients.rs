@@ -8,8 +8,8 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 use super::control::MockControl;
-use super::frames::{HEADERS, RST_STREAM, SETTINGS, frame, header_block, read_frame};
 use super::harness::{HOST, Ingress, Setup, table, unbuffered};
+use super::http2_frames::{HEADERS, RST_STREAM, SETTINGS, frame, header_block, read_frame};
 use super::mock_upstream::MockUpstream;
 use crate::Timeouts;
 
@@ -18,14 +18,14 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 const WINDOW_UPDATE: u8 = 8;
 
-async fn with_short_timeouts(upstream: &MockUpstream) -> (MockControl, Ingress) {
-    with_short_timeouts_and(table(1, &[upstream])).await
+async fn start_for_upstream(upstream: &MockUpstream) -> (MockControl, Ingress) {
+    start_with_short_timeouts(table(1, &[upstream])).await
 }
 
-async fn with_short_timeouts_and(table: wire::RouteTable) -> (MockControl, Ingress) {
+async fn start_with_short_timeouts(table: wire::RouteTable) -> (MockControl, Ingress) {
     let control = MockControl::start().await;
     control.send_table(table);
-    let mut setup = Setup::with(&[&control]);
+    let mut setup = Setup::new(&[&control]);
     setup.timeouts = Timeouts {
         body: CLIENT_TIMEOUT,
         send: CLIENT_TIMEOUT,
@@ -44,7 +44,7 @@ async fn a_pause_in_the_upload_does_not_count_as_upstream_time() {
         response_timeout_ms: 200,
         ..wire::RouteSettings::default()
     });
-    let (_control, ingress) = with_short_timeouts_and(routes).await;
+    let (_control, ingress) = start_with_short_timeouts(routes).await;
     let mut client = ingress.connect().await;
     let head = format!("POST /count HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 2\r\n\r\ny");
     client.send(head).await;
@@ -60,37 +60,37 @@ async fn a_pause_in_the_upload_does_not_count_as_upstream_time() {
 async fn a_slow_body_succeeds_and_a_stalled_one_gets_408() {
     let upstream = MockUpstream::start(1).await;
     tokio::join!(
-        slow_and_silent_bodies(table(1, &[&upstream])),
-        slow_and_silent_bodies(unbuffered(1, &[&upstream]))
+        check_slow_and_stalled_bodies(table(1, &[&upstream])),
+        check_slow_and_stalled_bodies(unbuffered(1, &[&upstream]))
     );
 }
 
-async fn slow_and_silent_bodies(table: wire::RouteTable) {
-    let (control, ingress) = with_short_timeouts_and(table).await;
+async fn check_slow_and_stalled_bodies(table: wire::RouteTable) {
+    let (control, ingress) = start_with_short_timeouts(table).await;
     let head = |length| {
         format!("POST /count HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: {length}\r\n\r\n")
     };
     // The upload takes longer than the timeout, but no single pause does.
     let mut slow = ingress.connect().await;
     slow.send(head(16)).await;
-    let mut pace = tokio::time::interval(CLIENT_TIMEOUT / 6);
+    let mut ticks = tokio::time::interval(CLIENT_TIMEOUT / 6);
     for _ in 0..16 {
-        pace.tick().await;
+        ticks.tick().await;
         slow.send("y").await;
     }
     assert_eq!(slow.response().await.text(), "16 0");
 
-    let mut silent = ingress.connect().await;
+    let mut stalled = ingress.connect().await;
     let since = Instant::now();
-    silent.send(head(10)).await;
-    silent.send("yyy").await;
-    let response = silent.response().await;
+    stalled.send(head(10)).await;
+    stalled.send("yyy").await;
+    let response = stalled.response().await;
     assert_eq!(
         (response.status, response.header("connection")),
         (408, Some("close"))
     );
     assert!(since.elapsed() >= CLIENT_TIMEOUT, "{:?}", since.elapsed());
-    silent.wait_for_close().await;
+    stalled.wait_for_close().await;
     // The upstream is no longer busy, and still gets requests.
     control.next_status(|status| status.busy.is_empty()).await;
     assert_eq!(ingress.get(HOST, "/").await, (200, "1".to_owned()));
@@ -99,7 +99,7 @@ async fn slow_and_silent_bodies(table: wire::RouteTable) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_with_a_zero_window_is_reset_and_frees_its_upstream() {
     let upstream = MockUpstream::start(1).await;
-    let (control, ingress) = with_short_timeouts(&upstream).await;
+    let (control, ingress) = start_for_upstream(&upstream).await;
     let mut client = client_with_window(&ingress, 0).await;
     let mut requests = Vec::new();
     for stream in [1, 3] {
@@ -145,7 +145,7 @@ async fn client_with_window(ingress: &Ingress, window: u8) -> TcpStream {
 }
 
 /// Waits until stream 1 is reset, and returns the body bytes received until then.
-async fn until_reset(client: &mut TcpStream) -> usize {
+async fn read_until_reset(client: &mut TcpStream) -> usize {
     let mut received = 0;
     loop {
         match read_frame(client).await {
@@ -159,24 +159,24 @@ async fn until_reset(client: &mut TcpStream) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_buffered_response_times_out_behind_a_small_window() {
     let upstream = MockUpstream::start(1).await;
-    let (control, ingress) = with_short_timeouts(&upstream).await;
+    let (control, ingress) = start_for_upstream(&upstream).await;
     let mut client = client_with_window(&ingress, 7).await;
     let head = frame(HEADERS, 5, 1, &header_block("/large"));
     client.write_all(&head).await.unwrap();
-    assert_eq!(until_reset(&mut client).await, 7);
+    assert_eq!(read_until_reset(&mut client).await, 7);
     control.next_status(|status| status.busy.is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_timed_out_call_with_an_open_upload_ends_on_both_sides() {
     let upstream = MockUpstream::with_protocol(1, Protocol::Http2).await;
-    let (control, ingress) = with_short_timeouts(&upstream).await;
+    let (control, ingress) = start_for_upstream(&upstream).await;
     let mut client = client_with_window(&ingress, 0).await;
     // The request has no END_STREAM flag, and its body never ends.
     let mut call = frame(HEADERS, 4, 1, &header_block("/echo"));
     call.extend(frame(0, 0, 1, b"hello"));
     client.write_all(&call).await.unwrap();
-    assert_eq!(until_reset(&mut client).await, 0);
+    assert_eq!(read_until_reset(&mut client).await, 0);
     upstream.wait_for_echoes(1).await;
     control.next_status(|status| status.busy.is_empty()).await;
 }

@@ -54,11 +54,14 @@ async fn a_declined_upgrade_closes_the_connection() {
         );
         assert!(client.response_or_close().await.is_none());
     }
-    let seen = upstream.requests();
-    assert!(seen.iter().all(|seen| seen.line == "GET /"), "{seen:?}");
-    assert_eq!(seen[0].headers["upgrade"], "websocket");
+    let received = upstream.requests();
     assert!(
-        !seen[1].headers.contains_key("upgrade"),
+        received.iter().all(|received| received.line == "GET /"),
+        "{received:?}"
+    );
+    assert_eq!(received[0].headers["upgrade"], "websocket");
+    assert!(
+        !received[1].headers.contains_key("upgrade"),
         "h2c was passed on"
     );
 }
@@ -102,7 +105,7 @@ async fn a_large_upload_is_streamed_with_backpressure() {
     rest.extend_from_slice(b"0\r\n\r\n");
     let length = CHUNK * (chunks + 1);
     let (mut reader, mut writer) = client.stream.into_split();
-    let writing = tokio::spawn(async move {
+    let write_task = tokio::spawn(async move {
         writer.write_all(&rest).await.unwrap();
         writer
     });
@@ -117,11 +120,11 @@ async fn a_large_upload_is_streamed_with_backpressure() {
         received += part[..count].iter().filter(|byte| **byte == 7).count();
     }
     assert_eq!(received, length, "more came back than was sent");
-    drop(writing.await.unwrap());
+    drop(write_task.await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn chunks_and_trailers_pass() {
+async fn chunks_and_trailers_are_forwarded() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
@@ -155,7 +158,7 @@ async fn an_upstream_connection_is_not_reused_after_an_early_response() {
     let lines: Vec<_> = upstream
         .requests()
         .into_iter()
-        .map(|seen| seen.line)
+        .map(|received| received.line)
         .collect();
     assert_eq!(lines[0], "POST /");
     assert!(lines[1..].iter().all(|line| line == "GET /"), "{lines:?}");

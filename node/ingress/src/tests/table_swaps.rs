@@ -44,21 +44,23 @@ async fn a_withdrawn_upstream_is_busy_until_its_last_request_ends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unchanged_environment_is_not_reported_as_outdated() {
-    let (kept, other) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
-    let (control, ingress) = start_ingress(table(1, &[&kept])).await;
+    let (upstream, other) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut held = ingress.connect().await;
     held.get(HOST, "/held").await;
-    kept.wait_for_requests(1).await;
-    let mut wider = table(2, &[&kept]);
-    wider.environments.push(super::harness::environment(
-        "stage",
-        &[("www.stage.shop.test", "R1")],
-        vec![super::harness::pool("R1", &[&other])],
-    ));
-    control.send_table(wider);
+    upstream.wait_for_requests(1).await;
+    let mut two_environments = table(2, &[&upstream]);
+    two_environments
+        .environments
+        .push(super::harness::environment(
+            "stage",
+            &[("www.stage.shop.test", "R1")],
+            vec![super::harness::pool("R1", &[&other])],
+        ));
+    control.send_table(two_environments);
     let status = control.applied(2).await;
     assert_eq!((status.busy, status.outdated), (vec![1], vec![]));
-    kept.release();
+    upstream.release();
     assert_eq!(held.response().await.status, 200);
 }
 
@@ -72,10 +74,10 @@ async fn swaps_under_load_fail_no_request_and_take_effect_when_acknowledged() {
     let table_at = |version: u64| table(version, &[&upstreams[(version % 2) as usize]]);
     let (control, ingress) = start_ingress(table_at(2)).await;
     // The latest acknowledged version, and the newest one that may be in use.
-    let window = Arc::new((AtomicU64::new(2), AtomicU64::new(2)));
+    let version_range = Arc::new((AtomicU64::new(2), AtomicU64::new(2)));
     let done = Arc::new(AtomicBool::new(false));
     let clients = (0..6).map(|client| {
-        let (window, done) = (Arc::clone(&window), Arc::clone(&done));
+        let (version_range, done) = (Arc::clone(&version_range), Arc::clone(&done));
         let address = ingress.address;
         tokio::spawn(async move {
             let mut requests = 0u64;
@@ -84,10 +86,10 @@ async fn swaps_under_load_fail_no_request_and_take_effect_when_acknowledged() {
                 if client % 2 == 0 {
                     raw = super::raw_connection::RawConnection::connect(address).await;
                 }
-                let acknowledged = window.0.load(Ordering::SeqCst);
+                let acknowledged = version_range.0.load(Ordering::SeqCst);
                 raw.get(HOST, "/").await;
                 let response = raw.response().await;
-                let newest = window.1.load(Ordering::SeqCst);
+                let newest = version_range.1.load(Ordering::SeqCst);
                 assert_eq!(response.status, 200);
                 let id: u64 = response.text().parse().unwrap();
                 if acknowledged == newest {
@@ -100,10 +102,10 @@ async fn swaps_under_load_fail_no_request_and_take_effect_when_acknowledged() {
     });
     let clients: Vec<_> = clients.collect();
     for version in 3..3 + SWAPS {
-        window.1.store(version, Ordering::SeqCst);
+        version_range.1.store(version, Ordering::SeqCst);
         control.send_table(table_at(version));
         control.applied(version).await;
-        window.0.store(version, Ordering::SeqCst);
+        version_range.0.store(version, Ordering::SeqCst);
         // At this point, only one upstream is correct.
         let (status, id) = ingress.get(HOST, "/").await;
         assert_eq!((status, id), (200, (version % 2).to_string()));

@@ -28,25 +28,26 @@ fn two_environments(
     upstreams: &[&MockUpstream; 2],
     served: [&TestCertificate; 2],
 ) -> wire::RouteTable {
-    let mut both = table(version, &upstreams[..1]);
+    let mut routes = table(version, &upstreams[..1]);
     let pool = pool("R1", &upstreams[1..]);
     let stage = environment("stage", &[(STAGE, "R1")], vec![pool]);
-    both.environments.push(stage);
+    routes.environments.push(stage);
     let [prod, stage] = served;
     let certificates = vec![
         cluster_ca().message,
         prod.to_message("prod"),
         stage.to_message("stage"),
     ];
-    with_certificates(both, &["prod", "stage"], certificates)
+    with_certificates(routes, &["prod", "stage"], certificates)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wildcards_do_not_match_names_below_the_cluster_domain() {
     let upstream = MockUpstream::start(1).await;
-    let wide = environment("wide", &[("*.test", "R1")], vec![pool("R1", &[&upstream])]);
+    let wildcard_environment =
+        environment("wide", &[("*.test", "R1")], vec![pool("R1", &[&upstream])]);
     let mut table = table(1, &[]);
-    table.environments = vec![wide];
+    table.environments = vec![wildcard_environment];
     let table = with_certificates(table, &["self-signed"], vec![cluster_ca().message]);
     let (_control, ingress) = start_ingress(table).await;
     for (host, expected) in [
@@ -66,7 +67,7 @@ async fn a_trusted_proxy_may_use_one_connection_for_any_host() {
         TestCertificate::new(&[STAGE]),
     );
     let control = MockControl::start().await;
-    let mut setup = Setup::with(&[&control]);
+    let mut setup = Setup::new(&[&control]);
     setup.trusted = vec!["127.0.0.1".parse().unwrap()];
     let routes = two_environments(1, &[&a, &b], [&prod, &stage]);
     let ingress = setup.serve(&control, routes).await;
@@ -116,10 +117,10 @@ async fn the_server_name_selects_the_certificate() {
             .is_err()
     );
 
-    for seen in a.requests().iter().chain(&b.requests()) {
-        assert_eq!(seen.headers["x-forwarded-proto"], "https");
+    for received in a.requests().iter().chain(&b.requests()) {
+        assert_eq!(received.headers["x-forwarded-proto"], "https");
         let port = ingress.https.port().to_string();
-        assert_eq!(seen.headers["x-forwarded-port"], *port);
+        assert_eq!(received.headers["x-forwarded-port"], *port);
     }
 }
 
@@ -182,11 +183,13 @@ async fn a_request_for_another_environment_gets_421() {
         .await
         .unwrap();
     assert_eq!(get_h2(h2, STAGE, "/").await.0, 421);
-    let same = "a.www.prod.shop.test";
+    let same_environment_host = "a.www.prod.shop.test";
     assert_eq!(
-        get(handshake().await.unwrap(), same, "/").await.0,
+        get(handshake().await.unwrap(), same_environment_host, "/")
+            .await
+            .0,
         200,
-        "of the same environment"
+        "another host of the same environment"
     );
     assert_eq!(
         get(handshake().await.unwrap(), "unknown.test", "/").await.0,
@@ -238,7 +241,7 @@ async fn the_public_https_port_can_differ_from_the_listener() {
     routes.environments[0].redirect = true;
     let control = MockControl::start().await;
     control.send_table(routes);
-    let mut setup = Setup::with(&[&control]);
+    let mut setup = Setup::new(&[&control]);
     setup.https_port = NonZeroU16::new(443);
     let ingress = setup.start();
     control.applied(1).await;
@@ -255,10 +258,13 @@ async fn the_public_https_port_can_differ_from_the_listener() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_is_replaced_a_hundred_times_under_load() {
-    const TIMES: usize = 100;
+    const REPLACEMENTS: usize = 100;
     let upstream = MockUpstream::start(1).await;
-    let all: Arc<Vec<TestCertificate>> =
-        Arc::new((0..=TIMES).map(|_| TestCertificate::new(&[HOST])).collect());
+    let all: Arc<Vec<TestCertificate>> = Arc::new(
+        (0..=REPLACEMENTS)
+            .map(|_| TestCertificate::new(&[HOST]))
+            .collect(),
+    );
     let first = vec![cluster_ca().message, all[0].to_message("prod")];
     let (control, ingress) =
         start_ingress(with_certificates(table(1, &[&upstream]), &["prod"], first)).await;
@@ -266,7 +272,7 @@ async fn a_certificate_is_replaced_a_hundred_times_under_load() {
     let client = Client::trusting(&ders, &[&version::TLS13, &version::TLS12]);
     // This connection stays open through all replacements.
     let before = client.handshake(ingress.https, HOST).await.unwrap();
-    let (mut kept, driving) = client::open(before).await;
+    let (mut long_lived_sender, connection_task) = client::open(before).await;
 
     let (sent, applied) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     let load = (0..4).map(|_| {
@@ -274,8 +280,9 @@ async fn a_certificate_is_replaced_a_hundred_times_under_load() {
         let (sent, applied) = (Arc::clone(&sent), Arc::clone(&applied));
         let address = ingress.https;
         tokio::spawn(async move {
-            let (mut handshakes, mut different) = (0_u32, std::collections::BTreeSet::new());
-            while applied.load(Ordering::SeqCst) < TIMES {
+            let (mut handshakes, mut distinct_certificates) =
+                (0_u32, std::collections::BTreeSet::new());
+            while applied.load(Ordering::SeqCst) < REPLACEMENTS {
                 let since = applied.load(Ordering::SeqCst);
                 let stream = client
                     .handshake(address, HOST)
@@ -294,9 +301,9 @@ async fn a_certificate_is_replaced_a_hundred_times_under_load() {
                 );
                 assert_eq!(get(stream, HOST, "/").await.0, 200);
                 handshakes += 1;
-                different.insert(served);
+                distinct_certificates.insert(served);
             }
-            (handshakes, different.len())
+            (handshakes, distinct_certificates.len())
         })
     });
     let load: Vec<_> = load.collect();
@@ -319,18 +326,18 @@ async fn a_certificate_is_replaced_a_hundred_times_under_load() {
     }
     let (mut handshakes, mut max) = (0, 0);
     for task in load {
-        let (made, different) = task.await.expect("a client failed");
-        (handshakes, max) = (handshakes + made, max.max(different));
+        let (task_handshakes, distinct_certificates) = task.await.expect("a client failed");
+        (handshakes, max) = (handshakes + task_handshakes, max.max(distinct_certificates));
     }
     assert!(
         handshakes > 20 && max > 5,
         "{handshakes} handshakes saw {max} certificates"
     );
     assert_eq!(
-        client::request(&mut kept, HOST, "/").await,
+        client::request(&mut long_lived_sender, HOST, "/").await,
         (200, "1".to_owned())
     );
-    driving.abort();
+    connection_task.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -375,14 +382,14 @@ async fn a_session_is_resumed_at_another_ingress_across_a_key_rotation() {
     let upstream = MockUpstream::start(1).await;
     let certificate = TestCertificate::new(&[HOST]);
     let all = || vec![cluster_ca().message, certificate.to_message("prod")];
-    let with = |version, ids: &[u64], present| {
+    let routes_with_keys = |version, ids: &[u64], present| {
         let mut routes = with_certificates(table(version, &[&upstream]), &["prod"], all());
         routes.tls.as_mut().unwrap().tickets = Some(tickets(ids, present));
         routes
     };
-    let (_one, first) = start_ingress(with(1, &[1, 2], 1)).await;
+    let (_one, first) = start_ingress(routes_with_keys(1, &[1, 2], 1)).await;
     // Only the second ingress has received the key rotation.
-    let (other, second) = start_ingress(with(1, &[1, 2, 3], 2)).await;
+    let (other, second) = start_ingress(routes_with_keys(1, &[1, 2, 3], 2)).await;
     for versions in [&[&version::TLS13][..], &[&version::TLS12]] {
         let client = || Client::trusting(&[&certificate.der], versions).with_resumption();
         let kind = async |client: &Client, address| {
@@ -392,22 +399,28 @@ async fn a_session_is_resumed_at_another_ingress_across_a_key_rotation() {
             assert_eq!(get(stream, HOST, "/").await.0, 200);
             kind
         };
-        let (here, there) = (client(), client());
-        assert_eq!(kind(&here, first.https).await, Some(HandshakeKind::Full));
+        let (first_client, second_client) = (client(), client());
         assert_eq!(
-            kind(&here, second.https).await,
+            kind(&first_client, first.https).await,
+            Some(HandshakeKind::Full)
+        );
+        assert_eq!(
+            kind(&first_client, second.https).await,
             Some(HandshakeKind::Resumed)
         );
-        assert_eq!(kind(&there, second.https).await, Some(HandshakeKind::Full));
         assert_eq!(
-            kind(&there, first.https).await,
+            kind(&second_client, second.https).await,
+            Some(HandshakeKind::Full)
+        );
+        assert_eq!(
+            kind(&second_client, first.https).await,
             Some(HandshakeKind::Resumed)
         );
     }
     let client = Client::trusting(&[&certificate.der], &[&version::TLS13]).with_resumption();
     let stream = client.handshake(first.https, HOST).await.unwrap();
     assert_eq!(get(stream, HOST, "/").await.0, 200);
-    other.send_table(with(2, &[2, 3, 4], 3));
+    other.send_table(routes_with_keys(2, &[2, 3, 4], 3));
     other.applied(2).await;
     let stream = client.handshake(second.https, HOST).await.unwrap();
     let kind = stream.get_ref().1.handshake_kind();
@@ -426,7 +439,7 @@ async fn certificates_survive_a_restart_in_a_private_file() {
     let certificate = TestCertificate::new(&[HOST]);
     let all = vec![cluster_ca().message, certificate.to_message("prod")];
     control.send_table(with_certificates(table(7, &[&upstream]), &["prod"], all));
-    let setup = Setup::with(&[&control]);
+    let setup = Setup::new(&[&control]);
     let first = setup.start();
     control.applied(7).await;
     drop(control);
@@ -444,7 +457,7 @@ async fn certificates_survive_a_restart_in_a_private_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn handshakes_fail_without_a_table_tls_or_the_right_ca() {
-    let setup = Setup::with(&[]);
+    let setup = Setup::new(&[]);
     let ingress = setup.start();
     let client = Client::trusting(&[], &[&version::TLS13]);
     assert!(

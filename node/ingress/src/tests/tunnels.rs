@@ -11,7 +11,7 @@ use super::raw_connection::RawConnection;
 
 /// A close frame with code 1001.
 const GOING_AWAY: &[u8] = &[0x88, 2, 3, 0xe9];
-/// Long enough for an echo within it on a busy machine.
+/// The drain time. It is long enough for an echo to complete on a busy machine.
 const DRAIN: Duration = Duration::from_secs(4);
 
 /// Returns a table with the drain time `DRAIN`.
@@ -71,17 +71,17 @@ async fn a_websocket_gets_a_close_frame_after_the_drain_time() {
 async fn a_websocket_closes_when_another_environment_overrides_its_wildcard() {
     let (upstream, next) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, ingress) = start_ingress(with_drain_timeout(1, &upstream)).await;
-    let (taken, stays) = (format!("a.{HOST}"), format!("b.{HOST}"));
-    let mut client = upgrade_at(&ingress, &taken, "websocket").await;
-    let mut neighbour = upgrade_at(&ingress, &stays, "websocket").await;
+    let (overridden_host, unchanged_host) = (format!("a.{HOST}"), format!("b.{HOST}"));
+    let mut client = upgrade_at(&ingress, &overridden_host, "websocket").await;
+    let mut other_client = upgrade_at(&ingress, &unchanged_host, "websocket").await;
     let mut table = with_drain_timeout(2, &upstream);
-    let hosts = [(taken.as_str(), "R1")];
+    let hosts = [(overridden_host.as_str(), "R1")];
     let other = environment("other", &hosts, vec![pool("R1", &[&next])]);
     table.environments.push(other);
     control.send_table(table);
     assert_eq!(client.read_exact(GOING_AWAY.len()).await, GOING_AWAY);
     client.wait_for_close().await;
-    assert_echo(&mut neighbour).await;
+    assert_echo(&mut other_client).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,12 +104,19 @@ async fn a_websocket_stays_open_while_its_upstream_is_routed() {
     let (control, ingress) = start_ingress(with_drain_timeout(1, &upstream)).await;
     let mut client = upgrade(&ingress, "websocket").await;
     // Add an upstream, enable maintenance (which affects only new requests), and revert both.
-    let mut both = table(2, &[&upstream, &next]);
-    both.environments[0].pools[0].drain_ms =
+    let mut two_upstreams = table(2, &[&upstream, &next]);
+    two_upstreams.environments[0].pools[0].drain_ms =
         with_drain_timeout(2, &next).environments[0].pools[0].drain_ms;
-    let mut closed = both.clone();
-    (closed.generation, closed.environments[0].maintenance) = (3, true);
-    for table in [both, closed, with_drain_timeout(4, &upstream)] {
+    let mut in_maintenance = two_upstreams.clone();
+    (
+        in_maintenance.generation,
+        in_maintenance.environments[0].maintenance,
+    ) = (3, true);
+    for table in [
+        two_upstreams,
+        in_maintenance,
+        with_drain_timeout(4, &upstream),
+    ] {
         let version = table.generation;
         control.send_table(table);
         control.applied(version).await;
@@ -125,20 +132,20 @@ async fn a_stopping_process_closes_websockets_at_its_deadline() {
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
     control.send_table(table(1, &[&upstream]));
-    let mut setup = Setup::with(&[&control]);
+    let mut setup = Setup::new(&[&control]);
     setup.drain = DRAIN;
     let ingress = setup.start();
     control.applied(1).await;
     let mut client = upgrade(&ingress, "websocket").await;
-    let stopped = Instant::now();
+    let stopped_at = Instant::now();
     ingress.stop();
     control.status(|status| status.stopping).await;
     assert_echo(&mut client).await;
     assert_eq!(client.read_exact(GOING_AWAY.len()).await, GOING_AWAY);
-    assert!(stopped.elapsed() >= DRAIN, "{:?}", stopped.elapsed());
+    assert!(stopped_at.elapsed() >= DRAIN, "{:?}", stopped_at.elapsed());
     client.wait_for_close().await;
     drop(client);
-    assert_eq!(ingress.stopped().await.aborted, 0);
+    assert_eq!(ingress.wait_until_stopped().await.aborted, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,7 +153,7 @@ async fn requests_can_outlast_websockets_in_a_replaced_process() {
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
     control.send_table(table(1, &[&upstream]));
-    let mut setup = Setup::with(&[&control]);
+    let mut setup = Setup::new(&[&control]);
     setup.drain = Duration::from_millis(200);
     let ingress = setup.start();
     control.applied(1).await;
@@ -159,5 +166,5 @@ async fn requests_can_outlast_websockets_in_a_replaced_process() {
     socket.wait_for_close().await;
     upstream.release();
     assert_eq!(busy.response().await.status, 200);
-    assert_eq!(ingress.stopped().await.aborted, 0);
+    assert_eq!(ingress.wait_until_stopped().await.aborted, 0);
 }

@@ -4,11 +4,11 @@ use fleet_proto::internal::backend::Protocol;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::frames::{
-    DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, RST_STREAM, SETTINGS, frame, read_frame,
-};
 use super::harness::{HOST, TIMEOUT, start_ingress};
 use super::http2::manual_upstream;
+use super::http2_frames::{
+    DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, RST_STREAM, SETTINGS, frame, read_frame,
+};
 use super::raw_connection::RawConnection;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -38,13 +38,15 @@ pub(super) const FINAL: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn early_hints_reach_http_1_1_clients_before_the_response() {
-    // `TE` hands the connection to hyper.
-    for more in ["", "TE: trailers\r\n"] {
+    // The request without `TE` takes the fast path, and the one with `TE` is served by hyper.
+    for extra_header in ["", "TE: trailers\r\n"] {
         let (listener, routes) = manual_upstream(Protocol::Http1).await;
         let (_control, ingress) = start_ingress(routes).await;
         let mut client = ingress.connect().await;
         client
-            .send(format!("GET / HTTP/1.1\r\nHost: {HOST}\r\n{more}\r\n"))
+            .send(format!(
+                "GET / HTTP/1.1\r\nHost: {HOST}\r\n{extra_header}\r\n"
+            ))
             .await;
         let mut upstream = RawConnection::accept(&listener).await;
         upstream.send(HINTS).await;
@@ -74,8 +76,8 @@ async fn accept_http2(listener: &TcpListener) -> TcpStream {
     upstream
 }
 
-/// The next DATA frame's stream and payload.
-async fn data(upstream: &mut TcpStream) -> (u32, Vec<u8>) {
+/// Returns the stream id and payload of the next DATA frame.
+async fn read_data_frame(upstream: &mut TcpStream) -> (u32, Vec<u8>) {
     loop {
         if let (DATA, stream, payload) = read_frame(upstream).await {
             return (stream, payload);
@@ -85,29 +87,39 @@ async fn data(upstream: &mut TcpStream) -> (u32, Vec<u8>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_post_is_sent_again_only_if_the_upstream_has_not_processed_it() {
-    let refused = frame(RST_STREAM, 0, 1, &7u32.to_be_bytes());
-    let excluded = frame(GOAWAY, 0, 0, &[0; 8]);
-    let failed = frame(RST_STREAM, 0, 1, &2u32.to_be_bytes());
-    for (refusal, retried_as) in [(refused, Some(3)), (excluded, Some(1)), (failed, None)] {
+    let refused_stream = frame(RST_STREAM, 0, 1, &7u32.to_be_bytes());
+    let goaway = frame(GOAWAY, 0, 0, &[0; 8]);
+    let internal_error = frame(RST_STREAM, 0, 1, &2u32.to_be_bytes());
+    for (refusal, retry_stream_id) in [
+        (refused_stream, Some(3)),
+        (goaway, Some(1)),
+        (internal_error, None),
+    ] {
         let (listener, routes) = manual_upstream(Protocol::Http2).await;
         let (_control, ingress) = start_ingress(routes).await;
         let mut client = ingress.connect().await;
         let head = format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nTransfer-Encoding: chunked\r\n");
         client.send(head + "\r\n3\r\none\r\n").await;
         let mut upstream = accept_http2(&listener).await;
-        assert_eq!(data(&mut upstream).await, (1, b"one".to_vec()));
+        assert_eq!(read_data_frame(&mut upstream).await, (1, b"one".to_vec()));
         upstream.write_all(&refusal).await.unwrap();
-        let Some(stream) = retried_as else {
+        let Some(stream) = retry_stream_id else {
             assert_eq!(client.response().await.status, 502);
             continue;
         };
         if stream == 1 {
             upstream = accept_http2(&listener).await;
         }
-        assert_eq!(data(&mut upstream).await, (stream, b"one".to_vec()));
+        assert_eq!(
+            read_data_frame(&mut upstream).await,
+            (stream, b"one".to_vec())
+        );
         client.send("3\r\ntwo\r\n0\r\n\r\n").await;
-        assert_eq!(data(&mut upstream).await, (stream, b"two".to_vec()));
-        // 200, by its index in HPACK.
+        assert_eq!(
+            read_data_frame(&mut upstream).await,
+            (stream, b"two".to_vec())
+        );
+        // 0x88 is `:status 200` in HPACK's static table.
         let response = frame(HEADERS, END_HEADERS | END_STREAM, stream, &[0x88]);
         upstream.write_all(&response).await.unwrap();
         assert_eq!(client.response().await.status, 200);

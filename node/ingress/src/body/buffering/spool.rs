@@ -25,7 +25,7 @@ pub(crate) struct Spool {
     file: Option<Arc<File>>,
     written: u64,
     read: u64,
-    reading: Option<JoinHandle<io::Result<Vec<u8>>>>,
+    read_task: Option<JoinHandle<io::Result<Vec<u8>>>>,
     share: Share,
 }
 
@@ -35,7 +35,7 @@ impl Spool {
             file: None,
             written: 0,
             read: 0,
-            reading: None,
+            read_task: None,
             share,
         }
     }
@@ -68,7 +68,7 @@ impl Spool {
 
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
         let (offset, length) = (self.read, self.remaining().min(READ_SIZE));
-        let reading = self.reading.get_or_insert_with(|| {
+        let read_task = self.read_task.get_or_insert_with(|| {
             let file = self.file.clone();
             spawn_blocking(move || {
                 let mut bytes = vec![0; length as usize];
@@ -76,8 +76,8 @@ impl Spool {
                 file.read_exact_at(&mut bytes, offset).map(|()| bytes)
             })
         });
-        let bytes = ready!(Pin::new(reading).poll(cx));
-        self.reading = None;
+        let bytes = ready!(Pin::new(read_task).poll(cx));
+        self.read_task = None;
         let bytes = bytes??;
         self.read += length;
         Poll::Ready(Ok(bytes.into()))
@@ -86,7 +86,7 @@ impl Spool {
 
 impl Drop for Spool {
     fn drop(&mut self) {
-        // Closing frees the file's blocks, which takes long for a large one.
+        // Close the file on a blocking thread, because freeing the blocks of a large file is slow.
         if let (Some(file), Ok(runtime)) = (self.file.take(), Handle::try_current()) {
             runtime.spawn_blocking(move || drop(file));
         }

@@ -105,16 +105,16 @@ fn request_headers_are_filtered() {
             &[("cookie", "a=1; b=2")],
         ),
     ];
-    for (case, given, passed) in table {
-        let expected: Vec<_> = ADDED.iter().chain(*passed).copied().collect();
-        assert_eq!(forwarded(given), map(&expected), "{case}");
+    for (case, received, expected_lines) in table {
+        let expected: Vec<_> = ADDED.iter().chain(*expected_lines).copied().collect();
+        assert_eq!(forwarded(received), map(&expected), "{case}");
     }
 }
 
 #[test]
 fn a_valid_request_id_from_the_client_is_kept() {
-    let id = |given: &str| {
-        let headers = forwarded(&[("x-request-id", given)]);
+    let id = |received: &str| {
+        let headers = forwarded(&[("x-request-id", received)]);
         headers[X_REQUEST_ID].to_str().expect("ascii").to_owned()
     };
     assert_eq!(id("from-outside-1"), "from-outside-1");
@@ -171,11 +171,11 @@ fn only_well_formed_upgrades_to_other_protocols_are_accepted() {
             false,
         ),
     ];
-    for (given, expected) in table {
+    for (received, expected) in table {
         assert_eq!(
-            requested_upgrade(&map(given)).is_some(),
+            requested_upgrade(&map(received)).is_some(),
             *expected,
-            "{given:?}"
+            "{received:?}"
         );
     }
 }

@@ -110,8 +110,8 @@ fn line(bytes: &mut BytesMut) -> Result<Option<BytesMut>, MalformedResponse> {
 fn size(line: &[u8]) -> Result<u64, MalformedResponse> {
     let digits = line.iter().take_while(|b| b.is_ascii_hexdigit()).count();
     let (size, rest) = line.split_at(digits);
-    let ends = matches!(rest.trim_ascii_start(), [] | [b';', ..]);
-    let size = std::str::from_utf8(size).ok().filter(|_| ends);
+    let has_valid_end = matches!(rest.trim_ascii_start(), [] | [b';', ..]);
+    let size = std::str::from_utf8(size).ok().filter(|_| has_valid_end);
     size.and_then(|size| u64::from_str_radix(size, 16).ok())
         .ok_or(MalformedResponse::Chunk)
 }
@@ -129,7 +129,7 @@ mod tests {
             loop {
                 match chunks.next(&mut bytes)? {
                     Decoded::Data(more) => data.extend_from_slice(&more),
-                    Decoded::Trailers(some) => trailers += some.len(),
+                    Decoded::Trailers(fields) => trailers += fields.len(),
                     Decoded::Done => {
                         assert!(bytes.is_empty(), "input was left over");
                         return Ok(Some((data, trailers)));
@@ -158,8 +158,8 @@ mod tests {
                 let read = read(text, step).unwrap();
                 assert_eq!(read, Some((data.into(), trailers)), "{text:?} by {step}");
             }
-            let cut = read(&text[..text.len() - 1], text.len());
-            assert_eq!(cut.unwrap(), None, "{text:?} is incomplete");
+            let truncated = read(&text[..text.len() - 1], text.len());
+            assert_eq!(truncated.unwrap(), None, "{text:?} is incomplete");
         }
     }
 

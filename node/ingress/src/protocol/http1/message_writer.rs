@@ -231,7 +231,7 @@ mod tests {
 
     /// Returns the bytes written for a body of `pieces`, with one announced and one unannounced
     /// trailer.
-    async fn sent(
+    async fn written_bytes(
         length: Length,
         pieces: &[&'static str],
     ) -> Result<String, WriteError<Infallible>> {
@@ -296,8 +296,11 @@ mod tests {
             let head = |prefix: &mut BytesMut| prefix.extend_from_slice(b"head ");
             writer.start(body, Length::Chunked, Vec::new(), head);
             let mut io = Writes::default();
-            let sent = std::future::poll_fn(|cx| writer.poll(&mut io, cx)).await;
-            assert_eq!(matches!(sent, Err(WriteError::Body("broken"))), error);
+            let written_bytes = std::future::poll_fn(|cx| writer.poll(&mut io, cx)).await;
+            assert_eq!(
+                matches!(written_bytes, Err(WriteError::Body("broken"))),
+                error
+            );
             assert_eq!(writer.is_done(), !error);
             let end = if error { "" } else { "0\r\n\r\n" };
             assert_eq!(io.0, [format!("head 3\r\none\r\n3\r\ntwo\r\n{end}")]);
@@ -308,14 +311,26 @@ mod tests {
     async fn a_body_is_framed_as_declared() {
         let pieces = ["hello", "", "0123456789abcdef"];
         let chunked = "head 5\r\nhello\r\n10\r\n0123456789abcdef\r\n0\r\nx-sum: 1\r\n\r\n";
-        assert_eq!(sent(Length::Chunked, &pieces).await.unwrap(), chunked);
+        assert_eq!(
+            written_bytes(Length::Chunked, &pieces).await.unwrap(),
+            chunked
+        );
         let plain = "head hello0123456789abcdef";
-        assert_eq!(sent(Length::Bytes(21), &pieces).await.unwrap(), plain);
-        assert_eq!(sent(Length::UntilClose, &pieces).await.unwrap(), plain);
-        assert_eq!(sent(Length::Bytes(0), &[]).await.unwrap(), "head ");
+        assert_eq!(
+            written_bytes(Length::Bytes(21), &pieces).await.unwrap(),
+            plain
+        );
+        assert_eq!(
+            written_bytes(Length::UntilClose, &pieces).await.unwrap(),
+            plain
+        );
+        assert_eq!(written_bytes(Length::Bytes(0), &[]).await.unwrap(), "head ");
         for wrong in [20, 22] {
-            let sent = sent(Length::Bytes(wrong), &pieces).await;
-            assert!(matches!(sent, Err(WriteError::Length)), "{wrong}: {sent:?}");
+            let written_bytes = written_bytes(Length::Bytes(wrong), &pieces).await;
+            assert!(
+                matches!(written_bytes, Err(WriteError::Length)),
+                "{wrong}: {written_bytes:?}"
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 //! A retry is safe in only two cases: no upstream has processed any part of the request, or the
 //! method is idempotent and there is no body to send again.
 
-/// Per request and route table.
+/// The limit for one request. A request that waits for a new route table can retry again.
 const MAX_RETRIES: u32 = 2;
 
 /// How an attempt failed.

@@ -46,7 +46,7 @@ pub(crate) struct ClientConn {
     interim: u8,
     /// The connection can be reused.
     keep_alive: bool,
-    /// As announced with the last response.
+    /// The upstream's idle timeout, if its last response had one in `Keep-Alive`.
     pub(crate) idle_timeout: Option<Duration>,
 }
 
@@ -380,7 +380,7 @@ mod tests {
         let local = TcpStream::connect(listener.local_addr().unwrap());
         let (local, accepted) = tokio::join!(local, listener.accept());
         let (mut remote, _) = accepted.unwrap();
-        let writing = tokio::spawn(async move {
+        let write_task = tokio::spawn(async move {
             remote.write_all(first).await?;
             loop {
                 remote.write_all(&repeated.repeat(100)).await?;
@@ -398,13 +398,13 @@ mod tests {
             progress: None,
         };
         conn.start_request(&outgoing, RequestBody::Absent);
-        (conn, writing)
+        (conn, write_task)
     }
 
     #[tokio::test]
     async fn endless_trailers_are_rejected() {
         let head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n";
-        let (mut conn, writing) = endless(head, b"x: y\r\n").await;
+        let (mut conn, write_task) = endless(head, b"x: y\r\n").await;
         poll_fn(|cx| conn.poll_head(cx, None)).await.unwrap();
         let frame = poll_fn(|cx| conn.poll_frame(cx)).await;
         let rejected = matches!(
@@ -414,12 +414,12 @@ mod tests {
         assert!(rejected, "{frame:?}");
         assert!(conn.unread.len() <= 2 * limit::UPSTREAM_BUFFER);
         drop(conn);
-        writing.await.unwrap().unwrap_err();
+        write_task.await.unwrap().unwrap_err();
     }
 
     #[tokio::test]
     async fn endless_interim_responses_are_rejected() {
-        let (mut conn, writing) = endless(b"", b"HTTP/1.1 100\r\n\r\n").await;
+        let (mut conn, write_task) = endless(b"", b"HTTP/1.1 100\r\n\r\n").await;
         let head = poll_fn(|cx| conn.poll_head(cx, None)).await;
         let rejected = matches!(
             head,
@@ -427,6 +427,6 @@ mod tests {
         );
         assert!(rejected, "{head:?}");
         drop(conn);
-        writing.await.unwrap().unwrap_err();
+        write_task.await.unwrap().unwrap_err();
     }
 }

@@ -1,7 +1,8 @@
 //! Direct connections to containers on this node.
 //!
-//! A container's port proxy listens on a unix socket named after the node port. It replies to each
-//! connection with a version byte and a TCP socket that is connected inside the container, so
+//! Each container has a port proxy, which forwards a port of the node into the container's network
+//! namespace. The proxy also listens on a Unix socket named after that port. It replies to each
+//! connection there with a version byte and a TCP socket that is connected inside the container, so
 //! requests bypass the proxy. The server is `node/container/src/proxy/handoff.rs`.
 
 use std::io::{self, IoSliceMut};
@@ -39,7 +40,7 @@ impl Handoff {
 
     /// Returns `None` if the upstream must be reached over TCP.
     pub(crate) async fn connect(&self, address: &Address) -> Option<TcpStream> {
-        // Other nodes use the same port numbers.
+        // Check the host too, because upstreams on other nodes can have the same port number.
         let port = match address {
             Address::Ip(address) if Some(address.ip()) == self.ip => address.port(),
             Address::Named(endpoint) if endpoint.host() == self.host => endpoint.port(),
@@ -50,8 +51,8 @@ impl Handoff {
 }
 
 async fn request(path: &Path) -> io::Result<TcpStream> {
-    // For a plain process this call fails, and is the only cost. The descriptor also provides a
-    // path that fits into the 108 bytes of a socket address.
+    // If the upstream is not a container, the file does not exist and this call is the only cost.
+    // The descriptor also provides a path that fits into the 108 bytes of a socket address.
     let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let proxy = UnixStream::connect(format!("/proc/self/fd/{}", file.as_raw_fd())).await?;
     let received = proxy.async_io(Interest::READABLE, || receive(&proxy));

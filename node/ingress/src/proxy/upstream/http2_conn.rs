@@ -113,10 +113,11 @@ impl Http2Pool {
         }
     }
 
-    /// Drops connections that are closed or have been idle for `unused`.
-    pub(crate) fn close_unused(&self, now: Instant, unused: Duration) {
-        self.open()
-            .retain(|connection| connection.is_open() && !connection.is_idle_for(now, unused));
+    /// Drops connections that are closed or have been idle for `idle_timeout`.
+    pub(crate) fn close_unused(&self, now: Instant, idle_timeout: Duration) {
+        self.open().retain(|connection| {
+            connection.is_open() && !connection.is_idle_for(now, idle_timeout)
+        });
     }
 
     /// Drops all connections. Requests in flight on them still finish.
@@ -159,13 +160,13 @@ impl Http2Conn {
             let mut connection = std::pin::pin!(connection);
             // Errors are reported to the requests on the connection.
             poll_fn(|cx| {
-                let ended = connection.as_mut().poll(cx);
+                let poll_result = connection.as_mut().poll(cx);
                 let announced = connection.current_max_send_streams();
                 shared_max.store(
                     announced.min(limit::MAX_STREAMS as usize),
                     Ordering::Relaxed,
                 );
-                ended.map(drop)
+                poll_result.map(drop)
             })
             .await;
         }));
@@ -188,9 +189,9 @@ impl Http2Conn {
         self.requests.load(Ordering::Relaxed) < self.max_streams.load(Ordering::Relaxed)
     }
 
-    fn is_idle_for(&self, now: Instant, unused: Duration) -> bool {
+    fn is_idle_for(&self, now: Instant, idle_timeout: Duration) -> bool {
         let since = *self.idle_since();
-        self.requests.load(Ordering::Relaxed) == 0 && now.duration_since(since) >= unused
+        self.requests.load(Ordering::Relaxed) == 0 && now.duration_since(since) >= idle_timeout
     }
 
     fn idle_since(&self) -> MutexGuard<'_, Instant> {
@@ -238,11 +239,11 @@ impl Http2Stream {
                 self.upload.commit();
                 Ok(head)
             }
-            Err(error) => Err(self.failed(error)),
+            Err(error) => Err(self.classify_error(error)),
         })
     }
 
-    fn failed(&self, mut error: TrySendError<Request<Upload>>) -> SendError {
+    fn classify_error(&self, mut error: TrySendError<Request<Upload>>) -> SendError {
         let unsent = error.take_message().is_some();
         let error = error.into_error();
         let cause = std::error::Error::source(&error).and_then(|e| e.downcast_ref::<h2::Error>());

@@ -11,7 +11,7 @@ use fleet_trust::{AuthorityError, Identity, SelfSignedIssuer};
 /// much as a handshake.
 const MAX_HOSTS: usize = 4_096;
 
-/// A third of the lifetime that [`SelfSignedIssuer`] gives a certificate.
+/// A certificate is issued again after a third of its lifetime.
 const RENEW_AFTER: Duration = Duration::from_secs(30 * 86_400);
 
 /// The cluster's CA, and the certificates that it has issued.
@@ -48,8 +48,8 @@ impl SelfSignedCache {
         {
             return Some(identity.clone());
         }
-        // Sign under the lock, because a second handshake for the host waits less than it would
-        // take to sign.
+        // Keep the lock while signing: a concurrent handshake for the same host then waits and
+        // reuses the result.
         match self.issuer.identity(host.as_deref(), now) {
             Ok(identity) => {
                 if issued.len() >= MAX_HOSTS {

@@ -187,14 +187,14 @@ fn no_request_reaches_an_upstream_that_was_reported_idle() {
             threads.spawn(move || {
                 while !done.load(Ordering::Relaxed) {
                     let guard = acquire(router, thread);
-                    let at = &stopped[guard.upstream.id as usize];
+                    let is_stopped = &stopped[guard.upstream.id as usize];
                     assert!(
-                        !at.load(Ordering::SeqCst),
+                        !is_stopped.load(Ordering::SeqCst),
                         "a request started at a stopped upstream"
                     );
                     std::hint::spin_loop();
                     assert!(
-                        !at.load(Ordering::SeqCst),
+                        !is_stopped.load(Ordering::SeqCst),
                         "an upstream was stopped during a request"
                     );
                 }
@@ -239,27 +239,27 @@ proptest! {
         let router = Router::<()>::new();
         // Each guard, with the route version that introduced its revision.
         let mut guards: Vec<(RequestGuard<()>, u64)> = Vec::new();
-        let (mut version, mut since, mut now) = (0, 0, None);
+        let (mut version, mut since, mut current_upstreams) = (0, 0, None);
         for step in steps {
             match step {
                 Step::Apply(upstreams) => {
                     version += 1;
-                    if now.as_ref() != Some(&upstreams) {
+                    if current_upstreams.as_ref() != Some(&upstreams) {
                         since = version;
                     }
                     apply(&router, version, &upstreams);
-                    now = Some(upstreams);
+                    current_upstreams = Some(upstreams);
                 }
                 Step::Begin(entropy) => match router.acquire(&request(HOST, entropy)) {
                     Selection::Upstream(guard) => {
                         let id = guard.upstream.id;
-                        prop_assert!(now.as_ref().is_some_and(|now| now.contains(&id)));
+                        prop_assert!(current_upstreams.as_ref().is_some_and(|ids| ids.contains(&id)));
                         guards.push((guard, since));
                     }
-                    _ => prop_assert!(now.as_ref().is_none_or(Vec::is_empty)),
+                    _ => prop_assert!(current_upstreams.as_ref().is_none_or(Vec::is_empty)),
                 },
-                Step::End(which) if !guards.is_empty() => {
-                    drop(guards.swap_remove(which % guards.len()));
+                Step::End(index) if !guards.is_empty() => {
+                    drop(guards.swap_remove(index % guards.len()));
                 }
                 Step::End(_) => {}
                 Step::Report => drop(router.take_status(0)),

@@ -36,11 +36,11 @@ pub(super) struct SimpleRequest {
 /// take the fast path.
 pub(super) fn parse(bytes: &mut BytesMut) -> Option<SimpleRequest> {
     let (end, length) = request_framing::complete_head(bytes)?;
-    let taken = bytes.split_to(end).freeze();
-    let Some((head, close)) = parse_head(&taken) else {
-        let mut whole = BytesMut::from(taken);
-        whole.unsplit(std::mem::take(bytes));
-        *bytes = whole;
+    let head_bytes = bytes.split_to(end).freeze();
+    let Some((head, close)) = parse_head(&head_bytes) else {
+        let mut restored = BytesMut::from(head_bytes);
+        restored.unsplit(std::mem::take(bytes));
+        *bytes = restored;
         return None;
     };
     Some(SimpleRequest {

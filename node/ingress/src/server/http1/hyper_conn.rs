@@ -44,8 +44,11 @@ pub(crate) async fn serve(
     let connection = builder.serve_connection(io, service(context, interim));
     let connection = std::pin::pin!(connection.with_upgrades());
     let driver = ConnectionDriver::new(connection, |c| c.graceful_shutdown());
-    let ended = driver.drive(Phase::ClosingIdle, &context.activity, phase);
-    ended.await.unwrap_or(Ok(())).map_err(io::Error::other)
+    let serve_to_end = driver.drive(Phase::ClosingIdle, &context.activity, phase);
+    serve_to_end
+        .await
+        .unwrap_or(Ok(()))
+        .map_err(io::Error::other)
 }
 
 fn service(
@@ -74,7 +77,7 @@ fn service(
             })
             .await;
             // hyper closes the connection after a response to an incomplete request, but does not
-            // add the header.
+            // add `Connection: close`.
             if upload.is_some_and(|upload| !upload.is_done()) {
                 close(&mut response);
             }

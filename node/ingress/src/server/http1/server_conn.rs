@@ -71,9 +71,9 @@ async fn exchange(conn: &Arc<SharedConn>, context: &ConnectionContext) -> io::Re
     let (method, bodiless) = (request.method().clone(), request.body().is_end_stream());
     let (mut message, close) = {
         let (interim, mut writer) = (InterimQueue::default(), InterimWriter::default());
-        let mut responding = std::pin::pin!(context.handle(&mut request, &interim));
+        let mut response_future = std::pin::pin!(context.handle(&mut request, &interim));
         let response = poll_fn(|cx| {
-            let response = responding.as_mut().poll(cx);
+            let response = response_future.as_mut().poll(cx);
             writer.load(&interim);
             if response.is_pending() && writer.poll(&mut ResponseWriter(conn), cx)?.is_ready() {
                 return conn.state().poll_disconnected(cx).map(Err);
@@ -89,11 +89,11 @@ async fn exchange(conn: &Arc<SharedConn>, context: &ConnectionContext) -> io::Re
             close || !(bodiless || conn.state().body_received()),
         )
     };
-    let sent = poll_fn(|cx| match message.poll(&mut ResponseWriter(conn), cx) {
-        Poll::Ready(sent) => Poll::Ready(sent.map_err(into_io_error)),
+    let send_result = poll_fn(|cx| match message.poll(&mut ResponseWriter(conn), cx) {
+        Poll::Ready(send_result) => Poll::Ready(send_result.map_err(into_io_error)),
         Poll::Pending => conn.state().poll_disconnected(cx).map(Err),
     });
-    sent.await?;
+    send_result.await?;
     if close || !(bodiless || conn.state().skip_body()) {
         Box::pin(conn.lingering_close()).await;
         return Ok(Next::Closed);
@@ -130,11 +130,11 @@ fn start_response(
     };
     let write = |into: &mut BytesMut| {
         // A small body is written together with the head.
-        let small = match body_length {
+        let inline_body_len = match body_length {
             Length::Bytes(length) if length <= MAX_COPIED as u64 => length as usize,
             _ => 0,
         };
-        into.reserve(64 * (head.headers.len() + 3) + small);
+        into.reserve(64 * (head.headers.len() + 3) + inline_body_len);
         write_status(into, &head);
         let mut has_date = false;
         for (name, value) in &head.headers {
@@ -179,7 +179,7 @@ fn into_io_error(error: WriteError<UpstreamError>) -> io::Error {
 mod tests {
     use super::*;
 
-    /// Thousands of idle connections each keep this future.
+    /// Every idle connection keeps this future in memory, and there can be thousands of them.
     #[test]
     fn the_connection_future_is_small() {
         fn size<T>(

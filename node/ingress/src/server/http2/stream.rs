@@ -51,13 +51,13 @@ pub(super) async fn serve(
         return;
     };
     counters.responses.fetch_add(1, Ordering::Relaxed);
-    let sent = match send_head(response, head_only, &mut respond) {
+    let result = match send_head(response, head_only, &mut respond) {
         Ok(Some((body, stream))) => {
             send_body(body, stream, &counters, context.proxy.timeouts.send).await
         }
         other => other.map(drop),
     };
-    if let Err(error) = sent {
+    if let Err(error) = result {
         tracing::debug!(%error, "failed to send a complete response");
         respond.send_reset(error.reason().unwrap_or(Reason::INTERNAL_ERROR));
     }
@@ -71,16 +71,17 @@ async fn wait_for_response(
     respond: &mut SendResponse<Bytes>,
 ) -> Option<TrackedResponse> {
     let is_continue = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"100-continue");
-    let mut expects = request.headers().get(EXPECT).is_some_and(is_continue);
+    let mut expects_continue = request.headers().get(EXPECT).is_some_and(is_continue);
     let interim = InterimQueue::default();
-    let mut responding = pin!(context.handle(request, &interim));
+    let mut response_future = pin!(context.handle(request, &interim));
     poll_fn(|cx| {
-        let response = responding.as_mut().poll(cx);
-        // A request that is refused for its head is answered in the first poll.
-        if response.is_pending() && std::mem::take(&mut expects) {
-            let mut proceed = Response::new(());
-            *proceed.status_mut() = StatusCode::CONTINUE;
-            drop(respond.send_informational(proceed));
+        let response = response_future.as_mut().poll(cx);
+        // Send `100 Continue` only if the response is pending. A request that is rejected because
+        // of its head gets its response in the first poll.
+        if response.is_pending() && std::mem::take(&mut expects_continue) {
+            let mut continue_response = Response::new(());
+            *continue_response.status_mut() = StatusCode::CONTINUE;
+            drop(respond.send_informational(continue_response));
         }
         for head in interim.take() {
             // If the stream is broken, sending the final response reports it.
@@ -143,8 +144,8 @@ async fn send_body(
         };
         counters.pieces.fetch_add(1, Ordering::Relaxed);
         let last = body.is_end_stream();
-        // h2 would queue more than the window allows, and no timeout would apply to a client that
-        // never opens it.
+        // Send only what the flow-control window allows. h2 would queue more, and then no timeout
+        // would apply to a client that never opens its window.
         loop {
             let capacity = capacity(&mut stream, data.len(), timeout).await;
             let part = data.split_to(capacity.inspect_err(|_| body.abandon())?);

@@ -1,8 +1,8 @@
 //! The receive windows of a connection, which grow while its client uploads fast.
 //!
-//! A client can make the ingress hold as many bytes as the connection window allows. So whatever
-//! exceeds the initial window comes out of a quota. A window that was granted cannot be withdrawn,
-//! and only the end of the connection returns it.
+//! A client can make the ingress buffer as many bytes as the connection window allows. So any
+//! growth beyond the initial window is taken from a quota that all connections share. HTTP/2 cannot
+//! withdraw a granted window, so the bytes return to the quota only when the connection ends.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,8 @@ use crate::limit::{CONNECTION_WINDOW, MAX_STREAM_WINDOW, STREAM_WINDOW};
 /// by the window reaches that at round-trip times of up to half a second.
 const PERIOD: Duration = Duration::from_secs(1);
 const GROWTH: u32 = 4;
-/// The number of streams that must stall before they block the uploads of the others.
+/// The connection window is this many stream windows, so that fewer stalled streams cannot block
+/// the uploads of the others.
 const STREAMS_PER_WINDOW: u32 = 4;
 
 #[derive(Debug)]
@@ -23,7 +24,7 @@ pub(super) struct Window {
     /// When the current period began, and the bytes uploaded until then.
     period: (Instant, u64),
     /// Bytes uploaded until the previous call of `is_unused`.
-    checked: u64,
+    uploaded_at_last_check: u64,
 }
 
 impl Window {
@@ -32,15 +33,15 @@ impl Window {
             stream: STREAM_WINDOW,
             share,
             period: (now, 0),
-            checked: 0,
+            uploaded_at_last_check: 0,
         }
     }
 
     /// Returns the next size of the stream windows, if they should and can grow.
     pub(super) fn next_size(&mut self, uploaded: u64, now: Instant) -> Option<u32> {
-        let (began, before) = self.period;
-        let fast = uploaded - before >= 2 * u64::from(self.stream);
-        if now.duration_since(began) > PERIOD {
+        let (period_start, uploaded_before) = self.period;
+        let fast = uploaded - uploaded_before >= 2 * u64::from(self.stream);
+        if now.duration_since(period_start) > PERIOD {
             self.period = (now, uploaded);
         }
         let next = self.stream * GROWTH;
@@ -57,7 +58,7 @@ impl Window {
     /// Returns whether the connection holds part of the quota but has uploaded almost nothing since
     /// the previous call.
     pub(super) fn is_unused(&mut self, uploaded: u64) -> bool {
-        let since = uploaded - std::mem::replace(&mut self.checked, uploaded);
+        let since = uploaded - std::mem::replace(&mut self.uploaded_at_last_check, uploaded);
         !self.share.is_empty() && since < u64::from(STREAM_WINDOW)
     }
 }
@@ -72,7 +73,7 @@ mod tests {
     use crate::limit::quota::Quota;
 
     /// Returns the window after a minute of uploading at this rate.
-    fn after(bytes_per_second: u64, quota: &Quota) -> Window {
+    fn window_after_upload(bytes_per_second: u64, quota: &Quota) -> Window {
         let start = Instant::now();
         let mut window = Window::new(quota.share(), start);
         for tenths in 0..600 {
@@ -90,16 +91,22 @@ mod tests {
     #[test]
     fn only_fast_uploads_get_large_windows_and_only_within_the_quota() {
         let quota = Quota::new(20 << 20);
-        assert_eq!(after(50_000, &quota).stream, STREAM_WINDOW);
-        let fast = [(); 3].map(|()| after(50_000_000, &quota));
+        assert_eq!(window_after_upload(50_000, &quota).stream, STREAM_WINDOW);
+        let fast = [(); 3].map(|()| window_after_upload(50_000_000, &quota));
         assert_eq!(fast.map(|w| w.stream), [4 << 20, 1 << 20, 256 << 10]);
-        assert_eq!(after(50_000_000, &quota).stream, MAX_STREAM_WINDOW);
+        assert_eq!(
+            window_after_upload(50_000_000, &quota).stream,
+            MAX_STREAM_WINDOW
+        );
     }
 
     #[test]
     fn a_large_window_is_unused_once_its_uploads_have_ended() {
         let quota = Quota::new(20 << 20);
-        let (mut slow, mut fast) = (after(50_000, &quota), after(50_000_000, &quota));
+        let (mut slow, mut fast) = (
+            window_after_upload(50_000, &quota),
+            window_after_upload(50_000_000, &quota),
+        );
         assert!(!slow.is_unused(0));
         assert!(!fast.is_unused(1 << 30));
         assert!(fast.is_unused(1 << 30));

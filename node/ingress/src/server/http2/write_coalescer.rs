@@ -210,12 +210,12 @@ mod tests {
 
     /// Counts the writes.
     #[derive(Debug)]
-    struct Counting {
+    struct WriteCounter {
         stream: DuplexStream,
         writes: Arc<AtomicUsize>,
     }
 
-    impl AsyncWrite for Counting {
+    impl AsyncWrite for WriteCounter {
         fn poll_write(
             mut self: Pin<&mut Self>,
             cx: &mut Context<'_>,
@@ -236,8 +236,8 @@ mod tests {
 
     struct Pair {
         client: DuplexStream,
-        coalescer: WriteCoalescer<Counting>,
-        flush_handle: FlushHandle<Counting>,
+        coalescer: WriteCoalescer<WriteCounter>,
+        flush_handle: FlushHandle<WriteCounter>,
         writes: Arc<AtomicUsize>,
     }
 
@@ -252,11 +252,11 @@ mod tests {
     fn pair(capacity: usize) -> Pair {
         let (client, stream) = tokio::io::duplex(capacity);
         let writes = Arc::default();
-        let counting = Counting {
+        let write_counter = WriteCounter {
             stream,
             writes: Arc::clone(&writes),
         };
-        let (coalescer, flush_handle) = coalesce(counting);
+        let (coalescer, flush_handle) = coalesce(write_counter);
         Pair {
             client,
             coalescer,

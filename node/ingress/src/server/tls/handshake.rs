@@ -14,15 +14,16 @@ use tokio::time::timeout;
 
 use crate::limit::per_ip::client_key;
 
-/// Includes the wait for a permit. A slower client is an attack or has a broken network.
+/// The time limit for a handshake, including the wait for a permit. A slower client is an attacker
+/// or has a broken network.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Each handshake holds a few kilobytes while it waits for the client. More concurrency would only
-/// slow all of them down, because they compete for the CPU.
+/// The maximum number of concurrent handshakes. Each holds a few kilobytes while it waits for the
+/// client. More concurrency would only slow all of them down, because they compete for the CPU.
 const MAX_CONCURRENT: usize = 1_024;
 
-/// For the addresses of one bucket together, so that a client that stalls its handshakes blocks few
-/// others.
+/// Client addresses are hashed into buckets, and each bucket has this limit. A client that stalls
+/// its handshakes therefore blocks few others.
 const MAX_PER_BUCKET: usize = MAX_CONCURRENT / 8;
 const BUCKETS: usize = 256;
 
@@ -116,12 +117,12 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let acceptor = WebAcceptor::new(Arc::new(NoCertificates)).unwrap();
         let handshakes = Arc::new(Handshaker::new(acceptor));
-        let (mut silent, mut handshake) = (Vec::new(), tokio::task::JoinSet::new());
+        let (mut stalled_clients, mut handshake) = (Vec::new(), tokio::task::JoinSet::new());
         for _ in 0..MAX_PER_BUCKET + 10 {
             let mut client = TcpStream::connect(address).await.unwrap();
             // The first byte of a TLS handshake record.
             client.write_all(&[0x16]).await.unwrap();
-            silent.push(client);
+            stalled_clients.push(client);
             let (accepted, _) = listener.accept().await.unwrap();
             let handshakes = Arc::clone(&handshakes);
             handshake.spawn(async move {
@@ -148,7 +149,7 @@ mod tests {
     async fn a_silent_client_takes_no_permit_and_times_out() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let silent = TcpStream::connect(address).await.unwrap();
+        let silent_client = TcpStream::connect(address).await.unwrap();
         let (accepted, _) = listener.accept().await.unwrap();
         let handshakes = Handshaker::new(WebAcceptor::new(Arc::new(NoCertificates)).unwrap());
         let limit = Duration::from_millis(50);
@@ -159,6 +160,6 @@ mod tests {
         assert_eq!(free(), MAX_CONCURRENT, "the client holds a permit");
         let error = handshake.await.expect_err("no handshake");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        drop(silent);
+        drop(silent_client);
     }
 }

@@ -57,7 +57,8 @@ impl Transport {
         request: &Request<B>,
     ) -> Option<Response<ResponseBody>> {
         let table = router.current.load();
-        // Before redirects and maintenance, which would make the challenge fail.
+        // Answer ACME challenges first, because a redirect or the maintenance page would make them
+        // fail.
         if let Some(proof) = table
             .tls
             .challenges

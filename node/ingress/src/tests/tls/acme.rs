@@ -17,7 +17,7 @@ use super::client::{Client, get};
 use crate::tests::harness::{HOST, TIMEOUT, start_ingress, table};
 use crate::tests::mock_upstream::MockUpstream;
 
-const PAGE: &str = "/.well-known/acme-challenge/page";
+const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/page";
 
 /// Returns a table in which prod redirects to HTTPS and has a pending challenge of each type.
 fn with_challenges(upstream: &MockUpstream, prod: &TestCertificate) -> wire::RouteTable {
@@ -47,11 +47,11 @@ async fn an_http_challenge_precedes_redirects_maintenance_and_routing() {
         let expected = (200, "page.thumb".to_owned());
         // The challenge is answered for any host, over both HTTP and HTTPS.
         for host in [HOST, "unknown.test"] {
-            assert_eq!(ingress.get(host, PAGE).await, expected, "{host}");
+            assert_eq!(ingress.get(host, CHALLENGE_PATH).await, expected, "{host}");
         }
         let client = Client::trusting(&[&prod.der], &[&version::TLS13]);
         let stream = client.handshake(ingress.https, HOST).await.unwrap();
-        assert_eq!(get(stream, HOST, PAGE).await, expected);
+        assert_eq!(get(stream, HOST, CHALLENGE_PATH).await, expected);
         // An unknown token is handled like any other request.
         let (status, _) = ingress.get(HOST, "/.well-known/acme-challenge/other").await;
         assert_eq!(status, 308);
@@ -65,7 +65,7 @@ async fn an_http_challenge_precedes_redirects_maintenance_and_routing() {
     let lines: Vec<_> = upstream
         .requests()
         .iter()
-        .map(|seen| seen.line.clone())
+        .map(|received| received.line.clone())
         .collect();
     assert_eq!(lines, ["GET /.well-known/acme-challenge/other"]);
 }
@@ -85,13 +85,14 @@ async fn a_host_that_the_certificate_does_not_cover_is_not_redirected() {
     assert_eq!(get(stream, HOST, "/").await, (200, "1".to_owned()));
 }
 
-/// The framing validator stops checking after an upgrade request.
+/// The connection must close, because the framing validator stops checking after an upgrade
+/// request.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_intercepted_upgrade_request_closes_the_connection() {
     let upstream = MockUpstream::start(1).await;
     let prod = TestCertificate::new(&[HOST]);
     let (_control, ingress) = start_ingress(with_challenges(&upstream, &prod)).await;
-    for (path, status) in [("/", 308), (PAGE, 200)] {
+    for (path, status) in [("/", 308), (CHALLENGE_PATH, 200)] {
         let mut client = ingress.connect().await;
         let request = format!("GET {path} HTTP/1.1\r\nHost: {HOST}\r\nUpgrade: x\r\n\r\n");
         client.send(request.repeat(2)).await;
@@ -125,8 +126,8 @@ async fn an_alpn_challenge_serves_its_certificate_and_closes() {
     let digest = sha256(b"alpn.thumb");
     assert!(served.windows(32).any(|window| window == digest));
     let mut rest = Vec::new();
-    let ended = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut rest)).await;
-    assert_eq!(ended.expect("the connection is closed").unwrap(), 0);
+    let read_result = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut rest)).await;
+    assert_eq!(read_result.expect("the connection is closed").unwrap(), 0);
 
     // A host without a pending challenge gets a TLS alert.
     assert!(handshake("stage.shop.test", &["acme-tls/1"]).await.is_err());

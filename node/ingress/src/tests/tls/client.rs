@@ -79,9 +79,9 @@ impl Client {
 
 /// Sends one GET, closes the connection, and returns the status and body.
 pub(super) async fn get(stream: Stream, host: &str, path: &str) -> (u16, String) {
-    let (mut sender, driving) = open(stream).await;
+    let (mut sender, connection_task) = open(stream).await;
     let response = request(&mut sender, host, path).await;
-    driving.abort();
+    connection_task.abort();
     response
 }
 
@@ -107,12 +107,12 @@ pub(super) async fn request(sender: &mut Sender, host: &str, path: &str) -> (u16
 pub(super) async fn get_h2(stream: Stream, host: &str, path: &str) -> (u16, String) {
     let builder = http2::Builder::new(TokioExecutor::new());
     let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.unwrap();
-    let driving = tokio::spawn(connection);
+    let connection_task = tokio::spawn(connection);
     let uri = format!("https://{host}{path}");
     let request = Request::get(uri).body(Empty::<Bytes>::new()).unwrap();
     let sent = tokio::time::timeout(TIMEOUT, sender.send_request(request)).await;
     let response = status_and_body(sent.expect("a response").unwrap()).await;
-    driving.abort();
+    connection_task.abort();
     response
 }
 

@@ -10,7 +10,7 @@ fn scan_error(bytes: &[u8]) -> Option<Violation> {
 }
 
 /// Returns a POST request with `lines` after the `Host` header.
-fn with(lines: &str) -> String {
+fn post_request(lines: &str) -> String {
     format!("POST / HTTP/1.1\r\nHost: a\r\n{lines}")
 }
 
@@ -35,7 +35,11 @@ fn valid_requests_are_accepted() {
         "Transfer-Encoding: chunked\r\n\r\n0\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n",
     ];
     for lines in bodies {
-        assert_eq!(scan_error(with(lines).as_bytes()), None, "{lines:?}");
+        assert_eq!(
+            scan_error(post_request(lines).as_bytes()),
+            None,
+            "{lines:?}"
+        );
     }
 }
 
@@ -132,7 +136,7 @@ fn invalid_requests_are_rejected() {
     ];
     for (lines, violation) in after_host {
         assert_eq!(
-            scan_error(with(lines).as_bytes()),
+            scan_error(post_request(lines).as_bytes()),
             Some(violation),
             "{lines:?}"
         );
@@ -163,7 +167,7 @@ fn invalid_requests_are_rejected() {
         ("0\r\nX-Forwarded-For: b\r\n\r\n", Violation::Trailer),
     ];
     for (chunk, violation) in chunks {
-        let request = with(&format!("Transfer-Encoding: chunked\r\n\r\n{chunk}"));
+        let request = post_request(&format!("Transfer-Encoding: chunked\r\n\r\n{chunk}"));
         assert_eq!(scan_error(request.as_bytes()), Some(violation), "{chunk:?}");
     }
 }
@@ -176,7 +180,9 @@ fn memory_is_bounded() {
     assert_eq!(error.map(|error| error.violation), Some(Violation::TooLong));
 
     let mut validator = FramingValidator::default();
-    validator.scan(with("").as_bytes()).expect("a valid prefix");
+    validator
+        .scan(post_request("").as_bytes())
+        .expect("a valid prefix");
     let error = (0..1 << 20).find_map(|_| validator.scan(b"X: yyyyyyyy\r\n").err());
     assert_eq!(error.map(|error| error.violation), Some(Violation::TooLong));
 }
@@ -184,7 +190,7 @@ fn memory_is_bounded() {
 #[test]
 fn the_head_limit_applies_to_each_request_separately() {
     let mut validator = FramingValidator::default();
-    let request = with("Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\nX: y\r\n\r\n");
+    let request = post_request("Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\nX: y\r\n\r\n");
     for _ in 0..10_000 {
         validator.scan(request.as_bytes()).expect("a good request");
     }

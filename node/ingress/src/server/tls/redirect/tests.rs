@@ -7,10 +7,10 @@ use crate::tests::tls::certificates::TestCertificate;
 
 /// Returns a table in which all environments use self-signed certificates.
 fn table() -> Arc<Table<()>> {
-    with(false, "self-signed", wire::ServedTls::default())
+    table_with_tls(false, "self-signed", wire::ServedTls::default())
 }
 
-fn with(redirect: bool, certificate: &str, tls: wire::ServedTls) -> Arc<Table<()>> {
+fn table_with_tls(redirect: bool, certificate: &str, tls: wire::ServedTls) -> Arc<Table<()>> {
     let environment = |name: &str, host: &str| wire::EnvironmentRoutes {
         app: "shop".to_owned(),
         environment: name.to_owned(),
@@ -69,19 +69,25 @@ fn a_tls_connection_serves_one_environment() {
         assert_eq!(decision, expected, "{sni:?} {host}");
     }
     let host = HeaderValue::from_static("www.prod.test");
-    let named = HeaderMap::from_iter([(HOST, host)]);
+    let headers_with_host = HeaderMap::from_iter([(HOST, host)]);
     let needs_check =
         |transport: Transport, headers: &HeaderMap| transport.needs_check(&table, headers);
     assert!(
-        !needs_check(Transport::tls(Some("WWW.prod.test.")), &named),
+        !needs_check(Transport::tls(Some("WWW.prod.test.")), &headers_with_host),
         "no check is needed"
     );
-    assert!(needs_check(Transport::tls(Some("qa.test")), &named));
+    assert!(needs_check(
+        Transport::tls(Some("qa.test")),
+        &headers_with_host
+    ));
     assert!(needs_check(
         Transport::tls(Some("www.prod.test")),
         &HeaderMap::new()
     ));
-    assert!(!needs_check(Transport::Plain { https: Some(443) }, &named));
+    assert!(!needs_check(
+        Transport::Plain { https: Some(443) },
+        &headers_with_host
+    ));
 }
 
 #[test]
@@ -90,7 +96,10 @@ fn plain_http_is_redirected_if_enabled_and_https_is_served() {
         certificates: vec![TestCertificate::new(&["www.prod.test"]).to_message("shop")],
         ..wire::ServedTls::default()
     };
-    let (on, off) = (with(true, "shop", tls.clone()), with(false, "shop", tls));
+    let (on, off) = (
+        table_with_tls(true, "shop", tls.clone()),
+        table_with_tls(false, "shop", tls),
+    );
     let redirect = |table: &Table<()>, https, host: &str, uri: &str| {
         let decision = Transport::Plain { https }.decide(table, "http", &target(host, uri));
         match decision {

@@ -1,5 +1,5 @@
-//! haproxy and nginx in front of the ingress. The scenario `balancers` has them in front of a
-//! cluster.
+//! haproxy and nginx as load balancers in front of one ingress. The scenario `balancers` in
+//! cluster-tests runs them in front of a whole cluster.
 
 use fleet_proto::internal::backend::Protocol;
 
@@ -18,7 +18,7 @@ async fn haproxy_reports_the_tls_that_it_terminates() {
         return;
     }
     let (control, upstream) = (MockControl::start().await, MockUpstream::start(1).await);
-    let mut setup = Setup::with(&[&control]);
+    let mut setup = Setup::new(&[&control]);
     setup.balancers = vec!["127.0.0.1".parse().unwrap()];
     let ingress = setup.serve(&control, table(1, &[&upstream])).await;
     let key = rcgen::KeyPair::generate().unwrap();
@@ -53,9 +53,12 @@ async fn haproxy_reports_the_tls_that_it_terminates() {
             output(curl.arg(format!("{scheme}://{address}/"))).await,
             "1"
         );
-        let seen = upstream.requests().pop().unwrap();
-        assert_eq!(seen.headers["x-forwarded-proto"], scheme);
-        assert_eq!(seen.headers["x-forwarded-port"], address.port().to_string());
+        let received = upstream.requests().pop().unwrap();
+        assert_eq!(received.headers["x-forwarded-proto"], scheme);
+        assert_eq!(
+            received.headers["x-forwarded-port"],
+            address.port().to_string()
+        );
     }
 }
 
@@ -68,10 +71,11 @@ async fn nginx_passes_on_a_response_that_has_early_hints() {
         MockControl::start().await,
         manual_upstream(Protocol::Http1).await,
     );
-    let mut setup = Setup::with(&[&control]);
+    let mut setup = Setup::new(&[&control]);
     setup.trusted = vec!["127.0.0.1".parse().unwrap()];
     let ingress = setup.serve(&control, routes).await;
-    let nginx = crate::tests::corpus::nginx::Nginx::start("nginx", ingress.address).unwrap();
+    let nginx =
+        crate::tests::request_smuggling::nginx::Nginx::start("nginx", ingress.address).unwrap();
     let mut client = RawConnection::connect(nginx.address).await;
     client.get(HOST, "/").await;
     let mut upstream = RawConnection::accept(&listener).await;

@@ -1,4 +1,5 @@
-//! Runs the request smuggling corpus against the ingress and, if it is installed, against nginx.
+//! Sends the request smuggling attempts in `cases.txt` to the ingress and, if it is installed, to
+//! nginx.
 //!
 //! Each case uses its own connection, and is followed by a normal request. The ingress must give
 //! one of the case's expected outcomes, and the backend must never receive a smuggled request or
@@ -32,8 +33,8 @@ struct CaseResult {
 impl CaseResult {
     /// Returns why the result is wrong, or `None` if it is correct.
     fn failure(&self, case: &Case) -> Option<String> {
-        let hidden = |line: &&String| line.contains("/hidden");
-        if let Some(line) = self.recording.requests.iter().find(hidden) {
+        let is_smuggled = |line: &&String| line.contains("/hidden");
+        if let Some(line) = self.recording.requests.iter().find(is_smuggled) {
             return Some(format!("{line} was smuggled"));
         }
         if let Some(stray) = self.recording.stray_bytes.first() {
@@ -52,7 +53,7 @@ impl CaseResult {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_corpus_case_has_an_expected_outcome() {
+async fn every_smuggling_case_has_an_expected_outcome() {
     let recorder = Recorder::start().await;
     let (_control, ingress) = start_ingress(table(recorder.address)).await;
     let behind_nginx = Recorder::start().await;
@@ -70,16 +71,16 @@ async fn every_corpus_case_has_an_expected_outcome() {
                     run_case(case, nginx.address, NGINX_TIMEOUT, &behind_nginx).await;
                 let failure = nginx_result.failure(case);
                 nginx_failures += usize::from(failure.is_some() && case.level == "must");
-                format!("{:<12}{}", nginx_result.outcome, marked(&failure))
+                format!("{:<12}{}", nginx_result.outcome, failure_marker(&failure))
             }
         };
-        let line = format!("{:<12}{}", result.outcome, marked(&failure));
+        let line = format!("{:<12}{}", result.outcome, failure_marker(&failure));
         println!("{:<40} {:<7} {line} {nginx_column}", case.name, case.level);
         failures.extend(failure.map(|failure| format!("{}: {failure}", case.name)));
     }
-    let must = cases.iter().filter(|case| case.level == "must").count();
+    let must_count = cases.iter().filter(|case| case.level == "must").count();
     println!(
-        "{} cases, {must} of them at level must; failed by fleet: {}",
+        "{} cases, {must_count} of them at level must; failed by fleet: {}",
         cases.len(),
         failures.len()
     );
@@ -87,11 +88,11 @@ async fn every_corpus_case_has_an_expected_outcome() {
         Some(_) => println!("failed by nginx at level must: {nginx_failures}"),
         None => println!("nginx is not installed; skipping the comparison"),
     }
-    assert!(cases.len() > 180 && must >= 100, "cases are missing");
+    assert!(cases.len() > 180 && must_count >= 100, "cases are missing");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-fn marked(failure: &Option<String>) -> &'static str {
+fn failure_marker(failure: &Option<String>) -> &'static str {
     if failure.is_some() { " !" } else { "  " }
 }
 
@@ -110,7 +111,8 @@ async fn run_case(case: &Case, to: SocketAddr, limit: Duration, recorder: &Recor
             Outcome::Status(response.status, connection_state(&mut client, limit).await)
         }
     };
-    // Bytes that arrive later fail the next case, which is intended.
+    // Bytes that reach the backend after this point make the next case fail, so they are still
+    // noticed.
     CaseResult {
         outcome,
         recording: recorder.take(),

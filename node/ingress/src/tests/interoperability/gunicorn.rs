@@ -23,7 +23,7 @@ struct App {
 
 impl App {
     async fn start(options: &str) -> Self {
-        // gunicorn closes its standard input.
+        // Move the listener from standard input, which gunicorn closes, to descriptor 3.
         let line =
             format!("exec gunicorn {options} --log-level error -b fd://3 wsgi 3<&0 </dev/null");
         let mut shell = command("sh");
@@ -42,9 +42,9 @@ impl App {
     }
 
     async fn latency(&self) -> Duration {
-        let began = Instant::now();
+        let started_at = Instant::now();
         assert_eq!(self.ingress.get(HOST, "/").await.0, 200);
-        began.elapsed()
+        started_at.elapsed()
     }
 }
 
@@ -85,11 +85,11 @@ async fn unfinished_uploads_occupy_no_worker() {
 /// Uploads 5 MB at 50 KB/s.
 async fn slow_upload(ingress: SocketAddr, delay: Duration) {
     let start = tokio::time::Instant::now() + delay;
-    let mut pace = interval_at(start, Duration::from_millis(200));
-    pace.tick().await;
+    let mut ticks = interval_at(start, Duration::from_millis(200));
+    ticks.tick().await;
     let mut upload = begin_upload(ingress, 5_000_000).await;
     for _ in 0..500 {
-        pace.tick().await;
+        ticks.tick().await;
         upload.send(vec![b'x'; 10_000]).await;
     }
     assert_eq!(upload.response().await.text(), "5000000");
@@ -112,10 +112,10 @@ async fn slow_uploads_do_not_delay_other_requests() {
         uploads.spawn(slow_upload(apps[0].ingress.address, delay));
     }
     let mut latencies = [Vec::new(), Vec::new()];
-    let mut pace = interval(Duration::from_millis(10));
+    let mut ticks = interval(Duration::from_millis(10));
     while !uploads.is_empty() {
         for (app, latencies) in apps.iter().zip(&mut latencies) {
-            pace.tick().await;
+            ticks.tick().await;
             latencies.push(app.latency().await);
         }
         uploads.try_join_next().transpose().unwrap();

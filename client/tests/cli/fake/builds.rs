@@ -4,7 +4,7 @@ use fleet_proto::v1::*;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Fake;
-use super::services::{ResponseStream, RpcResult, recorded};
+use super::services::{ResponseStream, RpcResult, new_call};
 
 #[tonic::async_trait]
 impl blobs_server::Blobs for Fake {
@@ -19,7 +19,10 @@ impl blobs_server::Blobs for Fake {
         };
         let (error, limit, mut bytes) = self.begin_upload(&header);
         error.map_or(Ok(()), Err)?;
-        assert!(bytes.len() as u64 >= header.offset, "a gap");
+        assert!(
+            bytes.len() as u64 >= header.offset,
+            "the upload skips bytes"
+        );
         bytes.truncate(usize::try_from(header.offset).unwrap());
         while let Some(message) = messages.message().await? {
             let Some(upload_blob_request::Part::Chunk(chunk)) = message.part else {
@@ -50,10 +53,10 @@ impl blobs_server::Blobs for Fake {
     }
 
     async fn has(&self, request: Request<HasBlobRequest>) -> RpcResult<HasBlobResponse> {
-        let wanted = request.into_inner().sha256;
+        let digest = request.into_inner().sha256;
         let script = self.script.lock().unwrap();
-        let present = script.blobs.iter().any(|(sha256, _)| *sha256 == wanted);
-        let partial = script.partial.iter().find(|(sha256, _)| *sha256 == wanted);
+        let present = script.blobs.iter().any(|(sha256, _)| *sha256 == digest);
+        let partial = script.partial.iter().find(|(sha256, _)| *sha256 == digest);
         Ok(Response::new(HasBlobResponse {
             present,
             size: 0,
@@ -63,8 +66,8 @@ impl blobs_server::Blobs for Fake {
 }
 
 impl Fake {
-    /// Returns the scripted error and break position of the next upload, and the bytes received
-    /// earlier.
+    /// Returns the scripted error of the next upload, the byte count after which it must fail, and
+    /// the bytes received earlier.
     fn begin_upload(&self, header: &UploadBlobHeader) -> (Option<Status>, Option<usize>, Vec<u8>) {
         let mut script = self.script.lock().unwrap();
         script.offsets.push(header.offset);
@@ -75,13 +78,13 @@ impl Fake {
         let bytes = index.map(|at| script.partial.remove(at).1);
         (
             script.errors.pop_front(),
-            script.breaks.pop_front(),
+            script.upload_failures_after_bytes.pop_front(),
             bytes.unwrap_or_default(),
         )
     }
 }
 
-/// The build in Convox's documentation.
+/// Returns a finished build.
 fn build(name: &str) -> Build {
     Build {
         id: "BABCDEFGHI".to_owned(),
@@ -106,7 +109,7 @@ impl builds_server::Builds for Fake {
         let error = self.script.lock().unwrap().errors.pop_front();
         error.map_or(Ok(()), Err)?;
         let environment = message.environment.clone();
-        let call = recorded("create_build", &message.request_id, &message.app, "");
+        let call = new_call("create_build", &message.request_id, &message.app, "");
         let receipt = self.receipt(&call, WaitGoal::BuildAvailable);
         let build = build(&message.name);
         self.script.lock().unwrap().builds.push(message);

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use crate::tests::harness::TIMEOUT;
 
-/// Killed when dropped.
+/// An nginx process, which is killed when this value is dropped.
 pub(crate) struct Nginx {
     pub(crate) address: SocketAddr,
     process: Child,
@@ -47,10 +47,10 @@ impl Nginx {
             process,
             _directory: directory,
         };
-        nginx.listens().then_some(nginx)
+        nginx.wait_until_listening().then_some(nginx)
     }
 
-    fn listens(&self) -> bool {
+    fn wait_until_listening(&self) -> bool {
         let until = Instant::now() + TIMEOUT;
         while Instant::now() < until {
             if std::net::TcpStream::connect(self.address).is_ok() {

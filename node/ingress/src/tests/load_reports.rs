@@ -21,7 +21,7 @@ async fn a_request_in_flight_is_in_every_status() {
         upstream_load(status).is_some_and(|load| load.in_flight == 1)
     };
     let first = control.next_status(busy).await;
-    let began = Instant::now();
+    let started_at = Instant::now();
     for _ in 0..2 {
         let status = control.next_status(busy).await;
         assert_eq!(upstream_load(&status).map(|load| load.requests), Some(0));
@@ -29,7 +29,7 @@ async fn a_request_in_flight_is_in_every_status() {
     let statuses = control.statuses_since(first.sequence);
     assert!(statuses.iter().all(busy), "a status lacks the request");
     assert!(
-        began.elapsed() < Duration::from_secs(2 + SLACK_SECONDS),
+        started_at.elapsed() < Duration::from_secs(2 + SLACK_SECONDS),
         "{statuses:?}"
     );
 
@@ -58,11 +58,11 @@ async fn load_during_an_outage_is_reported_afterwards() {
     // sequence. In that case, the test tries another outage.
     for term in 2..20 {
         let before = control.next_status(|_| true).await;
-        control.follow(None);
+        control.become_follower(None);
         for _ in 0..5 {
             assert_eq!(ingress.get(HOST, "/").await.0, 200);
         }
-        control.lead(term);
+        control.become_leader(term);
         let after = control.next_status(|_| true).await;
         let reported = control.statuses_since(before.sequence);
         let reported = reported.iter().filter(|s| s.sequence <= after.sequence);

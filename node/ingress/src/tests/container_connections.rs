@@ -1,5 +1,6 @@
-//! Direct connections to containers. The mock port proxy connects to a different upstream than the
-//! route table does, so the response shows which path a request took.
+//! Direct connections to containers on the same node. A container's port proxy passes the ingress a
+//! socket that is connected inside the container. The mock port proxy connects to a different
+//! upstream than the route table does, so the response shows which path a request took.
 
 use std::io::IoSlice;
 use std::mem::MaybeUninit;
@@ -29,33 +30,37 @@ enum PortProxy {
 async fn containers_of_this_node_are_reached_directly_and_all_others_over_tcp() {
     use PortProxy::{Closes, Killed, Replies};
     use Protocol::{Http1, Http2};
-    let (local, working) = ("127.0.0.1", Replies { version: 1 });
+    let (local, working_proxy) = ("127.0.0.1", Replies { version: 1 });
     let cases = [
-        (local, local, Http1, working, DIRECT),
-        (local, local, Http2, working, DIRECT),
-        ("localhost", "localhost", Http1, working, DIRECT),
-        ("127.0.0.2", local, Http1, working, OVER_TCP),
-        ("other", "localhost", Http1, working, OVER_TCP),
+        (local, local, Http1, working_proxy, DIRECT),
+        (local, local, Http2, working_proxy, DIRECT),
+        ("localhost", "localhost", Http1, working_proxy, DIRECT),
+        ("127.0.0.2", local, Http1, working_proxy, OVER_TCP),
+        ("other", "localhost", Http1, working_proxy, OVER_TCP),
         (local, local, Http1, Replies { version: 2 }, OVER_TCP),
         (local, local, Http1, Closes, OVER_TCP),
         (local, local, Http1, Killed, OVER_TCP),
     ];
     for case @ (node_host, upstream_host, protocol, proxy, expected) in cases {
-        let outside = MockUpstream::with_protocol(OVER_TCP, protocol).await;
-        let inside = MockUpstream::with_protocol(DIRECT, protocol).await;
-        let port = outside.address.port();
-        let mut routes = table(1, &[&outside]);
+        let tcp_upstream = MockUpstream::with_protocol(OVER_TCP, protocol).await;
+        let container_upstream = MockUpstream::with_protocol(DIRECT, protocol).await;
+        let port = tcp_upstream.address.port();
+        let mut routes = table(1, &[&tcp_upstream]);
         routes.environments[0].pools[0].backends[0].address = format!("{upstream_host}:{port}");
         let control = MockControl::start().await;
         control.send_table(routes);
-        let mut setup = Setup::with(&[&control]);
+        let mut setup = Setup::new(&[&control]);
         setup.node_host = node_host;
 
         std::fs::create_dir(setup.port_sockets()).unwrap();
         let directory = std::fs::File::open(setup.port_sockets()).unwrap();
         let path = format!("/proc/self/fd/{}/{port}", directory.as_raw_fd());
-        let serving = serve(UnixListener::bind(path).unwrap(), proxy, inside.address);
-        let _proxy = AbortOnDropHandle::new(tokio::spawn(serving));
+        let proxy_future = serve(
+            UnixListener::bind(path).unwrap(),
+            proxy,
+            container_upstream.address,
+        );
+        let _proxy = AbortOnDropHandle::new(tokio::spawn(proxy_future));
 
         let ingress = setup.start();
         control.applied(1).await;

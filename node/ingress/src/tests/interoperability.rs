@@ -1,4 +1,4 @@
-//! The ingress with real clients, load balancers and app servers. `./dev test` installs them.
+//! Tests the ingress with real clients, load balancers and app servers. `./dev test` installs them.
 
 mod balancers;
 mod curl;
@@ -18,6 +18,7 @@ use tokio::process::{Child, Command};
 
 use super::harness::table;
 
+/// Returns whether the long variants of the tests are enabled.
 fn is_long() -> bool {
     std::env::var_os("FLEET_LONG").is_some()
 }

@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub(super) struct Recorder {
     pub(super) address: SocketAddr,
     recording: Arc<Mutex<Recording>>,
-    _accepting: AbortOnDropHandle<()>,
+    _accept_task: AbortOnDropHandle<()>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -40,7 +40,7 @@ impl Recorder {
         let address = listener.local_addr().unwrap();
         let recording = Arc::<Mutex<Recording>>::default();
         let shared = Arc::clone(&recording);
-        let accepting = tokio::spawn(async move {
+        let accept_task = tokio::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 tokio::spawn(serve(stream, Arc::clone(&shared)));
@@ -49,7 +49,7 @@ impl Recorder {
         Self {
             address,
             recording,
-            _accepting: AbortOnDropHandle::new(accepting),
+            _accept_task: AbortOnDropHandle::new(accept_task),
         }
     }
 

@@ -5,6 +5,7 @@ use std::fmt;
 #[derive(Debug)]
 pub(super) struct Case {
     pub(super) name: &'static str,
+    /// How strictly the outcome is required: `must`, `should`, `may` or `none`.
     pub(super) level: &'static str,
     pub(super) expected: Vec<Expected>,
     pub(super) bytes: Vec<u8>,

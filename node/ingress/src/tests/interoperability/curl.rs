@@ -39,7 +39,7 @@ fn curl(version: &str, address: SocketAddr, path: &str) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn interim_responses_arrive_in_both_versions() {
+async fn interim_responses_arrive_over_http_1_and_http_2() {
     if !installed(&["curl"]) {
         return;
     }
@@ -61,25 +61,26 @@ async fn interim_responses_arrive_in_both_versions() {
             upstream.read_until(b"\r\n\r\nbody").await.unwrap();
             upstream.send([HINTS, FINAL].concat()).await;
         };
-        let (printed, ()) = tokio::join!(output(&mut curl), upstream);
-        let heads = printed.lines().filter(|line| line.starts_with("HTTP/"));
+        let (stdout, ()) = tokio::join!(output(&mut curl), upstream);
+        let heads = stdout.lines().filter(|line| line.starts_with("HTTP/"));
         let statuses: Vec<_> = heads.filter_map(|line| line.split(' ').nth(1)).collect();
-        assert_eq!(statuses, ["100", "103", "200"], "{printed}");
-        assert!(printed.contains("link: </a.css>; rel=preload"), "{printed}");
+        assert_eq!(statuses, ["100", "103", "200"], "{stdout}");
+        assert!(stdout.contains("link: </a.css>; rel=preload"), "{stdout}");
     }
 }
 
-/// One direction of a path with a round-trip time of 100 ms. As in Linux, the congestion window
-/// starts at ten segments, doubles with each round trip, and ends at 4 MiB.
+/// Forwards one direction of a simulated network path with a round-trip time of 100 ms. As in
+/// Linux, the congestion window starts at ten segments, doubles with each round trip, and ends at 4
+/// MiB.
 async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> io::Result<()> {
     const ONE_WAY: Duration = Duration::from_millis(50);
-    const SEGMENTS: usize = 14_600;
-    let window = Arc::new(Semaphore::new(SEGMENTS));
-    let (packets, mut arriving) = mpsc::unbounded_channel::<(Instant, BytesMut)>();
+    const INITIAL_WINDOW: usize = 14_600;
+    let window = Arc::new(Semaphore::new(INITIAL_WINDOW));
+    let (packets, mut packet_receiver) = mpsc::unbounded_channel::<(Instant, BytesMut)>();
     let acknowledged = Arc::clone(&window);
     tokio::spawn(async move {
-        let mut size = SEGMENTS;
-        while let Some((sent, packet)) = arriving.recv().await {
+        let mut size = INITIAL_WINDOW;
+        while let Some((sent, packet)) = packet_receiver.recv().await {
             if sent.elapsed() < ONE_WAY {
                 sleep_until(sent + ONE_WAY).await;
             }
@@ -95,7 +96,7 @@ async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> io::Result<()
         io::Result::Ok(())
     });
     loop {
-        let mut packet = BytesMut::with_capacity(SEGMENTS);
+        let mut packet = BytesMut::with_capacity(INITIAL_WINDOW);
         let length = from.read_buf(&mut packet).await?;
         window.acquire_many(length as u32).await.unwrap().forget();
         if length == 0 || packets.send((Instant::now(), packet)).is_err() {
@@ -105,7 +106,7 @@ async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> io::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn uploads_over_a_long_path_are_about_as_fast_in_both_versions() {
+async fn uploads_with_high_latency_are_about_as_fast_over_http_2_as_over_http_1() {
     const LENGTH: u64 = 32 << 20;
     if !installed(&["curl"]) {
         return;
@@ -121,20 +122,21 @@ async fn uploads_over_a_long_path_are_about_as_fast_in_both_versions() {
         curl.args(["-H", "Expect:", "-w", " %{time_total}", "-T"])
             .arg(file.path());
         let connect = async {
-            let (near, _) = path.accept().await.unwrap();
-            let far = TcpStream::connect(ingress.address).await.unwrap();
-            near.set_nodelay(true).and(far.set_nodelay(true)).unwrap();
-            let (near, far) = (near.into_split(), far.into_split());
-            tokio::spawn(delay(near.0, far.1));
-            tokio::spawn(delay(far.0, near.1));
+            let (client_side, _) = path.accept().await.unwrap();
+            let ingress_side = TcpStream::connect(ingress.address).await.unwrap();
+            client_side
+                .set_nodelay(true)
+                .and(ingress_side.set_nodelay(true))
+                .unwrap();
+            let (client_side, ingress_side) = (client_side.into_split(), ingress_side.into_split());
+            tokio::spawn(delay(client_side.0, ingress_side.1));
+            tokio::spawn(delay(ingress_side.0, client_side.1));
         };
-        let (printed, ()) = tokio::join!(output(&mut curl), connect);
-        let time = printed
-            .strip_prefix(&format!("{LENGTH} 0 "))
-            .expect(&printed);
+        let (stdout, ()) = tokio::join!(output(&mut curl), connect);
+        let time = stdout.strip_prefix(&format!("{LENGTH} 0 ")).expect(&stdout);
         seconds.push(time.replace(',', ".").parse::<f64>().unwrap());
     }
     println!("HTTP/1.1: {} s, HTTP/2: {} s", seconds[0], seconds[1]);
-    // A window of 64 KiB would make the ratio about 30.
+    // If the HTTP/2 window stayed at 64 KiB, the ratio would be about 30.
     assert!(seconds[1] < 3.0 * seconds[0]);
 }

@@ -20,7 +20,7 @@ use super::{
 /// The id of the first node of every cluster.
 const FIRST_NODE: u64 = 1;
 
-/// Creates a cluster. An empty `name` or `domain` is already_member from the settings. A repeated call with
+/// Creates a cluster. An empty `name` or `domain` is taken from the settings. A repeated call with
 /// the same arguments returns the same node.
 pub(super) async fn init(
     agent: &Agent,
@@ -29,9 +29,9 @@ pub(super) async fn init(
 ) -> Result<Arc<Node>, MembershipError> {
     let _lock = agent.membership_lock.lock().await;
     let settings = &agent.settings;
-    let or_default = |given: &str, default: &str| match given {
+    let or_default = |value: &str, default: &str| match value {
         "" => default.to_owned(),
-        given => given.to_owned(),
+        value => value.to_owned(),
     };
     let name = or_default(name, &settings.name);
     let domain = or_default(domain, &settings.domain);

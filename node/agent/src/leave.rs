@@ -18,7 +18,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(530);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The grace period of remaining frontends. There are some only if leaving is forced.
+/// The grace period for frontends that still run here, which happens only with `--force`.
 const FRONTEND_GRACE: Duration = Duration::from_secs(30);
 
 pub(super) async fn leave(
@@ -96,7 +96,7 @@ async fn stop_frontends(agent: &Agent) -> Result<(), MembershipError> {
 
 /// Deletes the identity last, so that an interrupted call can be repeated.
 fn delete_data(paths: &Paths, log_epoch: u64) -> Result<(), MembershipError> {
-    // A restore or recovery leaves the logs of earlier epochs behind.
+    // Each restore or recovery starts a new Raft log (epoch) and leaves the earlier ones on disk.
     let logs = (0..=log_epoch).flat_map(|e| [paths.raft_of(e), paths.snapshots_of(e)]);
     for directory in logs.chain([paths.blobs(), paths.git(), paths.worker(), paths.trust()]) {
         remove(&directory, |path| std::fs::remove_dir_all(path))?;

@@ -64,7 +64,8 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     let paths = settings.paths();
     make_directories(&paths)
         .with_context(|| format!("failed preparing {}", paths.root().display()))?;
-    // Taking the lock already needs space.
+    // Free the emergency space first if the disk is full, because writing the lock file needs
+    // space.
     emergency_space::adjust(&paths);
     let _lock = Lock::take(&paths.agent_lock())?;
     DataDirLocation::check(&paths)?;

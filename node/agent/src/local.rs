@@ -57,7 +57,7 @@ pub(super) fn serve(agent: Arc<Agent>) -> anyhow::Result<JoinHandle<anyhow::Resu
 
 struct Service(Arc<Agent>);
 
-type Lines = ReceiverStream<Result<v1::LocalProgress, Status>>;
+type ProgressStream = ReceiverStream<Result<v1::LocalProgress, Status>>;
 
 #[tonic::async_trait]
 impl Local for Service {
@@ -102,7 +102,7 @@ impl Local for Service {
         }))
     }
 
-    type LeaveStream = Lines;
+    type LeaveStream = ProgressStream;
 
     async fn leave(
         &self,
@@ -182,7 +182,7 @@ impl Local for Service {
         _: Request<v1::RecoverRequest>,
     ) -> Result<Response<v1::RecoverResponse>, Status> {
         let agent = self.0.clone();
-        // In a separate task, so that it completes even if the client disconnects.
+        // Recovery runs in a separate task, so that it completes even if the client disconnects.
         let recovered = tokio::spawn(async move { recover(&agent).await }).await;
         let recovered = recovered
             .map_err(|error| Status::internal(error.to_string()))?
@@ -213,7 +213,7 @@ impl Local for Service {
         }))
     }
 
-    type ReconnectStream = Lines;
+    type ReconnectStream = ProgressStream;
 
     async fn reconnect(
         &self,
@@ -226,7 +226,7 @@ impl Local for Service {
         }))
     }
 
-    type ReplaceIngressStream = Lines;
+    type ReplaceIngressStream = ProgressStream;
 
     async fn replace_ingress(
         &self,
@@ -256,7 +256,7 @@ impl Local for Service {
 }
 
 /// Streams the progress of `work`, which completes even if the client disconnects.
-fn stream_progress<F>(work: impl FnOnce(Progress) -> F) -> Response<Lines>
+fn stream_progress<F>(work: impl FnOnce(Progress) -> F) -> Response<ProgressStream>
 where
     F: Future<Output = Result<(), Status>> + Send + 'static,
 {
@@ -284,7 +284,7 @@ fn init_response(node: &Node) -> v1::InitResponse {
 }
 
 async fn wait_ready(node: &Node) {
-    if node.settings.roles.has(Role::Control) && !ready::control(node).await {
+    if node.settings.roles.has(Role::Control) && !ready::wait_for_control(node).await {
         tracing::warn!("the control process is not ready yet; see its log in the data directory");
     }
 }
@@ -427,7 +427,7 @@ fn status(error: MembershipError) -> Status {
         }
         MembershipError::NewLog(_)
         | MembershipError::Supervisor(_)
-        | MembershipError::Seat(_)
+        | MembershipError::Location(_)
         | MembershipError::FirstStart(_)
         | MembershipError::Trust(_)
         | MembershipError::Keys(_)

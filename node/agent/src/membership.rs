@@ -20,7 +20,7 @@ pub(super) enum MembershipError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
-    Seat(#[from] LocationError),
+    Location(#[from] LocationError),
     #[error(transparent)]
     Trust(#[from] FilesError),
     #[error("failed generating keys and certificates")]
@@ -51,9 +51,9 @@ pub(super) enum MembershipError {
     NewLog(#[source] anyhow::Error),
     #[error("this node has no control role and no copy of the cluster state")]
     NoControl,
-    #[error("{}", quorum(answering, *voters))]
+    #[error("{}", quorum(responding, *voters))]
     Quorum {
-        answering: Vec<String>,
+        responding: Vec<String>,
         voters: usize,
     },
     #[error("this node belongs to no cluster")]
@@ -73,14 +73,14 @@ pub(super) enum MembershipError {
     },
 }
 
-fn quorum(answering: &[String], voters: usize) -> String {
-    if answering.is_empty() {
+fn quorum(responding: &[String], voters: usize) -> String {
+    if responding.is_empty() {
         return "this node is the only voter: it has a quorum by itself".to_owned();
     }
     format!(
         "the quorum is not lost: with this node, {} of {voters} voters answer ({})",
-        answering.len() + 1,
-        answering.join(", ")
+        responding.len() + 1,
+        responding.join(", ")
     )
 }
 

@@ -1,5 +1,5 @@
-//! Keeps the managed processes, control and the ingress, running with the current settings and
-//! binary.
+//! Keeps the managed processes (the control process and the ingress) running with the current
+//! settings and binary. The supervisor, `fleetd hold`, is their parent process.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,8 +31,8 @@ const INGRESS_RETIRE_GRACE: Duration = Duration::from_secs(62 * 60);
 /// The time for a new ingress to receive a route table and start serving.
 const INGRESS_READY: Duration = Duration::from_secs(30);
 
-/// Ten times the weight of a frontend, because all requests pass through the ingress and a slow
-/// leader is replaced.
+/// Ten times the weight of a frontend, because all requests pass through the ingress, and a slow
+/// Raft leader loses its leadership.
 const CPU_WEIGHT: u32 = 10 * Limits::CPU_WEIGHT;
 
 /// The names under which the ingress receives the public sockets.
@@ -49,7 +49,7 @@ pub(super) struct ManagedProcesses {
     supervisor: fleet_supervisor::Client,
     exe: PathBuf,
     /// Serializes changes to the processes.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
 }
 
 impl ManagedProcesses {
@@ -57,7 +57,7 @@ impl ManagedProcesses {
         Self {
             supervisor,
             exe,
-            changing: Mutex::default(),
+            change_lock: Mutex::default(),
         }
     }
 
@@ -77,7 +77,8 @@ impl ManagedProcesses {
                     if let Err(error) = self.ensure(node).await {
                         tracing::error!("cannot start the managed processes: {error:#}");
                         alarms.raise(ProblemKind::StartFailed, format!("{error:#}"));
-                        // The other processes can fail meanwhile.
+                        // Keep recording events while waiting, because other processes can fail
+                        // too.
                         let _ = tokio::join!(
                             tokio::time::timeout(RETRY, follow),
                             tokio::time::sleep(RETRY)
@@ -102,7 +103,7 @@ impl ManagedProcesses {
 
     /// Starts missing processes and replaces outdated ones: control first, then the ingress.
     pub(super) async fn ensure(&self, node: &Node) -> anyhow::Result<()> {
-        let _changing = self.changing.lock().await;
+        let _lock = self.change_lock.lock().await;
         let settings = node.settings.to_toml();
         write_atomic(
             &node.paths().effective_settings(),
@@ -128,11 +129,11 @@ impl ManagedProcesses {
     /// Starts a new ingress on the same sockets and lets the old one finish its requests. Returns
     /// the new one once it is ready.
     pub(super) async fn replace_ingress(&self, node: &Node) -> anyhow::Result<ProcessInfo> {
-        let _changing = self.changing.lock().await;
+        let _lock = self.change_lock.lock().await;
         self.listen(node).await?;
         let processes = self.supervisor.list().await?;
         let next = self.ingress_spec(node, next_number(&processes))?;
-        let started = match serving(&processes) {
+        let started = match serving_ingress(&processes) {
             Some(old) => self.supervisor.replace(&old.id, next).await,
             None => self.supervisor.start(next).await,
         };
@@ -145,7 +146,7 @@ impl ManagedProcesses {
 
     /// Stops control and the ingress, when the node leaves its cluster.
     pub(super) async fn stop_all(&self) -> Result<(), fleet_supervisor::Error> {
-        let _changing = self.changing.lock().await;
+        let _lock = self.change_lock.lock().await;
         let processes = self.supervisor.list().await?;
         let stops = processes.iter().filter_map(|process| {
             let grace = match process.id.as_str() {
@@ -164,7 +165,7 @@ impl ManagedProcesses {
 
     /// Stops control without restarting it, which releases its log.
     pub(super) async fn stop_control(&self) -> Result<(), fleet_supervisor::Error> {
-        let _changing = self.changing.lock().await;
+        let _lock = self.change_lock.lock().await;
         let processes = self.supervisor.list().await?;
         for process in processes
             .iter()
@@ -179,10 +180,10 @@ impl ManagedProcesses {
     /// Returns control and the live ingresses.
     pub(super) async fn list(&self) -> Result<Vec<ProcessInfo>, fleet_supervisor::Error> {
         let processes = self.supervisor.list().await?;
-        let ours = |process: &ProcessInfo| {
+        let is_listed = |process: &ProcessInfo| {
             process.id.as_str() == CONTROL || (is_ingress(process) && process.is_alive())
         };
-        Ok(processes.into_iter().filter(ours).collect())
+        Ok(processes.into_iter().filter(is_listed).collect())
     }
 
     async fn ensure_control(&self, node: &Node) -> anyhow::Result<()> {
@@ -198,15 +199,15 @@ impl ManagedProcesses {
 
     async fn ensure_ingress(&self, node: &Node) -> anyhow::Result<()> {
         let processes = self.supervisor.list().await?;
-        let Some(old) = serving(&processes) else {
+        let Some(old) = serving_ingress(&processes) else {
             self.supervisor
                 .start(self.ingress_spec(node, next_number(&processes))?)
                 .await?;
             self.forget_exited().await;
             return Ok(());
         };
-        let same = self.ingress_spec(node, number(old).unwrap_or_default())?;
-        if !self.start_or_check(same).await? {
+        let current_spec = self.ingress_spec(node, number(old).unwrap_or_default())?;
+        if !self.start_or_check(current_spec).await? {
             tracing::info!("replacing the ingress because its binary or settings changed");
             let next = self.ingress_spec(node, next_number(&processes))?;
             self.supervisor.replace(&old.id, next).await?;
@@ -298,7 +299,8 @@ impl ManagedProcesses {
     }
 }
 
-/// The version and settings are included only to make the spec change when they do.
+/// Returns the environment of a managed process. The version and the settings digest are included
+/// only so that the spec changes when they do, which replaces the process.
 fn environment(settings: &str) -> BTreeMap<String, String> {
     let digest = Sha256::digest(settings.as_bytes());
     let digest: String = digest
@@ -331,7 +333,7 @@ fn number(process: &ProcessInfo) -> Option<u64> {
 }
 
 /// Returns the newest ingress that is alive and not stopping.
-fn serving(processes: &[ProcessInfo]) -> Option<&ProcessInfo> {
+fn serving_ingress(processes: &[ProcessInfo]) -> Option<&ProcessInfo> {
     let active = |process: &&ProcessInfo| {
         process.is_alive()
             && !matches!(

@@ -24,10 +24,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Waits for this node's control process, and returns whether it became ready in time. Init and
 /// join succeed either way, because their files are written and the agent keeps retrying.
-pub(super) async fn control(node: &Node) -> bool {
+pub(super) async fn wait_for_control(node: &Node) -> bool {
     let deadline = Instant::now() + READY_TIMEOUT;
     while Instant::now() < deadline {
-        if let Ok(true) = timeout_at(deadline, serves(node)).await {
+        if let Ok(true) = timeout_at(deadline, is_serving(node)).await {
             return true;
         }
         sleep(POLL_INTERVAL).await;
@@ -52,7 +52,7 @@ async fn voter_status(trust: &Trust, address: &Endpoint) -> Option<ServingStatus
     tokio::time::timeout(RESPONSE_TIMEOUT, check).await.ok()?
 }
 
-async fn serves(node: &Node) -> bool {
+async fn is_serving(node: &Node) -> bool {
     let expected = ExpectedPeer::Node(node.identity.node_id);
     health(&node.trust, &node.settings.advertise, expected, "").await
         == Some(ServingStatus::Serving)

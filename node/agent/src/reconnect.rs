@@ -20,15 +20,15 @@ pub(super) async fn reconnect(
     let checks = addresses
         .iter()
         .map(|address| ready::responds(&node.trust, address));
-    let found = join_all(checks).await;
-    for (address, found) in addresses.iter().zip(&found) {
-        let result = match found {
+    let responds = join_all(checks).await;
+    for (address, responds) in addresses.iter().zip(&responds) {
+        let result = match responds {
             true => "found a control node",
             false => "no control node of this cluster responds",
         };
         progress.report(&format!("{address}: {result}")).await;
     }
-    if !found.contains(&true) {
+    if !responds.contains(&true) {
         return Err(Status::unavailable(
             "no control node was found; run `fleet node status` on a control node to see its address",
         ));

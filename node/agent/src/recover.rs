@@ -1,8 +1,9 @@
 //! Recovers a cluster from this node after the other voters are permanently lost.
 //!
-//! The old Raft store is only read. Its state is copied into a store of the next log epoch, in
-//! which this node is the only voter. The identity with the new epoch is written last. After that,
-//! this node and the nodes of the old epoch reject each other.
+//! The old Raft store is only read. Its state is copied into a new store with the next log epoch (a
+//! counter of recoveries and restores), in which this node is the only voter. The identity with the
+//! new epoch is written last. After that, this node and the nodes of the old epoch reject each
+//! other.
 
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ pub(super) async fn recover(agent: &Agent) -> Result<Recovered, MembershipError>
     if !node.settings.roles.has(Role::Control) {
         return Err(MembershipError::NoControl);
     }
-    // A first check against all known addresses, before anything is stopped.
+    // Check all known control nodes first, before anything is stopped.
     let own = &node.settings.advertise;
     let known = Peers::read(&node.paths()).control;
     let others = known.into_iter().filter(|address| address != own);
@@ -124,10 +125,10 @@ async fn ensure_quorum_is_lost(
         let can_vote = ready::can_vote(trust, address).await;
         can_vote.then(|| address.to_string())
     });
-    let answering: Vec<String> = join_all(checks).await.into_iter().flatten().collect();
+    let responding: Vec<String> = join_all(checks).await.into_iter().flatten().collect();
     let own_votes = if intact { own } else { 0 };
-    if answering.len() + own_votes > voters / 2 {
-        return Err(MembershipError::Quorum { answering, voters });
+    if responding.len() + own_votes > voters / 2 {
+        return Err(MembershipError::Quorum { responding, voters });
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use serde::Deserialize as _;
 /// A restarted process has recovered once it has run for this long.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
-/// Reports until dropped.
+/// Sends status reports until the future is dropped.
 pub(super) async fn publish(node: &Node, alarms: &Alarms) {
     let next = || (status::report(node, alarms), node.control_addresses());
     status::publish(&node.trust, Source::Agent, next).await;

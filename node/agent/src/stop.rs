@@ -12,10 +12,10 @@ use super::lock::Lock;
 /// The time that frontends and the ingress get to finish their requests.
 const GRACE: Duration = Duration::from_secs(35);
 
-/// The agent has no work to finish.
+/// Short, because the agent has no work to finish.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts when all processes of the supervisor have exited.
+/// The time for the supervisor to exit after all of its processes have exited.
 const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// If the agent does not exit or a call to the supervisor fails.
 pub async fn stop(settings: &Settings) -> anyhow::Result<()> {
     let paths = settings.paths();
-    // The agent first, because it would restart the other processes.
+    // Stop the agent first, because it would restart the other processes.
     stop_agent(settings).await?;
     match fleet_supervisor::Client::connect(&paths.run()).await {
         Ok(supervisor) => {

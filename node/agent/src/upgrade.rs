@@ -44,7 +44,7 @@ pub(super) async fn replace_supervisor(
     Ok(())
 }
 
-/// Fails if a new supervisor would lose something that the running one has.
+/// Fails if a new supervisor could not adopt all processes, exit statuses and sockets.
 fn check_adoption(
     capabilities: &fleet_supervisor::Capabilities,
     processes: &[fleet_supervisor::ProcessInfo],

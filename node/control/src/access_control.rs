@@ -139,8 +139,8 @@ fn access_for(path: &str) -> Access {
         (service, _) if service.starts_with("fleet.internal.") => Access::Nodes(&[Control]),
         // Workers upload the results of builds by digest, as operators upload sources.
         ("fleet.v1.Blobs", "Has" | "Upload") => Access::Operators(&[Control, Worker]),
-        // The public API and reflection, so a new public method needs no rule. Control nodes call
-        // them when they forward an operator's request.
+        // This covers the public API and reflection, so a new public method needs no rule. Control
+        // nodes call them when they forward an operator's request.
         _ => Access::Operators(&[Control]),
     }
 }
@@ -185,7 +185,7 @@ fn is_operator(state: &State, header: &[u8]) -> bool {
     let offered = header.strip_prefix(b"Bearer ").unwrap_or_default();
     let offered = digest(offered);
     let pairs = known.as_str().bytes().zip(offered.as_str().bytes());
-    let difference = pairs.fold(0, |seen, (ours, theirs)| seen | (ours ^ theirs));
+    let difference = pairs.fold(0, |bits, (a, b)| bits | (a ^ b));
     std::hint::black_box(difference) == 0
 }
 

@@ -1,4 +1,5 @@
-//! Derives the assignments of a worker from the state.
+//! Derives the assignments of a worker from the state. An assignment contains everything that the
+//! worker needs to run one frontend or job.
 
 mod job;
 
@@ -71,13 +72,13 @@ impl SentAssignments {
         (sent, Order::Full(FullAssignments { assignments }))
     }
 
-    /// Returns the changes since the last order, if there are any.
+    /// Returns the changes since the last message to the worker, if there are any.
     pub(super) fn delta(&mut self, state: &State, node: NodeId) -> Option<Order> {
         let now = Self::current(state, node);
         let changed = now.0.keys().filter(|id| self.0.get(id) != now.0.get(id));
         let upserts = encode(state, changed);
-        let gone = self.0.keys().filter(|id| !now.0.contains_key(*id));
-        let removals: Vec<u64> = gone.map(|id| id.0).collect();
+        let removed = self.0.keys().filter(|id| !now.0.contains_key(*id));
+        let removals: Vec<u64> = removed.map(|id| id.0).collect();
         *self = now;
         let has_changes = !upserts.is_empty() || !removals.is_empty();
         has_changes.then_some(Order::Delta(AssignmentDelta { upserts, removals }))
@@ -223,8 +224,8 @@ fn image_health_check(service: &Service, image: &Image) -> Option<HealthCheck> {
     let check = ImageConfig::parse(image.config.as_bytes())
         .ok()?
         .healthcheck?;
-    // Docker calls a container unhealthy when this time has passed without a success.
-    let allowed = check
+    // Docker marks a container unhealthy when this time has passed without a success.
+    let unhealthy_after = check
         .interval
         .saturating_mul(check.retries)
         .saturating_add(check.start_period);
@@ -233,7 +234,7 @@ fn image_health_check(service: &Service, image: &Image) -> Option<HealthCheck> {
         path: String::new(),
         interval: check.interval,
         timeout: check.timeout,
-        start_deadline: allowed.max(service.health.start_deadline.into()),
+        start_deadline: unhealthy_after.max(service.health.start_deadline.into()),
         argv: check.argv,
         retries: check.retries,
     })

@@ -1,8 +1,8 @@
-//! Backup files: the state at one index, and artefacts if they are asked for (docs/backup.md).
+//! Backup files: the state at one log index and, optionally, the artefacts (docs/operating.md).
 //!
-//! A backup is read twice before anything is done with it: once for its checksums, once as a state
-//! whose hash must be the one in the header. What is sealed in the state stays sealed: a backup holds
-//! the same bytes.
+//! A backup is read twice before it is used: first to verify its checksums, then to decode the
+//! state and compare its hash with the header. Secrets that are encrypted in the state stay
+//! encrypted in the backup.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
@@ -89,18 +89,18 @@ impl From<framed::Error> for BackupError {
     }
 }
 
-/// What is backed up, and who does it.
-pub(super) struct Subject {
+/// The contents of a backup and the node that writes it.
+pub(super) struct BackupContents {
     pub(super) state: State,
     pub(super) term: u64,
     pub(super) node: NodeId,
     pub(super) taken: fleet_model::Time,
-    /// `None`: the state alone.
+    /// `None` to back up only the state.
     pub(super) artefacts: Option<Vec<Object>>,
 }
 
-impl Subject {
-    /// What the file begins with. Reads the whole state for its hash.
+impl BackupContents {
+    /// Returns the file header. Reads the whole state to compute its hash.
     pub(super) fn header(&self) -> BackupHeader {
         let artefacts = self.artefacts.as_deref().unwrap_or_default();
         BackupHeader {
@@ -118,7 +118,7 @@ impl Subject {
         }
     }
 
-    /// Writes the file to its end; `out` is not synced. Blocks.
+    /// Writes the whole file. Blocks, and does not sync `out`.
     pub(super) fn write<W: Write>(
         &self,
         header: &BackupHeader,
@@ -135,7 +135,7 @@ impl Subject {
 }
 
 fn write_artefact(object: &Object, store: &Store, out: &mut dyn Write) -> Result<(), BackupError> {
-    // A damaged copy must be found now, not on the day of the restore.
+    // Verify the artefact now, so that damage is not first discovered during a restore.
     let file = store.open_verified(&object.digest)?;
     let mut file = file.ok_or_else(|| BackupError::Missing {
         digest: object.digest.clone(),
@@ -146,7 +146,7 @@ fn write_artefact(object: &Object, store: &Store, out: &mut dyn Write) -> Result
     Ok(())
 }
 
-/// A backup that was read through and is what it says.
+/// A backup whose checksums and state hash have been verified.
 pub struct Backup {
     pub header: BackupHeader,
     pub state: State,
@@ -157,7 +157,7 @@ impl Backup {
     /// Reads and checks a backup. Blocks.
     ///
     /// # Errors
-    /// [`BackupError`], with a sentence of its own for each kind of damage.
+    /// A different [`BackupError`] for each kind of damage.
     pub fn open(path: &Path) -> Result<Self, BackupError> {
         let open = || -> Result<_, BackupError> {
             let file = BufReader::new(File::open(path)?);
@@ -186,24 +186,24 @@ impl Backup {
         })
     }
 
-    /// Hash of the state, as people compare it.
+    /// Returns the hash of the state in hexadecimal.
     pub fn hash(&self) -> String {
         hex(&self.header.state_hash)
     }
 
-    /// Takes the artefacts that came along into `store`, each verified against its name; answers
-    /// how many there were. Blocks.
+    /// Verifies the digest of each artefact in the backup and copies it into `store`. Returns the
+    /// number of artefacts. Blocks.
     ///
     /// # Errors
-    /// [`BackupError`].
+    /// If an artefact is damaged or cannot be read or written.
     pub fn artefacts_into(&mut self, store: &Store) -> Result<u64, BackupError> {
         for _ in 0..self.header.artefacts {
             let (digest, size) = self.next_artefact().map_err(BackupError::State)?;
             let mut upload = store.begin()?;
-            let mut left = (&mut self.body).take(size);
+            let mut content = (&mut self.body).take(size);
             let mut chunk = vec![0; framed::BLOCK];
             loop {
-                match left.read(&mut chunk)? {
+                match content.read(&mut chunk)? {
                     0 => break,
                     read => upload.write(&chunk[..read])?,
                 }

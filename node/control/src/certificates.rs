@@ -90,14 +90,14 @@ impl KeyDecryptor {
 
     fn certificate(&self, state: &State, certificate: &Certificate) -> Option<ServedCertificate> {
         let issued = certificate.issued.as_deref()?;
-        let own = *certificate.name == *SELF_SIGNED;
+        let self_signed = *certificate.name == *SELF_SIGNED;
         Some(ServedCertificate {
             name: certificate.name.to_string(),
             chain: issued.chain.iter().map(|der| der.to_vec().into()).collect(),
             key: self
                 .open(WEB_KEY, &issued.sealed_key, &certificate.name)?
                 .into(),
-            own_domain: match own {
+            own_domain: match self_signed {
                 true => state.cluster.domain.clone(),
                 false => String::new(),
             },
@@ -155,7 +155,8 @@ fn due(state: &State, now: Time) -> Option<Time> {
     }
 }
 
-/// Clients check a certificate against their wall clock, and cluster time can be ahead of it.
+/// Returns the time for certificate dates. Clients check a certificate against their wall clock,
+/// and cluster time can be ahead of it.
 fn date(now: Time) -> Time {
     fleet_local::clock::wall().unwrap_or(now)
 }
@@ -199,14 +200,14 @@ fn due_change(
     let date = date(now);
     if state.self_signed_due(date) {
         let domain = state.cluster.domain.clone();
-        let own = SelfSignedIssuer::generate(
+        let self_signed = SelfSignedIssuer::generate(
             &domain,
             std::time::UNIX_EPOCH + Duration::from_millis(date.0),
         )?;
         let before = state.certificates.get(SELF_SIGNED);
         return Ok(Some(CertificateChange::SelfSigned {
             domain,
-            issued: encrypt_key(own, &cluster_key),
+            issued: encrypt_key(self_signed, &cluster_key),
             assumed: before.map_or(0, |before| before.route_version),
         }));
     }

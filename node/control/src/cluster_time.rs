@@ -1,7 +1,8 @@
-//! Keeps this node's cluster time in line with the log and, on the leader, with the wall clock.
+//! Keeps this node's cluster time (the clock that timestamps Raft entries) in line with the log
+//! and, on the leader, with the wall clock. A step is a jump of cluster time to the wall clock.
 //!
-//! Only the reconciler changes the time, between two plans. So no plan compares times from both sides of
-//! a step.
+//! Only the reconciler changes the time, between two plans, so no plan compares a time from before
+//! a step with one from after it.
 
 use std::time::Duration;
 
@@ -17,10 +18,11 @@ use crate::{context::Context, errors::CommandError, format::raise};
 /// The interval of comparisons with the wall clock, and of retries.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the leader checks whether the format level prevents a clock step.
+/// How often the leader checks whether the format level (the version of the replicated data format)
+/// is too low for a step.
 const LEVEL_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Takes the time from the leader's entries, so that it continues if this node is elected.
+/// Sets the clock from the leader's entries, so that time is continuous if this node is elected.
 pub(super) async fn follow(context: &Context) {
     let before = context.snapshot().now;
     // Entries that are replayed at the start do not carry the current time.
@@ -36,8 +38,8 @@ pub(super) async fn follow(context: &Context) {
     }
 }
 
-/// Raises the format level if a step back needs it. Runs beside the plans, because it waits for every
-/// control node. Never returns.
+/// Raises the format level if a step back needs it. Runs concurrently with the planner, because it
+/// waits for every control node. Never returns.
 pub(super) async fn enable_steps(context: &Context) {
     loop {
         tokio::time::sleep(LEVEL_INTERVAL).await;
@@ -78,25 +80,27 @@ fn adjustment(context: &Context) -> Option<Adjustment> {
     rules::adjustment(&context.state.borrow(), context.now(), clock::wall())
 }
 
-/// Other entries are stamped meanwhile. `apply` ignores a stamp that is too low, but one that is too
-/// high expires timers. So the clock is set back before the commit, and forward after it.
+/// Steps cluster time to `to`. Other entries get timestamps meanwhile. `apply` ignores a timestamp
+/// that is too low, but one that is too high expires timers. So the clock is set back before the
+/// commit, but forward only after it.
 async fn step(context: &Context, to: Time) {
     let target = ClusterClock::new();
     target.set(to);
-    // The step is measured from the last entry, which is old in an idle cluster. An empty batch is
-    // rejected, but its stamp counts.
+    // The step is measured from the last entry, which is old in an idle cluster. So commit an empty
+    // batch first: `apply` rejects it, but records its timestamp.
     let no_op = || Command::Step(Vec::new());
     commit(context, no_op).await;
     if target.now() < context.now() {
         context.clock.set(target.now());
-        // Lets proposals that already have their stamp reach the log first.
+        // Lets proposals that already have their timestamp reach the log first.
         commit(context, no_op).await;
     }
     commit(context, || Command::SetClock { to: target.now() }).await;
     context.clock.set(target.now());
 }
 
-/// Retries for as long as this node leads: an attempt that timed out may still be committed.
+/// Commits a command. Retries while this node is the leader, because an attempt that timed out may
+/// still be committed.
 async fn commit(context: &Context, command: impl Fn() -> Command) {
     while let Err(CommandError::NotProposed(error)) = context.propose(&command()).await {
         tracing::warn!(%error, "failed setting cluster time; retrying");

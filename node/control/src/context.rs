@@ -39,10 +39,11 @@ pub(crate) struct Context {
     pub(crate) consensus: fleet_raft::Handle,
     /// The state as applied on this node. A clone costs O(1).
     pub(crate) state: watch::Receiver<State>,
-    /// Empty on followers.
+    /// The latest reports of workers and ingresses. Empty on followers.
     pub(crate) observations: ObservationStore,
-    /// The ids and addresses of node copies that ran at the same time as their original. The log and
-    /// the vote of a copy are outdated, so it must not take over when the original is unreachable.
+    /// The ids and addresses of cloned nodes (for example, a copied VM) that ran at the same time
+    /// as their original. The log and the vote of a clone are outdated, so it must not take over
+    /// when the original is unreachable.
     pub(super) duplicates: Mutex<BTreeSet<(u64, String)>>,
     pub(crate) monitor: Monitor,
     pub(crate) workers: Workers,
@@ -157,7 +158,8 @@ impl Context {
         read.unwrap_or_else(|_| self.snapshot())
     }
 
-    /// Proposes without checking the format level. Only for the command that raises it.
+    /// Proposes without checking that the cluster's format level (its data format version) supports
+    /// the command. Use [`Self::propose`] unless the command raises that level.
     pub(super) async fn propose_unchecked(
         &self,
         request: Option<&RequestId>,

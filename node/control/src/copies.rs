@@ -38,7 +38,7 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
         let due = missing_copies.due(&snapshot, context.id(), &full_disks, context.now());
         // A copy that another node fails to fetch can be reassigned to this node.
         let missing = fetch_all(&context, &snapshot, due).await || !missing_copies.is_empty();
-        // One at a time, so that the copies of new builds are not delayed.
+        // Replace lost copies one at a time, so that the copies of new builds are not delayed.
         if let Some(digest) = lost.pop() {
             replace(&context, &snapshot, &digest).await;
             continue;
@@ -55,7 +55,7 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
     }
 }
 
-/// Returns whether any copy is still missing.
+/// Fetches and records the copies in `due`. Returns whether any is still missing.
 async fn fetch_all(context: &Context, state: &State, due: BTreeSet<Digest>) -> bool {
     let mut missing = false;
     for digest in due {

@@ -27,7 +27,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 enum Presence {
     /// The member does not authenticate there, or advertises another address.
     Absent,
-    /// It authenticates, but does not report its address.
+    /// The member authenticates there, but does not report its address.
     Unconfirmed,
     Confirmed,
 }

@@ -1,4 +1,5 @@
-//! Opens sessions in frontends and jobs, for the API and for SSH.
+//! Opens sessions (commands, shells, file copies and port forwards) in frontends and jobs, for the
+//! API and for SSH.
 
 use std::{sync::Arc, time::Duration};
 
@@ -114,11 +115,12 @@ pub(super) async fn admit(
     }
     let state = context.snapshot();
     let process = select(&state, request, open)?;
-    // A rejection in `apply` would be remembered for all later connections of a proxy.
+    // Check before proposing. A rejection in `apply` would be cached under the request id, and so
+    // fail all later connections of a port forward.
     locate(&state, process).map_err(rejected)?;
     let id = request_id(request, open, process);
     let detail = match state.requests.get(&id).map(|known| known.result.clone()) {
-        // Saves a log entry for each further connection of a proxy.
+        // Reusing the result saves a log entry for each further connection of a port forward.
         Some(Ok(outcome)) => outcome.detail,
         _ => {
             let command = Command::RecordSession(NewSession { process, action });
@@ -170,8 +172,8 @@ pub(super) fn locate(state: &State, id: FrontendId) -> Result<ExecProcess, Rejec
 /// Derives the request id. It includes the command, so that reusing an id cannot hide a session
 /// from the events.
 fn request_id(request: &Request, open: &SessionOpen, selected: FrontendId) -> RequestId {
-    // A proxy switches to another frontend when its own is replaced. A command must not, or it
-    // could run twice.
+    // A port forward switches to another frontend when its own is replaced. A command must not,
+    // because it could run twice.
     let frontend = matches!(tool(open), Some(Tool::Connect { .. })).then_some(selected);
     let mut fields = Vec::new();
     if let Some(mode) = &open.mode {

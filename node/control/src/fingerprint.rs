@@ -1,4 +1,5 @@
-//! The fingerprint of the current API request, which `apply` compares when it sees a request id again.
+//! Computes the fingerprint (a keyed hash) of the current API request. `apply` compares it when it
+//! sees a request id again, to detect an id that is reused for a different request.
 
 use std::cell::Cell;
 
@@ -32,7 +33,8 @@ pub(super) fn record(message: &impl prost::Message) {
     // A Git push calls a handler outside any call, with a request id that the cluster generates.
     let _ = CALL.try_with(|call| {
         let method = call.uri.path();
-        // Of the internal methods, only this one takes its request id from a client and does not verify a signature.
+        // `Leave` is the only internal method that takes its request id from a client and does not
+        // verify a signature.
         if method.starts_with("/fleet.v1.") || method == "/fleet.internal.Membership/Leave" {
             let hash = Sha256::new().chain_update(method).chain_update([0]);
             let hash = hash.chain_update(message.encode_to_vec());
@@ -41,11 +43,13 @@ pub(super) fn record(message: &impl prost::Message) {
     });
 }
 
-/// Requests contain passwords, and fingerprints are in backups. An unkeyed hash would let a reader test guesses.
+/// The HMAC key. Requests contain passwords, and fingerprints are stored in backups, so an unkeyed
+/// hash would let the reader of a backup guess passwords offline.
 pub(super) struct Key(ring::hmac::Key);
 
 impl Key {
-    /// The same on all control nodes; `None` without the cluster key.
+    /// Derives the key, which is the same on all control nodes. Returns `None` without the cluster
+    /// key.
     pub(super) fn read(node: &config::Node) -> Option<Self> {
         let secret = read_cluster_key(&node.paths())
             .ok()?

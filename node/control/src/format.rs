@@ -1,4 +1,5 @@
-//! Raises the cluster's format level, and then excludes older versions.
+//! Raises the cluster's format level (the version of the replicated data format), and then excludes
+//! nodes that run older versions of fleet.
 
 use std::{sync::Arc, time::Duration};
 

@@ -26,7 +26,7 @@ use crate::{context::Context, errors::describe, exec};
 
 pub(super) use self::push::receive_pack;
 
-/// Covers the election of a new leader.
+/// How long a call is retried. Long enough for the election of a new leader.
 const RETRY_FOR: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(500);
 

@@ -26,9 +26,9 @@ pub(super) async fn run(context: Arc<Context>) {
 
 async fn distribute(context: &Context) {
     let (mut states, mut tunnels) = (context.state.clone(), context.workers.connected());
-    let (mut current, mut updated) = (Settings::default(), Connected::new());
+    let (mut current, mut up_to_date) = (Settings::default(), Connected::new());
     loop {
-        // Workers delete the logs of unlisted environments, so the state must be confirmed.
+        // Workers delete the logs of unlisted environments, so a quorum must confirm the state.
         let confirmed = context.read(false).await.ok();
         let Some(state) = confirmed.filter(|state| context.is_own_cluster(state)) else {
             sleep(RETRY_DELAY).await;
@@ -36,27 +36,29 @@ async fn distribute(context: &Context) {
         };
         let new = settings(context, &state);
         if new != current {
-            (current, updated) = (new, Connected::new());
+            (current, up_to_date) = (new, Connected::new());
         }
         let connected = tunnels.borrow_and_update().clone();
-        updated = update(&connected, &updated, &current).await;
+        up_to_date = update(&connected, &up_to_date, &current).await;
         sleep(MIN_INTERVAL).await;
         let changed = |new: &State| !new.environments.ptr_eq(&state.environments);
         tokio::select! {
             new = states.wait_for(changed) => if new.is_err() { return },
             _ = tunnels.changed() => {}
-            () = sleep(RETRY_DELAY), if updated.len() < connected.len() => {}
+            () = sleep(RETRY_DELAY), if up_to_date.len() < connected.len() => {}
         }
     }
 }
 
-/// Sends the settings through the tunnels that are not in `updated`. Returns all that have them.
-async fn update(connected: &Connected, updated: &Connected, settings: &Settings) -> Connected {
+/// Sends the settings through the tunnels that are not in `up_to_date`. Returns all that have them.
+async fn update(connected: &Connected, up_to_date: &Connected, settings: &Settings) -> Connected {
     let calls = connected
         .clone()
         .into_iter()
         .map(|(node, tunnel)| async move {
-            if !updated.get(&node).is_some_and(|t| Arc::ptr_eq(t, &tunnel))
+            if !up_to_date
+                .get(&node)
+                .is_some_and(|t| Arc::ptr_eq(t, &tunnel))
                 && let Err(error) = send(&tunnel, settings.clone()).await
             {
                 tracing::warn!(%node, error, "cannot send the log settings");

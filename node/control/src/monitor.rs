@@ -24,13 +24,14 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// Reports to the other control nodes and checks the quorum, until dropped.
 pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
-    // Before the task is spawned, so that `/readyz` never succeeds before the first check.
+    // Raise the alarm before the task is spawned, so that `/readyz` cannot succeed before the first
+    // check.
     let starting = "has not reached a quorum since it started";
     context.alarms.raise(ProblemKind::NoQuorum, starting);
     async move {
         let next = || {
             let mut report = status::report(&context.node, &context.alarms);
-            // Also on followers, because each evaluation updates the ages of the problems.
+            // Followers evaluate the problems too, because each evaluation updates their ages.
             let found = problems(&context).into_iter();
             if context.is_leader() {
                 report
@@ -51,8 +52,9 @@ pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
     }
 }
 
-/// Knowing a leader proves nothing: it may be dead or cut off. A quorum read proves that a majority
-/// responds and that this node applies the log.
+/// Raises an alarm while quorum reads fail. Knowing a leader is not enough, because it may be dead
+/// or partitioned. A quorum read proves that a majority responds and that this node applies the
+/// log.
 async fn check_quorum(context: &Context) {
     loop {
         let pause = match context.read(false).await {

@@ -71,7 +71,7 @@ impl ObservationStore {
         };
     }
 
-    /// Called after cluster time has changed; see [`Load::restart`]. Sessions stay open.
+    /// Called after cluster time has changed; see [`Observations::restart`]. Sessions stay open.
     pub(crate) fn restart(&self, now: Time) {
         self.lock().data.restart(now);
     }
@@ -80,8 +80,8 @@ impl ObservationStore {
         self.lock().data.clone()
     }
 
-    /// Returns the observations for a plan at `now`. Each new measurement is due in exactly one
-    /// such call.
+    /// Returns the observations for a plan at `now`. Each new measurement is marked as due for
+    /// autoscaling in exactly one call.
     pub(crate) fn take_for_plan(&self, now: Time) -> Observations {
         let mut reports = self.lock();
         let signals = reports.data.signals.snapshot(now);
@@ -185,7 +185,12 @@ impl ObservationStore {
 
     /// Registers an ingress session. A new process replaces the disconnected processes of its node,
     /// because the supervisor starts an ingress only after one has died or next to a connected one.
-    pub(crate) fn ingress_opened(&self, node: NodeId, process: u64, facts: IngressObservation) {
+    pub(crate) fn ingress_opened(
+        &self,
+        node: NodeId,
+        process: u64,
+        observation: IngressObservation,
+    ) {
         let mut reports = self.lock();
         let Reports {
             data, connected, ..
@@ -199,7 +204,7 @@ impl ObservationStore {
             }
             keep
         });
-        processes.insert(process, facts);
+        processes.insert(process, observation);
         connected.insert((node, process));
         drop(reports);
         self.changed.notify_one();
@@ -211,7 +216,7 @@ impl ObservationStore {
         &self,
         node: NodeId,
         process: u64,
-        facts: IngressObservation,
+        observation: IngressObservation,
     ) {
         let mut reports = self.lock();
         let Reports {
@@ -224,21 +229,21 @@ impl ObservationStore {
         let known = processes.len();
         processes.retain(|other, last| {
             let is_connected = connected.contains(&(node, *other));
-            let keep = is_connected || facts.last_seen.since(last.last_seen) < LOST_AFTER;
+            let keep = is_connected || observation.last_seen.since(last.last_seen) < LOST_AFTER;
             if !keep && *other != process {
                 data.signals.forget_ingress(node, *other);
             }
             keep
         });
         let dropped = processes.len() < known;
-        let before = processes.insert(process, facts.clone());
+        let before = processes.insert(process, observation.clone());
         drop(reports);
         let heartbeat_only = before.is_some_and(|before| {
             let unchanged = IngressObservation {
-                last_seen: facts.last_seen,
+                last_seen: observation.last_seen,
                 ..before
             };
-            unchanged == facts
+            unchanged == observation
         });
         if dropped || !heartbeat_only {
             self.changed.notify_one();
@@ -304,9 +309,11 @@ impl ObservationStore {
     pub(crate) fn ingress_facts(&self, node: NodeId) -> Option<(IngressObservation, bool)> {
         let reports = self.lock();
         let processes = reports.data.ingresses.get(&node)?;
-        let (process, facts) = processes.iter().max_by_key(|(_, facts)| facts.last_seen)?;
+        let (process, observation) = processes
+            .iter()
+            .max_by_key(|(_, observation)| observation.last_seen)?;
         let connected = reports.connected.contains(&(node, *process));
-        Some((facts.clone(), connected))
+        Some((observation.clone(), connected))
     }
 
     fn lock(&self) -> MutexGuard<'_, Reports> {

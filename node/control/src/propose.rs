@@ -1,4 +1,5 @@
-//! Proposes commands to Raft, and first raises the format level if a command needs that.
+//! Proposes commands to Raft. If a command needs a higher format level (version of the replicated
+//! data format), the level is raised first.
 
 use std::time::Duration;
 

@@ -35,11 +35,12 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
             () = cluster_time::follow(&context) => return,
         };
         tracing::info!(term, "this node is the leader");
-        // From here on, a step of the wall clock takes effect only through `adjust`.
+        // From here on, a jump of the wall clock takes effect only through `cluster_time::adjust`.
         context.clock.set(context.now());
         context.observations.reset(context.now());
         tokio::select! {
-            // A former leader must not forward its clock step to the next one.
+            // Check leadership first. A former leader must not forward its clock change to the next
+            // one.
             biased;
             _ = stopped.changed() => return,
             _ = leadership.wait_for(|l| !l.is_self || l.term != term) => {}

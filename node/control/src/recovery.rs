@@ -1,5 +1,5 @@
-//! Starts a new log epoch, either from a backup on a new machine or from this node's own log after
-//! the cluster has lost its quorum.
+//! Starts a new Raft log, either from a backup on a new machine or from this node's own log after
+//! the cluster has lost its quorum. The log epoch counts these restarts.
 //!
 //! The agent calls this module while the control process is stopped. Both procedures write a new
 //! Raft store, read it back and compare the state hash. They take effect only when the agent then
@@ -63,7 +63,7 @@ pub fn restore(
     backup: &mut Backup,
 ) -> anyhow::Result<Restored> {
     let paths = settings.paths();
-    let (machine, _) = ReplicatedState::of(backup.state.clone());
+    let (machine, _) = ReplicatedState::from_state(backup.state.clone());
     let at = Position {
         index: backup.state.index,
         term: backup.header.term,

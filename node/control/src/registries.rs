@@ -23,8 +23,8 @@ pub(super) fn encrypt(
     })
 }
 
-/// All registries with their passwords. A login that cannot be decrypted, as after a restore
-/// without the cluster key, is left out; the pull then fails with the command that adds it.
+/// Returns all registries with their passwords. A login that cannot be decrypted, as after a
+/// restore without the cluster key, is left out. The pull then fails with a hint to add the login.
 pub(super) fn access(context: &Context, state: &State) -> Vec<RegistryAccess> {
     let access = |registry: &Registry| {
         let login = registry.login.as_ref().map(|login| decrypt(context, login));

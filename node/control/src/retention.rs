@@ -30,7 +30,8 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
         objects.retain(|digest| referenced.contains(digest) || context.blobs.has(digest));
         let pending = !retention.expired(&state).is_empty() || !objects.is_subset(&referenced);
         objects.extend(referenced);
-        // A node that is behind would delete what newer entries refer to.
+        // Use a quorum read, because a node that is behind would delete objects that newer builds
+        // use.
         if pending && let Ok(confirmed) = context.read(false).await {
             delete_builds(&context, &confirmed, &mut retention).await;
             delete_objects(&context, &objects - &copies::referenced(&confirmed)).await;

@@ -58,7 +58,7 @@ pub(super) fn delta(state: &State, base: u64, decryptor: &KeyDecryptor) -> Optio
     }))
 }
 
-/// Empty if the target includes both releases of a promotion.
+/// Returns the release of a target, or an empty string if it includes both releases of a promotion.
 fn release_of(target: &route::Target) -> String {
     target
         .release

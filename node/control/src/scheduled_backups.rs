@@ -19,7 +19,7 @@ use fleet_model::{
 use tokio::sync::watch;
 
 use crate::{
-    backup::{BackupError, Subject, hex},
+    backup::{BackupContents, BackupError, hex},
     context::Context,
     periodic::{self, RETRY_DELAY},
 };
@@ -33,7 +33,7 @@ async fn take(context: &Context, state: State, now: Time) -> Duration {
     let Some(schedule) = state.backups.schedule.clone() else {
         return Duration::ZERO;
     };
-    let subject = Subject {
+    let contents = BackupContents {
         state,
         term: context.term(),
         node: context.id(),
@@ -43,7 +43,7 @@ async fn take(context: &Context, state: State, now: Time) -> Duration {
     let directory = directory(context, &schedule);
     let store = context.blobs.clone();
     let written =
-        tokio::task::spawn_blocking(move || write(&subject, &store, &directory, schedule.keep));
+        tokio::task::spawn_blocking(move || write(&contents, &store, &directory, schedule.keep));
     let result = match written.await {
         Ok(Ok(result)) => result,
         Ok(Err(error)) => BackupResult::Failed {
@@ -81,7 +81,7 @@ fn directory(context: &Context, schedule: &Schedule) -> PathBuf {
 
 /// Writes one backup durably, then deletes the oldest ones beyond `keep`.
 fn write(
-    subject: &Subject,
+    contents: &BackupContents,
     store: &Store,
     directory: &Path,
     keep: u32,
@@ -91,10 +91,10 @@ fn write(
         .recursive(true)
         .mode(0o700)
         .create(directory)?;
-    let name = backup::file_name(subject.taken, subject.state.index);
+    let name = backup::file_name(contents.taken, contents.state.index);
     let path = directory.join(&name);
     let temporary = directory.join(format!("{name}.tmp"));
-    let header = subject.header();
+    let header = contents.header();
     // Mode 0600 from the start, because the file contains the variables of every environment.
     let file = File::options()
         .write(true)
@@ -102,7 +102,7 @@ fn write(
         .truncate(true)
         .mode(0o600)
         .open(&temporary)?;
-    let written = write_file(subject, &header, store, file)
+    let written = write_file(contents, &header, store, file)
         .and_then(|bytes| Ok(fs::rename(&temporary, &path).map(|()| bytes)?));
     if written.is_err() {
         // Frees the space, because the disk may be full. Only the first error is reported.
@@ -120,12 +120,12 @@ fn write(
 }
 
 fn write_file(
-    subject: &Subject,
+    contents: &BackupContents,
     header: &crate::backup::BackupHeader,
     store: &Store,
     file: File,
 ) -> Result<u64, BackupError> {
-    let written = subject.write(header, store, BufWriter::new(file))?;
+    let written = contents.write(header, store, BufWriter::new(file))?;
     let file = written
         .into_inner()
         .map_err(io::IntoInnerError::into_error)?;

@@ -15,7 +15,7 @@ use fleet_trust::NodeKey;
 
 use crate::{authority, context::Context};
 
-/// The wall clock can step at any time.
+/// How often the certificate is checked. It is polled because the wall clock can jump at any time.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(context: Arc<Context>) {

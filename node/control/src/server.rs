@@ -62,7 +62,7 @@ pub(super) async fn run(
         .layer(ErrorDetailsLayer)
         .layer(AccessControlLayer(context.clone()))
         .add_routes(routes.add_service(health_service))
-        .serve_with_incoming_shutdown(incoming, until(stopped))
+        .serve_with_incoming_shutdown(incoming, wait_until_stopped(stopped))
         .await
         .context("the API server failed")
 }
@@ -77,7 +77,7 @@ fn health() -> (HealthReporter, HealthServer<impl Health>) {
     (reporter, service)
 }
 
-async fn until(mut stopped: watch::Receiver<bool>) {
+async fn wait_until_stopped(mut stopped: watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
 

@@ -40,7 +40,7 @@ pub(super) fn ingresses(context: Arc<Context>) -> IngressSessionsServer<ingress:
 }
 
 /// An accepted session, whose first message of type `H` has been read from `reports`.
-struct Opened<H, R> {
+struct AcceptedSession<H, R> {
     term: u64,
     node: NodeId,
     hello: H,
@@ -55,7 +55,7 @@ async fn open<H, R>(
     call: Request<Streaming<R>>,
     role: Role,
     parse_hello: impl FnOnce(R) -> Option<(String, u64, H)>,
-) -> Result<Opened<H, R>, Status> {
+) -> Result<AcceptedSession<H, R>, Status> {
     let leadership = context.consensus.leadership().borrow().clone();
     if !leadership.is_self {
         return Err(not_leader(&leadership));
@@ -92,7 +92,7 @@ async fn open<H, R>(
         );
         return Err(Status::permission_denied(message));
     }
-    Ok(Opened {
+    Ok(AcceptedSession {
         term,
         node,
         hello,
@@ -115,7 +115,7 @@ fn not_leader(leadership: &Leadership) -> Status {
 
 /// Waits until this node is no longer the leader of `term`, and returns the status that ends a
 /// session.
-async fn deposed(context: &Context, term: u64) -> Status {
+async fn wait_until_deposed(context: &Context, term: u64) -> Status {
     let mut leadership = context.consensus.leadership();
     let lost = leadership.wait_for(|l| !l.is_self || l.term != term).await;
     match lost {
@@ -125,7 +125,7 @@ async fn deposed(context: &Context, term: u64) -> Status {
 }
 
 /// Waits until a node is removed from the cluster, and returns the status that ends its session.
-async fn removed(context: &Context, node: NodeId) -> Status {
+async fn wait_until_removed(context: &Context, node: NodeId) -> Status {
     let mut states = context.state.clone();
     match states.wait_for(|state| !state.may_call(node)).await {
         Ok(state) => not_a_member(&state, node),

@@ -17,7 +17,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::context::Context;
 
-/// Derived from the cluster key, which all control nodes share and a CA rotation keeps.
+/// Returns the SSH host key. It is derived from the cluster key, which all control nodes share and
+/// which a CA rotation does not change.
 pub(super) fn host_key(context: &Context) -> Result<KeyPair, Status> {
     let key = context
         .cluster_key()
@@ -69,7 +70,7 @@ impl SshRelay for Relay {
             .get(ssh::CLIENT_ADDRESS)
             .and_then(|address| address.to_str().ok()?.parse().ok())
             .ok_or_else(|| Status::invalid_argument("the client's address is missing"))?;
-        // The relay then tries another node.
+        // After this error, the node that relays the connection tries another control node.
         if self.0.ssh_server.get().is_none()
             || self.0.consensus.leadership().borrow().leader.is_none()
         {

@@ -28,7 +28,8 @@ use crate::{
 /// The number of entries between two snapshots.
 const SNAPSHOT_EVERY: u64 = 10_000;
 
-/// The most artefacts in one command. At 34 bytes each, they stay below the 512 KiB of a proposal.
+/// The maximum number of artefacts in one command. At 34 bytes each, they stay below the 512 KiB
+/// limit of a proposal.
 const MAX_ARTEFACTS_PER_COMMAND: usize = 10_000;
 
 /// Opens the log of this node, or creates it on the first start.
@@ -172,8 +173,8 @@ async fn commit_authority(context: &Context) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Commits the first command of a new log epoch. A restored cluster has a new id, and a recovered
-/// cluster keeps its id.
+/// Commits the first command of the new Raft log (log epoch) after a restore or recovery. A
+/// restored cluster has a new id, and a recovered cluster keeps its id.
 async fn start_new_epoch(context: &Context) -> anyhow::Result<()> {
     wait_for_leadership(context).await?;
     let state = context.read(false).await?;

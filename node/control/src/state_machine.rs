@@ -19,7 +19,7 @@ use crate::codec::{self, DecodeError};
 pub struct ReplicatedState {
     /// The working copy. Readers get clones, which cost O(1).
     state: State,
-    published: publisher::Publisher,
+    publisher: publisher::Publisher,
 }
 
 impl ReplicatedState {
@@ -27,23 +27,23 @@ impl ReplicatedState {
     /// a consistent snapshot.
     #[must_use]
     pub fn new() -> (Self, watch::Receiver<State>) {
-        Self::of(State::genesis())
+        Self::from_state(State::genesis())
     }
 
     /// Returns a state machine that continues from `state`.
     #[must_use]
-    pub fn of(state: State) -> (Self, watch::Receiver<State>) {
-        let (published, receiver) = publisher::Publisher::new(state.clone());
-        (Self { state, published }, receiver)
+    pub fn from_state(state: State) -> (Self, watch::Receiver<State>) {
+        let (publisher, receiver) = publisher::Publisher::new(state.clone());
+        (Self { state, publisher }, receiver)
     }
 
     /// From now on, a burst of commits wakes waiting tasks only once. Needs a runtime.
     pub fn limit_wakeups(&mut self) {
-        self.published.limit_wakeups();
+        self.publisher.limit_wakeups();
     }
 
     fn publish(&self) {
-        self.published.publish(self.state.clone());
+        self.publisher.publish(self.state.clone());
     }
 
     fn apply_one(&mut self, committed: &Committed<'_>) -> Result<Bytes, ApplyError> {

@@ -18,13 +18,13 @@ tokio::task_local! {
 pub(super) type Scoped<F> = TaskLocalFuture<Arc<str>, F>;
 
 pub(super) fn from_headers(headers: &HeaderMap) -> Arc<str> {
-    let stated = headers.get(fleet_proto::USER_METADATA);
-    let stated = stated.and_then(|value| value.to_str().ok());
+    let header = headers.get(fleet_proto::USER_METADATA);
+    let header = header.and_then(|value| value.to_str().ok());
     // The `@` keeps users apart from the cluster's own actors, such as `fleet`.
     let valid = |user: &&str| {
         user.len() <= MAX_BYTES && user.contains('@') && user.bytes().all(|b| b.is_ascii_graphic())
     };
-    stated.filter(valid).unwrap_or(UNKNOWN).into()
+    header.filter(valid).unwrap_or(UNKNOWN).into()
 }
 
 /// Makes `user` the result of [`actor`] during `call`.
@@ -44,14 +44,14 @@ mod tests {
     #[test]
     fn only_a_short_user_at_host_is_accepted() {
         let long = format!("{}@b", "a".repeat(MAX_BYTES));
-        for (stated, expected) in [
+        for (header, expected) in [
             ("deploy@ci-1", "deploy@ci-1"),
             ("fleet", UNKNOWN),
             ("a\t@b", UNKNOWN),
             (&long, UNKNOWN),
         ] {
             let mut headers = HeaderMap::new();
-            headers.insert(fleet_proto::USER_METADATA, stated.parse().unwrap());
+            headers.insert(fleet_proto::USER_METADATA, header.parse().unwrap());
             assert_eq!(&*from_headers(&headers), expected);
         }
     }

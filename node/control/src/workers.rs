@@ -38,7 +38,8 @@ impl Workers {
         self.0.subscribe()
     }
 
-    /// Runs until dropped. A newer tunnel of the node replaces this one only while it is open.
+    /// Keeps `channel` registered for `node` until the future is dropped. A newer tunnel of the
+    /// node takes its place, and this one is registered again when the newer one closes.
     async fn register(&self, node: NodeId, channel: &Arc<Channel>) {
         let mut connected = self.connected();
         loop {

@@ -26,13 +26,13 @@ use fleet_local::config::{Endpoint, Paths, Peers};
 use fleet_local::leader::{Backoff, LeaderSearch};
 use fleet_local::trust::Trust;
 
-/// The facts that a worker sends when it opens a session.
+/// The properties of the node that a worker sends when it opens a session.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeInfo {
     pub(crate) cluster_id: String,
     pub(crate) node_id: u64,
     pub(crate) boot_id: String,
-    /// Chosen when the agent starts.
+    /// A random number that is chosen when the agent starts.
     pub(crate) nonce: u64,
     pub(crate) capabilities: watch::Receiver<Vec<wire::Capability>>,
     pub(crate) cpu_millicores: u32,
@@ -59,7 +59,7 @@ pub(crate) struct Session {
 impl Session {
     /// Keeps a session with the current leader until the future is dropped.
     pub(crate) async fn run(self) {
-        let mut search = LeaderSearch::new(self.known());
+        let mut search = LeaderSearch::new(self.control_addresses());
         let mut backoff = Backoff::default();
         loop {
             let target = search.next_address();
@@ -67,10 +67,11 @@ impl Session {
                 Some(target) => run_session(&self, target, &mut backoff).await,
                 None => End::Failed("no control node is known".to_owned()),
             };
-            search.replace(self.known());
+            search.replace(self.control_addresses());
             match (&end, &target) {
                 (End::Refused(reason), _) => drop(self.refused.send_replace(Some(reason.clone()))),
-                // The leader has probably failed, and waiting for it would use up the lease.
+                // The leader has probably failed. Try another node, because the node's lease could
+                // expire while waiting for it.
                 (End::Broken(_), Some(leader)) => search.continue_after(leader),
                 _ => {}
             }
@@ -92,7 +93,7 @@ impl Session {
         }
     }
 
-    fn known(&self) -> Vec<Endpoint> {
+    fn control_addresses(&self) -> Vec<Endpoint> {
         Peers::read(&self.paths)
             .preferring(self.own.clone())
             .control

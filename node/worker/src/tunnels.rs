@@ -23,7 +23,7 @@ const RETRY: Duration = Duration::from_millis(500);
 
 type Connections = mpsc::Sender<io::Result<DuplexStream>>;
 
-/// Runs until dropped.
+/// Serves `routes` until the future is dropped.
 pub(super) async fn serve(node: &Node, routes: Routes) -> Result<(), transport::Error> {
     let (connections, incoming) = mpsc::channel(1);
     let server = Server::builder()

@@ -124,7 +124,7 @@ fn credentials(
     })
 }
 
-/// Returns the root certificates that verify the ACME server.
+/// Returns a TLS connector with the root certificates that verify the ACME server.
 pub(super) fn connector(record: &Record) -> Result<WebConnector, AcmeError> {
     let configured = record.roots.iter();
     let mut roots: Vec<_> = configured

@@ -63,7 +63,8 @@ impl Http {
         }
     }
 
-    /// A 429 or 5xx becomes an error here: instant-acme loses the status of a response without a problem document.
+    /// Sends a request. A 429 or 5xx status becomes an error here, because instant-acme loses the
+    /// status of a response without a problem document.
     async fn send(&self, request: Request<BodyWrapper<Bytes>>) -> Result<Response<Bytes>, Error> {
         let failed = |error: HttpError| Error::Other(Box::new(error));
         self.retry_after
@@ -142,7 +143,8 @@ enum HttpError {
     InvalidResponse(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// Whether a later attempt can succeed: no response, 429, 5xx, or an order that is still being processed.
+/// Returns whether a later attempt can succeed: after no response, 429 or 5xx, or while an order is
+/// still being processed.
 pub(super) fn is_temporary(error: &Error) -> bool {
     let Error::Other(cause) = error else {
         return matches!(error, Error::Timeout(_));

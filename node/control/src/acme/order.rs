@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use fleet_local::trust::WEB_KEY;
 use fleet_model::{
-    acme::{AcceptedOrder, ChallengeResponse, Managed, Method, Order as Ordered},
+    acme::{AcceptedOrder, ChallengeResponse, Managed, Method, Order as StoredOrder},
     certificate::Certificate,
     command::{AcmeChange, PlacedOrder},
 };
@@ -36,7 +36,7 @@ impl AcmeClient {
         &self,
         certificate: &Certificate,
         managed: &Managed,
-        order: &Ordered,
+        order: &StoredOrder,
     ) -> Result<AcmeChange, AcmeError> {
         let client = self.account_client(managed).await?;
         let identifiers: Vec<_> = order.names.iter().cloned().map(Identifier::Dns).collect();
@@ -63,7 +63,7 @@ impl AcmeClient {
         &self,
         pending: &PendingOrder,
         managed: &Managed,
-        ordered: &Ordered,
+        stored_order: &StoredOrder,
         placed: &AcceptedOrder,
     ) -> Result<AcmeChange, AcmeError> {
         let client = self.account_client(managed).await?;
@@ -85,7 +85,7 @@ impl AcmeClient {
         }
         match order.state().status {
             OrderStatus::Ready => {
-                let names = ordered.names.iter().map(String::as_str);
+                let names = stored_order.names.iter().map(String::as_str);
                 let request = WebCertificate::request(&key, names);
                 let request =
                     request.map_err(|error| AcmeError::order_failed(error.to_string()))?;
@@ -101,19 +101,20 @@ impl AcmeClient {
         }
         client.wait_before_polling().await;
         let chain = client.check(order.poll_certificate(&POLLING).await)?;
-        let given = WebCertificate::from_issued(&chain, &key);
-        let given = given.map_err(|fault| {
+        let issued_certificate = WebCertificate::from_issued(&chain, &key);
+        let issued_certificate = issued_certificate.map_err(|fault| {
             AcmeError::order_failed(format!("the issued certificate is unusable: {fault}"))
         })?;
         Ok(AcmeChange::Issue {
             name: pending.name.clone(),
             order: pending.order,
-            issued: encrypt_key(given, &client.cluster_key),
+            issued: encrypt_key(issued_certificate, &client.cluster_key),
         })
     }
 }
 
-/// Names the certificate that the order replaces (RFC 9773, 5), which can exempt it from rate limits.
+/// Creates an order at the CA. The order names the certificate that it replaces (RFC 9773, 5),
+/// which can exempt it from rate limits.
 async fn new_order(
     client: &AccountClient,
     identifiers: &[Identifier],
@@ -122,8 +123,8 @@ async fn new_order(
     if let Some(replaced) = renewal_info::identifier(certificate) {
         let order = NewOrder::new(identifiers).replaces(replaced);
         match client.account.new_order(&order).await {
-            // The server does not know the field, or an earlier order has named the certificate, or
-            // the account or all hosts have changed. None of that may prevent a renewal.
+            // The server may not know `replaces`, an earlier order may have named the certificate,
+            // or the account or all hosts may have changed. None of these must prevent a renewal.
             Err(error) if !is_temporary(&error) => {
                 tracing::debug!(%error, "ordering again without `replaces`");
             }

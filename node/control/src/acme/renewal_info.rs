@@ -80,7 +80,7 @@ impl AcmeClient {
         let mut schedules = BTreeMap::new();
         loop {
             let state = states.borrow_and_update().clone();
-            let at_once = Schedule {
+            let immediately = Schedule {
                 next: Instant::now(),
                 failures: 0,
             };
@@ -88,13 +88,13 @@ impl AcmeClient {
             let keys =
                 keys.map(|(certificate, _)| (certificate.name.clone(), certificate.route_version));
             schedules = keys
-                .map(|key| (key.clone(), schedules.remove(&key).unwrap_or(at_once)))
+                .map(|key| (key.clone(), schedules.remove(&key).unwrap_or(immediately)))
                 .collect();
             match schedules
                 .iter_mut()
                 .min_by_key(|(_, schedule)| schedule.next)
             {
-                Some(((name, _), schedule)) if schedule.next <= at_once.next => {
+                Some(((name, _), schedule)) if schedule.next <= immediately.next => {
                     if let Some((certificate, managed)) =
                         state.managed().find(|(c, _)| c.name == *name)
                     {
@@ -105,7 +105,7 @@ impl AcmeClient {
                     let next = earliest.map(|(_, schedule)| schedule.next);
                     tokio::select! {
                         changed = states.changed() => if changed.is_err() { return },
-                        () = sleep_until(next.unwrap_or(at_once.next)), if next.is_some() => {}
+                        () = sleep_until(next.unwrap_or(immediately.next)), if next.is_some() => {}
                     }
                 }
             }
@@ -167,7 +167,8 @@ impl AcmeClient {
     }
 }
 
-/// `None` if the server does not offer renewal information. Unlike the method of instant-acme, it needs no account.
+/// Fetches the renewal information, or returns `None` if the server does not offer it. Unlike the
+/// method of instant-acme, this needs no account.
 async fn fetch(
     http: &Http,
     directory: &str,

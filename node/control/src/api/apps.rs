@@ -22,7 +22,7 @@ impl Apps for Api {
             .apps
             .values()
             .find(|app| app.name.as_str() == request.name);
-        let mut receipt = receipt::of(&outcome);
+        let mut receipt = receipt::new(&outcome);
         receipt.app = request.name;
         reply(v1::CreateAppResponse {
             receipt: Some(receipt),
@@ -64,7 +64,7 @@ impl Apps for Api {
         let command = Command::DeleteApp { app: name.clone() };
         let outcome = self.commit(&id, command).await?;
         let state = self.0.read_after_commit().await;
-        // Its environments are removed together with it.
+        // The app is removed together with its environments, so the client waits for one of them.
         let last = state
             .environments_of(&name)
             .find(|_| state.is_deleting(&name));
@@ -106,7 +106,8 @@ impl Apps for Api {
     }
 }
 
-/// The Convox platform generation whose manifests fleet reads.
+/// The value of `generation` in the API: the generation of Convox, a platform whose manifests fleet
+/// accepts.
 const GENERATION: u32 = 3;
 
 fn app(state: &State, app: &App) -> v1::App {

@@ -36,8 +36,8 @@ impl Blobs for Api {
             }
         };
         let digest = parse(&header.sha256)?;
-        // Confirming restarts the grace period, so the blob is not collected before its build
-        // exists.
+        // `confirm` restarts the grace period of garbage collection, so the blob is not deleted
+        // before its build exists.
         loop {
             if self.0.blobs.confirm(&digest).map_err(to_status)? {
                 let size = self.0.blobs.size(&digest).map_err(to_status)?;
@@ -53,7 +53,8 @@ impl Blobs for Api {
             largest if header.size > largest => Err(to_status(store::Error::TooLarge { largest })),
             _ => Ok(()),
         };
-        // Only the first chunk shows whether the higher limit of layers applies.
+        // Image layers have a higher size limit than other blobs. Only the first chunk shows
+        // whether this is a layer, so the higher limit is checked first.
         check_size(true)?;
         let remaining = header.size.saturating_sub(header.offset);
         self.0.blobs.ensure_space(remaining).map_err(to_status)?;

@@ -1,4 +1,4 @@
-//! `fleet.v1.Builds`: the release library.
+//! `fleet.v1.Builds`: creates, lists and destroys the builds of an app.
 
 mod check;
 mod images;
@@ -175,12 +175,13 @@ impl Api {
     /// Returns the size of an uploaded object. It is fetched first if the upload went to another
     /// control node.
     async fn fetch_blob(&self, state: &State, digest: &Digest) -> Result<u64, Status> {
-        // Restarts the grace period: the blob must still exist when the command is committed.
+        // Restarts the grace period of garbage collection, because the blob must still exist when
+        // the command is committed.
         let (store, request) = (self.0.blobs.clone(), digest.clone());
         let present = fleet_blobs::receive::blocking(move || store.confirm(&request)).await;
         if !present.map_err(|error| unreadable(digest, &error))? {
-            // In a separate task: a large layer takes longer than the client waits before it
-            // retries.
+            // Fetch in a separate task, which survives a client retry. A large layer takes longer
+            // than the client waits.
             let (context, state, blob) = (self.0.clone(), state.clone(), digest.clone());
             tokio::spawn(async move { copies::fetch(&context, &state, &blob).await })
                 .await
@@ -266,7 +267,8 @@ fn build(state: &State, build: &Build) -> v1::Build {
         .values()
         .filter(|release| release.build.as_ref() == Some(&build.id))
         .min_by_key(|release| (release.created, &release.id));
-    let described = release.and_then(|release| release.description.strip_prefix("build "));
+    let release_description =
+        release.and_then(|release| release.description.strip_prefix("build "));
     let (status, reason) = match &build.status {
         BuildStatus::Running => (v1::BuildStatus::Creating, ""),
         BuildStatus::Complete => (v1::BuildStatus::Available, ""),
@@ -293,11 +295,11 @@ fn build(state: &State, build: &Build) -> v1::Build {
         images: images::to_api(build),
         manifest: build.manifest.text.clone(),
         release_id: or_empty(release.map(|release| &release.id)),
-        description: described.unwrap_or(&build.message).to_owned(),
+        description: release_description.unwrap_or(&build.message).to_owned(),
     }
 }
 
-/// The most problems in one error status, which is sent in a header of limited size.
+/// The maximum number of problems in one error status, which is sent in a header of limited size.
 const MAX_COMBINED: usize = 10;
 
 /// Combines problems into one rejection, for calls that cannot return a list.

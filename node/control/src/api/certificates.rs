@@ -42,7 +42,7 @@ impl Certificates for Api {
         reply(v1::AddCertificateResponse {
             receipt: Some(v1::Receipt {
                 notices: notices.unwrap_or_default(),
-                ..receipt::of(&outcome)
+                ..receipt::new(&outcome)
             }),
             certificate: added.map(|added| to_api(&state, added)),
         })
@@ -89,7 +89,7 @@ impl Certificates for Api {
         let id = request_id(&request.request_id)?;
         let name = request.name.into();
         let command = Command::Certificate(Box::new(CertificateChange::Remove { name }));
-        let receipt = Some(receipt::of(&self.commit(&id, command).await?));
+        let receipt = Some(receipt::new(&self.commit(&id, command).await?));
         reply(v1::RemoveCertificateResponse { receipt })
     }
 }

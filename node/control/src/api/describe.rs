@@ -124,7 +124,8 @@ fn loaded(
         .iter()
         .map(|(name, n)| service(state, key, loaded, name, *n))
         .collect();
-    // While a node may still run 0.1.0, every node must count as that version does.
+    // Version 0.1.0 leaves services with a fixed count out of the totals. While a node may still
+    // run it, all nodes do the same, so that their responses agree.
     let counted = || services.iter().filter(|s| state.is_v2() || !s.pinned);
     let public = loaded
         .manifest

@@ -131,7 +131,7 @@ impl Environments for Api {
     async fn unload(&self, call: Request<v1::UnloadRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
         let state = self.0.read(false).await?;
-        let offline = goes_offline(&state, &environment, &request.release);
+        let offline = offline_warning(&state, &environment, &request.release);
         if let Some(warning) = offline.as_ref().filter(|_| request.refuse_active) {
             let hint = "activate another release first";
             return Err(failed_precondition("ACTIVE_RELEASE", warning, hint));
@@ -272,7 +272,7 @@ impl Environments for Api {
 }
 
 /// Returns a warning if `release` is the active one and can be unloaded.
-fn goes_offline(state: &State, key: &EnvironmentKey, release: &str) -> Option<String> {
+fn offline_warning(state: &State, key: &EnvironmentKey, release: &str) -> Option<String> {
     let environment = state.environments.get(key)?;
     let release = reference::loaded(state, environment, release).ok()?.release;
     let active = environment.active.as_ref() == Some(&release);

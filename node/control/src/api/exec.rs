@@ -25,7 +25,8 @@ impl Exec for Api {
         let mut requests = call.into_inner();
         let (mut target, mut open) = split(requests.message().await?.unwrap_or_default())?;
         let process = match target.process.take() {
-            // Reads no state, so sessions continue without a quorum.
+            // Reconnecting to a known process reads no state, so sessions continue without a
+            // quorum.
             Some(process) if !exec::starts(&open) => process,
             _ => {
                 let request = self.exec_request(target, &open).await?;

@@ -25,7 +25,7 @@ impl Git for Api {
         let request = message(call);
         let state = self.0.read(request.stale).await?;
         let app = resolve::app(&state, &request.app)?;
-        let credentials = Credentials::of(&self.0, &state, &app)?;
+        let credentials = Credentials::derive(&self.0, &state, &app)?;
         let remote = state.repository(&app).remote;
         reply(v1::GetGitResponse {
             remote: remote.map(|remote| v1::GitRemote {
@@ -106,7 +106,7 @@ fn change(state: &State, app: &AppName, change: Option<Change>) -> Result<GitCha
         }
         Change::Untrack(name) => GitChange::Untrack(environment(&name)?),
         Change::SetRemote(remote) => {
-            // Checked before it is proposed, so that a password in a URL does not reach the log.
+            // Validate before proposing, so that a password in a URL does not reach the Raft log.
             let remote = Remote::parse(&remote.url, &remote.host_key).map_err(rejected)?;
             GitChange::SetRemote(remote)
         }

@@ -40,7 +40,7 @@ impl Keys for Api {
             ..SshKey::default()
         });
         let id = request_id(&request.request_id)?;
-        let receipt = Some(receipt::of(&self.commit(&id, Command::Key(change)).await?));
+        let receipt = Some(receipt::new(&self.commit(&id, Command::Key(change)).await?));
         reply(v1::AddKeyResponse { receipt })
     }
 
@@ -67,7 +67,7 @@ impl Keys for Api {
         let request = message(call);
         let change = KeyChange::Remove { name: request.name };
         let id = request_id(&request.request_id)?;
-        let receipt = Some(receipt::of(&self.commit(&id, Command::Key(change)).await?));
+        let receipt = Some(receipt::new(&self.commit(&id, Command::Key(change)).await?));
         reply(v1::RemoveKeyResponse { receipt })
     }
 

@@ -115,7 +115,7 @@ impl Nodes for Api {
         let outcome = self
             .commit(&id, Command::SetRebalanceRate { per_minute })
             .await?;
-        let receipt = Some(receipt::of(&outcome));
+        let receipt = Some(receipt::new(&outcome));
         reply(v1::ChangeNodeResponse { receipt })
     }
 
@@ -146,7 +146,7 @@ impl Api {
             .await?;
         let receipt = Some(v1::Receipt {
             wait,
-            ..receipt::of(&outcome)
+            ..receipt::new(&outcome)
         });
         reply(v1::ChangeNodeResponse { receipt })
     }
@@ -163,7 +163,8 @@ impl Api {
         let degraded = own_problems().any(|problem| problem.kind.degrades_node());
         let build = |source| Some(self.0.monitor.report(node.id, source)?.build);
         let build = build(Source::Control).or_else(|| build(Source::Agent));
-        // Only workers have a lease.
+        // Only workers have a lease (a liveness state based on heartbeats). Any other node is ready
+        // if it sends status reports.
         let lease = match build.is_some() && !node.has(Role::Worker) {
             true => Lease::Ready,
             false => node.lease,

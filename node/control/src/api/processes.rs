@@ -58,7 +58,7 @@ impl Processes for Api {
             .collect();
         for job in state.jobs.all() {
             if (request.all || job.end.is_none()) && wanted(&job.release_key(), &job.spec.service) {
-                // After the frontends of its environment.
+                // This key sorts a job after the frontends of its environment.
                 let key = format!("{}\u{2}{}", job.spec.environment.name, page::key(job.id.0));
                 rows.push((key, job::process(&state, job)));
             }

@@ -84,7 +84,7 @@ async fn send_progress(
         let waiting = reports.borrow_and_update().clone();
         let progress = goal.progress(&state, &waiting);
         let mut new_lines: Vec<ProgressLine> = events::since(&state, since)
-            .filter(|event| goal.concerns(event))
+            .filter(|event| goal.is_relevant(event))
             .map(|event| event_line(event, &goal, &progress))
             .collect();
         new_lines.extend(start_steps.new_lines(&state, &progress));

@@ -1,4 +1,5 @@
-//! Builds the receipts that mutations return.
+//! Builds the receipts that mutations return. A receipt has the log index of the command and tells
+//! the client what it can wait for.
 
 use fleet_model::{
     Detail,
@@ -8,7 +9,7 @@ use fleet_proto::v1::{Receipt, WaitGoal, WaitTarget};
 
 use crate::context::CommandOutcome;
 
-pub(super) fn of(outcome: &CommandOutcome) -> Receipt {
+pub(super) fn new(outcome: &CommandOutcome) -> Receipt {
     Receipt {
         log_index: outcome.index,
         repeated_request: outcome.repeated,
@@ -18,7 +19,10 @@ pub(super) fn of(outcome: &CommandOutcome) -> Receipt {
 
 pub(super) fn of_app(outcome: &CommandOutcome, app: &AppName) -> Receipt {
     let app = app.to_string();
-    Receipt { app, ..of(outcome) }
+    Receipt {
+        app,
+        ..new(outcome)
+    }
 }
 
 pub(super) fn of_environment(outcome: &CommandOutcome, key: &EnvironmentKey) -> Receipt {

@@ -27,7 +27,7 @@ impl Registries for Api {
             insecure: request.insecure,
         });
         let id = request_id(&request.request_id)?;
-        let receipt = Some(receipt::of(&self.commit(&id, command).await?));
+        let receipt = Some(receipt::new(&self.commit(&id, command).await?));
         let state = self.0.read_after_commit().await;
         let registry = state.registries.get(&server).map(to_api);
         reply(v1::AddRegistryResponse { receipt, registry })
@@ -50,7 +50,7 @@ impl Registries for Api {
         let server = server_name(&request.server)?;
         let command = Command::RemoveRegistry { server };
         let id = request_id(&request.request_id)?;
-        let receipt = Some(receipt::of(&self.commit(&id, command).await?));
+        let receipt = Some(receipt::new(&self.commit(&id, command).await?));
         reply(v1::RemoveRegistryResponse { receipt })
     }
 }
@@ -74,7 +74,8 @@ impl Api {
     }
 }
 
-/// Checked before it is proposed, so that a password in a URL does not reach the log.
+/// Validates a server name before it is proposed, so that a password in a URL does not reach the
+/// Raft log.
 fn server_name(text: &str) -> Result<String, Status> {
     registry::server(text).map_err(rejected)
 }

@@ -64,7 +64,7 @@ impl Releases for Api {
         if !request.force
             && let Some(rollout) = existing_promotion(&state, &key, named.as_deref())?
         {
-            return reply(attached(&state, &key, rollout));
+            return reply(existing_promotion_response(&state, &key, rollout));
         }
         let before = state.rollouts.get(&key).map(|rollout| rollout.id);
         let command = Command::Promote {
@@ -78,7 +78,7 @@ impl Releases for Api {
         match &outcome.detail {
             // A concurrent request has started the same promotion.
             Detail::Rollout { id, .. } => attached = Some(*id) == before,
-            _ => restarted(&state, &key, &outcome, &mut receipt),
+            _ => add_restart_wait(&state, &key, &outcome, &mut receipt),
         }
         reply(v1::PromoteResponse {
             receipt: Some(receipt),
@@ -104,7 +104,7 @@ impl Releases for Api {
             return Err(Status::internal("unexpected result of a rollback"));
         };
         let since = receipt::before(&outcome);
-        let mut wait = promoted(&key, copy, *rollout, since);
+        let mut wait = promotion_wait(&key, copy, *rollout, since);
         if source == copy {
             // A promotion is being rolled back, so its failure is the expected outcome.
             wait.set_goal(WaitGoal::RolloutOver);
@@ -170,7 +170,11 @@ fn existing_promotion<'a>(
 }
 
 /// Returns the response for a promotion that is already running or complete.
-fn attached(state: &State, key: &EnvironmentKey, rollout: &Rollout) -> v1::PromoteResponse {
+fn existing_promotion_response(
+    state: &State,
+    key: &EnvironmentKey,
+    rollout: &Rollout,
+) -> v1::PromoteResponse {
     let ended = rollout.phase.has_ended();
     let notice = if ended {
         "it is already active; to restart its frontends: --force"
@@ -180,7 +184,7 @@ fn attached(state: &State, key: &EnvironmentKey, rollout: &Rollout) -> v1::Promo
     let wait = rollout
         .incoming
         .as_ref()
-        .map(|release| promoted(key, release, rollout.id, 0));
+        .map(|release| promotion_wait(key, release, rollout.id, 0));
     v1::PromoteResponse {
         receipt: Some(v1::Receipt {
             log_index: state.index,
@@ -197,7 +201,7 @@ fn attached(state: &State, key: &EnvironmentKey, rollout: &Rollout) -> v1::Promo
 }
 
 /// A forced promotion of the active release restarts its frontends, so the client waits for that.
-fn restarted(
+fn add_restart_wait(
     state: &State,
     key: &EnvironmentKey,
     outcome: &CommandOutcome,
@@ -210,7 +214,7 @@ fn restarted(
     receipt.wait = Some(wait);
 }
 
-fn promoted(
+fn promotion_wait(
     key: &EnvironmentKey,
     release: &ReleaseId,
     rollout: RolloutId,

@@ -63,7 +63,7 @@ impl Trust for Api {
                 Some(_) => token.reveal(),
                 None => String::new(),
             },
-            receipt: Some(receipt::of(&outcome)),
+            receipt: Some(receipt::new(&outcome)),
         })
     }
 
@@ -89,7 +89,7 @@ impl Trust for Api {
         };
         let command = Command::Trust(Box::new(revoke));
         let outcome = self.commit(&id, command).await?;
-        let receipt = Some(receipt::of(&outcome));
+        let receipt = Some(receipt::new(&outcome));
         reply(v1::RevokeTokenResponse { receipt })
     }
 
@@ -122,7 +122,7 @@ impl Trust for Api {
         let state = self.0.read(false).await?;
         let newest = fingerprints(&state).last();
         reply(v1::RotateAuthorityResponse {
-            receipt: Some(receipt::of(&outcome)),
+            receipt: Some(receipt::new(&outcome)),
             authority: newest.map_or(String::new(), |(_, fingerprint)| fingerprint.to_string()),
         })
     }

@@ -146,7 +146,7 @@ impl Api {
         let state = self.0.snapshot();
         let warning = forked_inactive
             .as_ref()
-            .and_then(|base| other_code(&state, &key, base));
+            .and_then(|base| different_code_warning(&state, &key, base));
         let mut receipt = receipt::of_environment(&outcome, &key);
         receipt.release_id = release.to_string();
         receipt::warn(&mut receipt, warning);
@@ -158,7 +158,7 @@ impl Api {
 }
 
 /// Returns a warning if promoting a change of variables would also deploy different code.
-fn other_code(state: &State, key: &EnvironmentKey, base: &ReleaseId) -> Option<String> {
+fn different_code_warning(state: &State, key: &EnvironmentKey, base: &ReleaseId) -> Option<String> {
     let active = state.environments.get(key)?.active.as_ref()?;
     let build = |id| state.releases.get(id).map(|release| &release.build);
     (build(base) != build(active)).then(|| {

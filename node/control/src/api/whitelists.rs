@@ -101,7 +101,7 @@ impl Api {
                     since_index: outcome.index,
                     ..v1::WaitTarget::default()
                 }),
-                ..receipt::of(&outcome)
+                ..receipt::new(&outcome)
             }),
             whitelist: whitelist.map(|whitelist| to_api(&state, whitelist)),
             rule,

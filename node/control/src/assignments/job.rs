@@ -1,4 +1,4 @@
-//! The assignment of a job: that of its service, without port, checks and hooks.
+//! The assignment of a job, which is the assignment of its service without port, checks and hooks.
 
 use fleet_images::ImageConfig;
 use fleet_model::{
@@ -14,7 +14,8 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
     let (build, manifest) = (job.build(state)?, job.manifest(state)?);
     let variables = &state.releases.get(&job.release)?.variables;
     let mut base = service_assignment(state, &key, build, &manifest, variables, &spec.service)?;
-    // As in the command of a service, `${NAME}` counts as a declaration.
+    // As in the command of a service, a variable used as `${NAME}` is passed without being
+    // declared.
     for name in spec.command.names() {
         if let Some(value) = variables.get(name) {
             base.variables.insert(name.to_owned(), value.to_string());

@@ -101,7 +101,7 @@ pub(crate) fn state(service: &str) -> State {
     state
 }
 
-fn assigned(service: &str) -> Assignment {
+fn assignment_of(service: &str) -> Assignment {
     let (_, order) = SentAssignments::full(&state(service), NodeId(1));
     let Order::Full(full) = order else {
         panic!("{order:?}");
@@ -109,15 +109,15 @@ fn assigned(service: &str) -> Assignment {
     Assignment::decode(&full.assignments[0]).unwrap()
 }
 
-fn line(line: &str) -> Option<Run> {
+fn shell(line: &str) -> Option<Run> {
     Some(Run::Shell(line.to_owned()))
 }
 
 #[test]
 fn an_assignment_has_all_settings_of_its_service() {
-    let found = assigned("web");
+    let assignment = assignment_of("web");
     assert_eq!(
-        found.limits,
+        assignment.limits,
         Limits {
             memory_bytes: Some(64 << 20),
             cpu_millicores: Some(500),
@@ -125,18 +125,21 @@ fn an_assignment_has_all_settings_of_its_service() {
         }
     );
     // OTHER is set, but it is neither declared nor used in the command.
-    let given: Vec<_> = found
+    let variables_text: Vec<_> = assignment
         .variables
         .iter()
         .map(|(k, v)| format!("{k}={v}"))
         .collect();
-    assert_eq!(given, ["GREETING=hello", "KEY=k", "LEVEL=info"]);
+    assert_eq!(variables_text, ["GREETING=hello", "KEY=k", "LEVEL=info"]);
     // The worker expands the variables, because only it knows the port.
     let words = ["./serve", "--port=${PORT}", "--key=${KEY}"].map(String::from);
-    assert_eq!(found.command, Some(Run::Argv(words.to_vec())));
-    assert_eq!(found.init_step, line("./migrate"));
-    assert_eq!((found.post_start, found.pre_stop), (None, line("./leave")));
-    let liveness = found.liveness.unwrap();
+    assert_eq!(assignment.command, Some(Run::Argv(words.to_vec())));
+    assert_eq!(assignment.init_step, shell("./migrate"));
+    assert_eq!(
+        (assignment.post_start, assignment.pre_stop),
+        (None, shell("./leave"))
+    );
+    let liveness = assignment.liveness.unwrap();
     assert_eq!(
         (liveness.kind, liveness.path.as_str()),
         (CheckKind::Http, "/alive")
@@ -145,24 +148,28 @@ fn an_assignment_has_all_settings_of_its_service() {
         (liveness.grace, liveness.success, liveness.failure),
         (Duration::from_secs(10), 1, 4)
     );
-    let startup = found.startup.unwrap();
+    let startup = assignment.startup.unwrap();
     assert_eq!((startup.kind, startup.path.as_str()), (CheckKind::Tcp, ""));
     assert_eq!(
         (startup.grace, startup.failure),
         (Duration::ZERO, 4),
         "unset timings default to those of the liveness check"
     );
-    assert!(found.agent);
+    assert!(assignment.agent);
 }
 
 #[test]
 fn a_plain_service_has_no_limits_hooks_or_checks() {
-    let found = assigned("plain");
-    assert_eq!(found.limits, Limits::default());
+    let assignment = assignment_of("plain");
+    assert_eq!(assignment.limits, Limits::default());
     assert_eq!(
-        (found.init_step, found.post_start, found.pre_stop),
+        (
+            assignment.init_step,
+            assignment.post_start,
+            assignment.pre_stop
+        ),
         (None, None, None)
     );
-    assert_eq!((found.liveness, found.startup), (None, None));
-    assert!(!found.agent && !found.wants_port);
+    assert_eq!((assignment.liveness, assignment.startup), (None, None));
+    assert!(!assignment.agent && !assignment.wants_port);
 }

@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// A small cluster, and a store with one artefact of it.
+/// Returns the state of a small cluster, a blob store, and the one artefact in that store.
 fn cluster(dir: &TempDir) -> (State, Store, Object) {
     let store = Store::open(&dir.path().join("blobs"), 1 << 20).unwrap();
     let stored = store.put(&b"the artefact"[..]).unwrap();
@@ -61,117 +61,122 @@ fn cluster(dir: &TempDir) -> (State, Store, Object) {
     (state, store, object)
 }
 
-fn written(state: &State, store: &Store, artefacts: Option<Vec<Object>>) -> Vec<u8> {
-    let subject = Subject {
+fn write_backup(state: &State, store: &Store, artefacts: Option<Vec<Object>>) -> Vec<u8> {
+    let contents = BackupContents {
         state: state.clone(),
         term: 3,
         node: NodeId(1),
         taken: Time(9),
         artefacts,
     };
-    subject.write(&subject.header(), store, Vec::new()).unwrap()
+    contents
+        .write(&contents.header(), store, Vec::new())
+        .unwrap()
 }
 
-fn opened(dir: &TempDir, bytes: &[u8]) -> Result<Backup, BackupError> {
+fn open_backup(dir: &TempDir, bytes: &[u8]) -> Result<Backup, BackupError> {
     let path = dir.path().join("file");
     std::fs::write(&path, bytes).unwrap();
     Backup::open(&path)
 }
 
-fn refusal(dir: &TempDir, bytes: &[u8]) -> String {
-    opened(dir, bytes).err().unwrap().to_string()
+fn open_error(dir: &TempDir, bytes: &[u8]) -> String {
+    open_backup(dir, bytes).err().unwrap().to_string()
 }
 
 #[test]
-fn what_was_backed_up_comes_back() {
+fn a_backup_restores_the_state_and_artefacts() {
     let dir = tempfile::tempdir().unwrap();
     let (state, store, object) = cluster(&dir);
-    let bytes = written(&state, &store, Some(vec![object.clone()]));
-    let mut backup = opened(&dir, &bytes).unwrap();
+    let bytes = write_backup(&state, &store, Some(vec![object.clone()]));
+    let mut backup = open_backup(&dir, &bytes).unwrap();
     assert_eq!(backup.state, state);
     assert_eq!(backup.hash(), hex(&codec::hash(&state)));
     let other = Store::open(&dir.path().join("other"), 1 << 20).unwrap();
     assert_eq!(backup.artefacts_into(&other).unwrap(), 1);
     assert!(other.open_verified(&object.digest).unwrap().is_some());
-    let bare = opened(&dir, &written(&state, &store, None)).unwrap();
+    let state_only = open_backup(&dir, &write_backup(&state, &store, None)).unwrap();
     assert_eq!(
-        (bare.header.with_artefacts, bare.header.artefacts),
+        (
+            state_only.header.with_artefacts,
+            state_only.header.artefacts
+        ),
         (false, 0)
     );
 }
 
 #[test]
-fn every_damage_has_its_own_sentence() {
+fn each_kind_of_damage_has_its_own_error() {
     let dir = tempfile::tempdir().unwrap();
     let (state, store, object) = cluster(&dir);
-    let bytes = written(&state, &store, Some(vec![object]));
+    let bytes = write_backup(&state, &store, Some(vec![object]));
     assert_eq!(
-        refusal(&dir, b"#!/bin/sh\nexit 1\n"),
+        open_error(&dir, b"#!/bin/sh\nexit 1\n"),
         "this is not a backup file"
     );
     assert_eq!(
-        refusal(&dir, &bytes[..bytes.len() - 20]),
+        open_error(&dir, &bytes[..bytes.len() - 20]),
         "the backup is damaged: it ends within its trailer"
     );
     assert_eq!(
-        refusal(&dir, &bytes[..bytes.len() / 2]),
+        open_error(&dir, &bytes[..bytes.len() / 2]),
         "the backup is damaged: it ends within its block"
     );
     let mut newer = bytes.clone();
     newer[8] = 2;
     assert_eq!(
-        refusal(&dir, &newer),
+        open_error(&dir, &newer),
         "the backup is of format 2, only 1 is known"
     );
     for at in 0..bytes.len() {
         let mut flipped = bytes.clone();
         flipped[at] ^= 1;
         assert!(
-            opened(&dir, &flipped).is_err(),
+            open_backup(&dir, &flipped).is_err(),
             "a flip at {at} went unnoticed"
         );
     }
 }
 
 #[test]
-fn a_state_that_is_not_the_one_in_the_header_is_refused() {
+fn a_state_that_does_not_match_the_header_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (state, store, _) = cluster(&dir);
-    let subject = Subject {
+    let contents = BackupContents {
         state,
         term: 1,
         node: NodeId(1),
         taken: Time(9),
         artefacts: None,
     };
-    let mut header = subject.header();
+    let mut header = contents.header();
     header.state_hash = vec![0; 32].into();
-    let bytes = subject.write(&header, &store, Vec::new()).unwrap();
+    let bytes = contents.write(&header, &store, Vec::new()).unwrap();
     assert!(matches!(
-        opened(&dir, &bytes),
+        open_backup(&dir, &bytes),
         Err(BackupError::Hash { .. })
     ));
-    let mut header = subject.header();
+    let mut header = contents.header();
     header.index += 1;
-    let bytes = subject.write(&header, &store, Vec::new()).unwrap();
+    let bytes = contents.write(&header, &store, Vec::new()).unwrap();
     assert!(matches!(
-        opened(&dir, &bytes),
+        open_backup(&dir, &bytes),
         Err(BackupError::Index { .. })
     ));
 }
 
 #[test]
-fn an_artefact_that_is_not_there_is_told_when_the_backup_is_taken() {
+fn a_missing_artefact_fails_the_backup() {
     let dir = tempfile::tempdir().unwrap();
     let (state, store, object) = cluster(&dir);
     store.remove(&object.digest).unwrap();
-    let subject = Subject {
+    let contents = BackupContents {
         state,
         term: 1,
         node: NodeId(1),
         taken: Time(9),
         artefacts: Some(vec![object]),
     };
-    let written = subject.write(&subject.header(), &store, Vec::new());
-    assert!(matches!(written, Err(BackupError::Missing { .. })));
+    let result = contents.write(&contents.header(), &store, Vec::new());
+    assert!(matches!(result, Err(BackupError::Missing { .. })));
 }

@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// The status that ends the worker's session, which makes the worker send everything again.
-pub(crate) async fn settle(
+pub(crate) async fn commit_result(
     context: &Context,
     node: NodeId,
     ended: BuildEnded,
@@ -75,7 +75,7 @@ fn with_orphaned_layers(context: &Context, mut report: BuildReport) -> BuildRepo
     report
 }
 
-/// A report that does not fit into a log entry fails its build.
+/// Replaces a report that does not fit into a Raft log entry with a failure of the build.
 fn within_limit(report: BuildReport) -> BuildReport {
     const LIMIT: usize = MAX_PROPOSAL_BYTES - 1024;
     if report.encode().len() <= LIMIT {
@@ -95,12 +95,12 @@ fn within_limit(report: BuildReport) -> BuildReport {
 /// Returns whether the build still waits for this attempt.
 fn is_awaited(context: &Context, report: &BuildReport) -> bool {
     let state = context.snapshot();
-    let due = state
+    let pending_step = state
         .builds
         .get(&report.build)
         .and_then(|build| build.pending_step());
     let attempt_of = |step: &BuildStep| (step.node, step.attempt);
-    due.is_some_and(|step| attempt_of(step) == (Some(report.node), report.attempt))
+    pending_step.is_some_and(|step| attempt_of(step) == (Some(report.node), report.attempt))
 }
 
 /// Checks that an object exists, and restarts its grace period before garbage collection.

@@ -1,5 +1,6 @@
-//! Reads the output of a build step: from the leader's memory while it runs, and read_after_commit from
-//! the log that is stored with the artefact. Both use the same offsets.
+//! Reads the output of a build step (the part of a build that runs on a worker): from the leader's
+//! memory while it runs, and afterwards from the log that is stored with the artefact. Both use the
+//! same offsets.
 
 use std::{
     fs::File,

@@ -8,7 +8,7 @@ use fleet_model::ids::BuildId;
 /// The buffer size per step. A reader that falls further behind can read the stored log later.
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// The most bytes that one read returns.
+/// The maximum number of bytes that one read returns.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// A chunk of a step's output.
@@ -141,9 +141,9 @@ mod tests {
         for number in 0..200_u64 {
             outputs.append(chunk(1, number * 10_000, &line, number == 0));
         }
-        let kept = all(&outputs, 0);
-        assert!(kept.len() <= BUFFER_BYTES && kept.len() > BUFFER_BYTES - 20_000);
-        assert_eq!(kept.len() % 10_000, 0);
+        let buffered = all(&outputs, 0);
+        assert!(buffered.len() <= BUFFER_BYTES && buffered.len() > BUFFER_BYTES - 20_000);
+        assert_eq!(buffered.len() % 10_000, 0);
         assert_eq!(outputs.read(&build(), 0).0 % 10_000, 0);
     }
 }

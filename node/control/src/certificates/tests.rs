@@ -56,7 +56,7 @@ impl Cluster {
 }
 
 /// Applies a change as an ingress does.
-fn changed(before: &ServedTls, change: TlsChange) -> ServedTls {
+fn apply_change(before: &ServedTls, change: TlsChange) -> ServedTls {
     let all = before.certificates.iter().cloned().chain(change.upsert);
     let mut by_name: BTreeMap<String, ServedCertificate> =
         all.map(|one| (one.name.clone(), one)).collect();
@@ -96,7 +96,7 @@ fn applying_deltas_gives_the_full_configuration() {
         );
         step(&mut cluster);
         let change = decryptor.delta(&cluster.state, base).unwrap();
-        applied = changed(&applied, change);
+        applied = apply_change(&applied, change);
         base = cluster.state.route_version;
         let full = decryptor.full(&cluster.state);
         // The `Debug` output hides keys, but the comparison includes them.

@@ -20,7 +20,7 @@ const MAX_RECORD: usize = 64 << 20;
 /// The maximum length of a varint.
 const MAX_PREFIX: usize = 10;
 
-/// The first record before its header is decoded, so that the format level can be checked first.
+/// The first record with its header still encoded, so that the format version can be checked first.
 #[derive(Wire)]
 struct EncodedHeader {
     #[wire(1)]

@@ -28,8 +28,8 @@ proptest! {
     }
 
     #[test]
-    fn results_round_trip(answer in arbitrary::answer()) {
-        prop_assert_eq!(decode_answer(&encode_answer(&answer)).unwrap(), answer);
+    fn results_round_trip(result in arbitrary::command_result()) {
+        prop_assert_eq!(decode_answer(&encode_answer(&result)).unwrap(), result);
     }
 
     #[test]
@@ -54,7 +54,7 @@ proptest! {
     #[test]
     fn damaged_bytes_do_not_panic(
         command in arbitrary::command(),
-        answer in arbitrary::answer(),
+        result in arbitrary::command_result(),
         commands in proptest::collection::vec(arbitrary::command(), 0..20),
         at in any::<prop::sample::Index>(),
         bit in 0..8_u8,
@@ -66,7 +66,7 @@ proptest! {
             bytes
         };
         let _ = decode_command(&damage(&encode_command(None, "ada", &command)), 1, 1);
-        let _ = decode_answer(&damage(&encode_answer(&answer)));
+        let _ = decode_answer(&damage(&encode_answer(&result)));
         let _ = read_state(&mut damage(&encode_state(&state_after(commands))).as_slice());
     }
 }
@@ -74,16 +74,16 @@ proptest! {
 /// Applies `commands`. After each one, also applies the plan and the reports of two workers.
 fn state_after(commands: Vec<fleet_model::Command>) -> State {
     let mut state = State::genesis();
-    let mut entries = cluster::beginning();
+    let mut entries = cluster::setup_commands();
     entries.extend(commands);
     for command in entries {
         commit(&mut state, command);
-        let planned = plan(&state, &cluster::load(&state), state.now);
+        let planned = plan(&state, &cluster::observations(&state), state.now);
         for command in planned.commands {
             commit(&mut state, command);
         }
-        let healthy = cluster::progress(&state);
-        healthy
+        let reports = cluster::worker_reports(&state);
+        reports
             .into_iter()
             .for_each(|command| commit(&mut state, command));
     }
@@ -113,7 +113,7 @@ fn encode_state(state: &State) -> Vec<u8> {
 
 #[test]
 fn the_sample_state_has_entries_in_its_maps() {
-    // Otherwise the round trips would cover few types.
+    // With empty maps, the round-trip tests would cover few types.
     let state = state_after(Vec::new());
     assert!(!state.nodes.is_empty() && !state.apps.is_empty() && !state.builds.is_empty());
     assert!(!state.releases.is_empty() && !state.environments.is_empty());
@@ -165,7 +165,7 @@ fn records_must_be_in_order() {
     let header = |level| {
         let mut state = State::default();
         state.format = FormatLevel(level);
-        Record::Header(Header::of(&state))
+        Record::Header(Header::from_state(&state))
     };
     let change = |app, version| Record::RouteChange(arbitrary::environment(app, "prod"), version);
     let end = |records| Record::End { records };

@@ -18,7 +18,7 @@ use sha2::{Digest as _, Sha256};
 use super::{propose, repo::Repo, retry};
 use crate::{api, context::Context, errors::with_hint, user};
 
-/// The most characters of a commit's subject that are kept.
+/// A commit's subject is truncated to this many characters.
 const MAX_SUBJECT: usize = 200;
 const MAX_PROBLEMS: usize = 10;
 
@@ -27,7 +27,8 @@ pub(super) struct Target {
     app: AppName,
     branch: BranchName,
     pub(super) expected: Option<CommitId>,
-    /// Each gets its own build, because build arguments and secrets come from its variables.
+    /// Each environment gets its own build, because build arguments and secrets come from its
+    /// variables.
     pub(super) environments: Vec<EnvironmentKey>,
     tracked: bool,
 }

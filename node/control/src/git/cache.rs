@@ -65,7 +65,8 @@ impl Cache {
             commands += &packet(&format!("{old} {id} refs/commits/{id}\0report-status"));
         }
         commands += FLUSH;
-        // A failure may be due to the cache: it may be damaged, or lack history behind a shallow push.
+        // Mark the cache for deletion in case this fails, because the cache may be the cause: it
+        // may be damaged, or lack the history behind a shallow push.
         self.repo.set_dirty(true)?;
         let arguments = ["receive-pack", "--stateless-rpc", "."];
         let report = self

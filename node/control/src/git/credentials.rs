@@ -13,9 +13,10 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    pub(crate) fn of(context: &Context, state: &State, app: &AppName) -> Result<Self, Status> {
+    pub(crate) fn derive(context: &Context, state: &State, app: &AppName) -> Result<Self, Status> {
         let unknown = || rejected(unknown_app(state, app.as_str()));
-        // An app that is created again under an old name does not inherit them.
+        // The creation time is included, so that an app recreated under an old name gets new
+        // credentials.
         let created = state.apps.get(app).ok_or_else(unknown)?.created.0;
         let key = context
             .cluster_key()

@@ -57,7 +57,7 @@ async fn serve_requests(context: &Arc<Context>) {
             }
         }
         let changed = async {
-            // Limits the scans of a busy cluster.
+            // Limits how often the state is scanned in a busy cluster.
             tokio::time::sleep(PAUSE).await;
             states.changed().await
         };
@@ -143,7 +143,7 @@ impl Fetch<'_> {
             .context("the repository was removed")?;
         let repo = Repo::open(root(self.context).join(self.request.to_string())).await?;
         repo.set_dirty(true)?;
-        let key = Credentials::of(self.context, state, &self.app)?.deploy_key();
+        let key = Credentials::derive(self.context, state, &self.app)?.deploy_key();
         fs::write(repo.path().join("deploy-key"), key.private_openssh())?;
         let known_hosts = repo.path().join("known-hosts");
         let mut checking = "accept-new";
@@ -178,7 +178,7 @@ impl Fetch<'_> {
     }
 }
 
-/// The advice of `ssh` refers to files that the user does not have.
+/// Replaces common `ssh` errors, whose advice refers to files that the user does not have.
 fn explain(error: anyhow::Error) -> anyhow::Error {
     let text = error.to_string();
     if text.contains("Host key verification failed") {

@@ -16,7 +16,7 @@ use tonic::{Request, Status};
 use super::{PAUSE, build::Accepted, is_transient, protocol::Client};
 use crate::{api, context::Context, errors::describe};
 
-/// Returns whether all builds succeeded.
+/// Prints the output of the builds of a push, and returns whether all succeeded.
 pub(super) async fn builds(context: &Arc<Context>, push: &Accepted, client: &mut Client) -> bool {
     for warning in &push.warnings {
         client.print(&format!("warning: {warning}")).await;
@@ -28,14 +28,15 @@ pub(super) async fn builds(context: &Arc<Context>, push: &Accepted, client: &mut
         };
         if !follow(context, target, client).await {
             // Waits until the branch is reset, so that the next push sees the previous tip.
-            until(context, push, |r| !r.awaits(environment, build)).await;
+            wait_until(context, push, |r| !r.awaits(environment, build)).await;
             return false;
         }
     }
     true
 }
 
-/// Returns false if a tracking environment could not load or deploy its build.
+/// Prints the progress of the deploys. Returns false if an environment that tracks the branch could
+/// not load or deploy its build.
 pub(super) async fn deploys(context: &Arc<Context>, push: &Accepted, client: &mut Client) -> bool {
     let (app, branch, mut succeeded) = (&push.app, &push.branch, true);
     for (name, build) in &push.builds {
@@ -53,7 +54,7 @@ pub(super) async fn deploys(context: &Arc<Context>, push: &Accepted, client: &mu
             }
         };
         client.print(&announcement).await;
-        let mut repository = until(context, push, |r| !r.awaits(name, build)).await;
+        let mut repository = wait_until(context, push, |r| !r.awaits(name, build)).await;
         let last = repository.trackers.remove(name).and_then(|t| t.last);
         let mut target = match last.filter(|(started, _)| started == build) {
             Some((_, Attempt::Loading(release))) => WaitTarget {
@@ -79,15 +80,15 @@ pub(super) async fn deploys(context: &Arc<Context>, push: &Accepted, client: &mu
         };
         target.environment = name.to_string();
         let deploying = target.goal() == WaitGoal::Promoted;
-        succeeded &=
-            follow(context, target, client).await && (!deploying || served(context, build).await);
+        succeeded &= follow(context, target, client).await
+            && (!deploying || has_served(context, build).await);
     }
     succeeded
 }
 
 /// Returns whether the build has ever served requests. The progress stream reports a failed rollout
 /// as successful if the next queued rollout has already replaced it.
-async fn served(context: &Context, build: &BuildId) -> bool {
+async fn has_served(context: &Context, build: &BuildId) -> bool {
     super::read(context).await.is_ok_and(|state| {
         let mut releases = state.releases.values();
         releases.any(|r| r.build.as_ref() == Some(build) && r.served.is_some())
@@ -103,7 +104,7 @@ fn target(push: &Accepted, goal: WaitGoal) -> WaitTarget {
     }
 }
 
-async fn until(
+async fn wait_until(
     context: &Context,
     push: &Accepted,
     done: impl Fn(&Repository) -> bool,
@@ -147,7 +148,7 @@ async fn stream(
             return Err(Status::aborted(line.text));
         }
         if !line.waiting_for.is_empty() {
-            // A countdown is printed once.
+            // Ignore digits, so that a countdown is printed only once.
             let reason = line.text.replace(|c: char| c.is_ascii_digit(), "");
             if std::mem::replace(&mut waiting, reason) == waiting {
                 continue;

@@ -11,10 +11,11 @@ pub(super) const FLUSH: &str = "0000";
 const CAPABILITIES: &str = "report-status delete-refs side-band-64k ofs-delta push-options";
 
 const MAX_REFS: usize = 20;
-/// The most packets in a request. Most of them list the boundary of a shallow clone.
+/// The maximum number of packets in a request. Most of them list the boundary of a shallow clone.
 const MAX_PACKETS: usize = 1000;
 const MAX_PACKET: usize = 1024;
-/// The most characters in a progress line. They fit into one packet even when escaped.
+/// The maximum number of characters in a progress line, which fits into one packet even when
+/// escaped.
 const MAX_LINE: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -112,7 +113,8 @@ pub(super) fn packet(text: &str) -> String {
     format!("{:04x}{text}", text.len() + 4)
 }
 
-/// A client omits all history of what is advertised, so that must be in the cache.
+/// Returns the ref advertisement. It lists only cached commits, because a client does not send the
+/// history of an advertised commit.
 fn advertisement(repository: &Repository, cached: &BTreeSet<CommitId>) -> String {
     let branches = repository.branches.iter().filter_map(|(name, branch)| {
         let tip = cached.get(&branch.tip()?.id)?;
@@ -189,7 +191,8 @@ impl Client {
     }
 }
 
-/// Git passes escape sequences in the output of a build on to the terminal.
+/// Escapes control characters, because Git would pass escape sequences in the output of a build on
+/// to the terminal.
 fn escape(line: &str) -> String {
     let mut escaped = String::new();
     for c in line.chars().take(MAX_LINE) {

@@ -53,11 +53,12 @@ struct Session<'a> {
     client: Client,
 }
 
-/// `None` if there is nothing to build.
-type Updated = Result<Option<Accepted>>;
+/// The result of updating one ref. `None` if there is nothing to build.
+type UpdateResult = Result<Option<Accepted>>;
 
 impl Session<'_> {
-    /// A failed build rejects its ref. A failed deploy does not, and returns false.
+    /// Serves the push, and returns false if a deploy failed. A failed build rejects its ref, but a
+    /// failed deploy does not.
     async fn run(&mut self, app: &str) -> Result<bool> {
         let app = self.find_app(app).await?;
         let updates = tokio::time::timeout(TRANSFER_TIMEOUT, self.receive(&app)).await;
@@ -103,7 +104,7 @@ impl Session<'_> {
     }
 
     /// Runs the part of a push that locks the cache.
-    async fn receive(&mut self, app: &App) -> Result<Vec<(String, Updated)>> {
+    async fn receive(&mut self, app: &App) -> Result<Vec<(String, UpdateResult)>> {
         let cache = Cache::open(self.context, app).await?;
         let repository = read(self.context).await?.repository(&app.name);
         let request = self.client.negotiate(&repository, &cache.commits).await?;
@@ -134,7 +135,7 @@ impl Session<'_> {
         repo: &Repo,
         update: &RefUpdate,
         force: bool,
-    ) -> Updated {
+    ) -> UpdateResult {
         let name = update.name.strip_prefix("refs/heads/");
         let branch = BranchName::parse(name.with_context(|| {
             format!(

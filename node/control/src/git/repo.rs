@@ -41,7 +41,7 @@ const CONFIG: [&str; 9] = [
 
 pub(super) struct Repo {
     path: PathBuf,
-    /// Less than [`MAX_BYTES`] if the disk is near its reserve.
+    /// The size limit of a pack. Less than [`MAX_BYTES`] if the disk is nearly full.
     max_pack: u64,
 }
 
@@ -97,7 +97,8 @@ impl Repo {
         Ok(Commit { id, ancestors })
     }
 
-    /// A small pack can describe a huge tree, so this precedes the export.
+    /// Checks the size of a commit's files before they are exported, because a small pack can
+    /// describe a huge tree.
     pub(super) async fn check_size(&self, commit: &CommitId) -> Result<()> {
         let listing = self.git(&["ls-tree", "-rtl", commit.as_str()]).await?;
         let size = |line: &str| line.split_whitespace().nth(3)?.parse().ok();

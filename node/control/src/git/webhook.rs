@@ -68,7 +68,7 @@ async fn deliver(
     let Some(app) = app.filter(|app| state.apps.contains_key(app)) else {
         return denied();
     };
-    let secret = Credentials::of(context, &state, &app)?.webhook_secret;
+    let secret = Credentials::derive(context, &state, &app)?.webhook_secret;
     // Hashing megabytes must not delay the heartbeats of consensus.
     let event = tokio::task::spawn_blocking(move || authenticate(&request, &secret)).await;
     let event = match event.map_err(|_| Status::internal("reading a webhook panicked"))? {

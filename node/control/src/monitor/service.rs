@@ -33,7 +33,7 @@ impl NodeReports for Service {
     ) -> Result<Response<NodeReportsEnd>, Status> {
         let (node, monitor) = (NodeId(calling_node(&request)?.name.node), &self.0.monitor);
         let mut reports = request.into_inner();
-        let mut sender = Sender {
+        let mut guard = StreamGuard {
             monitor,
             node,
             last: None,
@@ -46,20 +46,20 @@ impl NodeReports for Service {
             }
             let ((source, report), now) = (wire::decode(message), now());
             monitor.lock().receive(node, source, report, now);
-            sender.last = Some((source, now));
+            guard.last = Some((source, now));
         }
         Ok(Response::new(NodeReportsEnd {}))
     }
 }
 
-/// Drops the last report of a stream, also when the server cancels the call.
-struct Sender<'a> {
+/// Removes the last report of a stream when the stream ends, also if the server cancels the call.
+struct StreamGuard<'a> {
     monitor: &'a Monitor,
     node: NodeId,
     last: Option<(Source, Millis)>,
 }
 
-impl Drop for Sender<'_> {
+impl Drop for StreamGuard<'_> {
     fn drop(&mut self) {
         if let Some((source, received)) = self.last {
             self.monitor.lock().disconnect(self.node, source, received);

@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use super::*;
 use crate::assignments::tests::state;
 
-fn facts(applied: u64) -> IngressObservation {
+fn observation(applied: u64) -> IngressObservation {
     IngressObservation {
         applied,
         ..IngressObservation::default()
@@ -19,14 +19,14 @@ fn facts(applied: u64) -> IngressObservation {
 fn a_dead_ingress_is_dropped_when_its_successor_connects() {
     let observations = ObservationStore::default();
     let node = NodeId(1);
-    observations.ingress_opened(node, 7, facts(3));
+    observations.ingress_opened(node, 7, observation(3));
     observations.ingress_closed(node, 7, false);
     assert_eq!(
         observations.snapshot().ingresses[&node].len(),
         1,
         "it may still be running"
     );
-    observations.ingress_opened(node, 8, facts(0));
+    observations.ingress_opened(node, 8, observation(0));
     let processes: Vec<u64> = observations.snapshot().ingresses[&node]
         .keys()
         .copied()
@@ -71,8 +71,8 @@ fn a_duplicate_node_is_distinguished_from_a_restart() {
 fn both_processes_of_a_replacement_are_waited_for() {
     let observations = ObservationStore::default();
     let node = NodeId(1);
-    observations.ingress_opened(node, 7, facts(3));
-    observations.ingress_opened(node, 8, facts(3));
+    observations.ingress_opened(node, 7, observation(3));
+    observations.ingress_opened(node, 8, observation(3));
     let waited_for = || -> Vec<u64> {
         let data = observations.snapshot();
         data.ingresses[&node].keys().copied().collect()
@@ -80,7 +80,7 @@ fn both_processes_of_a_replacement_are_waited_for() {
     assert_eq!(waited_for(), [7, 8]);
     observations.ingress_closed(node, 7, false);
     assert_eq!(waited_for(), [7, 8], "it may reconnect");
-    observations.ingress_opened(node, 7, facts(3));
+    observations.ingress_opened(node, 7, observation(3));
     observations.ingress_closed(node, 7, true);
     assert_eq!(waited_for(), [8]);
 }
@@ -91,17 +91,17 @@ fn an_ingress_killed_during_a_replacement_expires() {
     let node = NodeId(1);
     let at = |ms| IngressObservation {
         last_seen: Time(ms),
-        ..facts(3)
+        ..observation(3)
     };
     observations.ingress_opened(node, 7, at(1_000));
     observations.ingress_opened(node, 8, at(1_000));
     observations.ingress_closed(node, 7, false);
     let lost = 1_000 + LOST_AFTER.0;
-    for (now, left) in [(lost - 1, 2), (lost, 1), (lost + 60_000, 1)] {
+    for (now, expected) in [(lost - 1, 2), (lost, 1), (lost + 60_000, 1)] {
         observations.record_ingress_status(node, 8, at(now));
         assert_eq!(
             observations.snapshot().ingresses[&node].len(),
-            left,
+            expected,
             "{now}"
         );
     }

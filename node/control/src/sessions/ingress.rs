@@ -17,7 +17,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Opened, QUEUE, deposed, open, removed};
+use super::{AcceptedSession, QUEUE, open, wait_until_deposed, wait_until_removed};
 use crate::{
     certificates::KeyDecryptor,
     context::{Context, control_addresses},
@@ -41,7 +41,7 @@ impl IngressSessions for Sessions {
             }
             _ => None,
         };
-        let Opened {
+        let AcceptedSession {
             term,
             node,
             hello,
@@ -53,12 +53,12 @@ impl IngressSessions for Sessions {
         tokio::spawn(async move {
             context
                 .observations
-                .ingress_opened(node, process, hello_facts(&context, &hello));
+                .ingress_opened(node, process, hello_observation(&context, &hello));
             let wants_full = Notify::new();
             let mut clean_exit = false;
             let end = tokio::select! {
-                status = deposed(&context, term) => Some(status),
-                status = removed(&context, node) => Some(status),
+                status = wait_until_deposed(&context, term) => Some(status),
+                status = wait_until_removed(&context, node) => Some(status),
                 status = receive_reports(&context, node, process, reports, &wants_full, &mut clean_exit) => status,
                 () = send_orders(&context, &hello, &wants_full, orders.clone()) => None,
             };
@@ -104,21 +104,21 @@ async fn receive_reports(
             wants_full.notify_one();
         }
         let state = context.snapshot();
-        let facts = status_facts(context, &status);
+        let observation = status_observation(context, &status);
         let responses = response_counts(&state, &status);
         context
             .observations
-            .record_responses(&state, responses, facts.last_seen);
+            .record_responses(&state, responses, observation.last_seen);
         let process_key = (node, process);
         context.observations.record_traffic(
             &state,
             process_key,
-            facts.last_seen,
+            observation.last_seen,
             &traffic(&status),
         );
         context
             .observations
-            .record_ingress_status(node, process, facts);
+            .record_ingress_status(node, process, observation);
     }
     None
 }
@@ -173,7 +173,7 @@ async fn send_orders(
     }
 }
 
-fn hello_facts(context: &Context, hello: &IngressHello) -> IngressObservation {
+fn hello_observation(context: &Context, hello: &IngressHello) -> IngressObservation {
     IngressObservation {
         last_seen: context.now(),
         applied: hello.applied_generation,
@@ -182,7 +182,7 @@ fn hello_facts(context: &Context, hello: &IngressHello) -> IngressObservation {
     }
 }
 
-fn status_facts(context: &Context, status: &IngressStatus) -> IngressObservation {
+fn status_observation(context: &Context, status: &IngressStatus) -> IngressObservation {
     IngressObservation {
         last_seen: context.now(),
         applied: status.applied_generation,

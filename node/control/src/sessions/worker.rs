@@ -18,7 +18,9 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Opened, QUEUE, deposed, frontend_reports::record, open, removed};
+use super::{
+    AcceptedSession, QUEUE, frontend_reports::record, open, wait_until_deposed, wait_until_removed,
+};
 use crate::{
     Context,
     assignments::SentAssignments,
@@ -44,7 +46,7 @@ impl WorkerSessions for Sessions {
             }
             _ => None,
         };
-        let Opened {
+        let AcceptedSession {
             term,
             node,
             hello,
@@ -66,17 +68,17 @@ impl WorkerSessions for Sessions {
         tokio::spawn(async move {
             let (observations, incoming) = mpsc::unbounded_channel();
             let _ = observations.send(hello.known.clone());
-            let (endings, ended) = mpsc::unbounded_channel();
+            let (build_results, ended) = mpsc::unbounded_channel();
             let (heartbeat, heartbeats) = watch::channel(0);
             let (confirmations, confirmed) = watch::channel(0);
             let queues = Queues {
                 observations,
-                endings,
+                build_results,
                 heartbeat,
             };
             let end = tokio::select! {
-                status = deposed(&context, term) => Some(status),
-                status = removed(&context, node) => Some(status),
+                status = wait_until_deposed(&context, term) => Some(status),
+                status = wait_until_removed(&context, node) => Some(status),
                 status = receive_reports(&context, node, &hello, reports, queues) => status,
                 () = record(&context, node, incoming) => None,
                 status = record_build_results(&context, node, ended) => status,
@@ -121,7 +123,7 @@ async fn reject_duplicate(
 /// Passes reports to the tasks that commit or confirm them.
 struct Queues {
     observations: mpsc::UnboundedSender<Vec<Bytes>>,
-    endings: mpsc::UnboundedSender<BuildEnded>,
+    build_results: mpsc::UnboundedSender<BuildEnded>,
     /// The sequence of the latest heartbeat.
     heartbeat: watch::Sender<u64>,
 }
@@ -150,14 +152,14 @@ async fn receive_reports(
             .observations
             .record_worker_message(node, context.now());
         match report {
-            Some(worker_report::Report::Observed(seen)) => {
-                queues.observations.send(seen.frontends).ok()?;
+            Some(worker_report::Report::Observed(observed)) => {
+                queues.observations.send(observed.frontends).ok()?;
             }
             Some(worker_report::Report::BuildOutput(output)) => {
                 record_output(context, node, output)
             }
             Some(worker_report::Report::BuildEnded(ended)) => {
-                queues.endings.send(ended).ok()?;
+                queues.build_results.send(ended).ok()?;
             }
             Some(worker_report::Report::Capabilities(now)) => {
                 record_facts(context, node, facts(hello, &now.capabilities)).await;
@@ -225,23 +227,23 @@ fn record_output(context: &Context, node: NodeId, output: BuildOutput) {
             first: output.first,
         });
     }
-    let runs = |build: &BuildId| {
+    let is_running = |build: &BuildId| {
         state
             .builds
             .get(build)
             .is_some_and(|b| b.pending_step().is_some())
     };
-    context.observations.prune_output(runs);
+    context.observations.prune_output(is_running);
 }
 
 /// Commits build results. An invalid result ends the session.
 async fn record_build_results(
     context: &Context,
     node: NodeId,
-    mut endings: mpsc::UnboundedReceiver<BuildEnded>,
+    mut build_results: mpsc::UnboundedReceiver<BuildEnded>,
 ) -> Option<Status> {
-    while let Some(ended) = endings.recv().await {
-        if let Err(status) = ended::settle(context, node, ended).await {
+    while let Some(ended) = build_results.recv().await {
+        if let Err(status) = ended::commit_result(context, node, ended).await {
             return Some(status);
         }
     }
@@ -249,7 +251,7 @@ async fn record_build_results(
 }
 
 /// Verifies leadership after each heartbeat. A leader that was deposed without noticing must not
-/// extend the worker's singleton lease.
+/// extend the worker's singleton lease, its permission to run services that must not run twice.
 async fn confirm(
     context: &Context,
     term: u64,
@@ -292,7 +294,7 @@ async fn send_orders(
         return;
     }
     loop {
-        let confirms = tokio::select! {
+        let confirmation = tokio::select! {
             changed = states.changed() => match changed {
                 Ok(()) => None,
                 Err(_) => return,
@@ -301,14 +303,14 @@ async fn send_orders(
         };
         let state = states.borrow_and_update().clone();
         let Some(registered) = state.nodes.get(&node) else {
-            // The node was removed. `removed` reports that and ends the session.
+            // The node was removed. `wait_until_removed` reports that and ends the session.
             return;
         };
-        let confirms = confirms.filter(|_| registered.lease == Lease::Ready);
+        let confirmation = confirmation.filter(|_| registered.lease == Lease::Ready);
         let order = sent.delta(&state, node);
         let builds = sent_builds.update(context, &state, node);
         let now = control_addresses(context, &state);
-        if order.is_none() && builds.is_none() && confirms.is_none() && now == addresses {
+        if order.is_none() && builds.is_none() && confirmation.is_none() && now == addresses {
             continue;
         }
         addresses = now;
@@ -317,7 +319,7 @@ async fn send_orders(
             control_addresses: addresses.clone(),
             order,
             builds,
-            confirmed: confirms,
+            confirmed: confirmation,
         };
         if orders.send(Ok(next)).await.is_err() {
             return;

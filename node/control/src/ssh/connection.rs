@@ -35,11 +35,11 @@ impl Connection {
     fn authorize(&self, state: &State, login: &Login) -> Result<Destination, String> {
         state
             .authorize_ssh(&login.fingerprint, &login.user, self.client)
-            .map_err(|denied| denied.to_string())
+            .map_err(|denial| denial.to_string())
     }
 
     /// Completes with the reason when the session is no longer allowed.
-    async fn denied(&self, login: &Login) -> Result<u32, String> {
+    async fn wait_until_denied(&self, login: &Login) -> Result<u32, String> {
         let mut state = self.context.state.clone();
         loop {
             self.authorize(&state.borrow_and_update(), login)?;
@@ -130,7 +130,7 @@ impl Backend for Connection {
         };
         tokio::select! {
             status = session::run(self.context.clone(), request, command, session, is_forward) => status,
-            denied = self.denied(login) => denied,
+            denial = self.wait_until_denied(login) => denial,
         }
     }
 }

@@ -46,7 +46,8 @@ pub(super) async fn run(
         while let Some(output) = outputs.recv().await {
             match output {
                 Output::Stdout(data) => stdout.write_all(&data).await?,
-                // A forwarding channel has no standard error, and EOF would end that of other channels.
+                // A port forward has no standard error. Only a port forward gets EOF here, because
+                // on other channels EOF would also close standard error.
                 Output::Stderr(data) if !is_forward => stderr.write_all(&data).await?,
                 Output::StdoutEnd if is_forward => stdout.shutdown().await?,
                 _ => {}

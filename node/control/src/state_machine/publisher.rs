@@ -13,7 +13,7 @@ const WAKE_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub(super) struct Publisher {
     states: watch::Sender<State>,
-    /// Requests a wake-up. Set only if their rate is limited.
+    /// Requests a wake-up. Set only after `limit_wakeups`.
     wake: Option<mpsc::Sender<()>>,
 }
 
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn readers_see_each_state_and_waiters_the_last() {
+    async fn states_are_visible_at_once_but_wakeups_are_delayed() {
         let (mut publisher, mut states) = Publisher::new(State::genesis());
         publisher.limit_wakeups();
         for index in 1..=4 {

@@ -88,14 +88,14 @@ async fn open(
     let mut client = WorkerSessionsClient::new(channel).max_decoding_message_size(usize::MAX);
     match timeout(RESPONSE_TIMEOUT, client.session(reports)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) => Err(refused(&status)),
+        Ok(Err(status)) => Err(end_from_status(&status)),
         Err(_) => Err(End::Failed(
             "timed out waiting for the leader's response".to_owned(),
         )),
     }
 }
 
-fn refused(status: &Status) -> End {
+fn end_from_status(status: &Status) -> End {
     match (status.code(), leader::redirect(status).map(str::parse)) {
         (_, Some(Ok(leader))) => End::Redirected(leader),
         (Code::PermissionDenied | Code::AlreadyExists, _) => {
@@ -131,7 +131,8 @@ async fn receive_orders(
                 return error.to_string();
             }
         }
-        // Renew only after applying the order, so that a singleton that it stopped is not started.
+        // Renew the singleton lease only after applying the order. Otherwise a singleton that this
+        // order stops could start first.
         let lease = confirmed.and_then(|sequence| locked(beats).confirmed(sequence));
         if let Some(until) = lease {
             session.reconciler.confirm(until);

@@ -1,4 +1,5 @@
-//! Computes the singleton lease from confirmed heartbeats.
+//! Computes the singleton lease from the heartbeats that the leader has confirmed. The lease is the
+//! time until which this worker may run services that must not run twice.
 //!
 //! Control measures the silence of a worker from the time it received a heartbeat. The worker
 //! measures from the earlier time at which it sent it. So the worker's lease always expires first,
@@ -11,7 +12,7 @@ use fleet_model::node::SINGLETONS_STOP_AFTER;
 use fleet_local::clock::BootTime;
 
 /// The number of heartbeats to remember. The lease of any older one has long expired.
-const REMEMBERED: usize = 32;
+const MAX_UNCONFIRMED: usize = 32;
 
 /// The heartbeats of one session, with their send times.
 #[derive(Clone, Debug, Default)]
@@ -24,7 +25,7 @@ impl Heartbeats {
     /// Returns the sequence number of the next heartbeat. `now` must be read before it is sent.
     pub(crate) fn next(&mut self, now: BootTime) -> u64 {
         self.last += 1;
-        if self.sent.len() == REMEMBERED {
+        if self.sent.len() == MAX_UNCONFIRMED {
             self.sent.pop_front();
         }
         self.sent.push_back((self.last, now));
@@ -51,7 +52,7 @@ mod tests {
         assert_eq!(beats.confirmed(second), Some(BootTime(12_000)));
         // The later confirmation supersedes the earlier one.
         assert_eq!(beats.confirmed(first), None);
-        assert_eq!(beats.confirmed(second), None, "once");
+        assert_eq!(beats.confirmed(second), None, "already confirmed");
         assert_eq!(beats.confirmed(77), None, "never sent");
     }
 
@@ -71,7 +72,7 @@ mod tests {
         for second in 1..1_000 {
             beats.next(BootTime(second * 1_000));
         }
-        assert_eq!(beats.sent.len(), REMEMBERED);
+        assert_eq!(beats.sent.len(), MAX_UNCONFIRMED);
         assert_eq!(beats.confirmed(first), None);
     }
 }

@@ -34,21 +34,21 @@ use fleet_local::trust::testing::TestAuthority;
 struct Control {
     address: String,
     leader: Arc<Mutex<Option<String>>>,
-    sessions: mpsc::Receiver<Opened>,
+    sessions: mpsc::Receiver<ControlSession>,
     /// The number of connection attempts, with any certificate.
     attempts: watch::Receiver<u32>,
     server: JoinHandle<()>,
 }
 
 /// One session as control sees it.
-struct Opened {
+struct ControlSession {
     reports: Streaming<wire::WorkerReport>,
     orders: mpsc::Sender<Result<wire::WorkerOrder, Status>>,
 }
 
 struct Service {
     leader: Arc<Mutex<Option<String>>>,
-    sessions: mpsc::Sender<Opened>,
+    sessions: mpsc::Sender<ControlSession>,
 }
 
 #[tonic::async_trait]
@@ -67,11 +67,11 @@ impl WorkerSessions for Service {
             return Err(status);
         }
         let (orders, stream) = mpsc::channel(16);
-        let opened = Opened {
+        let connection = ControlSession {
             reports: request.into_inner(),
             orders,
         };
-        self.sessions.send(opened).await.unwrap();
+        self.sessions.send(connection).await.unwrap();
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }
@@ -105,15 +105,15 @@ impl Control {
         }
     }
 
-    fn follows(&self, leader: &Control) {
+    fn redirect_to(&self, leader: &Control) {
         *self.leader.lock().unwrap() = Some(leader.address.clone());
     }
 
     /// Returns the next session and its hello.
-    async fn accept(&mut self) -> (Opened, wire::WorkerHello) {
-        let mut opened = soon(self.sessions.recv()).await.unwrap();
-        match opened.next().await {
-            Report::Hello(hello) => (opened, hello),
+    async fn accept(&mut self) -> (ControlSession, wire::WorkerHello) {
+        let mut connection = with_timeout(self.sessions.recv()).await.unwrap();
+        match connection.next().await {
+            Report::Hello(hello) => (connection, hello),
             other => panic!("began with {other:?}"),
         }
     }
@@ -125,9 +125,9 @@ impl Drop for Control {
     }
 }
 
-impl Opened {
+impl ControlSession {
     async fn next(&mut self) -> Report {
-        soon(self.reports.message())
+        with_timeout(self.reports.message())
             .await
             .unwrap()
             .unwrap()
@@ -147,7 +147,7 @@ impl Opened {
     }
 
     /// Reads reports until a frontend is in `phase`.
-    async fn until(&mut self, id: u64, phase: Phase) -> FrontendStatus {
+    async fn wait_for_phase(&mut self, id: u64, phase: Phase) -> FrontendStatus {
         loop {
             if let Report::Observed(status) = self.next().await {
                 let decode = |bytes: &bytes::Bytes| FrontendStatus::decode(bytes).unwrap();
@@ -229,10 +229,10 @@ fn reading(sampled_boot_ms: u64) -> wire::WorkerUsage {
     }
 }
 
-async fn soon<T>(what: impl Future<Output = T>) -> T {
+async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(60), what)
         .await
-        .expect("never happened")
+        .expect("timed out")
 }
 
 #[tokio::test]
@@ -240,7 +240,7 @@ async fn the_leader_is_found_through_a_follower() {
     let authority = TestAuthority::new("c1");
     let follower = Control::start(&authority).await;
     let mut leader = Control::start(&authority).await;
-    follower.follows(&leader);
+    follower.redirect_to(&leader);
     let _worker = Worker::start(&authority, &[&follower]).await;
     let (_opened, hello) = leader.accept().await;
     assert_eq!(
@@ -259,13 +259,13 @@ async fn orders_are_executed_and_reported_between_heartbeats() {
     let authority = TestAuthority::new("c1");
     let mut control = Control::start(&authority).await;
     let worker = Worker::start(&authority, &[&control]).await;
-    let (mut opened, _) = control.accept().await;
-    opened.order(2, 20, &[], full(&[7])).await;
-    let healthy = opened.until(7, Phase::Healthy).await;
+    let (mut connection, _) = control.accept().await;
+    connection.order(2, 20, &[], full(&[7])).await;
+    let healthy = connection.wait_for_phase(7, Phase::Healthy).await;
     assert_eq!((healthy.pid, healthy.based_on_index), (Some(1007), 20));
     let mut beats = Vec::new();
     while beats.len() < 2 {
-        if let Report::Heartbeat(beat) = opened.next().await {
+        if let Report::Heartbeat(beat) = connection.next().await {
             beats.push(beat.sequence);
         }
     }
@@ -274,8 +274,10 @@ async fn orders_are_executed_and_reported_between_heartbeats() {
         upserts: Vec::new(),
         removals: vec![7],
     };
-    opened.order(2, 21, &[], Some(Order::Delta(delta))).await;
-    opened.until(7, Phase::Stopped).await;
+    connection
+        .order(2, 21, &[], Some(Order::Delta(delta)))
+        .await;
+    connection.wait_for_phase(7, Phase::Stopped).await;
     assert!(worker.node.machine.running.lock().unwrap().is_empty());
 }
 
@@ -285,12 +287,12 @@ async fn a_new_leader_gets_the_full_state_and_nothing_restarts() {
     let mut first = Control::start(&authority).await;
     let mut second = Control::start(&authority).await;
     let worker = Worker::start(&authority, &[&first]).await;
-    let (mut opened, _) = first.accept().await;
+    let (mut connection, _) = first.accept().await;
     let addresses = [first.address.clone(), second.address.clone()];
-    opened
+    connection
         .order(2, 20, &[&addresses[0], &addresses[1]], full(&[7]))
         .await;
-    opened.until(7, Phase::Healthy).await;
+    connection.wait_for_phase(7, Phase::Healthy).await;
     let peers: Vec<Endpoint> = addresses
         .iter()
         .map(|address| address.parse().unwrap())
@@ -298,12 +300,12 @@ async fn a_new_leader_gets_the_full_state_and_nothing_restarts() {
     assert_eq!(
         Peers::read(&worker.paths).control,
         peers,
-        "kept for the next start"
+        "the addresses are stored for the next start"
     );
 
     // The leader fails. The worker knows the other node only from the order.
-    drop((opened, first));
-    let (mut opened, hello) = second.accept().await;
+    drop((connection, first));
+    let (mut connection, hello) = second.accept().await;
     assert_eq!(hello.applied, Some(wire::Fence { term: 2, index: 20 }));
     let known = FrontendStatus::decode(&hello.known[0]).unwrap();
     assert_eq!(
@@ -311,8 +313,8 @@ async fn a_new_leader_gets_the_full_state_and_nothing_restarts() {
         (7, Phase::Healthy, Some(1007))
     );
 
-    opened.order(3, 25, &[], full(&[7, 8])).await;
-    opened.until(8, Phase::Healthy).await;
+    connection.order(3, 25, &[], full(&[7, 8])).await;
+    connection.wait_for_phase(8, Phase::Healthy).await;
     let starts = worker.node.machine.starts.lock().unwrap().clone();
     assert_eq!(
         starts.iter().map(|(id, _)| id.0).collect::<Vec<_>>(),
@@ -325,10 +327,10 @@ async fn a_stale_order_ends_the_session() {
     let authority = TestAuthority::new("c1");
     let mut control = Control::start(&authority).await;
     let worker = Worker::start(&authority, &[&control]).await;
-    let (mut opened, _) = control.accept().await;
-    opened.order(5, 50, &[], full(&[7])).await;
-    opened.until(7, Phase::Healthy).await;
-    opened.order(4, 60, &[], full(&[])).await;
+    let (mut connection, _) = control.accept().await;
+    connection.order(5, 50, &[], full(&[7])).await;
+    connection.wait_for_phase(7, Phase::Healthy).await;
+    connection.order(4, 60, &[], full(&[])).await;
     let (_opened, hello) = control.accept().await;
     assert_eq!(hello.applied, Some(wire::Fence { term: 5, index: 50 }));
     assert_eq!(
@@ -342,7 +344,7 @@ async fn a_stale_order_ends_the_session() {
 async fn with_the_certificate_of_another_cluster_there_is_no_session() {
     let mut control = Control::start(&TestAuthority::new("c1")).await;
     let _worker = Worker::start(&TestAuthority::new("c1"), &[&control]).await;
-    soon(control.attempts.wait_for(|attempts| *attempts >= 3))
+    with_timeout(control.attempts.wait_for(|attempts| *attempts >= 3))
         .await
         .unwrap();
     assert!(control.sessions.try_recv().is_err(), "a session was opened");
@@ -353,11 +355,11 @@ async fn a_confirmed_heartbeat_lets_singletons_run_for_ten_seconds() {
     let authority = TestAuthority::new("c1");
     let mut control = Control::start(&authority).await;
     let worker = Worker::start(&authority, &[&control]).await;
-    let (mut opened, _) = control.accept().await;
+    let (mut connection, _) = control.accept().await;
     let mut lease = worker.node.machine.lease.subscribe();
     let before = BootTime::now();
     let beat = loop {
-        if let Report::Heartbeat(beat) = opened.next().await {
+        if let Report::Heartbeat(beat) = connection.next().await {
             break beat.sequence;
         }
     };
@@ -374,31 +376,31 @@ async fn a_confirmed_heartbeat_lets_singletons_run_for_ten_seconds() {
         confirmed,
         ..wire::WorkerOrder::default()
     };
-    // A heartbeat that was never sent confirms nothing.
-    opened.orders.send(Ok(order(Some(77)))).await.unwrap();
-    opened.until(1, Phase::Starting).await;
+    // Confirming a heartbeat that was never sent does not renew the singleton lease.
+    connection.orders.send(Ok(order(Some(77)))).await.unwrap();
+    connection.wait_for_phase(1, Phase::Starting).await;
     assert_eq!(*lease.borrow_and_update(), BootTime::default());
-    opened.orders.send(Ok(order(Some(beat)))).await.unwrap();
-    soon(lease.changed()).await.unwrap();
+    connection.orders.send(Ok(order(Some(beat)))).await.unwrap();
+    with_timeout(lease.changed()).await.unwrap();
     let until = *lease.borrow_and_update();
     let after = BootTime::now();
     let ten_seconds = SINGLETONS_STOP_AFTER;
     assert!(before.plus(ten_seconds) <= until && until < after.plus(ten_seconds));
-    opened.until(1, Phase::Healthy).await;
+    connection.wait_for_phase(1, Phase::Healthy).await;
 }
 
 #[tokio::test]
-async fn only_samples_from_during_the_session_are_reported() {
+async fn only_samples_taken_during_the_session_are_reported() {
     let authority = TestAuthority::new("c1");
     let mut control = Control::start(&authority).await;
     let worker = Worker::start(&authority, &[&control]).await;
-    let (mut opened, _) = control.accept().await;
+    let (mut connection, _) = control.accept().await;
     // After the first heartbeat, the session is watching for samples.
-    while !matches!(opened.next().await, Report::Heartbeat(_)) {}
+    while !matches!(connection.next().await, Report::Heartbeat(_)) {}
     for sampled in [2, 3] {
         worker.usage.send_replace(reading(sampled));
         let reported = loop {
-            if let Report::Usage(usage) = opened.next().await {
+            if let Report::Usage(usage) = connection.next().await {
                 break usage.sampled_boot_ms;
             }
         };
@@ -407,16 +409,18 @@ async fn only_samples_from_during_the_session_are_reported() {
 }
 
 #[tokio::test]
-async fn no_order_is_too_large() {
+async fn orders_have_no_size_limit() {
     let authority = TestAuthority::new("c1");
     let mut control = Control::start(&authority).await;
     let _worker = Worker::start(&authority, &[&control]).await;
-    let (mut opened, _) = control.accept().await;
+    let (mut connection, _) = control.accept().await;
     // Ids of unknown frontends, at ten bytes each.
     let delta = wire::AssignmentDelta {
         upserts: vec![run(7).encode().into()],
         removals: vec![u64::MAX; 2 << 20],
     };
-    opened.order(2, 20, &[], Some(Order::Delta(delta))).await;
-    opened.until(7, Phase::Healthy).await;
+    connection
+        .order(2, 20, &[], Some(Order::Delta(delta)))
+        .await;
+    connection.wait_for_phase(7, Phase::Healthy).await;
 }

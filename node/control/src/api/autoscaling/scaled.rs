@@ -68,7 +68,7 @@ fn signals(explanation: &Explanation, now: Time) -> Vec<v1::AutoscalingSignal> {
     let others = others.filter(|measure| !is_used(measure.signal));
     rows.extend(others.map(|measure| {
         let value = thousandths(measure.slow);
-        Source::of(explanation, measure.signal).row(
+        Source::for_signal(explanation, measure.signal).row(
             name(measure.signal),
             value,
             Target::SLOW_WINDOW,
@@ -91,7 +91,7 @@ fn with_target(explanation: &Explanation, reading: &Reading, now: Time) -> v1::A
         PolicyKind::Step => (1.0, SignalAim::Below),
     };
     let value = thousandths(reading.value) / divisor;
-    let source = Source::of(explanation, reading.signal);
+    let source = Source::for_signal(explanation, reading.signal);
     v1::AutoscalingSignal {
         target: Some(thousandths(reading.limit)),
         aim: aim.into(),
@@ -108,7 +108,7 @@ struct Source {
 
 impl Source {
     /// Agents measure resource usage, and ingresses measure traffic.
-    fn of(explanation: &Explanation, signal: Signal) -> Self {
+    fn for_signal(explanation: &Explanation, signal: Signal) -> Self {
         match signal {
             Signal::Cpu | Signal::Memory => Self {
                 reporters: explanation.frontends,

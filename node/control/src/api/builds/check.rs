@@ -17,7 +17,8 @@ use crate::{api::resolve, context::Context};
 
 const MANIFEST_HINT: &str = "see docs/manifest.md";
 
-/// The most problems in one response. A manifest of 1 MiB can have more than fit in a message.
+/// The maximum number of problems in a response. A manifest of 1 MiB can have more than fit in a
+/// message.
 const MAX_PROBLEMS: usize = 1000;
 
 pub(super) fn check(
@@ -37,7 +38,8 @@ pub(super) fn check(
     }
     let report = fleet_manifest::report(&request.manifest_path, &request.manifest);
     let mut problems = manifest_problems(&request.manifest_path, &report);
-    // Skips services whose source is not known: they would get misleading errors.
+    // Skip services whose source is invalid or depends on variables, because they would get
+    // misleading errors.
     let mut manifest = report.manifest.clone();
     manifest.services.retain(|name, service| {
         let lost = |key| report.lost(name, key);
@@ -87,7 +89,8 @@ fn promotion_problems(
         return Vec::new();
     };
     let mut manifest = report.manifest.clone();
-    // Probes need the port, and the defaults of a service can satisfy required variables.
+    // Avoid follow-up errors from keys that failed to parse. Health checks need `port`, and the
+    // defaults in `environment` can satisfy required variables.
     let services = &mut manifest.services;
     services.retain(|name, _| !report.lost(name, "environment"));
     for (_, service) in services

@@ -59,7 +59,7 @@ pub(super) fn accept(state: &State, input: &BuildInput<'_>) -> Result<Selection,
     if let Some(problem) = super::combine(&selection.problems) {
         return Err(rejected(problem));
     }
-    // Building images can take minutes; the user may want to stop now.
+    // Warn now, because building images can take minutes and the user may want to cancel.
     if let Some(reason) = input
         .manifest
         .unsupported()
@@ -72,7 +72,8 @@ pub(super) fn accept(state: &State, input: &BuildInput<'_>) -> Result<Selection,
     Ok(selection)
 }
 
-/// Adds malformed references to the problems; the model does not know their grammar.
+/// Selects the images, and adds malformed image references to the problems. The model does not know
+/// their grammar.
 pub(super) fn select_valid(state: &State, input: &BuildInput<'_>) -> Selection {
     let mut selection = select(state, input);
     for image in &selection.images {

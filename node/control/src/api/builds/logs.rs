@@ -34,7 +34,7 @@ pub(super) async fn follow(
         let all = history(&state, build);
         return Ok(Box::pin(futures::stream::iter([Ok(all)])));
     }
-    // Only the leader receives the output of a running step.
+    // Only the leader receives the output of a running build.
     if build.pending_step().is_some()
         && let Some(peer) = forward::leader(context).await?
     {
@@ -47,7 +47,7 @@ pub(super) async fn follow(
     Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
-/// A build without a step has no log, so its events are returned instead.
+/// Returns the events of a build. They replace the log of a build that ran nothing on a worker.
 fn history(state: &State, build: &Build) -> v1::BuildLogsResponse {
     let lines = state
         .events

@@ -21,7 +21,7 @@ use tonic::Status;
 
 use crate::{
     api::{instant, non_empty, or_empty, resolve},
-    backup::{Subject, hex},
+    backup::{BackupContents, hex},
     context::Context,
     copies,
     errors::failed_precondition,
@@ -37,14 +37,14 @@ pub(super) type Parts = ReceiverStream<Result<v1::BackupResponse, Status>>;
 
 /// Starts a backup of the current state, and streams it while it is written.
 pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result<Parts, Status> {
-    // Builds can be deleted while their artefacts are being sent.
+    // Pause garbage collection, because builds can be deleted while their artefacts are being sent.
     let pause = with_artefacts.then(|| context.blobs.pause_collection());
     let state = context.read(false).await?;
     let artefacts = match with_artefacts {
         true => Some(fetch_artefacts(context, &state).await?),
         false => None,
     };
-    let subject = Subject {
+    let contents = BackupContents {
         term: context.term(),
         node: context.id(),
         taken: context.now(),
@@ -55,11 +55,11 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
     let store = context.blobs.clone();
     tokio::task::spawn_blocking(move || {
         let _pause = pause;
-        let header = subject.header();
+        let header = contents.header();
         let head = v1::BackupHead {
             cluster_id: header.cluster_id.clone(),
             index: header.index,
-            taken: Some(instant(subject.taken)),
+            taken: Some(instant(contents.taken)),
             state_hash: hex(&header.state_hash),
             artefacts: header.artefacts,
             artefact_bytes: header.artefact_bytes,
@@ -68,7 +68,7 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
         if parts.blocking_send(Ok(part(Part::Head(head)))).is_err() {
             return;
         }
-        let last = match subject.write(&header, &store, Chunks::new(&parts)) {
+        let last = match contents.write(&header, &store, Chunks::new(&parts)) {
             Ok(chunks) => Ok(part(Part::Tail(chunks.tail()))),
             Err(error) => Err(Status::aborted(format!("{:#}", anyhow::Error::from(error)))),
         };
@@ -80,8 +80,8 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
 /// Copies every object that a build refers to onto this node, and returns the list.
 async fn fetch_artefacts(context: &Context, state: &State) -> Result<Vec<Object>, Status> {
     let usable = |build: &&Build| !matches!(build.status, BuildStatus::Failed { .. });
-    let kept = state.builds.values().filter(usable).flat_map(Build::blobs);
-    let mut objects: Vec<Object> = kept
+    let blobs = state.builds.values().filter(usable).flat_map(Build::blobs);
+    let mut objects: Vec<Object> = blobs
         .map(|(digest, size, _)| Object {
             digest: digest.clone(),
             size,

@@ -239,11 +239,17 @@ mod tests {
         let mut state = history();
         let mut request = page_request(100);
         assert_eq!(next(&state, &mut request).len(), 50);
-        assert!(next(&state, &mut request).is_empty(), "not yet");
+        assert!(
+            next(&state, &mut request).is_empty(),
+            "there are no new events"
+        );
         add_event(&mut state, prod(), Kind::Release, "one");
-        assert!(next(&state, &mut request).is_empty(), "of another kind");
+        assert!(
+            next(&state, &mut request).is_empty(),
+            "release events are not shown"
+        );
         add_event(&mut state, prod(), Kind::Scaling, "one");
-        // A setting of the environment is one of all its releases.
+        // A change to the environment's settings appears in the log of each of its releases.
         add_event(&mut state, prod(), Kind::Scaling, "prod");
         assert_eq!(next(&state, &mut request), [201, 202]);
         assert!(next(&state, &mut request).is_empty());

@@ -15,7 +15,7 @@ use crate::{builds::log::Reader, context::Context};
 
 pub(super) const GROUP: &str = "build";
 
-/// The log may have to be copied from a control node that does not respond.
+/// The time limit for a read, which may have to copy the log from an unresponsive control node.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The releases of an environment that have a build.
@@ -67,7 +67,8 @@ pub(super) fn matching(
         .collect()
 }
 
-/// The `segment` of a cursor is the offset in the log. `tail` is ignored.
+/// Reads one page of a build's log. The `segment` of a cursor is the offset in the log.
+/// `request.tail` is ignored.
 pub(super) async fn read(
     context: &Arc<Context>,
     id: &BuildId,

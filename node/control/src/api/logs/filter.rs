@@ -28,7 +28,8 @@ pub(super) async fn for_request(
         return Err(invalid(error.to_string(), hint));
     }
     let environment = select_environment(state, request)?;
-    // The name of a release can also belong to earlier releases.
+    // Only these three values can be resolved without asking the workers. Any other name can also
+    // belong to earlier releases, which only the workers know.
     if matches!(request.release.as_str(), "" | "active" | "previous")
         && let Ok(filter) = filter(state, environment, &[], request)
     {
@@ -38,7 +39,8 @@ pub(super) async fn for_request(
     filter(state, environment, &stored.groups, request)
 }
 
-/// Without a named environment, a frontend or job selects its own.
+/// Returns the environment to read. If the request names none and its target is a frontend or job,
+/// that is the environment of the target.
 fn select_environment<'a>(
     state: &'a State,
     request: &v1::ReadLogsRequest,

@@ -70,7 +70,7 @@ pub(super) async fn list(
     })
 }
 
-/// One row for each release name and group, sorted.
+/// Returns one row for each release name and group, sorted.
 fn combine(
     state: &State,
     environment: &Environment,
@@ -127,14 +127,14 @@ pub(super) fn release_ids(
     if ids.is_empty() {
         ids.insert(match reference::release(state, environment, name) {
             Ok(release) => release.to_string(),
-            // A filter can match all of them.
-            Err(several)
-                if several
+            // The name is ambiguous, so the filter matches every candidate release.
+            Err(ambiguous)
+                if ambiguous
                     .candidates
                     .iter()
                     .any(|id| ReleaseId::parse(id).is_some()) =>
             {
-                return Ok(several.candidates);
+                return Ok(ambiguous.candidates);
             }
             Err(unknown) => {
                 let build = reference::build(state, &environment.key.app, name);

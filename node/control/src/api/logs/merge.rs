@@ -1,11 +1,12 @@
-//! Orders the lines of several sources by time. The lines of one source always keep their order.
+//! Orders the log lines of several sources (workers and builds) by time. The lines of one source
+//! always keep their order. In each round, every source is read to its current end.
 
 use std::collections::VecDeque;
 
 use fleet_proto::internal::{LogCursor, LogPage, StoredLogLine};
 
-/// Without this limit, the lines of a node whose clock is ahead would wait as long as any other
-/// node writes.
+/// The number of rounds after which a line is sent regardless of its time. Otherwise the lines of a
+/// node whose clock is ahead would wait as long as any other node writes.
 const MAX_ROUNDS_WAITED: u32 = 5;
 
 /// The lines of one source that were fetched but not sent yet.
@@ -14,9 +15,9 @@ pub(super) struct Queue {
     page: VecDeque<StoredLogLine>,
     page_end: Option<LogCursor>,
     rounds_waited: u32,
-    /// Everything before it was sent or did not match.
+    /// All lines before this position were sent or did not match the filter.
     pub(super) cursor: Option<LogCursor>,
-    /// Nothing more is fetched in this round.
+    /// The source was read to its end, so nothing more is fetched in this round.
     pub(super) at_end: bool,
 }
 
@@ -99,7 +100,7 @@ impl Tail {
     }
 }
 
-/// Moves the starts back over the last `count` lines of all sources together.
+/// Moves the `start` of each tail back, so that together they cover the last `count` lines.
 pub(super) fn rewind(tails: &mut [Tail], count: u32) {
     for _ in 0..count {
         let remaining = tails.iter_mut().filter(|tail| !tail.lines.is_empty());
@@ -140,7 +141,7 @@ mod tests {
         });
     }
 
-    /// The time and source of at most `limit` lines.
+    /// Runs one round, and returns the time and source of at most `limit` lines.
     fn round(
         queues: &mut [Queue],
         logs: &[Vec<u64>],
@@ -162,7 +163,7 @@ mod tests {
         lines
     }
 
-    fn at(cursor: Option<LogCursor>) -> Queue {
+    fn queue_at(cursor: Option<LogCursor>) -> Queue {
         Queue {
             cursor,
             ..Queue::default()
@@ -180,7 +181,7 @@ mod tests {
             for (index, log) in logs.iter_mut().enumerate() {
                 log.sort_unstable();
                 all.extend(log.iter().map(|time| (*time, index)));
-                let (mut queue, mut tail) = (at(None), Tail::default());
+                let (mut queue, mut tail) = (queue_at(None), Tail::default());
                 while queue.needs_page() {
                     fetch(&mut queue, log);
                     tail.add(&mut queue, count);
@@ -189,9 +190,9 @@ mod tests {
             }
             all.sort_unstable();
             rewind(&mut tails, count);
-            let mut queues: Vec<_> = tails.iter().map(|tail| at(tail.start)).collect();
+            let mut queues: Vec<_> = tails.iter().map(|tail| queue_at(tail.start)).collect();
             let mut lines = round(&mut queues, &logs, false, interrupted);
-            let mut resumed: Vec<_> = queues.iter().map(|queue| at(queue.cursor)).collect();
+            let mut resumed: Vec<_> = queues.iter().map(|queue| queue_at(queue.cursor)).collect();
             lines.extend(round(&mut resumed, &logs, false, usize::MAX));
             prop_assert_eq!(&lines[..], &all[all.len().saturating_sub(count as usize)..]);
         }
@@ -199,7 +200,7 @@ mod tests {
 
     #[test]
     fn following_waits_for_an_earlier_line_of_another_source() {
-        let mut queues = [at(None), at(None)];
+        let mut queues = [queue_at(None), queue_at(None)];
         let mut lines = round(&mut queues, &[vec![5], vec![]], true, 9);
         for _ in 0..2 {
             lines.extend(round(&mut queues, &[vec![5], vec![4]], true, 9));
@@ -209,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_ahead_does_not_hide_a_node() {
-        let mut queues = [at(None), at(None)];
+        let mut queues = [queue_at(None), queue_at(None)];
         let mut lines =
             (1..10).flat_map(|now| round(&mut queues, &[vec![999], (0..now).collect()], true, 9));
         assert!(lines.any(|line| line == (999, 0)));

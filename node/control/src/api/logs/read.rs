@@ -35,13 +35,13 @@ use crate::{
 const MAX_TAIL: u32 = 100_000;
 const MESSAGE_BYTES: usize = 256 << 10;
 
-/// Longer than a worker takes to make a line readable.
+/// The pause between rounds. It is longer than a worker takes to make a line readable.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A client gives up reconnecting 30 s after the last message.
+/// The longest time between two messages. A client stops reconnecting 30 s after the last message.
 const HEARTBEAT: Duration = Duration::from_secs(2);
 
-/// Each reader holds up to one page per worker.
+/// Limits concurrent readers, because each holds up to one page per worker in memory.
 static READERS: Semaphore = Semaphore::const_new(128);
 
 pub(super) type Responses = BoxStream<'static, Result<v1::ReadLogsResponse, Status>>;
@@ -159,7 +159,8 @@ impl Reader {
         Ok(self.response(lines, complete))
     }
 
-    /// Only positions are kept, so a tail needs little memory and resumes like any other read.
+    /// Moves every source to the start of the last `count` lines. Only positions are kept, so a
+    /// tail needs little memory and resumes like any other read.
     async fn seek_tail(&mut self, count: u32) {
         let sources = self.sources.iter_mut();
         let mut tails = join_all(sources.map(|s| s.tail(&self.context, &self.filter, count))).await;

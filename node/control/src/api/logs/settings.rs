@@ -86,7 +86,8 @@ pub(super) async fn set(
     Ok(v1::SetLogSettingsResponse { receipt })
 }
 
-/// Validated before the proposal, so that a password in a URL does not reach the Raft log.
+/// Validates a collector before it is proposed, so that a password in a URL does not reach the Raft
+/// log. Returns `None` for no change, and `Some(None)` to remove the collector.
 async fn collector(
     context: &Context,
     protocol: &'static str,

@@ -1,4 +1,5 @@
-//! Fetches the pages of one worker or build.
+//! Fetches the log pages of one worker or build. The reader works in rounds, and reads every source
+//! to its end in each round.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,11 +20,11 @@ use super::{
 };
 use crate::{context::Context, logs::call};
 
-/// Longer than a worker searches for a tail.
+/// Longer than the time that a worker may spend searching for the last lines.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(25);
 
 const RETRY_NODE: Duration = Duration::from_secs(1);
-/// Each attempt asks the other control nodes for the log, which delays the lines of all sources.
+/// Long, because each attempt asks the other control nodes for the log, which delays all sources.
 const RETRY_BUILD: Duration = Duration::from_secs(60);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +34,7 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    /// Its key in a resume token.
+    /// Returns the key of this source in a resume token.
     pub(super) fn key(&self) -> String {
         match self {
             Self::Build(id) => id.to_string(),
@@ -157,7 +158,7 @@ impl Source {
             tail.add(&mut self.queue, count);
         }
         if self.failure.is_some() {
-            // When the node returns, its whole history must not follow the tail.
+            // Otherwise the node's whole history would be sent when it is reachable again.
             self.since_us = started.0 * 1_000;
         }
         tail

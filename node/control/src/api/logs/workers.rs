@@ -8,7 +8,7 @@ use tonic::{Status, transport::Channel};
 
 use crate::{api::Reply, context::Context, logs::call};
 
-/// Clients wait 5 s for a unary call.
+/// Shorter than the 5 s that clients wait for a unary call.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) async fn channel(context: &Context, node: NodeId) -> Result<Channel, Status> {

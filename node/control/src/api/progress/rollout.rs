@@ -33,8 +33,8 @@ pub(super) fn progress(
     };
     let old = rollout.outgoing.as_ref();
     let old = old.and_then(|id| state.releases.get(id));
-    let both = old.zip(state.releases.get(&key.release));
-    let changed = both.into_iter();
+    let old_and_new = old.zip(state.releases.get(&key.release));
+    let changed = old_and_new.into_iter();
     let changed = changed.flat_map(|(old, new)| differing(&old.variables, &new.variables));
     let guard_ms = match rollout.phase {
         Phase::Guarding { until, .. } => until.since(rollout.since).0,
@@ -58,7 +58,8 @@ fn manifest_service<'a>(
     state.loaded.get(key)?.manifest.services.get(name)
 }
 
-/// Uses the ports of this node, because the state does not have those of other nodes.
+/// Returns the public URL of a service. It uses the ports of this node, because the state does not
+/// have those of other nodes.
 fn url(
     state: &State,
     environment: &Environment,

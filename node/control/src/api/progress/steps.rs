@@ -93,7 +93,8 @@ fn step_of(frontend: &Frontend) -> Step {
     }
 }
 
-/// Two successive states can skip a phase. Its line is still reported.
+/// Returns the lines for the steps from `before` to `reached`, including a step that happened
+/// between two observed states.
 fn step_texts(state: &State, frontend: &Frontend, before: Step, reached: Step) -> Vec<String> {
     let build = state.loaded.get(&frontend.loaded).map(|l| &l.build);
     let build = or_empty(build);
@@ -111,7 +112,7 @@ fn step_texts(state: &State, frontend: &Frontend, before: Step, reached: Step) -
     step_texts
 }
 
-/// Returns the prefix of an event's line, in the format of Convox.
+/// Returns the prefix of an event's line, in the format of Convox, whose commands fleet accepts.
 pub(super) fn source(event: &Event) -> String {
     let subject = match (event.kind, event.subject.as_str()) {
         (Kind::Rollout, subject) if subject != "app" => "app",

@@ -95,7 +95,7 @@ impl Target {
     }
 
     /// Returns whether an event is relevant to the goal.
-    pub(super) fn concerns(&self, event: &Event) -> bool {
+    pub(super) fn is_relevant(&self, event: &Event) -> bool {
         let in_scope = match &self.goal {
             Goal::BuildAvailable(_) => event.kind == Kind::Build,
             // A drain reports only node events and the frontends that remain.

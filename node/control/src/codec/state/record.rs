@@ -85,7 +85,7 @@ pub(in crate::codec) struct Header {
     #[wire(4)]
     now: Time,
     #[wire(5)]
-    generation: u64,
+    route_version: u64,
     #[wire(6)]
     next_frontend: u64,
     #[wire(7)]
@@ -111,13 +111,13 @@ pub(in crate::codec) struct Header {
 }
 
 impl Header {
-    pub(in crate::codec) fn of(state: &State) -> Self {
+    pub(in crate::codec) fn from_state(state: &State) -> Self {
         Self {
             format: state.format,
             cluster: state.cluster.clone(),
             index: state.index,
             now: state.now,
-            generation: state.route_version,
+            route_version: state.route_version,
             next_frontend: state.next_frontend,
             next_event: state.next_event,
             trust: state.trust.clone(),
@@ -138,7 +138,7 @@ impl Header {
         state.cluster = self.cluster;
         state.index = self.index;
         state.now = self.now;
-        state.route_version = self.generation;
+        state.route_version = self.route_version;
         state.next_frontend = self.next_frontend;
         state.next_event = self.next_event;
         state.trust = self.trust;
@@ -161,7 +161,7 @@ fn by_key<K: Ord + Clone, V: Clone>(values: Vec<V>, key: fn(&V) -> K) -> OrdMap<
         .collect()
 }
 
-/// Returns all records of a state except the last.
+/// Returns all records of a state except the end marker.
 pub(super) fn split(state: &State) -> impl Iterator<Item = Record> {
     fn each<K: Ord, V: Clone>(
         map: &OrdMap<K, V>,
@@ -176,7 +176,7 @@ pub(super) fn split(state: &State) -> impl Iterator<Item = Record> {
         map.iter()
             .map(move |(key, value)| record(key.clone(), value.clone()))
     }
-    std::iter::once(Record::Header(Header::of(state)))
+    std::iter::once(Record::Header(Header::from_state(state)))
         .chain(each(&state.nodes, Record::Node))
         .chain(each(&state.apps, Record::App))
         .chain(keyed(&state.repositories, Record::Repository))
@@ -216,7 +216,7 @@ impl Record {
         }
     }
 
-    /// Adds the record to `state`. Returns `false` if its key does not follow the previous one.
+    /// Adds the record to `state`. Returns `false` if its key is a duplicate or out of order.
     pub(super) fn add_to(self, state: &mut State) -> bool {
         match self {
             Self::Header(_) | Self::End { .. } => false,
@@ -238,9 +238,9 @@ impl Record {
                 append(&mut state.rollouts, rollout.environment.clone(), rollout)
             }
             Self::Frontend(frontend) => {
-                let follows = follows(&state.frontends, &frontend.id);
+                let sorts_last = sorts_last(&state.frontends, &frontend.id);
                 state.put_frontend(frontend);
-                follows
+                sorts_last
             }
             Self::Job(job) => {
                 let is_new = state.jobs.get(job.id).is_none();
@@ -260,11 +260,11 @@ impl Record {
 }
 
 fn append<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, key: K, value: V) -> bool {
-    let follows = follows(map, &key);
+    let sorts_last = sorts_last(map, &key);
     map.insert(key, value);
-    follows
+    sorts_last
 }
 
-fn follows<K: Ord, V>(map: &OrdMap<K, V>, key: &K) -> bool {
+fn sorts_last<K: Ord, V>(map: &OrdMap<K, V>, key: &K) -> bool {
     map.get_max().is_none_or(|(last, _)| last < key)
 }

@@ -1,4 +1,5 @@
-//! Commands and answers of every kind, over so few names that sequences of them meet.
+//! Generates commands and results of every kind. The set of names is small, so that the commands of
+//! a sequence often refer to the same objects.
 
 mod access;
 mod backups;
@@ -38,7 +39,7 @@ use self::manifest::manifest;
 use super::Digest;
 
 pub(super) fn command() -> impl Strategy<Value = Command> {
-    // Boxed: as one type they would be too large for the stack of a test's thread.
+    // The strategies are boxed, because the combined type would overflow the test thread's stack.
     prop_oneof![
         2 => cluster_command().boxed(),
         3 => app_command().boxed(),
@@ -258,7 +259,7 @@ fn scale() -> impl Strategy<Value = Scale> {
         )
 }
 
-pub(super) fn answer() -> impl Strategy<Value = Result<Outcome, Rejection>> {
+pub(super) fn command_result() -> impl Strategy<Value = Result<Outcome, Rejection>> {
     let detail = prop_oneof![
         Just(Detail::Done),
         node().prop_map(Detail::Node),

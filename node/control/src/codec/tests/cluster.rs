@@ -1,4 +1,4 @@
-//! A small cluster whose workers and ingresses do their best.
+//! A small simulated cluster whose workers and ingresses never fail.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use fleet_model::{
 
 use super::arbitrary::{app, digest, environment, service};
 
-/// A cluster of two nodes with an app, an active release and a loaded one.
-pub(super) fn beginning() -> Vec<Command> {
+/// Returns the commands that create two nodes and an app with an active release and a job.
+pub(super) fn setup_commands() -> Vec<Command> {
     let environment = environment("shop", "prod");
     let mut commands = vec![Command::InitCluster {
         id: "c1".to_owned(),
@@ -27,7 +27,7 @@ pub(super) fn beginning() -> Vec<Command> {
         Command::RegisterNode(Registration {
             name: format!("n{id}"),
             address: format!("10.0.0.{id}:7400"),
-            // One control node: its copy of an artefact is enough.
+            // There is only one control node, so a single copy of an artefact is enough.
             roles: Role::ALL.into_iter().skip(id as usize - 1).collect(),
             labels: [("zone".to_owned(), format!("z{id}"))].into(),
             architecture: "x86_64".to_owned(),
@@ -80,9 +80,9 @@ pub(super) fn beginning() -> Vec<Command> {
     commands
 }
 
-/// Everybody is heard, and has confirmed the newest table.
-pub(super) fn load(state: &State) -> Observations {
-    let facts = IngressObservation {
+/// Returns observations in which every node is alive and has applied the latest route table.
+pub(super) fn observations(state: &State) -> Observations {
+    let ingress = IngressObservation {
         last_seen: state.now,
         applied: state.route_version,
         ..IngressObservation::default()
@@ -92,14 +92,14 @@ pub(super) fn load(state: &State) -> Observations {
         ingresses: state
             .nodes
             .keys()
-            .map(|id| (*id, [(1, facts.clone())].into()))
+            .map(|id| (*id, [(1, ingress.clone())].into()))
             .collect(),
         ..Observations::default()
     }
 }
 
-/// What workers do at their best: start what is wanted and stop what is not.
-pub(super) fn progress(state: &State) -> Vec<Command> {
+/// Returns the reports of workers that have started and stopped all frontends as desired.
+pub(super) fn worker_reports(state: &State) -> Vec<Command> {
     let report = |frontend: &fleet_model::frontend::Frontend| {
         let phase = match (frontend.desired, frontend.observed.phase) {
             (Desired::Run, Phase::Assigned | Phase::Fetching | Phase::Starting) => Phase::Healthy,

@@ -1,4 +1,4 @@
-//! Changes of whitelists, of SSH keys, and of what environments let through.
+//! Generates commands for whitelists, SSH keys and the request limits of environments.
 
 use std::sync::Arc;
 
@@ -52,19 +52,15 @@ fn ssh_key() -> impl Strategy<Value = SshKey> {
     )
 }
 
-/// An environment that begins with somebody's whitelist.
+/// Generates a command that creates an environment with a whitelist and a certificate.
 pub(super) fn environment() -> impl Strategy<Value = Command> {
     (app_name(), text(), any::<bool>()).prop_map(|(app, name, protected)| {
-        let wishes = EnvironmentOptions {
+        let options = EnvironmentOptions {
             protected,
             certificate: name.clone(),
             whitelist: name.clone(),
         };
-        Command::CreateEnvironment {
-            app,
-            name,
-            options: wishes,
-        }
+        Command::CreateEnvironment { app, name, options }
     })
 }
 
@@ -76,7 +72,7 @@ fn name() -> impl Strategy<Value = Arc<str>> {
     ]
 }
 
-const SOME: [&str; 5] = [
+const NETWORKS: [&str; 5] = [
     "10.0.0.0/8",
     "192.0.2.7",
     "2001:db8::/32",
@@ -85,7 +81,7 @@ const SOME: [&str; 5] = [
 ];
 
 fn network() -> impl Strategy<Value = Network> {
-    select(&SOME[..]).prop_map(|text| text.parse().unwrap())
+    select(&NETWORKS[..]).prop_map(|text| text.parse().unwrap())
 }
 
 fn limit() -> impl Strategy<Value = LimitChange> {

@@ -1,4 +1,4 @@
-//! Schedules of backups, and logs that begin anew.
+//! Generates commands for backups, restore and recovery.
 
 use fleet_model::{
     Command, Time,

@@ -1,4 +1,4 @@
-//! Commands about build steps.
+//! Generates commands for builds, registries and Git.
 
 use fleet_model::{
     Command,
@@ -28,10 +28,10 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
 }
 
 fn report() -> impl Strategy<Value = BuildReport> {
-    let kept = || (0..3_u8, any::<u64>()).prop_map(|(digit, size)| (digest(digit), size));
+    let blob = || (0..3_u8, any::<u64>()).prop_map(|(digit, size)| (digest(digit), size));
     let end = prop_oneof![
         Just(Built::Images),
-        kept().prop_map(|(digest, size)| Built::Artefact { digest, size }),
+        blob().prop_map(|(digest, size)| Built::Artefact { digest, size }),
         (text(), vec(text(), 0..3)).prop_map(|(reason, output)| Built::Failed { reason, output }),
     ];
     (
@@ -39,10 +39,10 @@ fn report() -> impl Strategy<Value = BuildReport> {
         node(),
         0..3_u32,
         node(),
-        option::of(kept()),
+        option::of(blob()),
         end,
         vec(images::image(), 0..3),
-        vec(kept(), 0..3),
+        vec(blob(), 0..3),
     )
         .prop_map(
             |(build, node, attempt, replica, log, end, images, layers)| BuildReport {
@@ -58,7 +58,7 @@ fn report() -> impl Strategy<Value = BuildReport> {
         )
 }
 
-/// Of the first commands of a sequence, so that some of them are there.
+/// Generates ids with a low log index, so that some of them refer to existing builds.
 fn build() -> impl Strategy<Value = BuildId> {
     (1..40_u64).prop_map(BuildId::from_index)
 }

@@ -1,4 +1,4 @@
-//! Changes of certificates, and of what environments do with them.
+//! Generates commands for certificates, ACME orders and the TLS settings of environments.
 
 use std::sync::Arc;
 
@@ -63,10 +63,10 @@ fn acme() -> impl Strategy<Value = AcmeChange> {
         4 => (name(), order(), placed())
             .prop_map(|(name, order, placed)| AcmeChange::Place { name, order, placed }),
         1 => (name(), any::<[u64; 3]>(), text()).prop_map(|(name, numbers, explanation)| {
-            let [generation, start, end] = numbers;
+            let [route_version, start, end] = numbers;
             let (start, end) = (Time(start), Time(end));
             let window = fleet_model::acme::renewal_info::RenewalWindow { start, end };
-            AcmeChange::SetRenewalWindow { name, route_version: generation, window, explanation }
+            AcmeChange::SetRenewalWindow { name, route_version, window, explanation }
         }),
         1 => (name(), order()).prop_map(|(name, order)| AcmeChange::MarkReady { name, order }),
         1 => (name(), order(), issued())
@@ -93,26 +93,30 @@ fn managed() -> impl Strategy<Value = NewManaged> {
     let flags = (any::<bool>(), any::<bool>());
     (name(), account, vec(host(), 0..3), flags).prop_map(|(name, account, domains, flags)| {
         let (email, roots) = account;
-        let (page, replace) = flags;
+        let (use_http, replace) = flags;
         NewManaged {
             name,
             directory: "https://ca.test/".into(),
             email,
             roots,
             domains: domains.into_iter().collect(),
-            method: if page { Method::Http } else { Method::TlsAlpn },
+            method: if use_http {
+                Method::Http
+            } else {
+                Method::TlsAlpn
+            },
             replace,
         }
     })
 }
 
 fn placed() -> impl Strategy<Value = PlacedOrder> {
-    let answer = (text(), text()).prop_map(|(token, key_authorization)| ChallengeResponse {
+    let challenge = (text(), text()).prop_map(|(token, key_authorization)| ChallengeResponse {
         host: "shop.test".to_owned(),
         token,
         key_authorization,
     });
-    (text(), bytes(), vec(answer, 0..3)).prop_map(|(url, sealed_key, challenges)| PlacedOrder {
+    (text(), bytes(), vec(challenge, 0..3)).prop_map(|(url, sealed_key, challenges)| PlacedOrder {
         url,
         sealed_key,
         challenges,

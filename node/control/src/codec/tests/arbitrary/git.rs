@@ -1,4 +1,4 @@
-//! Branches, trackers and remotes.
+//! Generates commands for Git branches and remotes.
 
 use fleet_model::{
     Command,

@@ -1,4 +1,4 @@
-//! Images, registries and the settings of containers.
+//! Generates images, registry commands and container settings.
 
 use fleet_model::{
     Command,
@@ -20,7 +20,7 @@ type Layers = Vec<(Digest, u64)>;
 
 pub(super) fn with_layers() -> BoxedStrategy<(Vec<BuildImage>, Layers)> {
     let services = || btree_set(service_name(), 0..2);
-    let one = (source(), services(), services(), option::of(image())).prop_map(
+    let build_image = (source(), services(), services(), option::of(image())).prop_map(
         |(source, services, init_steps, image)| BuildImage {
             source,
             services,
@@ -29,7 +29,7 @@ pub(super) fn with_layers() -> BoxedStrategy<(Vec<BuildImage>, Layers)> {
         },
     );
     let layers = any::<u64>().prop_map(|size| (0..3).map(|digit| (digest(digit), size)).collect());
-    (vec(one, 0..2), layers).boxed()
+    (vec(build_image, 0..2), layers).boxed()
 }
 
 pub(super) fn image() -> BoxedStrategy<Image> {

@@ -1,4 +1,4 @@
-//! Commands for jobs.
+//! Generates commands for jobs.
 
 use fleet_model::{
     Command, Time,

@@ -1,4 +1,4 @@
-//! Changes of log settings.
+//! Generates commands that change log settings.
 
 use fleet_model::{Command, Time, command::LogChange, logs::Collector, time::Millis};
 use proptest::{option::of, prelude::*};

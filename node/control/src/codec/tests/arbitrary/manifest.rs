@@ -1,4 +1,4 @@
-//! Manifests in which every field takes more than one value.
+//! Generates manifests in which every field varies.
 
 use fleet_model::{
     ids::TimerName,
@@ -66,21 +66,21 @@ fn timer() -> impl Strategy<Value = Timer> {
         )
 }
 
-/// Made in parts, since a tuple of strategies has an end.
+/// The fields are generated in groups, because proptest limits the length of a tuple.
 fn service() -> impl Strategy<Value = Service> {
-    let made = (
+    let source = (
         option::of(run()),
         option::of(text()),
         option::of(build()),
         images::runtime(),
     );
-    let asked = (
+    let checks = (
         option::of(port()),
         health(),
         option::of(liveness()),
         option::of(startup()),
     );
-    let counted = (
+    let scaling = (
         option::of(scale()),
         resources(),
         resources(),
@@ -88,7 +88,7 @@ fn service() -> impl Strategy<Value = Service> {
         deployment(),
     );
     let flags = any::<[bool; 5]>();
-    let ended = (
+    let hooks = (
         option::of(run()),
         lifecycle(),
         any::<u64>(),
@@ -96,29 +96,29 @@ fn service() -> impl Strategy<Value = Service> {
         option::of(any::<u64>()),
     );
     let texts = vec(vec(text(), 0..3), 3);
-    let placed = (
+    let placement = (
         btree_map(text(), text(), 0..3),
         vec(affinity(), 0..3),
         btree_set(text(), 0..3),
     );
     (
-        made,
-        asked,
-        counted,
+        source,
+        checks,
+        scaling,
         flags,
-        ended,
+        hooks,
         texts,
         declared(),
-        placed,
+        placement,
     )
         .prop_map(
-            |(made, asked, counted, flags, ended, texts, environment, placed)| {
-                let (command, image, build, runtime) = made;
-                let (port, health, liveness, startup) = asked;
-                let (scale, requests, limits, targets, deployment) = counted;
+            |(source, checks, scaling, flags, hooks, texts, environment, placement)| {
+                let (command, image, build, runtime) = source;
+                let (port, health, liveness, startup) = checks;
+                let (scale, requests, limits, targets, deployment) = scaling;
                 let [internal, singleton, agent, sticky, init] = flags;
-                let (init_step, lifecycle, grace, drain, timeout) = ended;
-                let (node_selector, node_affinity, unsupported_keys) = placed;
+                let (init_step, lifecycle, grace, drain, timeout) = hooks;
+                let (node_selector, node_affinity, unsupported_keys) = placement;
                 Service {
                     command,
                     image,
@@ -188,8 +188,8 @@ fn port() -> impl Strategy<Value = Port> {
 }
 
 fn health() -> impl Strategy<Value = Health> {
-    let spans = any::<[u64; 3]>();
-    (option::of(text()), any::<bool>(), spans).prop_map(
+    let durations = any::<[u64; 3]>();
+    (option::of(text()), any::<bool>(), durations).prop_map(
         |(path, grpc, [interval, timeout, deadline])| Health {
             path,
             grpc,

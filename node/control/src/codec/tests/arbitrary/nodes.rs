@@ -1,4 +1,4 @@
-//! Changes of nodes, and moves between them.
+//! Generates commands that change nodes, move frontends or change cluster-wide settings.
 
 use fleet_model::{
     Command, Time, command::NodeChange, format::FormatLevel, ids::NodeId, node::Vote, time::Millis,
@@ -29,7 +29,7 @@ pub(super) fn change() -> impl Strategy<Value = NodeChange> {
     ]
 }
 
-pub(super) fn moves() -> impl Strategy<Value = Command> {
+pub(super) fn cluster_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         (frontend(), 0..40_u64).prop_map(|(frontend, assumed)| Command::Move { frontend, assumed }),
         (0..700_u32).prop_map(|per_minute| Command::SetRebalanceRate { per_minute }),

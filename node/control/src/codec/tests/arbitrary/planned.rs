@@ -1,4 +1,4 @@
-//! Commands of the planner.
+//! Generates the commands that the planner issues.
 
 use super::*;
 
@@ -64,7 +64,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
                 count,
             }
         ),
-        nodes::moves(),
+        nodes::cluster_command(),
         scaling::rescale(),
         (key(), 0..40_u64).prop_map(|(environment, assumed)| Command::RemoveEnvironment {
             environment,

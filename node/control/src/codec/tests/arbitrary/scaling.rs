@@ -1,4 +1,4 @@
-//! Commands of autoscaling.
+//! Generates autoscaling commands.
 
 use fleet_model::{
     Command, Time,
@@ -82,23 +82,19 @@ fn decision() -> impl Strategy<Value = Decision> {
 }
 
 fn cause() -> impl Strategy<Value = Cause> {
-    let heard = || (any::<u32>(), any::<u32>());
+    let report_counts = || (any::<u32>(), any::<u32>());
     let hold = prop_oneof![
         Just(Hold::Steady),
         Just(Hold::AtMaximum),
-        millis().prop_map(|rest| Hold::Grace { remaining: rest }),
+        millis().prop_map(|remaining| Hold::Grace { remaining }),
         Just(Hold::Rollout),
-        millis().prop_map(|rest| Hold::Warm { remaining: rest }),
-        millis().prop_map(|rest| Hold::Filling { remaining: rest }),
-        heard().prop_map(|(heard, of)| Hold::MissingFrontendReports {
-            reported: heard,
-            expected: of
-        }),
-        heard().prop_map(|(heard, of)| Hold::MissingIngressReports {
-            reported: heard,
-            expected: of
-        }),
-        millis().prop_map(|rest| Hold::Gap { remaining: rest }),
+        millis().prop_map(|remaining| Hold::Warm { remaining }),
+        millis().prop_map(|remaining| Hold::Filling { remaining }),
+        report_counts()
+            .prop_map(|(reported, expected)| Hold::MissingFrontendReports { reported, expected }),
+        report_counts()
+            .prop_map(|(reported, expected)| Hold::MissingIngressReports { reported, expected }),
+        millis().prop_map(|remaining| Hold::Gap { remaining }),
         Just(Hold::NothingReady),
         Just(Hold::NoTarget),
     ];

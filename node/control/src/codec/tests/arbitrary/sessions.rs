@@ -1,4 +1,4 @@
-//! The record of a session.
+//! Generates the command that records an interactive session in a frontend.
 
 use fleet_model::{Command, command::NewSession, ids::FrontendId};
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Changes of whom the cluster trusts.
+//! Generates commands for certificate authorities, join tokens and node certificates.
 
 use std::sync::Arc;
 
@@ -38,11 +38,11 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
             key: digest(key),
             expires: Time(expires),
         }),
-        3 => (node(), 0..40_u64, vec(0..40_u64, 0..3)).prop_map(|(node, shown, believes)| {
+        3 => (node(), 0..40_u64, vec(0..40_u64, 0..3)).prop_map(|(node, issuer, trusted)| {
             TrustChange::Confirm {
                 node,
-                issuer: shown,
-                trusted_authorities: believes.into_iter().collect(),
+                issuer,
+                trusted_authorities: trusted.into_iter().collect(),
             }
         }),
         1 => authority().prop_map(|authority| TrustChange::Rotate { authority }),

@@ -23,7 +23,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The codes of `docker run`.
+    /// Returns the exit code that `docker run` uses for this kind of error.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {

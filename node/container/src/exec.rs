@@ -1,4 +1,5 @@
-//! Runs a command in a running container, through its keeper's unix socket.
+//! Runs a command in a running container, through the unix socket of its keeper (the `fleetd keep`
+//! process that runs the container).
 //!
 //! The client sends one byte, the protocol version, with the descriptor for the command's output, and
 //! then the arguments as a line of JSON. The keeper replies with the wait status or an error. It kills
@@ -138,19 +139,21 @@ async fn call(directory: &Path, argv: &[String], output: BorrowedFd<'_>) -> io::
 
 /// Returns the keeper's pid once the container has started. The caller must be in the keeper's cgroup,
 /// so that it is killed if the keeper fails.
-pub(crate) fn keeper(directory: &Path) -> io::Result<Pid> {
+pub(crate) fn wait_for_keeper(directory: &Path) -> io::Result<Pid> {
     while !is_available(directory) {
         std::thread::sleep(START_POLL);
     }
     let directory = File::open(directory)?;
     let mut stream = UnixStream::connect(short_path(&directory).join(SOCKET))?;
-    // The keeper rejects the empty request, but only after the start.
+    // The keeper rejects this empty request, but only after the container has started, so the reply
+    // serves as a wait.
     stream.shutdown(Shutdown::Write)?;
     io::copy(&mut stream, &mut io::sink())?;
     Ok(rustix::net::sockopt::socket_peercred(&stream)?.pid)
 }
 
-/// The path of a unix socket is limited to 107 bytes; that of the data directory is not.
+/// Returns a short path to `directory`. A socket address is limited to 107 bytes, and the real path
+/// may be longer.
 fn short_path(directory: &File) -> PathBuf {
     format!("/proc/self/fd/{}", directory.as_raw_fd()).into()
 }
@@ -158,7 +161,7 @@ fn short_path(directory: &File) -> PathBuf {
 pub(crate) fn listen(directory: &Path) -> io::Result<UnixListener> {
     let directory = File::open(directory)?;
     let path = short_path(&directory).join(SOCKET);
-    // Clients connect as soon as the name exists.
+    // Bind under a temporary name, because clients connect as soon as the final name exists.
     let temporary = path.with_extension("new");
     let listener = UnixListener::bind(&temporary)?;
     fs::rename(temporary, path)?;
@@ -197,7 +200,7 @@ pub(crate) fn receive_descriptor(client: &UnixStream) -> io::Result<(u8, Option<
     }
 }
 
-/// Errors are ignored: the client may have gone.
+/// Sends the reply. Errors are ignored, because the client may have disconnected.
 pub(crate) fn reply(mut client: &UnixStream, reply: &Reply) {
     let _ = client.write_all(&serde_json::to_vec(reply).unwrap_or_default());
     let _ = client.shutdown(Shutdown::Both);

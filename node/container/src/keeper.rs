@@ -1,7 +1,9 @@
-//! The keeper creates one container, is the parent of its PID 1, and ends with its status.
+//! The keeper (`fleetd keep`) is the process that creates one container, is the parent of its PID
+//! 1, and exits with its status.
 //!
-//! It has no cleanup to miss when it is killed. Its mounts and the OCI runtime's state exist only in its
-//! mount namespace, and the container stays in its cgroup, which the supervisor kills and removes.
+//! A killed keeper leaves nothing to clean up. Its mounts and the OCI runtime's state exist only in
+//! its mount namespace, and the container stays in its cgroup, which the supervisor kills and
+//! removes.
 
 mod cgroups;
 mod config;
@@ -75,7 +77,8 @@ pub fn record_status(directory: &Path, status: ExitStatus) {
     let _ = fs::write(directory.join(STATUS_FILE), status.into_raw().to_string());
 }
 
-/// How the container with this [directory](Spec::directory) ended, for when no supervisor saw it.
+/// Returns the exit status of the container with this [directory](Spec::directory). It is needed if
+/// the container exited while no supervisor was running.
 #[must_use]
 pub fn recorded_status(directory: &Path) -> Option<ExitStatus> {
     let text = fs::read_to_string(directory.join(STATUS_FILE)).ok()?;
@@ -122,11 +125,11 @@ impl<'a> Container<'a> {
 
     /// Sets up outbound and inbound traffic.
     fn connect(&self) -> Result<Option<Proxy>, Error> {
-        let Some(own) = &self.spec.network else {
+        let Some(container_network) = &self.spec.network else {
             return Ok(None);
         };
         let pid = self.pid.as_raw_pid().cast_unsigned();
-        match network::attach(&own.settings, pid) {
+        match network::attach(&container_network.settings, pid) {
             Ok(address) => {
                 let hosts = network::hosts(&self.spec.hostname, Some(address));
                 self.bundle.write_etc("hosts", &hosts)?;
@@ -135,7 +138,7 @@ impl<'a> Container<'a> {
                 "warning: the container has no outbound network: {error}"
             )),
         }
-        let proxy = own.port.as_ref().map(|port| {
+        let proxy = container_network.port.as_ref().map(|port| {
             Proxy::start(
                 pid,
                 &port.node_host,
@@ -153,7 +156,8 @@ fn configure_process() -> io::Result<()> {
     process::set_child_subreaper(Some(process::getpid()))?;
     process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     process::umask(Mode::from(0o022));
-    // The OOM killer should choose the program. This needs CAP_SYS_RESOURCE, which root may lack.
+    // Make the OOM killer choose the container's program instead of the keeper. This needs
+    // CAP_SYS_RESOURCE, which root may lack.
     let _ = fs::write("/proc/self/oom_score_adj", "-999");
     allow_reopening(io::stdout().as_fd())?;
     allow_reopening(io::stderr().as_fd())

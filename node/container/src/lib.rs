@@ -52,7 +52,7 @@ pub fn dispatch() -> Option<ExitCode> {
     ))
 }
 
-/// Ends this process as another one ended, so that the supervisor reports the same status.
+/// Exits with the same code or signal as `status`, so that the supervisor reports that status.
 #[must_use]
 pub fn exit_like(status: ExitStatus) -> ExitCode {
     if let Some(signal) = status.signal() {

@@ -1,7 +1,7 @@
 //! Outbound traffic of containers: a veth pair each, masquerading, and name resolution.
 //!
 //! All state is in the kernel, so several nodes can share a machine and a killed process leaves
-//! nothing to release. All functions block. See docs/container-network.md.
+//! nothing to release. All functions block. See docs/containers.md.
 
 mod dns;
 mod firewall;
@@ -87,7 +87,8 @@ pub fn attach(settings: &Settings, pid: u32) -> Result<Ipv4Addr, Error> {
 
 /// Restores missing firewall rules and returns a status line. Cheap if nothing has changed.
 pub fn maintain(settings: &Settings) -> Result<String, String> {
-    // First, because running containers need their rules even if no new one can be attached.
+    // Restore the rules first, because running containers need them even if no new container can be
+    // attached.
     firewall::reconcile_if_changed()?;
     let (range, _) = prerequisites(settings).map_err(|error| error.to_string())?;
     let warning = match dns::has_server(&resolv_conf(false)) {

@@ -61,7 +61,8 @@ fn create_container(fleetd: &Path, directory: &Path) -> Result<(), Error> {
         .arg(SUBCOMMAND)
         .env_clear()
         .envs(spec.to_environment()?)
-        // It must survive a signal to the agent's group in order to remove the container.
+        // Use a separate process group, so that the child survives a signal to the agent's group
+        // and can remove the container.
         .process_group(0)
         .output()
         .context(format!("run {}", fleetd.display()))?;

@@ -33,7 +33,7 @@ impl Proxy {
     /// Forwards `node_host:node_port` to `inner_port` in the network namespace of `pid`, and offers
     /// direct connections on the unix socket `socket_dir/node_port`.
     ///
-    /// Raises this process's limit of open files, because each connection takes two.
+    /// Raises this process's limit of open files, because each connection needs two descriptors.
     pub fn start(
         pid: u32,
         node_host: &str,
@@ -50,7 +50,7 @@ impl Proxy {
             .build()?;
         let port = NodePort::bind(node_host, node_port)
             .map_err(context(format!("bind port {node_port} of {node_host}")))?;
-        let (stop, stopped) = oneshot::channel();
+        let (stop, stop_receiver) = oneshot::channel();
         let thread = namespace::run_in(pid, || {
             let readiness = Readiness::new(inner_port).map_err(context(
                 "list TCP sockets (the kernel module tcp_diag is required)",
@@ -61,7 +61,7 @@ impl Proxy {
             let server = Server::new(port, handoff, readiness);
             thread::Builder::new()
                 .name("port-proxy".to_owned())
-                .spawn(move || runtime.block_on(server.run(stopped)))
+                .spawn(move || runtime.block_on(server.run(stop_receiver)))
         })
         .map_err(context("enter the container's network namespace"))??;
         Ok(Self { stop, thread })

@@ -1,5 +1,5 @@
-//! The keeper's input. It is passed in the environment, which only root can read and which the supervisor
-//! does not write to disk.
+//! The input of the keeper, the `fleetd keep` process that runs one container. It is passed in the
+//! environment, which only root can read and which the supervisor does not write to disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,14 +37,15 @@ pub struct Spec {
     /// The host's id for user 0 and group 0.
     pub first_id: u32,
     pub argv: Vec<String>,
-    /// Passed one by one, because the kernel limits a variable to 128 KiB.
+    /// The app's variables. They are passed separately from the JSON, because the kernel limits one
+    /// variable to 128 KiB.
     #[serde(skip)]
     pub env: BTreeMap<String, String>,
     pub working_dir: String,
     /// USER of the image: empty, `user` or `user:group`.
     pub user: String,
     pub volumes: Vec<String>,
-    /// Replaces SIGTERM.
+    /// The signal that is sent instead of SIGTERM.
     pub stop_signal: Option<i32>,
     pub init: bool,
     pub hostname: String,

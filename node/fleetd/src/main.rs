@@ -1,4 +1,5 @@
-//! `fleetd`: one binary, the four processes of a node.
+//! `fleetd`: the one binary that runs the four processes of a node (agent, supervisor, control
+//! process and ingress), and their helpers.
 
 mod entry;
 
@@ -17,7 +18,8 @@ const VERSION: &str = match option_env!("FLEET_BUILD_VERSION") {
 };
 
 fn main() -> ExitCode {
-    // These fork or enter namespaces, which needs a single thread, and none reads the node's settings.
+    // These internal subcommands fork or enter namespaces, which needs a single thread. None of
+    // them reads the node's settings.
     if let Some(status) = fleet_container::dispatch()
         .or_else(fleet_worker::exec::process::dispatch)
         .or_else(build_image)

@@ -200,7 +200,7 @@ async fn a_start_repeated_by_a_new_agent_has_no_effect() {
     let prepared = node.runtime.prepare(&launch).unwrap();
     let first = node.runtime.start(prepared).await.unwrap();
 
-    let after = Runtime::new(
+    let new_runtime = Runtime::new(
         node.supervisor.clone(),
         node.dir.path().join("node"),
         UIDS,
@@ -213,21 +213,24 @@ async fn a_start_repeated_by_a_new_agent_has_no_effect() {
         started_unix_ms: first.started_at.unwrap().0,
     };
     assert_eq!(
-        after.inventory().await.unwrap(),
+        new_runtime.inventory().await.unwrap(),
         [(FrontendId(3), running)].into()
     );
-    let prepared = after.prepare(&launch).unwrap();
-    assert_eq!(after.start(prepared).await.unwrap(), first);
+    let prepared = new_runtime.prepare(&launch).unwrap();
+    assert_eq!(new_runtime.start(prepared).await.unwrap(), first);
     // A different command starts nothing either, because the id has been used.
-    let prepared = after
+    let prepared = new_runtime
         .prepare(&spec(3, line("sleep 1001"), code.clone()))
         .unwrap();
-    assert_eq!(after.start(prepared).await.unwrap(), first);
+    assert_eq!(new_runtime.start(prepared).await.unwrap(), first);
 
-    let usage = after.usage(&[FrontendId(3), FrontendId(4)]).await.unwrap();
+    let usage = new_runtime
+        .usage(&[FrontendId(3), FrontendId(4)])
+        .await
+        .unwrap();
     assert_eq!(usage.len(), 1);
     assert_eq!(usage[0].processes, 1, "{usage:?}");
-    let exit = after
+    let exit = new_runtime
         .stop(FrontendId(3), Duration::from_secs(10))
         .await
         .unwrap();
@@ -237,7 +240,7 @@ async fn a_start_repeated_by_a_new_agent_has_no_effect() {
         "SIGTERM reached the program itself"
     );
     assert!(matches!(
-        after.stop(FrontendId(4), Duration::ZERO).await,
+        new_runtime.stop(FrontendId(4), Duration::ZERO).await,
         Err(RuntimeError::Unknown(FrontendId(4)))
     ));
     node.finish().await;
@@ -266,13 +269,13 @@ async fn a_command_that_cannot_run_fails_with_the_reason() {
     assert!(matches!(missing, RuntimeError::Impossible(_)), "{missing}");
 
     if node.runtime.capabilities().own_uids {
-        // An interpreter under a home directory that is closed to others.
-        let closed = node.dir.path().join("closed");
-        fs::create_dir(&closed).unwrap();
-        fs::write(closed.join("tool"), "#!/bin/sh\n").unwrap();
-        fs::set_permissions(closed.join("tool"), fs::Permissions::from_mode(0o755)).unwrap();
-        fs::set_permissions(&closed, fs::Permissions::from_mode(0o700)).unwrap();
-        let tool = closed.join("tool");
+        // The program is in a directory that other users cannot enter, like a home directory.
+        let private_dir = node.dir.path().join("closed");
+        fs::create_dir(&private_dir).unwrap();
+        fs::write(private_dir.join("tool"), "#!/bin/sh\n").unwrap();
+        fs::set_permissions(private_dir.join("tool"), fs::Permissions::from_mode(0o755)).unwrap();
+        fs::set_permissions(&private_dir, fs::Permissions::from_mode(0o700)).unwrap();
+        let tool = private_dir.join("tool");
         let error = node
             .run(3, words(tool.to_str().unwrap()), code)
             .await

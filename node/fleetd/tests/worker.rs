@@ -1,5 +1,6 @@
 //! Tests a worker with a real supervisor, real processes and agents that are killed. The test acts
-//! as the control node, over gRPC.
+//! as the control node, over gRPC. An order is a message that sets the worker's assignments, and a
+//! hello is the worker's first message.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
@@ -52,8 +53,8 @@ async fn a_frontend_outlives_the_agent_and_is_adopted() {
     assert!(hello.known.is_empty());
     assert!(!hello.capabilities.is_empty(), "the hello has capabilities");
     session.order(10, vec![control.assignment(1)]).await;
-    let healthy = session.until(1, Phase::Healthy).await;
-    let answer = get(&healthy.address).await;
+    let healthy = session.wait_for_phase(1, Phase::Healthy).await;
+    let response = get(&healthy.address).await;
     for line in [
         "APP=shop",
         "SERVICE=www",
@@ -61,7 +62,10 @@ async fn a_frontend_outlives_the_agent_and_is_adopted() {
         "RELEASE=RABCDEFGHIJ",
         "GREETING=hello",
     ] {
-        assert!(answer.contains(&format!("{line}\n")), "{line} in {answer}");
+        assert!(
+            response.contains(&format!("{line}\n")),
+            "{line} in {response}"
+        );
     }
 
     // Kill the agent and start another one.
@@ -81,7 +85,7 @@ async fn a_frontend_outlives_the_agent_and_is_adopted() {
     // The new agent reports the exit with its output and does not restart the frontend.
     session.order(11, vec![control.assignment(1)]).await;
     node::kill(healthy.pid.unwrap());
-    let failed = session.until(1, Phase::Failed).await;
+    let failed = session.wait_for_phase(1, Phase::Failed).await;
     let exit = failed.exit.unwrap();
     assert_eq!((exit.signal, exit.code), (Some(9), None));
     assert!(
@@ -119,13 +123,13 @@ async fn an_agent_killed_at_any_moment_starts_nothing_twice() {
     let (mut session, _) = control.accept().await;
     session.order(11, wanted).await;
     for id in [1, 2] {
-        session.until(id, Phase::Healthy).await;
+        session.wait_for_phase(id, Phase::Healthy).await;
     }
     for process in node.supervisor.list().await.unwrap() {
         assert_eq!(process.starts, 1, "{}", process.id);
     }
     session.order(12, Vec::new()).await;
-    node.until_empty().await;
+    node.wait_until_empty().await;
     agent.kill();
     node.finish().await;
 }
@@ -137,7 +141,7 @@ async fn an_app_that_exits_immediately_fails_with_its_output() {
     let agent = node.agent();
     let (mut session, _) = control.accept().await;
     session.order(10, vec![control.assignment(1)]).await;
-    let failed = session.until(1, Phase::Failed).await;
+    let failed = session.wait_for_phase(1, Phase::Failed).await;
     assert_eq!(failed.reason, "exited with status 3");
     let exit = failed.exit.unwrap();
     assert_eq!(exit.code, Some(3));
@@ -180,7 +184,7 @@ async fn the_init_step_and_the_hooks_run_in_order() {
     let (mut session, _) = control.accept().await;
     let mut wanted = Assignment {
         init_step: line("test $INIT_CONTAINER = true && test -n \"$PORT\" && touch $HOME/migrated"),
-        // The frontend would fail if its init step had not run before.
+        // This hook fails, and the frontend with it, unless the init step has run before.
         post_start: line(
             "test -z \"$INIT_CONTAINER\" && test -e $HOME/migrated && touch $HOME/announced",
         ),
@@ -188,16 +192,16 @@ async fn the_init_step_and_the_hooks_run_in_order() {
         ..control.assignment(1)
     };
     session.order(10, vec![wanted.clone()]).await;
-    session.until(1, Phase::Healthy).await;
-    let post_start = node.until_exited("f-1.post-start").await;
+    session.wait_for_phase(1, Phase::Healthy).await;
+    let post_start = node.wait_until_exited("f-1.post-start").await;
     assert_eq!(post_start, Some(0));
     wanted.desired = Desired::Stop;
     session.order(11, vec![wanted]).await;
-    let stopped = session.until(1, Phase::Stopped).await;
+    let stopped = session.wait_for_phase(1, Phase::Stopped).await;
     let output = stopped.exit.unwrap().output;
     assert_eq!(output, ["migrated", "announced", "bye"]);
     session.order(12, Vec::new()).await;
-    node.until_empty().await;
+    node.wait_until_empty().await;
     agent.kill();
     node.finish().await;
 }
@@ -213,7 +217,7 @@ async fn a_failed_init_step_is_reported_with_its_output() {
         ..control.assignment(1)
     };
     session.order(10, vec![wanted]).await;
-    let failed = session.until(1, Phase::Failed).await;
+    let failed = session.wait_for_phase(1, Phase::Failed).await;
     assert_eq!(failed.reason, "init step exited with status 3");
     let exit = failed.exit.unwrap();
     assert_eq!(
@@ -251,8 +255,8 @@ async fn a_frontend_that_fails_its_liveness_check_is_stopped() {
         ..control.assignment(1)
     };
     session.order(10, vec![wanted]).await;
-    session.until(1, Phase::Healthy).await;
-    let failed = session.until(1, Phase::Failed).await;
+    session.wait_for_phase(1, Phase::Healthy).await;
+    let failed = session.wait_for_phase(1, Phase::Failed).await;
     let expected = "is no longer alive: GET /alive failed 2 times in a row: \
         answered with status 500 (Host: 127.0.0.1:";
     assert!(failed.reason.starts_with(expected), "{}", failed.reason);
@@ -266,9 +270,9 @@ async fn get(address: &str) -> String {
         .await
         .unwrap();
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
-    let mut answer = String::new();
-    with_timeout(stream.read_to_string(&mut answer))
+    let mut response = String::new();
+    with_timeout(stream.read_to_string(&mut response))
         .await
         .unwrap();
-    answer
+    response
 }

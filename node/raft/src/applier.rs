@@ -65,23 +65,23 @@ impl Applier {
         if batch.is_empty() {
             return Ok(());
         }
-        let mut answers = self.run(batch)?.into_iter();
-        let mut waiting: Vec<(ApplyResponder<TypeConfig>, Bytes)> = Vec::new();
+        let mut responses = self.run(batch)?.into_iter();
+        let mut responders: Vec<(ApplyResponder<TypeConfig>, Bytes)> = Vec::new();
         for (entry, responder) in batch.drain(..) {
-            let answer = match entry.payload {
+            let response = match entry.payload {
                 Payload::Blank => Bytes::new(),
-                Payload::Normal(_) => answers.next().unwrap_or_default(),
+                Payload::Normal(_) => responses.next().unwrap_or_default(),
                 Payload::Membership(membership) => {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
                     Bytes::new()
                 }
             };
             self.last_applied = Some(entry.log_id);
-            waiting.extend(responder.map(|responder| (responder, answer)));
+            responders.extend(responder.map(|responder| (responder, response)));
         }
         self.publish();
-        for (responder, answer) in waiting {
-            responder.send(answer);
+        for (responder, response) in responders {
+            responder.send(response);
         }
         Ok(())
     }
@@ -98,17 +98,17 @@ impl Applier {
         let machine = &mut self.machine;
         // A panic would end this task and leave the rest of the node waiting. An error stops Raft
         // and is reported to the process.
-        let answers = std::panic::catch_unwind(AssertUnwindSafe(|| machine.apply(&proposals)))
+        let responses = std::panic::catch_unwind(AssertUnwindSafe(|| machine.apply(&proposals)))
             .map_err(|panic| machine_error(format!("panicked: {}", panic_message(&*panic))))?
             .map_err(io::Error::other)?;
-        if answers.len() != proposals.len() {
+        if responses.len() != proposals.len() {
             return Err(machine_error(format!(
                 "{} answers to {} entries",
-                answers.len(),
+                responses.len(),
                 proposals.len()
             )));
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     fn publish(&self) {

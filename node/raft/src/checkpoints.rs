@@ -13,9 +13,10 @@ use sha2::{Digest, Sha256};
 
 use super::machine::SnapshotView;
 
-/// Also the largest batch, which bounds how long readers wait for a new state.
+/// The distance between common checkpoints. It is also the largest batch, which bounds how long
+/// readers wait for a new state.
 const INTERVAL: u64 = 512;
-const KEPT: usize = 4;
+const MAX_CHECKPOINTS: usize = 4;
 
 /// Whether every replica keeps its state at `index`.
 pub(super) fn is_common(index: u64) -> bool {
@@ -32,7 +33,7 @@ pub(super) struct Checkpoint {
 impl Checkpoint {
     /// SHA-256 of the state, computed on first use.
     pub(super) async fn hash(self: Arc<Self>) -> Option<Bytes> {
-        let hashed = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             let compute = || {
                 let mut hasher = Hasher(Sha256::new());
                 self.view.write(&mut hasher).ok()?;
@@ -40,7 +41,7 @@ impl Checkpoint {
             };
             self.hash.get_or_init(compute).clone()
         });
-        hashed.await.ok()?
+        task.await.ok()?
     }
 }
 
@@ -50,14 +51,14 @@ pub(super) struct Checkpoints(Arc<Mutex<VecDeque<Arc<Checkpoint>>>>);
 
 impl Checkpoints {
     pub(super) fn record(&self, index: u64, view: Box<dyn SnapshotView>) {
-        let mut kept = self.lock();
-        kept.retain(|checkpoint| is_common(checkpoint.index));
+        let mut checkpoints = self.lock();
+        checkpoints.retain(|checkpoint| is_common(checkpoint.index));
         let hash = OnceLock::new();
-        kept.push_front(Arc::new(Checkpoint { index, view, hash }));
-        kept.truncate(KEPT);
+        checkpoints.push_front(Arc::new(Checkpoint { index, view, hash }));
+        checkpoints.truncate(MAX_CHECKPOINTS);
     }
 
-    /// The newest checkpoint whose index is accepted.
+    /// Returns the newest checkpoint whose index satisfies `accept`.
     pub(super) fn find(&self, accept: impl Fn(u64) -> bool) -> Option<Arc<Checkpoint>> {
         self.lock()
             .iter()

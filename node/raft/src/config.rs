@@ -15,8 +15,8 @@ use super::{OpenError, Options};
 ///   it acknowledged;
 /// - log reversion off: a follower that lost entries forces a new term instead;
 /// - elections off until the log is known to be complete (see [`super::fault`]);
-/// - a leader that lost its quorum alternates silence and heartbeats, so that five voters with
-///   partial partitions can elect another one;
+/// - a leader that lost its quorum pauses its heartbeats periodically, so that five voters with
+///   partial partitions can elect another leader;
 /// - purging in large steps: many small range tombstones make reads of the log slow.
 pub(super) fn raft_config(options: &Options) -> Result<Arc<Config>, OpenError> {
     let timers = &options.timers;
@@ -29,7 +29,8 @@ pub(super) fn raft_config(options: &Options) -> Result<Arc<Config>, OpenError> {
         install_snapshot_timeout: 60_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
         max_in_snapshot_log_to_keep: options.keep_entries,
-        // Must exceed the distance between snapshots, or sending one would not end a lag.
+        // This must exceed the distance between snapshots. Otherwise a follower could still count
+        // as lagging after it has installed the latest one.
         replication_lag_threshold: options.snapshot_every + options.keep_entries + 1_000,
         purge_batch_size: 1_024.min(options.snapshot_every),
         quorum_loss_probe_interval: Some(2 * millis(timers.election_max)),

@@ -27,7 +27,7 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for another node to write a snapshot, and for this one to apply the log up to it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// These errors are only logged.
+/// An error that is only logged.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -42,17 +42,18 @@ enum Verdict {
     Unknown,
 }
 
-/// Returns when the state has diverged and its replacement is on disk.
+/// Compares the state periodically. Returns when it has diverged and its replacement is on disk.
 pub(super) async fn run(handle: &Handle) {
     let mut pause = FIRST_PAUSE;
-    let mut confirmed = 0;
+    let mut confirmed_index = 0;
     loop {
         sleep(pause).await;
         pause = LONGEST_PAUSE.min(pause * 2);
-        let choices: [fn(u64) -> bool; 2] = [|_| true, checkpoints::is_common];
-        for accept in choices {
+        let index_filters: [fn(u64) -> bool; 2] = [|_| true, checkpoints::is_common];
+        for accept in index_filters {
             let checkpoints = &handle.core().checkpoints;
-            let Some(checkpoint) = checkpoints.find(|index| index > confirmed && accept(index))
+            let Some(checkpoint) =
+                checkpoints.find(|index| index > confirmed_index && accept(index))
             else {
                 break;
             };
@@ -60,7 +61,7 @@ pub(super) async fn run(handle: &Handle) {
             match compare(handle, checkpoint).await {
                 Verdict::Unknown => continue,
                 Verdict::Confirmed => {
-                    confirmed = index;
+                    confirmed_index = index;
                     handle.set_fault(None);
                 }
                 Verdict::Disputed(node) => handle.set_fault(Some(Fault::Disputed { index, node })),
@@ -78,10 +79,10 @@ async fn compare(handle: &Handle, checkpoint: Arc<Checkpoint>) -> Verdict {
         return Verdict::Confirmed;
     }
     let others = voters.iter().filter(|(id, _)| **id != own_id);
-    let asked = others.map(|(id, address)| async move {
+    let requests = others.map(|(id, address)| async move {
         Some((*id, request_hash(handle, *id, address, index).await?))
     });
-    let mut hashes: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
+    let mut hashes: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
     if hashes.is_empty() {
         return Verdict::Unknown;
     }
@@ -150,7 +151,8 @@ async fn replace(handle: &Handle, index: u64, majority: &[u64]) {
     }
 }
 
-/// The majority can be wrong too, if one of its nodes has installed the snapshot of another.
+/// Saves a copy of the diverged state. The majority can be wrong too, if one of its nodes has
+/// installed the snapshot of another.
 async fn keep_own_state(handle: &Handle, index: u64) -> Result<(), Failure> {
     let own = timeout(SNAPSHOT_TIMEOUT, snapshot_including(handle, index)).await??;
     let path = own.path.with_file_name("diverged");

@@ -60,7 +60,8 @@ pub enum OpenError {
         /// Why the newest snapshot cannot be used.
         what: String,
     },
-    /// The store is damaged and has no durable mark, so the node's last term is unknown.
+    /// The store is damaged, and so is its durable mark (the file that records the highest durable
+    /// index and term). The node's last term is therefore unknown.
     #[error(
         "{0}; it cannot be repaired without the durable mark: run `fleet node leave --force` and join again"
     )]

@@ -50,9 +50,9 @@ impl Handle {
         }
         let now = Instant::now();
         let deadline = now + timeout;
-        let give_up = deadline.min(now + self.core().timers.unavailable_after);
+        let retry_deadline = deadline.min(now + self.core().timers.unavailable_after);
         loop {
-            let attempt = match self.responsive_leader(give_up).await {
+            let attempt = match self.responsive_leader(retry_deadline).await {
                 Ok(()) => self.submit(payload.clone(), deadline).await,
                 Err(reason) => Attempt::NotAppended(reason),
             };
@@ -60,7 +60,7 @@ impl Handle {
                 Attempt::Applied(applied) => return Ok(applied),
                 Attempt::Unknown(reason) => return Err(ProposeError::Unknown { reason }),
                 Attempt::NotAppended(reason) => {
-                    if !self.pause(give_up).await {
+                    if !self.pause(retry_deadline).await {
                         return Err(ProposeError::Unavailable { reason });
                     }
                 }
@@ -74,17 +74,23 @@ impl Handle {
     /// # Errors
     /// [`ReadError::Unavailable`] after [`super::Timers::unavailable_after`].
     pub async fn read_barrier(&self) -> Result<u64, ReadError> {
-        let give_up = Instant::now() + self.core().timers.unavailable_after;
+        let retry_deadline = Instant::now() + self.core().timers.unavailable_after;
         loop {
             let index = match self.leader() {
                 None => Err("no leader is known".to_owned()),
-                Some(peer) if peer.id == self.node_id() => self.read_index_here(give_up).await,
-                Some(peer) => self.read_index_there(&peer, give_up).await,
+                Some(peer) if peer.id == self.node_id() => {
+                    self.local_read_index(retry_deadline).await
+                }
+                Some(peer) => self.remote_read_index(&peer, retry_deadline).await,
             };
             match index {
-                Ok(index) => return self.wait_applied(index, give_up - Instant::now()).await,
+                Ok(index) => {
+                    return self
+                        .wait_applied(index, retry_deadline - Instant::now())
+                        .await;
+                }
                 Err(reason) => {
-                    if !self.pause(give_up).await {
+                    if !self.pause(retry_deadline).await {
                         return Err(ReadError::Unavailable { reason });
                     }
                 }
@@ -99,10 +105,14 @@ impl Handle {
     /// # Errors
     /// [`ReadError::Unavailable`] if this node is not the leader, or no quorum responds in time.
     pub async fn confirm_leadership(&self, term: u64) -> Result<(), ReadError> {
-        let give_up = Instant::now() + self.core().timers.unavailable_after;
+        let retry_deadline = Instant::now() + self.core().timers.unavailable_after;
         let unavailable = |reason| ReadError::Unavailable { reason };
-        let index = self.read_index_here(give_up).await.map_err(unavailable)?;
-        self.wait_applied(index, give_up - Instant::now()).await?;
+        let index = self
+            .local_read_index(retry_deadline)
+            .await
+            .map_err(unavailable)?;
+        self.wait_applied(index, retry_deadline - Instant::now())
+            .await?;
         let is_leader = {
             let now = self.core().leadership.borrow();
             now.is_self && now.term == term
@@ -120,21 +130,22 @@ impl Handle {
     }
 
     /// Waits for [`RETRY`], or until the leadership changes. Returns false after the deadline.
-    async fn pause(&self, give_up: Instant) -> bool {
+    async fn pause(&self, retry_deadline: Instant) -> bool {
         let now = Instant::now();
-        if now >= give_up {
+        if now >= retry_deadline {
             return false;
         }
         let mut leadership = self.leadership();
         leadership.mark_unchanged();
         // Retry after a timeout as well as after a change.
-        let _ = timeout_at(give_up.min(now + RETRY), leadership.changed()).await;
+        let _ = timeout_at(retry_deadline.min(now + RETRY), leadership.changed()).await;
         true
     }
 
-    /// A follower keeps reporting a leader that hangs, and a proposal sent to it has an unknown
-    /// outcome. So a leader that missed two heartbeats must first answer a read.
-    async fn responsive_leader(&self, give_up: Instant) -> Result<(), String> {
+    /// Checks that the leader responds. A follower still names a leader that hangs, and a proposal
+    /// sent to that leader would have an unknown outcome. So a leader that missed two heartbeats
+    /// must first answer a read.
+    async fn responsive_leader(&self, retry_deadline: Instant) -> Result<(), String> {
         let core = self.core();
         let leader = self.leader().ok_or("no leader is known")?;
         if leader.id == core.node_id
@@ -142,26 +153,28 @@ impl Handle {
         {
             return Ok(());
         }
-        self.read_index_there(&leader, give_up).await.map(drop)
+        self.remote_read_index(&leader, retry_deadline)
+            .await
+            .map(drop)
     }
 
-    /// Resolves [`super::Timers::unavailable_after`] after `leader` lost the leadership. Its
-    /// response is no longer awaited then.
+    /// Resolves once `leader` has lost the leadership and [`super::Timers::unavailable_after`] has
+    /// passed. The caller then stops waiting for its response.
     async fn leader_replaced(&self, leader: u64) {
         let mut leadership = self.leadership();
-        let gone =
+        let leader_change =
             leadership.wait_for(|now| now.leader.as_ref().is_none_or(|peer| peer.id != leader));
-        if gone.await.is_err() {
+        if leader_change.await.is_err() {
             return;
         }
         tokio::time::sleep(self.core().timers.unavailable_after).await;
     }
 
-    async fn read_index_here(&self, give_up: Instant) -> Result<u64, String> {
+    async fn local_read_index(&self, retry_deadline: Instant) -> Result<u64, String> {
         // Use ReadIndex, which asks a quorum. A lease is unsafe, because a paused process does not
         // notice that its lease has expired.
         let confirmed = self.core().raft.get_read_linearizer(ReadPolicy::ReadIndex);
-        match timeout_at(give_up, confirmed).await {
+        match timeout_at(retry_deadline, confirmed).await {
             Ok(Ok(read)) => Ok(read.read_log_id().index()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
                 Err("this node is not the leader".to_owned())
@@ -171,7 +184,11 @@ impl Handle {
         }
     }
 
-    async fn read_index_there(&self, leader: &Peer, give_up: Instant) -> Result<u64, String> {
+    async fn remote_read_index(
+        &self,
+        leader: &Peer,
+        retry_deadline: Instant,
+    ) -> Result<u64, String> {
         use raft_read_index_response::Outcome;
         let core = self.core();
         let mut client = core
@@ -179,7 +196,7 @@ impl Handle {
             .client(leader.id, &leader.address, Purpose::Forward)?;
         let request = core.credentials.request(leader.id, RaftReadIndexRequest {});
         let response = tokio::select! {
-            response = timeout_at(give_up, client.read_index(request)) => {
+            response = timeout_at(retry_deadline, client.read_index(request)) => {
                 response.map_err(|_| format!("node {} did not answer in time", leader.id))?
             }
             () = self.leader_replaced(leader.id) => return Err("the leader changed".to_owned()),
@@ -201,9 +218,9 @@ impl Handle {
 /// Returns the index that a read on another node must wait for.
 pub(super) async fn answer_read_index(handle: &Handle) -> RaftReadIndexResponse {
     use raft_read_index_response::Outcome;
-    let give_up = Instant::now() + handle.core().timers.unavailable_after;
+    let retry_deadline = Instant::now() + handle.core().timers.unavailable_after;
     let outcome = if handle.core().leadership.borrow().is_self {
-        match handle.read_index_here(give_up).await {
+        match handle.local_read_index(retry_deadline).await {
             Ok(index) => Outcome::Index(index),
             Err(reason) => Outcome::NoQuorum(RaftNoQuorum { reason }),
         }

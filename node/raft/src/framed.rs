@@ -127,12 +127,12 @@ impl<W: Write> Writer<W> {
 
 impl<W: Write> Write for Writer<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = bytes.len().min(BLOCK - self.block.len());
-        self.block.extend_from_slice(&bytes[..taken]);
+        let length = bytes.len().min(BLOCK - self.block.len());
+        self.block.extend_from_slice(&bytes[..length]);
         if self.block.len() == BLOCK {
             self.end_block()?;
         }
-        Ok(taken)
+        Ok(length)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -289,10 +289,10 @@ impl<R: Read, H: Header> Read for Reader<R, H> {
                 return Ok(0);
             }
         }
-        let taken = out.len().min(self.block.len() - self.at);
-        out[..taken].copy_from_slice(&self.block[self.at..self.at + taken]);
-        self.at += taken;
-        Ok(taken)
+        let length = out.len().min(self.block.len() - self.at);
+        out[..length].copy_from_slice(&self.block[self.at..self.at + length]);
+        self.at += length;
+        Ok(length)
     }
 }
 

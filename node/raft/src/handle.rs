@@ -28,7 +28,7 @@ pub(super) struct Core {
     pub(super) advertise: String,
     pub(super) timers: Timers,
     pub(super) clock: Clock,
-    pub(super) expelled: RemovalReason,
+    pub(super) removal_reason: RemovalReason,
     pub(super) credentials: Credentials,
     pub(super) pool: Pool,
     pub(super) proposals: super::proposal_queue::Queue,
@@ -147,8 +147,8 @@ impl Handle {
         )
     }
 
-    /// Must be checked before an election is triggered, because disabling elections in openraft
-    /// stops only its timer.
+    /// Returns whether this node may become the leader. Check it before triggering an election,
+    /// because disabling elections in openraft stops only its timer.
     pub(super) fn may_lead(&self) -> bool {
         matches!(
             *self.core().fault.borrow(),

@@ -105,7 +105,7 @@ async fn probe(handle: &Handle, leader: u64) {
             return;
         };
         // A node that has just joined may not know the leader's address yet.
-        if !peer.address.is_empty() && refuses(&peer.address).await {
+        if !peer.address.is_empty() && refuses_connections(&peer.address).await {
             tracing::info!(leader, address = %peer.address, "the leader's process has ended");
             let mut leadership = core.leadership.clone();
             let has_new_leader =
@@ -122,34 +122,36 @@ async fn probe(handle: &Handle, leader: u64) {
 }
 
 /// Releases the dead leader's lease and starts elections. The voters take turns in the order of
-/// their ids, and repeat, because the other nodes must detect the failure too.
-async fn start_elections(handle: &Handle, dead: u64) {
+/// their ids. They keep trying, because an election succeeds only once the other nodes have
+/// detected the failure too.
+async fn start_elections(handle: &Handle, dead_leader: u64) {
     let core = handle.core();
     let vote = core.raft.metrics().borrow_watched().vote;
-    if !vote.committed || vote.leader_id.node_id != dead {
+    if !vote.committed || vote.leader_id.node_id != dead_leader {
         return;
     }
     // openraft releases a lease when the leader transfers the leadership, here to itself. A node
     // that cannot be a candidate releases it too, so that it can vote.
-    let released = TransferLeaderRequest::new(vote, dead, None);
-    if core.raft.handle_transfer_leader(released).await.is_err() {
+    let request = TransferLeaderRequest::new(vote, dead_leader, None);
+    if core.raft.handle_transfer_leader(request).await.is_err() {
         return;
     }
     let voters = handle.members().voters;
-    let mut candidates = voters.keys().filter(|id| **id != dead);
+    let mut candidates = voters.keys().filter(|id| **id != dead_leader);
     let Some(rank) = candidates.position(|id| *id == core.node_id) else {
         return;
     };
-    let times = |turns: usize| core.timers.heartbeat * u32::try_from(turns).unwrap_or(u32::MAX);
-    sleep(times(rank)).await;
+    let heartbeats =
+        |count: usize| core.timers.heartbeat * u32::try_from(count).unwrap_or(u32::MAX);
+    sleep(heartbeats(rank)).await;
     while handle.may_lead() && core.raft.trigger().elect(true).await.is_ok() {
-        sleep(times(voters.len())).await;
+        sleep(heartbeats(voters.len())).await;
     }
 }
 
 /// Whether the machine refuses connections to the address. A timeout does not show that the process
 /// has died.
-async fn refuses(address: &str) -> bool {
+async fn refuses_connections(address: &str) -> bool {
     let connected = timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await;
     matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
 }
@@ -164,8 +166,8 @@ mod tests {
     async fn only_a_closed_port_refuses_connections() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        assert!(!refuses(&address).await);
+        assert!(!refuses_connections(&address).await);
         drop(listener);
-        assert!(refuses(&address).await);
+        assert!(refuses_connections(&address).await);
     }
 }

@@ -31,7 +31,8 @@ pub struct Leadership {
 pub(super) struct LeaderContact {
     /// The number of streams that have ended.
     pub(super) ended: AtomicU64,
-    /// Locked during a probe, because all streams of a leader end at the same time.
+    /// Locked while the leader's port is probed. All streams of a leader end at the same time, and
+    /// one probe is enough.
     pub(super) probing: Mutex<()>,
     /// The sender and the time of the last append, unless a stream has broken since.
     pub(super) last_append: watch::Sender<Option<(u64, Instant)>>,

@@ -1,8 +1,12 @@
 //! Stores the Raft log and the vote on a [`LogIo`].
 //!
-//! An append writes to the page cache, makes the entries readable and returns. The flusher calls
-//! back when they are durable. A vote waits for its fsync in the same queue. Truncating and purging
-//! need no fsync of their own, because they precede all later writes in the same write-ahead log.
+//! An append writes to the page cache, makes the entries readable and returns. The flusher thread
+//! calls back when they are durable. A vote waits for its fsync in the same queue. Truncating and
+//! purging need no fsync of their own, because they precede all later writes in the same
+//! write-ahead log.
+//!
+//! The [`Mark`] records the highest durable index and term in a separate file, so that a loss of
+//! log data is detected.
 
 mod flusher;
 mod io;

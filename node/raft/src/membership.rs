@@ -75,7 +75,7 @@ impl Members {
 impl Handle {
     /// Returns the current members.
     pub fn members(&self) -> Members {
-        // Cloned at once: a borrowed watch blocks the consensus task.
+        // Clone the metrics immediately, because a borrowed watch blocks the Raft task.
         let metrics = self.core().raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let joint = membership.get_joint_config().len() > 1;

@@ -18,10 +18,10 @@ pub(super) fn start(handle: &Handle) {
             divergence::run(&handle).await;
         };
         let mut leadership = handle.leadership();
-        let stopped = async { while leadership.changed().await.is_ok() {} };
+        let until_raft_stops = async { while leadership.changed().await.is_ok() {} };
         tokio::select! {
             () = checks => {}
-            () = stopped => {}
+            () = until_raft_stops => {}
         }
     });
 }

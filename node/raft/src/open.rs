@@ -56,7 +56,7 @@ impl Consensus {
         let create = |options: &Options| {
             Rocks::open(&options.dir, true).map_err(|error| failed(options, error))
         };
-        let io = rocks(&options, create).await?;
+        let io = open_database(&options, create).await?;
         ensure_identity(&options, io.as_ref())?;
         Self::start(options, io, machine).await
     }
@@ -67,7 +67,7 @@ impl Consensus {
     /// If the store is missing, belongs to another node, or cannot be repaired. See
     /// [`OpenError::exit_code`].
     pub async fn open(options: Options, machine: impl StateMachine) -> Result<Self, OpenError> {
-        let io = rocks(&options, salvage::open).await?;
+        let io = open_database(&options, salvage::open).await?;
         Self::start(options, io, machine).await
     }
 
@@ -197,7 +197,7 @@ async fn assemble(
         advertise: options.advertise,
         timers: options.timers,
         clock: options.clock,
-        expelled: options.removal_reason,
+        removal_reason: options.removal_reason,
         credentials,
         pool,
         proposals: super::proposal_queue::Queue::default(),
@@ -218,7 +218,7 @@ async fn assemble(
     Ok(handle)
 }
 
-async fn rocks(
+async fn open_database(
     options: &Options,
     open: fn(&Options) -> Result<Rocks, OpenError>,
 ) -> Result<Arc<dyn LogIo>, OpenError> {
@@ -228,8 +228,8 @@ async fn rocks(
     Ok(Arc::new(rocks))
 }
 
-/// Raft gets its own threads. On shared ones, planning, encoding and proxied calls could delay
-/// heartbeats and cause elections.
+/// Creates a runtime for Raft alone. On shared threads, scheduling, encoding and proxied calls
+/// could delay heartbeats and cause elections.
 fn threads(options: &Options) -> Result<Threads, OpenError> {
     if options.threads == 0 {
         return Ok(Threads(None));

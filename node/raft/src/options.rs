@@ -28,7 +28,8 @@ pub type Connect = Arc<dyn Fn(u64, &Endpoint) -> Channel + Send + Sync>;
 /// How to start a consensus node.
 #[derive(Clone)]
 pub struct Options {
-    /// Directory of the log (RocksDB) and the durable mark.
+    /// Directory of the log (RocksDB), and of the file that records its highest durable index and
+    /// term.
     pub dir: PathBuf,
     /// Directory of the snapshot files.
     pub snapshot_dir: PathBuf,

@@ -32,7 +32,7 @@ pub(super) enum Attempt {
     Unknown(String),
 }
 
-/// The proposals of the next batches. `None` while no task is sending.
+/// The proposals that wait for a batch. `None` while no task is sending batches.
 #[derive(Default)]
 pub(crate) struct Queue(Mutex<Option<VecDeque<Pending>>>);
 
@@ -43,7 +43,7 @@ pub(super) struct Pending {
 }
 
 impl Queue {
-    /// Returns true if the caller must start the task that sends.
+    /// Queues a proposal. Returns true if the caller must start the task that sends batches.
     pub(super) fn push(&self, pending: Pending) -> bool {
         let mut queue = self.lock();
         let idle = queue.is_none();
@@ -51,7 +51,7 @@ impl Queue {
         idle
     }
 
-    /// After `None`, the task that sends must end.
+    /// Takes the next batch. If it returns `None`, the sending task must end.
     pub(super) fn next_batch(&self) -> Option<Vec<Pending>> {
         let mut queue = self.lock();
         queue.take_if(|waiting| waiting.is_empty());

@@ -54,20 +54,21 @@ pub struct StoredState {
 pub struct Damage {
     /// A description of the damage.
     pub reason: String,
-    /// Entries between the last intact one and the durable mark. More may have followed the mark.
+    /// The number of entries after the last intact one that are known to have been durable. More
+    /// may have been lost.
     pub lost_entries: u64,
 }
 
 /// Creates the store that `options` name. Its log continues after `at` with the state `view`, and
-/// this node is its only voter. The store is durable when this returns. `seen` is the highest term
-/// that any old node may have reached.
+/// this node is its only voter. The store is durable when this returns. `highest_term` is the
+/// highest term that any old node may have reached.
 ///
 /// # Errors
 /// [`OpenError::NotEmpty`] if a complete store already exists, and I/O errors.
 pub fn create_from_state(
     options: &Options,
     at: Position,
-    seen: u64,
+    highest_term: u64,
     view: &dyn SnapshotView,
 ) -> Result<(), OpenError> {
     let failed = |source| OpenError::Io {
@@ -95,7 +96,7 @@ pub fn create_from_state(
     };
     // The snapshot must be durable before the purge point.
     snapshots.write(&meta, view).map_err(failed)?;
-    let term = seen.max(at.term) + TERMS_SKIPPED;
+    let term = highest_term.max(at.term) + TERMS_SKIPPED;
     let vote = Vote::new(term, options.node_id);
     let id = codec::to_value(&codec::log_id_to_proto(&last));
     let ops = vec![

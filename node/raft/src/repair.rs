@@ -31,8 +31,8 @@ pub(super) fn unfinished(io: &dyn LogIo) -> io::Result<Option<RaftRepair>> {
     Ok(stored(io)?.filter(|repair| !is_complete(repair, last)))
 }
 
-/// Whether a log that ends at `last` was continued by a leader of a later term than the damage. It
-/// then holds everything that was committed before.
+/// Returns whether a log that ends at `last` has an entry from a later term than the one in which
+/// the damage occurred. Such a log contains everything that was committed before the damage.
 pub(super) fn is_complete(repair: &RaftRepair, last: Option<LogId>) -> bool {
     last.is_some_and(|last| last.committed_leader_id().term > repair.term)
 }

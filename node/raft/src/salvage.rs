@@ -37,7 +37,7 @@ pub(super) fn open(options: &Options) -> Result<Rocks, OpenError> {
             ) => error,
             other => return other,
         };
-        // Nothing is changed unless the rest is readable and belongs to this node.
+        // Change nothing unless the intact part can be read and belongs to this node.
         Prefix::read(options, &source)?;
         if Rocks::mark_in(&source).map_err(io_failed)?.term == 0 {
             return Err(OpenError::Unrepairable(Box::new(error)));
@@ -48,7 +48,7 @@ pub(super) fn open(options: &Options) -> Result<Rocks, OpenError> {
     let source = options.dir.join(REBUILDING);
     let prefix = Prefix::read(options, &source)?;
     rebuild(options, &prefix).map_err(io_failed)?;
-    // Without a purge point, this sets damaged snapshots aside.
+    // Called without a purge point, this renames damaged snapshots instead of failing.
     open_snapshots(options, None)?;
     replace_directory(&options.dir, REBUILDING, DAMAGED).map_err(io_failed)?;
     open_intact(options)
@@ -105,8 +105,8 @@ fn rebuild(options: &Options, prefix: &Prefix) -> io::Result<()> {
             .unwrap_or_else(|| "data before the snapshot is unreadable".to_owned()),
         lost: prefix.lost,
     };
-    // Above every vote that the node may have lost. No node has the id 0, so any candidate of the
-    // new term ranks higher.
+    // The new term is above that of every vote that the node may have lost. The vote is for node 0,
+    // which does not exist, so any candidate of the new term ranks higher.
     let term = prefix.term + 1;
     let vote = codec::vote_to_proto(&Vote::new(term, 0));
     let mut ops = vec![

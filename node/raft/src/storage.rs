@@ -5,7 +5,7 @@ use std::io;
 use super::snapshot::{SnapshotDir, SnapshotError};
 use super::{OpenError, Options};
 
-/// Opens the snapshots. The log must continue where the newest one ends, or before.
+/// Opens the snapshots, and checks that the newest one covers the purged part of the log.
 pub(super) fn open_snapshots(
     options: &Options,
     purged: Option<u64>,

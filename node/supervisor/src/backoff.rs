@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-/// Long enough that a process that fails immediately uses little CPU.
-const FIRST: Duration = Duration::from_millis(100);
+/// The first pause. It is long enough that a process that fails immediately uses little CPU.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
-/// Bounds the time that a control process stays down after its disk has recovered.
-const LONGEST: Duration = Duration::from_secs(10);
+/// The longest pause. It bounds the time that the control process stays down after its disk has
+/// recovered.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// The pause is reset after a process has run for this long.
 const RESET_AFTER: Duration = Duration::from_secs(10);
@@ -18,11 +19,11 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// Returns the pause after a process that ran for `lived`.
-    pub(super) fn pause(&mut self, lived: Duration) -> Duration {
+    /// Returns the pause before restarting a process that ran for `uptime`.
+    pub(super) fn pause(&mut self, uptime: Duration) -> Duration {
         let pause = match self.last {
-            Some(last) if lived < RESET_AFTER => (last * 2).min(LONGEST),
-            _ => FIRST,
+            Some(last) if uptime < RESET_AFTER => (last * 2).min(MAX_PAUSE),
+            _ => FIRST_PAUSE,
         };
         self.last = Some(pause);
         pause
@@ -45,7 +46,7 @@ mod tests {
             pauses,
             [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000]
         );
-        assert_eq!(backoff.pause(RESET_AFTER), FIRST);
-        assert_eq!(backoff.pause(Duration::ZERO), FIRST * 2);
+        assert_eq!(backoff.pause(RESET_AFTER), FIRST_PAUSE);
+        assert_eq!(backoff.pause(Duration::ZERO), FIRST_PAUSE * 2);
     }
 }

@@ -15,15 +15,15 @@ pub enum Cgroups {
     #[default]
     #[wire(0)]
     None,
-    /// Limits in v1 controllers, tracking and killing in a v2 hierarchy beside them.
+    /// cgroup v1 controllers enforce the limits, and a v2 hierarchy tracks and kills processes.
     #[wire(1)]
     Hybrid,
-    /// Everything in v2.
+    /// cgroup v2 does everything.
     #[wire(2)]
     Unified,
 }
 
-/// The result of the probe.
+/// The features that were detected on this machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Capabilities {
     #[wire(1)]
@@ -72,7 +72,7 @@ pub enum Verdict {
 /// One feature, as `fleet node describe` shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// Short and stable.
+    /// A short name that does not change between versions.
     pub name: &'static str,
     pub verdict: Verdict,
     pub detail: String,
@@ -96,12 +96,12 @@ impl Capabilities {
             Cgroups::Unified => "cgroup v2 controller",
             _ => "cgroup v1 controller of a hybrid hierarchy",
         };
-        let limit = |name, has, instead: &str| {
+        let limit = |name, is_present, fallback: &str| {
             let missing = match self.cgroup_problem.as_str() {
-                "" => format!("{instead}; the cgroup controller is missing"),
-                problem => format!("{instead}; {problem}"),
+                "" => format!("{fallback}; the cgroup controller is missing"),
+                problem => format!("{fallback}; {problem}"),
             };
-            feature(name, has, Verdict::Advisory, controller, &missing)
+            feature(name, is_present, Verdict::Advisory, controller, &missing)
         };
         vec![
             limit(
@@ -182,15 +182,15 @@ impl Capabilities {
 
 fn feature(
     name: &'static str,
-    has: bool,
-    otherwise: Verdict,
-    with: &str,
-    without: &str,
+    is_present: bool,
+    verdict_if_missing: Verdict,
+    detail_if_present: &str,
+    detail_if_missing: &str,
 ) -> Feature {
-    let (verdict, detail) = if has {
-        (Verdict::Enforced, with)
+    let (verdict, detail) = if is_present {
+        (Verdict::Enforced, detail_if_present)
     } else {
-        (otherwise, without)
+        (verdict_if_missing, detail_if_missing)
     };
     Feature {
         name,

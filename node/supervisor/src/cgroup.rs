@@ -70,12 +70,12 @@ impl Cgroup {
             cgroup.kill()?;
             cgroup.remove()?;
         }
-        let made = cgroup
+        let result = cgroup
             .dirs
             .iter()
             .try_for_each(|(_, dir)| fs::create_dir(dir));
-        let made = made.and_then(|()| cgroup.limit(hierarchy, limits));
-        if let Err(error) = made {
+        let result = result.and_then(|()| cgroup.limit(hierarchy, limits));
+        if let Err(error) = result {
             // Report the first error, not that of the cleanup.
             let _ = cgroup.remove();
             return Err(error);
@@ -216,8 +216,8 @@ impl Cgroup {
             let _ = write(&dir.join("memory.memsw.limit_in_bytes"), &bytes.to_string());
         } else {
             write(&dir.join("memory.max"), &bytes.to_string())?;
-            // Kill the whole tree, which is rarely useful after losing a process. Old kernels lack
-            // this file.
+            // On OOM, kill the whole tree, which is rarely useful after losing a process. Old
+            // kernels lack this file.
             let _ = write(&dir.join("memory.oom.group"), "1");
             let _ = write(&dir.join("memory.swap.max"), "0");
         }

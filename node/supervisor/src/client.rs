@@ -108,14 +108,16 @@ impl Client {
         }
     }
 
-    /// Extends the lease of [singletons](ProcessSpec::singleton). An earlier time has no effect.
+    /// Extends the lease under which [singletons](ProcessSpec::singleton) may run. A time before
+    /// the current end of the lease has no effect.
     pub async fn renew(&self, until: BootTime) -> Result<(), Error> {
         let until_boot_ms = until.0;
-        done(self.call(Request::Renew { until_boot_ms }, TIMEOUT).await?)
+        expect_done(self.call(Request::Renew { until_boot_ms }, TIMEOUT).await?)
     }
 
     /// Binds `address` under `name` and returns the bound address. Repeating the call returns the
-    /// same socket. With a new address, the old socket is closed as soon as the new one is served.
+    /// same socket. With a new address, the old socket is closed as soon as a process that has the
+    /// new one is ready.
     pub async fn listen(&self, name: &str, address: SocketAddr) -> Result<SocketAddr, Error> {
         let (name, address) = (name.to_owned(), address.to_string());
         match self
@@ -132,21 +134,21 @@ impl Client {
     /// Closes a listening socket, also for the processes that inherited it.
     pub async fn close_listener(&self, name: &str) -> Result<(), Error> {
         let name = name.to_owned();
-        done(self.call(Request::CloseListener { name }, TIMEOUT).await?)
+        expect_done(self.call(Request::CloseListener { name }, TIMEOUT).await?)
     }
 
     /// Starts a process and returns after its exec. If the id exists with an equal spec, returns that
     /// process, even if it has exited. An exited process with
     /// [`Restart::Always`](super::Restart::Always) is started again.
     pub async fn start(&self, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
-        process(self.call(Request::Start { spec }, MARGIN).await?)
+        expect_process(self.call(Request::Start { spec }, MARGIN).await?)
     }
 
     /// Starts `spec` while `old` keeps running, and returns when the new process is ready. `old` is
     /// then stopped with its own grace period. If the new process fails, `old` is not affected.
     pub async fn replace(&self, old: &ProcessId, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
         let (old, timeout) = (old.clone(), spec.ready_within + MARGIN);
-        process(self.call(Request::Replace { old, spec }, timeout).await?)
+        expect_process(self.call(Request::Replace { old, spec }, timeout).await?)
     }
 
     /// Returns all processes, including exited ones that were not forgotten.
@@ -164,7 +166,7 @@ impl Client {
             id: id.clone(),
             grace,
         };
-        process(self.call(request, grace + MARGIN).await?)
+        expect_process(self.call(request, grace + MARGIN).await?)
     }
 
     /// Sends SIGKILL to the whole tree.
@@ -175,7 +177,7 @@ impl Client {
     /// Removes the record and the logs of an exited process. Succeeds for an unknown id.
     pub async fn forget(&self, id: &ProcessId) -> Result<(), Error> {
         let (id, keep_logs) = (id.clone(), false);
-        done(
+        expect_done(
             self.call(Request::Forget { id, keep_logs }, TIMEOUT)
                 .await?,
         )
@@ -184,7 +186,7 @@ impl Client {
     /// Like [`forget`](Self::forget), but keeps the logs for the next process with this id.
     pub async fn forget_exit(&self, id: &ProcessId) -> Result<(), Error> {
         let (id, keep_logs) = (id.clone(), true);
-        done(
+        expect_done(
             self.call(Request::Forget { id, keep_logs }, TIMEOUT)
                 .await?,
         )
@@ -195,7 +197,7 @@ impl Client {
     pub async fn events(&self) -> Result<mpsc::Receiver<ProcessEvent>, Error> {
         let mut connection = self.open().await?;
         let events = connection.take_events();
-        done(connection.call(Request::Watch, TIMEOUT).await?)?;
+        expect_done(connection.call(Request::Watch, TIMEOUT).await?)?;
         Ok(events)
     }
 
@@ -210,7 +212,7 @@ impl Client {
         }
     }
 
-    /// Returns the usage of those of the processes that are running.
+    /// Returns the resource usage of the running processes among `ids`.
     pub async fn usage(&self, ids: &[ProcessId]) -> Result<Vec<Usage>, Error> {
         let ids = ids.to_vec();
         match self.call(Request::Usage { ids }, TIMEOUT).await? {
@@ -224,7 +226,7 @@ impl Client {
         // No retry, because it would start a new supervisor only to shut it down.
         let connection = self.connection().await?;
         let request = Request::ShutDown { grace };
-        done(connection.call(request, grace + MARGIN).await?)
+        expect_done(connection.call(request, grace + MARGIN).await?)
     }
 
     async fn call(&self, request: Request, timeout: Duration) -> Result<Response, Error> {
@@ -265,14 +267,14 @@ impl Client {
     }
 }
 
-fn process(response: Response) -> Result<ProcessInfo, Error> {
+fn expect_process(response: Response) -> Result<ProcessInfo, Error> {
     match response {
         Response::Process(process) => Ok(process),
         _ => Err(unexpected()),
     }
 }
 
-fn done(response: Response) -> Result<(), Error> {
+fn expect_done(response: Response) -> Result<(), Error> {
     match response {
         Response::Done => Ok(()),
         _ => Err(unexpected()),

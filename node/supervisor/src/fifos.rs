@@ -80,7 +80,7 @@ impl Fifos {
 
     pub(super) fn remove(&self) {
         for path in [&self.out, &self.err, &self.notify] {
-            // The next process with this id reuses a leftover FIFO.
+            // A failure is harmless: the next process with this id reuses a leftover FIFO.
             let _ = std::fs::remove_file(path);
         }
     }

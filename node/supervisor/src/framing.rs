@@ -15,11 +15,12 @@ use rustix::{
 /// File name of the socket in the run directory.
 pub(super) const SOCKET: &str = "holder.sock";
 
-/// Well below the smallest default send buffer of a unix socket.
+/// The size of a packet. It is well below the smallest default send buffer of a unix socket.
 pub(super) const MAX_PACKET: usize = 64 << 10;
 
-/// Linux limits arguments and variables to 2 MiB (a quarter of the default stack limit). A list of
-/// a thousand processes with their last lines also fits.
+/// The maximum size of a message. Linux limits arguments and variables to 2 MiB (a quarter of the
+/// default stack limit), so every spec fits. So does a list of a thousand processes with their last
+/// lines.
 pub(super) const MAX_MESSAGE: usize = 32 << 20;
 
 /// The peer sent an invalid message.
@@ -91,17 +92,17 @@ mod tests {
     fn messages_of_any_size_are_reassembled() {
         let sent = [0, 1, MAX_PACKET * 3 + 5, 130].map(|size| vec![b'x'; size]);
         let mut reassembler = Reassembler::default();
-        let mut got = Vec::new();
+        let mut received = Vec::new();
         for message in &sent {
             for packet in packets(message) {
                 assert!(packet.len() <= MAX_PACKET);
                 reassembler.push(&packet);
                 while let Some(message) = reassembler.next().unwrap() {
-                    got.push(message);
+                    received.push(message);
                 }
             }
         }
-        assert_eq!(got, sent);
+        assert_eq!(received, sent);
     }
 
     #[test]

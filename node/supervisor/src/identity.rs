@@ -15,7 +15,7 @@ pub(super) struct Identity {
 
 impl Identity {
     /// Reads the identity of a process that the caller knows to exist.
-    pub(super) fn of(pid: u32, boot_id: &str) -> io::Result<Self> {
+    pub(super) fn read(pid: u32, boot_id: &str) -> io::Result<Self> {
         Ok(Self {
             pid,
             start_ticks: stat(pid)?.start_ticks,
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn an_identity_matches_only_the_same_process_and_boot() {
         let boot = boot_id().unwrap();
-        let me = Identity::of(std::process::id(), &boot).unwrap();
+        let me = Identity::read(std::process::id(), &boot).unwrap();
         assert!(me.open(&boot).is_some());
         let reused = Identity {
             start_ticks: me.start_ticks + 1,

@@ -1,9 +1,10 @@
-//! The singleton lease: the time until which singletons may run on this node.
+//! The singleton lease: the time until which singletons may run on this node. A singleton is a
+//! process that must never run twice in the cluster.
 //!
 //! Before the cluster replaces a singleton, it must know that the old process is dead, even if its
-//! node is unreachable. The agent therefore renews the lease while control confirms this node. If
-//! renewals stop (network failure, frozen or crashed agent), the supervisor stops the singletons
-//! without help from any other process.
+//! node is unreachable. The agent therefore renews the lease while the control plane confirms this
+//! node. If renewals stop (network failure, frozen or crashed agent), the supervisor stops the
+//! singletons without help from any other process.
 //!
 //! The lease uses `CLOCK_BOOTTIME`, which includes suspend. It is written to disk, so that the next
 //! supervisor neither shortens nor extends it.
@@ -52,11 +53,11 @@ impl Lease {
             path,
         };
         // An unreadable file counts as an expired lease.
-        let written = std::fs::read(&lease.path).unwrap_or_default();
-        if let Ok(written) = LeaseRecord::decode(written.as_slice())
-            && written.boot_id == boot_id
+        let stored = std::fs::read(&lease.path).unwrap_or_default();
+        if let Ok(stored) = LeaseRecord::decode(stored.as_slice())
+            && stored.boot_id == boot_id
         {
-            lease.until = BootTime(written.until_boot_ms);
+            lease.until = BootTime(stored.until_boot_ms);
         }
         lease.wake(BootTime::now())?;
         Ok(lease)
@@ -70,14 +71,14 @@ impl Lease {
     /// Extends the lease. An earlier time has no effect.
     pub(super) fn renew(&mut self, until: BootTime, now: BootTime) -> io::Result<()> {
         if until > self.until {
-            let written = LeaseRecord {
+            let stored = LeaseRecord {
                 boot_id: self.boot_id.clone(),
                 until_boot_ms: until.0,
             };
             // Write first, so that the next supervisor does not stop singletons early. No sync is
             // needed, because a power failure ends all processes. A failed write is not fatal: the
             // next supervisor would stop singletons too early, but never too late.
-            if let Err(error) = record::replace(&self.path, &written.encode()) {
+            if let Err(error) = record::replace(&self.path, &stored.encode()) {
                 tracing::warn!(%error, "the singleton lease was renewed but cannot be saved");
             }
             self.until = until;
@@ -147,12 +148,16 @@ mod tests {
         assert_eq!(
             open("one").state(now),
             LeaseState::Expired(Millis(0)),
-            "never"
+            "a lease that was never renewed is expired"
         );
         open("one").renew(now.plus(Millis(60_000)), now).unwrap();
         assert_eq!(open("one").state(now), LeaseState::Valid);
         open("one").renew(now.plus(Millis(1)), now).unwrap();
-        assert_eq!(open("one").state(now), LeaseState::Valid, "not moved back");
+        assert_eq!(
+            open("one").state(now),
+            LeaseState::Valid,
+            "an earlier time does not shorten the lease"
+        );
         assert_eq!(open("two").state(now), LeaseState::Expired(Millis(0)));
     }
 

@@ -1,8 +1,9 @@
 //! The supervisor: the parent of every process on a node.
 //!
-//! `fleetd hold` starts, reaps and adopts control, the ingress and the frontends. It owns their
-//! output, their exit status and the public listening sockets, so that the agent, control and the
-//! ingress can each crash or be replaced without affecting the others.
+//! `fleetd hold` runs the supervisor. It starts, reaps and adopts the control process, the ingress
+//! and the frontends. It owns their output, their exit status and the public listening sockets, so
+//! that the agent, the control process and the ingress can each crash or be replaced without
+//! affecting the others.
 //!
 //! Invariants:
 //! - A data directory has one supervisor (a file lock), and the supervisor has one thread. The code
@@ -14,7 +15,8 @@
 //!   pid, start time and boot id match their record.
 //!
 //! The supervisor has no policy. The agent decides which processes run and with which privileges.
-//! On its own, the supervisor only restarts control and the ingress and enforces the singleton lease.
+//! On its own, the supervisor only restarts the control process and the ingress, and stops
+//! singletons (frontends that must never run twice) when their lease expires.
 //!
 //! All `unsafe` code of fleet is in two modules of this crate: `sys` (system calls without a safe
 //! wrapper) and `spawn` (the clone, and the code between clone and exec).

@@ -84,7 +84,7 @@ impl Listeners {
     }
 
     /// Binds `requested` under `name`, or returns the existing socket's address. A previous socket
-    /// with that name stays open until the new one is served.
+    /// with that name stays open until a process that has the new one is ready.
     pub(super) fn listen(
         &mut self,
         name: &str,
@@ -96,10 +96,12 @@ impl Listeners {
             return Ok(socket.bound);
         }
         let mut former = self.former.iter();
-        if let Some(at) = former.position(|(of, socket, _)| of == name && is_requested(&socket)) {
-            let (_, back, _) = self.former.swap_remove(at);
-            let bound = back.bound;
-            self.keep(name, back).map_err(Error::Record)?;
+        if let Some(at) =
+            former.position(|(socket_name, socket, _)| socket_name == name && is_requested(&socket))
+        {
+            let (_, restored, _) = self.former.swap_remove(at);
+            let bound = restored.bound;
+            self.insert(name, restored).map_err(Error::Record)?;
             return Ok(bound);
         }
         // Keep the port that the kernel chose for the previous supervisor.
@@ -110,10 +112,10 @@ impl Listeners {
         let address = before
             .and_then(|lost| lost.bound.parse().ok())
             .unwrap_or(requested);
-        let held = self.sockets.values();
-        let held = held.chain(self.former.iter().map(|(_, socket, _)| socket));
-        let mut held = held.map(|socket| socket.bound);
-        let conflict = held.find(|bound| overlap(*bound, address));
+        let open_sockets = self.sockets.values();
+        let open_sockets = open_sockets.chain(self.former.iter().map(|(_, socket, _)| socket));
+        let mut open_sockets = open_sockets.map(|socket| socket.bound);
+        let conflict = open_sockets.find(|bound| overlap(*bound, address));
         let failed = |source: io::Error| match conflict {
             Some(bound) if is_taken(&source) => Error::Overlaps { bound, requested },
             _ => Error::Bind { address, source },
@@ -125,28 +127,30 @@ impl Listeners {
             bound,
             fd,
         };
-        self.keep(name, socket).map_err(Error::Record)?;
+        self.insert(name, socket).map_err(Error::Record)?;
         Ok(bound)
     }
 
     /// Closes the sockets that were replaced before `started`, the start time of a process that is
     /// now ready.
-    pub(super) fn served(&mut self, started: Instant) {
-        let over = self
+    pub(super) fn close_replaced(&mut self, started: Instant) {
+        let obsolete = self
             .former
             .extract_if(.., |(_, _, until)| *until <= started);
-        over.for_each(|(_, socket, _)| socket.close());
+        obsolete.for_each(|(_, socket, _)| socket.close());
     }
 
     /// Closes all sockets with this name.
     pub(super) fn close(&mut self, name: &str) -> io::Result<()> {
-        let known = self.lost.len();
+        let lost_count = self.lost.len();
         self.lost.retain(|lost| lost.name != name);
-        let former = self.former.extract_if(.., |(of, _, _)| of == name);
+        let former = self
+            .former
+            .extract_if(.., |(socket_name, _, _)| socket_name == name);
         former.for_each(|(_, socket, _)| socket.close());
         let socket = self.sockets.remove(name);
-        let held = socket.map(Socket::close).is_some();
-        match held || self.lost.len() < known {
+        let was_open = socket.map(Socket::close).is_some();
+        match was_open || self.lost.len() < lost_count {
             true => self.save(),
             false => Ok(()),
         }
@@ -180,7 +184,7 @@ impl Listeners {
             let lost = missing.swap_remove(found);
             let requested = lost.requested.parse().unwrap_or(address);
             let bound = address;
-            if let Err(error) = self.keep(
+            if let Err(error) = self.insert(
                 &lost.name,
                 Socket {
                     requested,
@@ -208,7 +212,7 @@ impl Listeners {
         }
     }
 
-    fn keep(&mut self, name: &str, socket: Socket) -> io::Result<()> {
+    fn insert(&mut self, name: &str, socket: Socket) -> io::Result<()> {
         let before = self.sockets.insert(name.to_owned(), socket);
         let before = before.map(|socket| (name.to_owned(), socket, Instant::now()));
         self.former.extend(before);
@@ -327,21 +331,21 @@ mod tests {
         assert_eq!(listeners.listen("http", next).unwrap(), next);
         std::net::TcpStream::connect(bound).unwrap();
         // A process that started earlier may still serve the old socket.
-        listeners.served(before);
+        listeners.close_replaced(before);
         std::net::TcpStream::connect(bound).unwrap();
-        listeners.served(Instant::now());
+        listeners.close_replaced(Instant::now());
         std::net::TcpStream::connect(bound).unwrap_err();
         // A copy in another process does not prevent binding the address again.
-        let _served = listeners.get("http").unwrap().try_clone().unwrap();
+        let _inherited_copy = listeners.get("http").unwrap().try_clone().unwrap();
         listeners.close("http").unwrap();
         std::net::TcpStream::connect(next).unwrap_err();
         assert_eq!(listeners.listen("http", next).unwrap(), next);
         std::net::TcpStream::connect(next).unwrap();
         listeners.close("http").unwrap();
         // The next supervisor does not bind it again.
-        let mut later = Listeners::open(dir.path().join("listeners"));
-        later.rebind_lost();
-        assert!(later.get("http").is_none());
+        let mut restarted = Listeners::open(dir.path().join("listeners"));
+        restarted.rebind_lost();
+        assert!(restarted.get("http").is_none());
     }
 
     #[test]

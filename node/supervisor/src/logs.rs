@@ -76,7 +76,7 @@ impl Log {
             self.target = Target::Store { source };
         }
         self.splitters[stream as usize].push(bytes, |runs| {
-            remember(&mut self.last, runs);
+            keep_last_lines(&mut self.last, runs);
             for text in runs {
                 match &mut self.target {
                     Target::Files(files) => files.push(stream, text, now.wall),
@@ -115,7 +115,7 @@ impl Log {
     }
 }
 
-fn remember(last: &mut VecDeque<Vec<u8>>, runs: &[&[u8]]) {
+fn keep_last_lines(last: &mut VecDeque<Vec<u8>>, runs: &[&[u8]]) {
     let newest: Vec<_> = runs
         .iter()
         .rev()

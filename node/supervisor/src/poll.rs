@@ -24,7 +24,7 @@ pub(super) enum Source {
     Exec(ProcessId),
     /// The exit of an adopted main process.
     Exit(ProcessId),
-    /// The timer of the singleton lease.
+    /// The timer of the lease under which singleton processes may run.
     Lease,
     /// The socket to the log writer has space again.
     LogWriter,
@@ -85,7 +85,8 @@ impl Poll {
         )?)
     }
 
-    /// A paused descriptor is reported only when its other end is closed.
+    /// Pauses or resumes read events. A paused descriptor is reported only when its other end is
+    /// closed.
     pub(super) fn set_paused(&mut self, fd: &impl AsFd, token: Token, paused: bool) {
         let mut flags = epoll::EventFlags::empty();
         flags.set(epoll::EventFlags::IN, !paused);
@@ -93,8 +94,8 @@ impl Poll {
         let _ = epoll::modify(&self.epoll, fd, epoll::EventData::new_u64(token.0), flags);
     }
 
-    /// Must be called before the descriptor is closed. A child between clone and exec still has a
-    /// copy, and epoll keeps watching while any copy is open.
+    /// Stops watching a descriptor. Call this before closing it: a child between clone and exec
+    /// still has a copy, and epoll keeps watching while any copy is open.
     pub(super) fn forget(&mut self, fd: &impl AsFd, token: Token) {
         self.sources.remove(&token.0);
         // Fails only for a descriptor that is not watched.

@@ -13,7 +13,8 @@ use super::{
 /// The first Landlock ABI that restricts TCP ports.
 pub(super) const LANDLOCK_PORTS_ABI: u32 = 4;
 
-/// The redirect ends with the cgroup. Set `confined` if Landlock would refuse `ports.from` without it.
+/// Attaches the redirect to a cgroup, for the lifetime of that cgroup. Set `confined` if the
+/// process's Landlock rules would refuse `ports.from` without the redirect.
 pub(super) fn attach(cgroup: &Cgroup, ports: PortRedirect, confined: bool) -> io::Result<()> {
     let cgroup = cgroup.open_unified()?;
     let flag = bpf::create_flag()?;
@@ -24,7 +25,7 @@ pub(super) fn attach(cgroup: &Cgroup, ports: PortRedirect, confined: bool) -> io
 
 /// Tries a redirect on an empty cgroup.
 pub(super) fn probe(hierarchy: &Hierarchy, landlock_abi: u32) -> io::Result<()> {
-    // A process id cannot contain an underscore.
+    // The name cannot clash with a process id, because those contain no underscore.
     let cgroup = Cgroup::create(hierarchy, "_probe", &Limits::default())?;
     let ports = PortRedirect { from: 1, to: 2 };
     let attached = attach(&cgroup, ports, landlock_abi >= LANDLOCK_PORTS_ABI);

@@ -46,7 +46,7 @@ pub(super) struct Process {
     pub(super) stop_requested: bool,
     /// It is stopping because it was replaced.
     pub(super) retired: bool,
-    /// It is stopping because the singleton lease expired.
+    /// It is stopping because the node's lease for singleton processes expired.
     pub(super) lease_expired: bool,
     pub(super) main: Option<Main>,
     pub(super) cgroup: Option<Cgroup>,
@@ -154,12 +154,12 @@ impl Process {
     }
 
     /// Returns whether the process would be restarted if it exited now.
-    pub(super) fn restarts(&self) -> bool {
+    pub(super) fn should_restart(&self) -> bool {
         self.spec.restart == Restart::Always && !self.stop_requested && self.replaces.is_none()
     }
 
     /// Returns whether the process was replaced and has a separate grace period for that case.
-    pub(super) fn retires(&self) -> bool {
+    pub(super) fn has_retire_grace(&self) -> bool {
         self.retired && self.spec.retire_grace.is_some()
     }
 

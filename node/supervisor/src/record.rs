@@ -26,7 +26,7 @@ pub(super) const VERSION: u32 = 1;
 pub struct Record {
     #[wire(1)]
     pub version: u32,
-    /// It has variables only if the process is restarted automatically.
+    /// The spec includes the environment variables only if the process is restarted automatically.
     #[wire(2)]
     pub spec: ProcessSpec,
     #[wire(3)]
@@ -81,7 +81,8 @@ pub(crate) struct ListenerRecord {
     pub(crate) bound: String,
 }
 
-/// The file `run/tenure`. It is invalid after a reboot.
+/// The file `run/tenure`, which stores the end of the lease for singleton processes. It is invalid
+/// after a reboot.
 #[derive(Debug, PartialEq, Wire)]
 pub(crate) struct LeaseRecord {
     #[wire(1)]
@@ -143,7 +144,7 @@ pub(super) struct Found {
 
 /// Replaces a file atomically.
 pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    // A process id never ends in '~'.
+    // The temporary name cannot clash with a record, because a process id never ends in '~'.
     let mut scratch = path.as_os_str().to_owned();
     scratch.push("~");
     let scratch = PathBuf::from(scratch);

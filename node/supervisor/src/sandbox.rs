@@ -12,7 +12,7 @@ use super::spec::Sandbox;
 
 /// A Landlock ruleset and seccomp filters, ready to apply.
 #[derive(Default)]
-pub(super) struct Built {
+pub(super) struct PreparedSandbox {
     pub(super) no_new_privs: bool,
     pub(super) ruleset: Option<OwnedFd>,
     pub(super) filters: Vec<BpfProgram>,
@@ -34,16 +34,16 @@ pub(super) fn build(
     sandbox: &Sandbox,
     fifos: &[&std::path::Path],
     scope_signals: bool,
-) -> Result<Built, Error> {
-    let mut built = Built {
+) -> Result<PreparedSandbox, Error> {
+    let mut prepared = PreparedSandbox {
         no_new_privs: sandbox.no_new_privs || sandbox.seccomp || sandbox.landlock.is_some(),
-        ..Built::default()
+        ..PreparedSandbox::default()
     };
     if let Some(rules) = &sandbox.landlock {
-        built.ruleset = landlock::ruleset(rules, fifos, scope_signals)?;
+        prepared.ruleset = landlock::ruleset(rules, fifos, scope_signals)?;
     }
     if sandbox.seccomp && super::sys::has_seccomp() {
-        built.filters = seccomp::filters()?;
+        prepared.filters = seccomp::filters()?;
     }
-    Ok(built)
+    Ok(prepared)
 }

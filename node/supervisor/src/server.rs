@@ -109,7 +109,7 @@ impl EventLoop {
     /// Starts a new session, becomes a subreaper, lowers the OOM score and adopts existing
     /// processes.
     fn set_up(data_dir: &Path) -> io::Result<Self> {
-        // Fails only for a process group leader, which is harmless.
+        // `setsid` fails only for a process group leader, and that failure is harmless.
         let _ = rustix::process::setsid();
         set_child_subreaper(Some(Pid::INIT))?;
         // Only root may lower the score.
@@ -192,18 +192,18 @@ impl EventLoop {
             Source::Exec(id) => self.table.exec_outcome(&id, now),
             Source::Exit(id) => self.table.adopted_exited(&id, now),
             Source::Lease => self.table.check_lease(now),
-            // The tick that follows sends more.
+            // The socket has space again; `tick`, which follows, sends the queued records.
             Source::LogWriter => {}
         }
     }
 }
 
 fn make_dir(path: &Path, mode: u32) -> Result<(), RunError> {
-    let made = fs::DirBuilder::new()
+    let result = fs::DirBuilder::new()
         .recursive(true)
         .mode(mode)
         .create(path);
-    made.map_err(|source| RunError::Directory {
+    result.map_err(|source| RunError::Directory {
         path: path.to_owned(),
         source,
     })

@@ -17,8 +17,8 @@ use std::{
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 pub(super) use self::child::Step;
-use self::child::{Child, Failure};
-use super::{cgroup::Cgroup, sandbox::Built, spec::ProcessSpec, sys};
+use self::child::{Child, ExecErrorCodec};
+use super::{cgroup::Cgroup, sandbox::PreparedSandbox, spec::ProcessSpec, sys};
 
 /// The search path if the environment has no `PATH`.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -37,9 +37,9 @@ pub(super) struct ChildSetup<'a> {
     pub(super) output: [BorrowedFd<'a>; 2],
     /// Descriptors 3 and up, in the order of the spec.
     pub(super) listeners: Vec<BorrowedFd<'a>>,
-    /// After the listeners.
+    /// The readiness FIFO. It gets the descriptor after the listeners.
     pub(super) notify: Option<BorrowedFd<'a>>,
-    pub(super) sandbox: Built,
+    pub(super) sandbox: PreparedSandbox,
     pub(super) cgroup: Option<&'a Cgroup>,
     /// The complete environment, including `LISTEN_FDS` and `NOTIFY_FD`.
     pub(super) env: BTreeMap<String, String>,
@@ -54,18 +54,18 @@ pub(super) struct ChildSetup<'a> {
 pub(super) struct Spawned {
     pub(super) pid: u32,
     pub(super) pidfd: OwnedFd,
-    /// A pipe that closes without data if the exec succeeds, and otherwise contains one [`Failed`].
+    /// A pipe that closes without data if the exec succeeds, and otherwise contains one [`ExecError`].
     pub(super) outcome: OwnedFd,
 }
 
 /// Why an exec failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Failed {
+pub(super) struct ExecError {
     pub(super) step: Step,
     pub(super) errno: i32,
 }
 
-impl Failed {
+impl ExecError {
     /// Returns a message for the user.
     pub(super) fn describe(&self, spec: &ProcessSpec) -> String {
         let error = rustix::io::Errno::from_raw_os_error(self.errno);
@@ -163,10 +163,10 @@ pub(super) fn spawn(spec: &ProcessSpec, setup: &ChildSetup<'_>) -> io::Result<Sp
 }
 
 /// Returns the result of the exec, or `None` if it is not known yet.
-pub(super) fn outcome(pipe: &OwnedFd) -> Option<Result<(), Failed>> {
-    let mut bytes = [0; Failure::SIZE];
+pub(super) fn outcome(pipe: &OwnedFd) -> Option<Result<(), ExecError>> {
+    let mut bytes = [0; ExecErrorCodec::SIZE];
     match rustix::io::read(pipe, &mut bytes) {
-        Ok(Failure::SIZE) => Some(Err(Failure::decode(bytes))),
+        Ok(ExecErrorCodec::SIZE) => Some(Err(ExecErrorCodec::decode(bytes))),
         Ok(_) => Some(Ok(())),
         Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => None,
         // Not expected for a pipe. Treat the process as running and watch it as usual.
@@ -182,7 +182,8 @@ fn clone(mut child: Child<'_>, cgroup: Option<&Cgroup>) -> io::Result<sys::Child
         return fork_with_libc(&child);
     }
     if let Some(cgroup) = cgroup {
-        // Preferred: joining by a write waits for an RCU grace period, 9 to 13 ms the first time.
+        // Prefer to clone directly into the cgroup. Joining it by a write waits for an RCU grace
+        // period, 9 to 13 ms the first time.
         match fork(&child, Some(&cgroup.open_unified()?)) {
             Err(error) if lacks_clone3(&error) => {
                 child.members.push(cgroup.open_unified_members()?)
@@ -193,7 +194,8 @@ fn clone(mut child: Child<'_>, cgroup: Option<&Cgroup>) -> io::Result<sys::Child
     fork(&child, None)
 }
 
-/// Seccomp profiles return ENOSYS or EPERM. Kernels before 5.7 reject the cgroup argument or its flag.
+/// Returns whether `error` means that `clone3` is unusable. Seccomp profiles return ENOSYS or
+/// EPERM. Kernels before 5.7 reject the cgroup argument or its flag.
 fn lacks_clone3(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),

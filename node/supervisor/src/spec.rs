@@ -169,11 +169,12 @@ pub struct User {
 /// What happens when a process exits without a stop request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub enum Restart {
-    /// For frontends, which control replaces.
+    /// The process is not restarted. This is for frontends, which the control plane replaces.
     #[default]
     #[wire(0)]
     Never,
-    /// For control and the ingress. The process is restarted with exponential backoff.
+    /// The process is restarted with exponential backoff. This is for the control process and the
+    /// ingress.
     #[wire(1)]
     Always,
 }

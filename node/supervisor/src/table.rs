@@ -67,7 +67,7 @@ pub(super) struct Table {
     buffer: Vec<u8>,
     paths: Paths,
     hierarchy: Option<Hierarchy>,
-    /// The name of this node in cgroups and marks.
+    /// The name of this node in cgroup paths and in the variable that marks its process trees.
     node: String,
     boot_id: String,
     lease: Lease,
@@ -112,32 +112,33 @@ impl Table {
         self.processes.contains_key(id)
     }
 
-    /// Returns the usage of those of the processes that are running.
+    /// Returns the resource usage of the running processes among `ids`.
     pub(super) fn usage(&self, ids: &[ProcessId]) -> Vec<Usage> {
         let running = ids.iter().filter_map(|id| self.processes.get(id));
         let running = running.filter(|process| process.main.is_some());
-        let (grouped, loose): (Vec<_>, Vec<_>) = running.partition(|p| p.cgroup.is_some());
-        let marked = |process: &&Process| {
+        let (with_cgroup, without_cgroup): (Vec<_>, Vec<_>) =
+            running.partition(|p| p.cgroup.is_some());
+        let mark_and_pid = |process: &&Process| {
             let mark = tree::mark(&self.node, &process.spec.id);
             (mark, process.pid())
         };
-        let trees: Vec<_> = loose.iter().map(marked).collect();
-        let grouped = grouped.into_iter().filter_map(|process| {
+        let trees: Vec<_> = without_cgroup.iter().map(mark_and_pid).collect();
+        let with_cgroup = with_cgroup.into_iter().filter_map(|process| {
             let cgroup = process.cgroup.as_ref()?;
             Some(usage(process, cgroup.reading()))
         });
-        let loose = loose.into_iter().zip(tree::readings(&trees));
-        let loose = loose.map(|(process, reading)| usage(process, reading));
-        grouped.chain(loose).collect()
+        let without_cgroup = without_cgroup.into_iter().zip(tree::readings(&trees));
+        let without_cgroup = without_cgroup.map(|(process, reading)| usage(process, reading));
+        with_cgroup.chain(without_cgroup).collect()
     }
 
     /// Closes a listening socket, unless a process would need it for a restart.
     pub(super) fn close_listener(&mut self, name: &str) -> Result<(), Refused> {
-        let needs = |process: &&Process| {
+        let needs_listener = |process: &&Process| {
             let active = process.phase != Phase::Exited && !process.stop_requested;
             active && process.spec.listeners.iter().any(|one| one == name)
         };
-        if let Some(process) = self.processes.values().find(needs) {
+        if let Some(process) = self.processes.values().find(needs_listener) {
             let text = format!("process {} needs {name}", process.spec.id);
             return Err(refuse(Refusal::Conflict, text));
         }
@@ -171,7 +172,8 @@ impl Table {
         }
     }
 
-    /// Returns the last lines of the text log. A labelled process has none.
+    /// Returns the last lines of the text log. A process whose output goes to the log store has
+    /// none.
     pub(super) fn tail(&self, id: &ProcessId, lines: usize) -> Result<Vec<Vec<u8>>, Refused> {
         if !self.contains(id) {
             return Err(unknown(id));

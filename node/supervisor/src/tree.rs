@@ -1,6 +1,6 @@
-//! Finds the tree of a process on a machine without usable cgroups, by searching `/proc` for a
-//! variable that all descendants inherit. A program that clears its environment and detaches is
-//! missed, so this is reported as advisory.
+//! Finds the descendants of a process on a machine without usable cgroups, by searching `/proc` for
+//! a *mark*: an environment variable that all descendants inherit. A program that clears its
+//! environment and detaches is missed, so this method is reported as advisory.
 
 use std::{collections::BTreeMap, fs};
 

@@ -1,4 +1,5 @@
-//! A cache of unpacked artefacts or image layers, with one read-only directory per digest.
+//! A cache of unpacked artefacts (the archives that builds produce) or image layers, with one
+//! read-only directory per digest.
 //!
 //! A directory that is named after a digest is complete: it is renamed into place after unpacking,
 //! and renamed away before removal. A [`Source`] provides the content.
@@ -19,17 +20,18 @@ use fleet_model::{assignment::Artefact, ids::Digest};
 pub(crate) use self::{layers::Layers, replicas::Replicas};
 
 /// How long an unused artefact is kept. A release that was just unloaded is often loaded again.
-const KEPT_UNUSED: Duration = Duration::from_secs(3600);
+const UNUSED_RETENTION: Duration = Duration::from_secs(3600);
 
-/// Above the first percentage of disk use, unused entries are removed early, until use is below the
-/// second. These are the defaults of the kubelet.
+/// When disk use reaches `DISK_HIGH` percent, unused entries are removed early, until it is below
+/// `DISK_LOW` percent. These are the defaults of the kubelet.
 const DISK_HIGH: u64 = 85;
 const DISK_LOW: u64 = 80;
 
-/// Protects an entry that was provided after the list of those in use was made.
-const KEPT_AT_LEAST: Duration = Duration::from_secs(120);
+/// The minimum retention, even on a full disk. It protects an entry that was fetched after the
+/// caller listed the entries in use.
+const MIN_RETENTION: Duration = Duration::from_secs(120);
 
-const REMOVED: &str = ".removed-";
+const REMOVED_PREFIX: &str = ".removed-";
 
 /// The directories of the two caches, in the directory of the worker.
 pub(crate) const CODE: &str = "artefacts";
@@ -52,7 +54,7 @@ pub(crate) fn entry<S: Source>(root: &Path, digest: &Digest) -> PathBuf {
 pub(crate) trait Source: Send + Sync + 'static {
     /// The number of digits of the digest in a directory name.
     const NAME_LENGTH: usize = 64;
-    const KEPT_UNUSED: Duration = KEPT_UNUSED;
+    const UNUSED_RETENTION: Duration = UNUSED_RETENTION;
 
     /// Unpacks the artefact to `directory` atomically.
     fn unpack(
@@ -133,23 +135,24 @@ impl<S: Source> Artefacts<S> {
             }
         }
         unused.sort();
-        let filling = percent_used()? >= DISK_HIGH;
+        let disk_nearly_full = percent_used()? >= DISK_HIGH;
         for (_, name) in unused {
-            let kept = match filling && percent_used()? >= DISK_LOW {
-                true => KEPT_AT_LEAST,
-                false => S::KEPT_UNUSED,
+            let retention = match disk_nearly_full && percent_used()? >= DISK_LOW {
+                true => MIN_RETENTION,
+                false => S::UNUSED_RETENTION,
             };
             let directory = self.root.join(&name);
             let entry_lock = self.entry_lock(&directory);
             let Ok(_guard) = entry_lock.try_lock() else {
                 continue;
             };
-            // Read again under the lock: it may have been provided since.
-            let used = directory.metadata()?.modified()?;
-            if now.duration_since(used).unwrap_or(Duration::ZERO) < kept {
+            // Read the time again under the lock, because the entry may have been used since the
+            // listing.
+            let last_used = directory.metadata()?.modified()?;
+            if now.duration_since(last_used).unwrap_or(Duration::ZERO) < retention {
                 continue;
             }
-            let removed = self.root.join(format!("{REMOVED}{name}"));
+            let removed = self.root.join(format!("{REMOVED_PREFIX}{name}"));
             std::fs::rename(&directory, &removed)?;
             File::open(&self.root)?.sync_all()?;
             tokio::fs::remove_dir_all(&removed).await?;
@@ -180,9 +183,9 @@ mod tests {
     use crate::assignment::testing::assignment;
 
     #[derive(Default)]
-    struct Counting(AtomicUsize);
+    struct CountingSource(AtomicUsize);
 
-    impl Source for Arc<Counting> {
+    impl Source for Arc<CountingSource> {
         async fn unpack(&self, _: &Artefact, directory: &Path) -> Result<(), FetchError> {
             let attempt = self.0.fetch_add(1, Ordering::SeqCst);
             tokio::task::yield_now().await;
@@ -200,19 +203,19 @@ mod tests {
     #[tokio::test]
     async fn concurrent_requests_fetch_once() {
         let dir = tempfile::tempdir().unwrap();
-        let source = Arc::new(Counting::default());
+        let source = Arc::new(CountingSource::default());
         let cache = Artefacts::open(dir.path().join("cache"), source.clone()).unwrap();
         let artefact = assignment(1).artefact;
         let all = futures::future::join_all((0..8).map(|_| cache.provide(&artefact))).await;
         assert_eq!(
             all.iter().filter(|result| result.is_err()).count(),
             1,
-            "the first failed"
+            "only the first fetch fails"
         );
         assert_eq!(
             source.0.load(Ordering::SeqCst),
             2,
-            "the second served all others"
+            "the second fetch serves all other callers"
         );
         assert!(cache.directory(&artefact.digest).is_dir());
     }
@@ -220,22 +223,22 @@ mod tests {
     #[tokio::test]
     async fn only_old_unused_entries_are_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let source = Arc::new(Counting::default());
+        let source = Arc::new(CountingSource::default());
         let _ = source.0.fetch_add(1, Ordering::SeqCst);
         let cache = Artefacts::open(dir.path().to_owned(), source.clone()).unwrap();
         let artefact = assignment(1).artefact;
         cache.provide(&artefact).await.unwrap();
         let exists = || cache.directory(&artefact.digest).is_dir();
         let now = SystemTime::now();
-        let later = now + KEPT_UNUSED + Duration::from_secs(1);
-        let used = BTreeSet::from([artefact.digest.clone()]);
+        let later = now + UNUSED_RETENTION + Duration::from_secs(1);
+        let in_use = BTreeSet::from([artefact.digest.clone()]);
         cache.collect(&BTreeSet::new(), now).await.unwrap();
         assert!(exists(), "recently fetched");
-        cache.collect(&used, later).await.unwrap();
+        cache.collect(&in_use, later).await.unwrap();
         assert!(exists(), "used");
         cache.collect(&BTreeSet::new(), later).await.unwrap();
         assert!(exists(), "used a moment ago");
-        let later = later + KEPT_UNUSED;
+        let later = later + UNUSED_RETENTION;
         cache.collect(&BTreeSet::new(), later).await.unwrap();
         assert!(!exists(), "old and unused");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
@@ -244,7 +247,8 @@ mod tests {
     #[tokio::test]
     async fn the_oldest_unused_entries_are_removed_when_the_disk_fills() {
         let dir = tempfile::tempdir().unwrap();
-        let cache = Artefacts::open(dir.path().to_owned(), Arc::new(Counting::default())).unwrap();
+        let cache =
+            Artefacts::open(dir.path().to_owned(), Arc::new(CountingSource::default())).unwrap();
         let now = SystemTime::now();
         let digests = [50_u8, 40, 30, 20, 1].map(|minutes| {
             let digest = fleet_blobs::digest::of(&[minutes]);
@@ -273,9 +277,9 @@ mod tests {
     #[tokio::test]
     async fn an_interrupted_removal_is_finished() {
         let dir = tempfile::tempdir().unwrap();
-        let left = dir.path().join(format!("{REMOVED}x/y"));
-        std::fs::create_dir_all(&left).unwrap();
-        Artefacts::open(dir.path().to_owned(), Arc::new(Counting::default())).unwrap();
+        let leftover = dir.path().join(format!("{REMOVED_PREFIX}x/y"));
+        std::fs::create_dir_all(&leftover).unwrap();
+        Artefacts::open(dir.path().to_owned(), Arc::new(CountingSource::default())).unwrap();
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 }

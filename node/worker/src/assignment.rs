@@ -1,4 +1,5 @@
-//! Validates assignments and fills in their defaults.
+//! Validates assignments and fills in their defaults. An assignment is the control plane's
+//! description of one frontend that this node must run.
 
 #[cfg(test)]
 pub(crate) mod testing;

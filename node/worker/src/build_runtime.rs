@@ -9,7 +9,8 @@ use fleet_wire::Wire;
 
 use super::error::RuntimeError;
 
-/// Identifies one attempt at a build. Its field numbers are those of a build order.
+/// Identifies one attempt at a build. The field numbers match those of `BuildOrder`, so that the
+/// key can be decoded from an encoded order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub(crate) struct BuildKey {
     #[wire(1)]

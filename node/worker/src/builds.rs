@@ -1,12 +1,13 @@
 //! Runs build steps and packs their result.
 //!
-//! Control always sends the complete list of builds. A build that is no longer listed is stopped
-//! and removed. This module keeps no state of its own: after a restart, the agent continues from
-//! the supervisor's process list and the files on disk. A source that no step has touched is
+//! The control plane always sends the complete list of builds. A build that is no longer listed is
+//! stopped and removed. This module keeps no state of its own: after a restart, the agent continues
+//! from the supervisor's process list and the files on disk. A source that no step has touched is
 //! unpacked again, a started step is never started twice, and packing is repeatable and
 //! deterministic.
 //!
-//! The session uploads the results ([`report`]). Control decides on further attempts.
+//! The worker's connection to the leader uploads the results ([`report`]). The control plane
+//! decides whether a failed build is attempted again.
 
 mod log;
 mod make;
@@ -52,7 +53,8 @@ pub(crate) struct Builds {
     root: PathBuf,
 }
 
-/// Includes invalid orders, because control waits for their result too.
+/// The builds that this node must run. Includes invalid orders, because the control plane waits for
+/// their result too.
 pub(crate) type Orders = Vec<AssignedBuild>;
 
 /// The stage of each build.

@@ -1,5 +1,5 @@
-//! What this node supports. Missing programs are looked for again, so that installing one needs no
-//! restart.
+//! Detects what this node supports, such as containers and image builds. A failed detection is
+//! repeated, so that installing a missing program needs no restart.
 
 use std::{
     path::PathBuf,
@@ -15,10 +15,11 @@ use tokio::sync::watch;
 
 use super::{error::blocking, runtime::ContainerSettings};
 
-/// Also the longest time for which the firewall rules of containers stay missing.
+/// The interval between detections. Each one also restores the firewall rules of containers if
+/// another program has removed them.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Probes now, and then regularly until all receivers are dropped.
+/// Detects the capabilities now, and then regularly until all receivers are dropped.
 pub(super) async fn watch(
     fixed: Vec<fleet_supervisor::Feature>,
     settings: ContainerSettings,
@@ -28,8 +29,8 @@ pub(super) async fn watch(
         fixed: fixed.into_iter().map(capability).collect(),
         settings,
         scratch,
-        containers: Probe::default(),
-        builder: Probe::default(),
+        containers: CachedCheck::default(),
+        builder: CachedCheck::default(),
     };
     let (first, mut prober) = blocking(move || (prober.probe(), prober)).await;
     let (sender, receiver) = watch::channel(first);
@@ -52,8 +53,8 @@ struct Prober {
     fixed: Vec<wire::Capability>,
     settings: ContainerSettings,
     scratch: PathBuf,
-    containers: Probe,
-    builder: Probe,
+    containers: CachedCheck,
+    builder: CachedCheck,
 }
 
 impl Prober {
@@ -62,29 +63,35 @@ impl Prober {
             .containers
             .run(|| fleet_container::probe(&self.settings.fleetd, &self.scratch));
         let mut all = self.fixed.clone();
-        all.push(probed(CONTAINERS, containers.clone()));
+        all.push(capability_from_result(CONTAINERS, containers.clone()));
         if containers.is_ok() {
             let network = fleet_container::network::maintain(&self.settings.network);
-            all.push(probed("container network", network));
+            all.push(capability_from_result("container network", network));
         }
-        all.push(probed(BUILDER, self.builder.run(fleet_builder::detect)));
-        all.push(probed(JOBS, Ok("one-off commands and timers".to_owned())));
+        all.push(capability_from_result(
+            BUILDER,
+            self.builder.run(fleet_builder::detect),
+        ));
+        all.push(capability_from_result(
+            JOBS,
+            Ok("one-off commands and timers".to_owned()),
+        ));
         all
     }
 }
 
 /// The last result of a check, and when a failed one may be repeated.
 #[derive(Default)]
-struct Probe(Option<(Result<String, String>, Instant)>);
+struct CachedCheck(Option<(Result<String, String>, Instant)>);
 
-impl Probe {
+impl CachedCheck {
     fn run(&mut self, check: impl FnOnce() -> Result<String, String>) -> Result<String, String> {
         let start = Instant::now();
         match &self.0 {
             Some((result, retry)) if result.is_ok() || start < *retry => result.clone(),
             _ => {
                 let result = check();
-                // A check that fails late is expensive, so it is repeated less often.
+                // The longer a failed check took, the less often it is repeated.
                 let pause = (start.elapsed() * 200).min(Duration::from_secs(60));
                 self.0 = Some((result.clone(), start + pause));
                 result
@@ -93,7 +100,7 @@ impl Probe {
     }
 }
 
-fn probed(name: &'static str, result: Result<String, String>) -> wire::Capability {
+fn capability_from_result(name: &'static str, result: Result<String, String>) -> wire::Capability {
     let (verdict, detail) = match result {
         Ok(detail) => (fleet_supervisor::Verdict::Enforced, detail),
         Err(reason) => (fleet_supervisor::Verdict::Absent, reason),

@@ -1,7 +1,8 @@
-//! Sessions on this node: commands in frontends, and jobs. See `docs/sessions.md`.
+//! Sessions on this node. A session is a command that a client runs in a frontend (`fleet exec`),
+//! or a job.
 //!
-//! A session is a [`process`] of the supervisor with a unix socket. The agent keeps no state about it, and
-//! only [relays](service) messages.
+//! Each session is a [`process`] that the supervisor runs and that listens on a unix socket. The
+//! agent keeps no state about it, and only [relays](service) messages.
 
 mod config;
 pub mod process;
@@ -25,13 +26,14 @@ use self::config::{Config, Kind};
 use super::error::RuntimeError;
 use fleet_supervisor::{ProcessId, ProcessInfo, ProcessSpec};
 
-/// Sessions of one node, without jobs.
+/// The maximum number of sessions on one node, not counting jobs.
 const MAX_SESSIONS: usize = 256;
 /// The supervisor remembers this many ended sessions, so that a late retry starts nothing.
 const ENDED_SESSIONS: usize = 64;
 const MAX_COMMAND_BYTES: usize = 64 << 10;
 
-/// The wait for the socket of a new session adds a millisecond per attempt: 20 s in total.
+/// The attempts to connect to a new session. Attempt N is followed by a pause of N ms: 20 s in
+/// total.
 const CONNECT_ATTEMPTS: u64 = 200;
 const STOP_GRACE: Duration = Duration::from_secs(2);
 
@@ -68,9 +70,10 @@ pub enum Error {
 
 /// Where a command runs.
 pub(super) struct Target {
-    /// The frontend's id and limits. For a plain process also its variables, directory and rights.
+    /// The frontend's id and limits. Without a container, also its variables, directory, user and
+    /// sandbox.
     pub(super) process: ProcessSpec,
-    /// The directory of the keeper.
+    /// The directory of the keeper: the `fleetd keep` process that runs the frontend's container.
     pub(super) container: Option<PathBuf>,
 }
 
@@ -96,7 +99,8 @@ impl Sessions {
         }
     }
 
-    /// Wraps a job's process, or its keeper, in a session process with the same id.
+    /// Wraps a job's process in a session process with the same id. `keeper` is true if that
+    /// process runs a container.
     pub(super) fn job(&self, process: ProcessSpec, job: AssignedJob, keeper: bool) -> ProcessSpec {
         let attached = job.attached;
         let kind = Kind::Job { attached, keeper };
@@ -116,7 +120,7 @@ impl Sessions {
         }
     }
 
-    /// Starts a session, unless it was started before. Only in that case may `target` be missing.
+    /// Starts a session, unless it was started before. `target` is needed only for a new session.
     pub(super) async fn start(
         &self,
         id: &ProcessId,
@@ -198,7 +202,7 @@ impl Sessions {
     }
 }
 
-/// The supervisor's name for the session with a client's id.
+/// Converts the session id that a client chose to the id of the supervisor's process.
 pub(super) fn session_id(id: &str) -> Result<ProcessId, Error> {
     ProcessId::parse(&format!("{PREFIX}{id}"))
         .ok()
@@ -232,7 +236,8 @@ fn directory(data_dir: &Path, id: &ProcessId) -> PathBuf {
     data_dir.join("worker/sessions").join(id.as_str())
 }
 
-/// A path that fits in a socket address. It is valid while `directory` is open, also for children.
+/// Returns a path to `name` that is short enough for a socket address. It is valid while
+/// `directory` is open, also in child processes.
 fn short_path(directory: &File, name: &str) -> PathBuf {
     let (pid, fd) = (std::process::id(), directory.as_raw_fd());
     format!("/proc/{pid}/fd/{fd}/{name}").into()

@@ -19,8 +19,8 @@ use super::{artefacts::FetchError, launch::Launch, runtime::Found};
 
 /// Performs actions on frontends. All methods are idempotent, and errors are messages for the user.
 pub(crate) trait Executor: Send + Sync + 'static {
-    /// Returns an inventory, followed by exits. Another inventory follows whenever exits may have been
-    /// missed.
+    /// Returns a stream of events: a list of all frontends (the inventory), followed by their
+    /// exits. Another inventory follows whenever exits may have been missed.
     fn events(&self) -> mpsc::Receiver<RuntimeEvent>;
 
     /// Ensures that the artefact or the layers of a frontend are unpacked in the cache.
@@ -31,8 +31,8 @@ pub(crate) trait Executor: Send + Sync + 'static {
     /// knows whether the process exists.
     fn start(&self, launch: Launch) -> impl Future<Output = Started> + Send;
 
-    /// Runs a step to completion, with the same retries as [`start`](Self::start). A repeated call
-    /// returns the exit of the first. Fails if the step could not be started.
+    /// Runs an init step or a hook to completion, with the same retries as [`start`](Self::start).
+    /// A repeated call returns the exit of the first. Fails if the step could not be started.
     fn run_step(&self, launch: Launch) -> impl Future<Output = Result<ProcessExit, String>> + Send;
 
     /// Runs one check against the frontend at `address`.
@@ -52,8 +52,9 @@ pub(crate) trait Executor: Send + Sync + 'static {
         pre_stop: Option<Launch>,
     ) -> impl Future<Output = Result<ProcessExit, String>> + Send;
 
-    /// Extends the singleton lease. When it expires, the supervisor stops all singletons, and kills
-    /// them [a little later](fleet_model::node::SINGLETONS_KILLED_AFTER), even if the agent is dead.
+    /// Extends the lease under which singletons (frontends that must never run twice) may run. When
+    /// it expires, the supervisor stops them, and kills them [a little
+    /// later](fleet_model::node::SINGLETONS_KILLED_AFTER), even if the agent is dead.
     fn renew(&self, until: BootTime) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Allows a frontend that has no processes to be started again.

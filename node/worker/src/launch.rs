@@ -58,7 +58,7 @@ impl Launch {
         self.assignment.job.is_some_and(|job| job.literal)
     }
 
-    /// Returns `None` for a plain process.
+    /// Returns the image to run, or `None` if the process runs without a container.
     pub(crate) fn image(&self) -> Option<&AssignedImage> {
         let init_image = self.assignment.init_image.as_ref();
         init_image

@@ -1,6 +1,6 @@
-//! The ledger on disk: the assignments that this worker has accepted, their progress, and the
-//! highest fence that it has applied. It lets a restarted agent neither lose a frontend nor start
-//! one twice.
+//! The ledger is the worker's state file. It has the assignments that this worker has accepted,
+//! their progress, and the fence (Raft term and index) of the latest order that it has applied.
+//! With it, a restarted agent neither loses a frontend nor starts one twice.
 //!
 //! The file is replaced atomically. It consists of an eight-byte magic, the length and the CRC-32C
 //! of the body, and the body. A damaged file is reported differently from a missing one.
@@ -45,7 +45,7 @@ pub(crate) struct LedgerFrontend {
     pub(crate) assignment: Assignment,
     #[wire(2)]
     pub(crate) status: FrontendStatus,
-    /// Control has removed it, and its files still have to be removed.
+    /// The control plane has removed the frontend, but its files still have to be removed.
     #[wire(3)]
     pub(crate) gone: bool,
     #[wire(4, with = with::zero_is_none)]
@@ -53,7 +53,7 @@ pub(crate) struct LedgerFrontend {
     /// The start of the main process was requested, or was about to be.
     #[wire(5)]
     pub(crate) start_requested: bool,
-    /// By the node's clock. 0 if it never ran.
+    /// When the process started, by the node's clock. 0 if it never ran.
     #[wire(6)]
     pub(crate) started_unix_ms: u64,
     /// The start of the init step was requested, or was about to be.

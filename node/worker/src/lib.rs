@@ -1,13 +1,17 @@
-//! Runs the frontends, jobs and builds that control assigns to this node, and reports their status.
+//! Runs the frontends, jobs and builds that the control plane assigns to this node, and reports
+//! their status.
 //!
-//! Orders arrive in the `session` and are written to the `ledger`. The `reconcile` loop then executes
-//! them through an `executor`, which uses the [`Runtime`]. The worker runs inside the agent and may be
-//! killed at any time: frontends are children of the supervisor, and the ledger records their state.
-//! Build orders arrive in the same session and are handled by `builds`.
+//! Orders (changes to the assignments) arrive over the `session`, the connection to the leader, and
+//! are written to the `ledger`, the worker's state file. The `reconcile` loop then executes them
+//! through an `executor`, which uses the [`Runtime`]. Build orders arrive in the same session and
+//! are handled by `builds`.
 //!
-//! The worker does not place, replace or restart frontends; control decides that. The exception is a
-//! frontend that ended with the whole node. It is restarted in place, because control may come back
-//! later than its workers.
+//! The worker runs inside the agent and may be killed at any time. Frontends survive this, because
+//! they are children of a separate process, the supervisor.
+//!
+//! The worker does not place, replace or restart frontends; the control plane decides that. The
+//! exception is a frontend that ended because the whole node went down. It is restarted in place,
+//! because the control plane may come back later than its workers.
 
 mod artefacts;
 mod assignment;

@@ -78,7 +78,7 @@ struct Forwarders {
     node: String,
     directory: PathBuf,
     logs: Logs,
-    /// By the file that holds the progress.
+    /// The key is the path of the forwarder's progress file.
     running: BTreeMap<PathBuf, Running>,
 }
 
@@ -115,7 +115,7 @@ impl Forwarders {
             .flatten()
             .flatten()
         {
-            // A save in progress has an extension.
+            // Ignore the extension, so that the temporary file of a save in progress is kept.
             if !self.running.contains_key(&entry.path().with_extension("")) {
                 drop(fs::remove_file(entry.path()));
             }
@@ -173,7 +173,8 @@ async fn follow(logs: &Logs, mut request: ReadLogRequest, forwarder: &Forwarder)
             Ok(page) => {
                 request.cursor = page.cursor;
                 if page.at_end {
-                    // All further lines are new, even if the clock is set back.
+                    // Drop the time filter: all further lines are new, even if the clock is set
+                    // back.
                     (request.since_us, request.wait_ms) = (0, 30_000);
                 }
                 forwarder

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 
 pub(crate) use self::labels::{adopt, label};
 
-/// Each holds a thread and about 10 MiB.
+/// Each read uses a thread and about 10 MiB.
 const CONCURRENT_READS: usize = 8;
 const TAIL_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_WAIT: Duration = Duration::from_secs(30);
@@ -40,10 +40,11 @@ impl Logs {
         }
     }
 
-    /// Never returns. The log writer prunes only the logs that it writes to.
+    /// Applies retention to all logs and never returns. It is needed because the log writer prunes
+    /// only the logs that it writes to.
     pub(crate) async fn prune_periodically(&self) {
         loop {
-            // Not at once: after a boot, the clock may not be set yet.
+            // Sleep first, because the clock may not be set yet after a boot.
             tokio::time::sleep(PRUNE_INTERVAL).await;
             let store = self.store.clone();
             if let Err(status) = blocking(&self.changes, move || Ok(store.prune_all(now())?)).await
@@ -140,7 +141,8 @@ impl NodeLogs for Logs {
     }
 }
 
-/// The permit is held until `work` ends, even if the caller has gone.
+/// Runs `work` on a blocking thread. The permit is held until `work` ends, even if the caller is
+/// cancelled.
 async fn blocking<T: Send + 'static>(
     permits: &Arc<Semaphore>,
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,

@@ -1,4 +1,4 @@
-//! Decodes the orders of a session.
+//! Decodes orders: the messages in which the leader sends this worker its assignments.
 
 use bytes::Bytes;
 use fleet_model::{assignment::Assignment, ids::FrontendId};
@@ -7,7 +7,8 @@ use fleet_wire::Wire;
 
 use super::assignment::{Invalid, validate};
 
-/// The Raft term of the leader and the log index of its state. Fences compare by term first.
+/// A fencing token: the Raft term of the leader and the log index of its state. Fences compare by
+/// term first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub(crate) struct Fence {
     #[wire(1)]
@@ -38,7 +39,8 @@ pub(crate) enum Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Item {
     Valid(Box<Assignment>),
-    /// It must be reported as failed, because control waits for its status.
+    /// An invalid assignment. It must be reported as failed, because the leader waits for its
+    /// status.
     Invalid {
         id: FrontendId,
         incarnation: u32,

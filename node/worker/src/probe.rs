@@ -38,7 +38,7 @@ pub(crate) async fn probe(check: &HealthCheck, address: &str, host: &str) -> Res
     let attempt = async {
         match check.kind {
             CheckKind::Settle => Ok(()),
-            // The runtime executes the command itself.
+            // For a command check, only the port is tested here. The runtime executes the command.
             CheckKind::Command if address.is_empty() => Ok(()),
             CheckKind::Tcp | CheckKind::Command => connect(address).await.map(drop),
             CheckKind::Http => get(address, host, &check.path).await,

@@ -1,18 +1,21 @@
 //! Moves each frontend from its current state to its desired state, one action at a time.
 //!
-//! [`WorkerState`] makes all decisions, as a pure function of orders, outcomes and time. This file
-//! has the loop around it, and the order of the loop matters: it writes the state to the ledger
-//! before it executes actions, acknowledges orders and publishes statuses. An agent that is killed
-//! at any point therefore finds in the ledger everything that it may have done.
+//! [`WorkerState`] makes all decisions, as a pure function of the leader's orders, the outcomes of
+//! actions and the time. This file has the loop around it. The loop writes the state to the ledger
+//! (the worker's state file) before it executes actions, acknowledges orders and publishes
+//! statuses. An agent that is killed at any point therefore finds in the ledger everything that it
+//! may have done.
 //!
-//! While the ledger cannot be written, nothing is started. Frontends are still stopped and orders
-//! accepted, because a frontend may be what fills the disk, and singletons run only while orders
-//! arrive. If the disk is full, health checks and reports continue too, and new frontends fail.
+//! While the ledger cannot be written, nothing is started. Frontends are still stopped, because one
+//! of them may be filling the disk. Orders are still accepted, because they renew the lease of
+//! singletons (frontends that must never run twice). If the disk is full, health checks and reports
+//! continue too, and new frontends fail.
 //!
 //! Invariants:
 //! - Each frontend has at most one executor call in flight (a check may overlap a stop).
 //! - A frontend is not started while a process with its id may be running.
-//! - No frontend is stopped because control is unreachable. The supervisor stops singletons.
+//! - No frontend is stopped because the control plane is unreachable. Only the supervisor stops
+//!   singletons, when their lease expires.
 
 mod action;
 mod end;
@@ -74,7 +77,7 @@ pub(crate) struct View {
 }
 
 impl View {
-    fn of(state: &WorkerState) -> Self {
+    fn from_state(state: &WorkerState) -> Self {
         Self {
             applied: state.applied(),
             statuses: state.statuses(),
@@ -94,7 +97,7 @@ pub(crate) enum ApplyError {
 /// The delay between attempts to write the ledger.
 const WRITE_RETRY: Duration = Duration::from_secs(1);
 
-/// The grace period of orphans, whose manifest is unknown.
+/// The grace period of frontends that have a process but no assignment, and thus no known manifest.
 const ORPHAN_GRACE: Duration = Duration::from_secs(30);
 
 impl Reconciler {
@@ -117,24 +120,24 @@ impl Reconciler {
         let same_boot = stored.boot_id == config.boot_id;
         let state = WorkerState::resume(&config.host, stored, found, same_boot, clock::now());
         let (orders, inbox) = mpsc::channel(16);
-        let (lookups_in, lookups) = mpsc::channel(16);
-        let (outcomes_in, outcomes) = mpsc::channel(256);
+        let (lookup_sender, lookups) = mpsc::channel(16);
+        let (outcome_sender, outcomes) = mpsc::channel(256);
         // Publish immediately, so that the first session does not report an empty worker.
-        let (publish, view) = watch::channel(View::of(&state));
+        let (publish, view) = watch::channel(View::from_state(&state));
         let (confirmed, confirmations) = watch::channel(BootTime::default());
-        let (renewed_in, renewed) = mpsc::channel(1);
+        let (renewal_sender, renewed) = mpsc::channel(1);
         let event_loop = EventLoop {
             state,
             config,
             ledger,
             executor,
             tasks: JoinSet::new(),
-            outcomes_in,
+            outcome_sender,
             pending: Vec::new(),
             unacknowledged: Vec::new(),
             publish,
             collect_at: Instant::now(),
-            renewed_in,
+            renewal_sender,
         };
         let inbox = Inbox {
             orders: inbox,
@@ -147,7 +150,7 @@ impl Reconciler {
         let task = tokio::spawn(event_loop.run(inbox));
         let reconciler = Self {
             orders,
-            lookups: lookups_in,
+            lookups: lookup_sender,
             confirmed: Arc::new(confirmed),
             view,
         };
@@ -156,12 +159,12 @@ impl Reconciler {
 
     /// Applies an order. On return the order is in the ledger, unless the ledger cannot be written.
     pub(crate) async fn apply(&self, order: Order) -> Result<(), ApplyError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.orders
             .send((order, reply))
             .await
             .map_err(|_| ApplyError::Ended)?;
-        Ok(answer.await.map_err(|_| ApplyError::Ended)??)
+        Ok(response.await.map_err(|_| ApplyError::Ended)??)
     }
 
     /// Extends the singleton lease after control has confirmed this node. Call it only after
@@ -172,9 +175,9 @@ impl Reconciler {
 
     /// Returns how a frontend was started, if it is running.
     pub(crate) async fn running(&self, id: FrontendId) -> Option<Launch> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.lookups.send((id, reply)).await.ok()?;
-        answer.await.ok()?
+        response.await.ok()?
     }
 
     pub(crate) fn view(&self) -> watch::Receiver<View> {
@@ -221,7 +224,7 @@ struct EventLoop<H> {
     ledger: Ledger,
     executor: Arc<H>,
     tasks: JoinSet<()>,
-    outcomes_in: mpsc::Sender<(FrontendId, Outcome)>,
+    outcome_sender: mpsc::Sender<(FrontendId, Outcome)>,
     /// Actions that are executed after the state has been written.
     pending: Vec<(FrontendId, Action)>,
     /// Orders that are acknowledged after the next attempt to write the state.
@@ -230,7 +233,7 @@ struct EventLoop<H> {
     /// The time of the next garbage collection of artefacts.
     collect_at: Instant,
     /// Reports the lease renewals that the runtime has accepted.
-    renewed_in: mpsc::Sender<BootTime>,
+    renewal_sender: mpsc::Sender<BootTime>,
 }
 
 /// The inputs of the event loop.
@@ -257,7 +260,7 @@ impl<H: Executor> EventLoop<H> {
             let wake = self.step().await;
             tokio::select! {
                 order = orders.recv() => match order {
-                    Some((order, answer)) => self.apply(order, answer),
+                    Some((order, reply_channel)) => self.apply(order, reply_channel),
                     None => return,
                 },
                 Some((id, outcome)) = outcomes.recv() => {
@@ -274,8 +277,8 @@ impl<H: Executor> EventLoop<H> {
                     self.renew(until);
                 }
                 Some(until) = renewed.recv() => {
-                    let left = until.0.saturating_sub(BootTime::now().0);
-                    self.state.renew(Instant::now() + Duration::from_millis(left));
+                    let remaining_ms = until.0.saturating_sub(BootTime::now().0);
+                    self.state.renew(Instant::now() + Duration::from_millis(remaining_ms));
                 }
                 Some(_) = self.tasks.join_next() => {}
                 () = sleep_until(wake) => {}
@@ -283,14 +286,14 @@ impl<H: Executor> EventLoop<H> {
         }
     }
 
-    fn apply(&mut self, order: Order, answer: Reply) {
+    fn apply(&mut self, order: Order, reply_channel: Reply) {
         match self.state.apply(order, clock::now()) {
             Ok(()) => {
-                self.unacknowledged.push(answer);
+                self.unacknowledged.push(reply_channel);
                 self.collect();
             }
             // The session may have ended.
-            Err(refused) => drop(answer.send(Err(refused))),
+            Err(refused) => drop(reply_channel.send(Err(refused))),
         }
         for orphan in self.state.take_orphans() {
             tracing::warn!(frontend = %orphan, "stopping a frontend that has no assignment");
@@ -305,12 +308,12 @@ impl<H: Executor> EventLoop<H> {
         if !self.state.has_singletons() {
             return;
         }
-        let (executor, renewed) = (self.executor.clone(), self.renewed_in.clone());
+        let (executor, renewed) = (self.executor.clone(), self.renewal_sender.clone());
         self.tasks.spawn(async move {
             match executor.renew(until).await {
                 // The event loop may have ended.
                 Ok(()) => drop(renewed.send(until).await),
-                // Control confirms again in a second.
+                // The next confirmation from the leader, in a second, retries the renewal.
                 Err(reason) => tracing::warn!(reason, "cannot renew the singleton lease"),
             }
         });
@@ -340,9 +343,9 @@ impl<H: Executor> EventLoop<H> {
             self.pending.push((id, action));
         }
         let written = self.persist().await;
-        for answer in self.unacknowledged.drain(..) {
+        for reply_channel in self.unacknowledged.drain(..) {
             // If the session has ended, the next one repeats the order.
-            let _ = answer.send(Ok(()));
+            let _ = reply_channel.send(Ok(()));
         }
         if let Err(error) = written {
             tracing::error!(%error, "nothing is started until the ledger can be written");
@@ -363,7 +366,7 @@ impl<H: Executor> EventLoop<H> {
         if self.state.is_dirty() {
             self.write().await?;
             self.state.written();
-            self.publish.send_replace(View::of(&self.state));
+            self.publish.send_replace(View::from_state(&self.state));
         }
         Ok(())
     }

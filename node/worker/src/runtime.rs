@@ -1,4 +1,6 @@
-//! Runs frontends as processes of the supervisor: plain processes, or the keepers of containers.
+//! Runs frontends as processes of the supervisor. A frontend is either a plain process (without a
+//! container) or a keeper: a `fleetd keep` process that runs one container. A step is an init step
+//! or a hook of a frontend.
 //!
 //! A frontend starts at most once. The supervisor keeps an exited process until [`Runtime::remove`] or
 //! [`Runtime::reset`], so a repeated start has no effect. All methods are idempotent.
@@ -290,7 +292,7 @@ impl Runtime {
         Ok(self.supervisor.renew(until).await?)
     }
 
-    /// Returns the usage of those of the frontends that are running.
+    /// Returns the resource usage of the running frontends among `ids`.
     pub async fn usage(&self, ids: &[FrontendId]) -> Result<Vec<FrontendUsage>, RuntimeError> {
         let names: Vec<_> = ids.iter().copied().map(process_id).collect();
         let usages = self.supervisor.usage(&names).await?;
@@ -373,10 +375,10 @@ impl Runtime {
     /// Releases the uid of an owner that has no processes. Removes its shared memory first, so that
     /// the next owner does not inherit it.
     async fn release_uid(&self, owner: Owner) {
-        let uid = self.uids().of(&owner);
+        let uid = self.uids().get(&owner);
         if let Some(uid) = uid {
             let free = move || match directories::is_uid_in_use(uid)? {
-                // Another cluster on this machine uses the same uids.
+                // Keep the files: another cluster on this machine uses the same uid.
                 true => Ok(()),
                 false => directories::remove_owned(Path::new(isolation::SHARED_MEMORY), uid),
             };

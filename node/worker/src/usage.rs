@@ -15,7 +15,8 @@ use super::{
 use fleet_local::clock;
 use fleet_model::ids::FrontendId;
 
-/// The autoscaler must react to a tenfold load within seconds, and its panic window is six seconds.
+/// The sampling interval. It is short, because the autoscaler must react to a tenfold load within
+/// its panic window of six seconds.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of frontends per request. The supervisor has one thread and needs 32 µs per frontend,
@@ -40,7 +41,7 @@ pub(crate) fn sample(
             }
             match read(runtime.as_ref(), &running).await {
                 Ok(usage) => drop(publish.send_replace(usage)),
-                // Send nothing, so that control sees a gap instead of zeroes.
+                // Send nothing, so that the control plane sees a gap instead of zeroes.
                 Err(error) => {
                     tracing::debug!(error = %chain(&error), "cannot read the usage of frontends")
                 }
@@ -93,12 +94,12 @@ mod tests {
     fn a_reading_of_a_frontend_takes_at_most_24_bytes() {
         let usage = wire::FrontendUsage {
             frontend_id: 1_000_000,
-            // A core for a day, 100 GiB, and more processes than a limit allows.
+            // Large values: one core for a day, 100 GiB, and more processes than the default limit.
             cpu_usec: 86_400_000_000,
             memory_bytes: 100 << 30,
             processes: 10_000,
         };
-        let of = |frontends: usize| {
+        let encoded_len = |frontends: usize| {
             let usage = wire::WorkerUsage {
                 frontends: vec![usage; frontends],
                 sampled_unix_ms: 1_700_000_000_000,
@@ -106,7 +107,11 @@ mod tests {
             };
             usage.encoded_len()
         };
-        assert!(of(1000) - of(0) <= 24 * 1000, "{}", of(1000));
-        assert!(of(0) <= 24, "{}", of(0));
+        assert!(
+            encoded_len(1000) - encoded_len(0) <= 24 * 1000,
+            "{}",
+            encoded_len(1000)
+        );
+        assert!(encoded_len(0) <= 24, "{}", encoded_len(0));
     }
 }

@@ -1,4 +1,5 @@
-//! Prepares the keeper's cgroups, which the supervisor made, for use by the container.
+//! Prepares cgroups for use by a container. The container shares the cgroups that the supervisor
+//! created for its keeper, the `fleetd keep` process that runs it.
 
 use std::{
     fs::{self, File},
@@ -29,9 +30,10 @@ pub(super) fn allow_reading(name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Must be called in the keeper's mount namespace. With read-only cgroups, runc in rootless mode leaves
-/// the container in the keeper's cgroup. It would otherwise create one that the supervisor does not know, and
-/// recent versions refuse to join one that has processes.
+/// Makes the cgroup file system read-only, so that runc in rootless mode leaves the container in
+/// the keeper's cgroup. runc would otherwise create a cgroup that the supervisor does not know, and
+/// recent versions refuse to join one that has processes. Must be called in the keeper's mount
+/// namespace.
 pub(super) fn make_read_only() -> io::Result<()> {
     sys::set_read_only(&File::open(CGROUPS)?.into(), None)
 }

@@ -12,7 +12,8 @@ use super::{
 };
 use crate::{IDS_PER_CONTAINER, Spec};
 
-/// `/dev` is a tmpfs, so the mount point leaves no trace in the image.
+/// The path of the init program in the container. `/dev` is a tmpfs, so the mount point leaves no
+/// trace in the image.
 const INIT: &str = "/dev/init";
 
 /// Mount point, type and options.
@@ -36,7 +37,8 @@ pub(super) fn working_dir(spec: &Spec) -> PathBuf {
     Path::new("/").join(&spec.working_dir)
 }
 
-/// `volumes` has the keeper's path for each of [`Spec::volumes`].
+/// Returns the configuration of a container. `volumes` has the path of each of [`Spec::volumes`] as
+/// seen from outside the container.
 pub(super) fn container(
     spec: &Spec,
     bundle: &Bundle,
@@ -83,7 +85,7 @@ pub(super) fn container(
     })
 }
 
-/// The main process, a hook or a health check.
+/// Returns the `process` object for the main process, a hook or a health check.
 pub(super) fn process(spec: &Spec, user: &User, argv: &[String]) -> Value {
     let mut env = spec.env.clone();
     env.entry("HOME".into())
@@ -108,7 +110,7 @@ pub(super) fn process(spec: &Spec, user: &User, argv: &[String]) -> Value {
             "effective": capabilities,
         },
         "noNewPrivileges": spec.security.no_new_privileges,
-        // It would otherwise inherit the keeper's protection.
+        // The process would otherwise inherit the OOM protection of `fleetd keep`.
         "oomScoreAdj": 0,
     })
 }

@@ -27,7 +27,8 @@ pub struct Console {
 }
 
 impl Console {
-    /// The variable with which a keeper gives the terminal to the container's program.
+    /// Returns the environment variable that makes `fleetd keep` give this terminal to the
+    /// container's program.
     pub fn to_variable(&self) -> io::Result<(String, String)> {
         Ok((VARIABLE.into(), serde_json::to_string(self)?))
     }

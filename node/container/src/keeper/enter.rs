@@ -1,7 +1,8 @@
-//! Enters a running container for an exec session.
+//! Enters a running container for `fleet exec`.
 //!
-//! This reads the keeper's bundle instead of sending it a request. It therefore works with keepers of
-//! earlier versions, and never delays a health check.
+//! The keeper is the `fleetd keep` process that runs the container. This module reads the keeper's
+//! OCI bundle instead of sending it a request. It therefore works with keepers of earlier versions,
+//! and never delays a health check.
 
 use std::{
     collections::BTreeMap,
@@ -49,7 +50,7 @@ impl RunningContainer {
     /// Moves the calling process, which must have one thread, to the namespace of the keeper with this
     /// [directory](Spec::directory).
     pub fn open(directory: &Path) -> Result<Self, Error> {
-        let keeper = exec::keeper(directory)
+        let keeper = exec::wait_for_keeper(directory)
             .map_err(|_| Error::Runtime("the container is not running".into()))?;
         let config = join(keeper, Namespaces::MOUNT)
             .and_then(|()| std::env::set_current_dir(BUNDLE))
@@ -82,7 +83,7 @@ impl RunningContainer {
         if let Some(console) = console {
             console.configure(&mut self.process, &mut command);
         }
-        // In memory, because the variables include secrets.
+        // Keep the file in memory, because the variables include secrets.
         let file = memfd_create("process.json", MemfdFlags::CLOEXEC);
         let mut file = File::from(file.context("create process.json")?);
         file.write_all(self.process.to_string().as_bytes())
@@ -105,7 +106,8 @@ impl RunningContainer {
         let state: Value = serde_json::from_slice(&state.stdout).unwrap_or_default();
         let pid = i32::deserialize(&state["pid"]).ok().and_then(Pid::from_raw);
         let pid = pid.ok_or_else(|| Error::Runtime("the container is not running".into()))?;
-        // The network first: it may be the node's, which cannot be joined from the user namespace.
+        // Join the network namespace first: it may be the node's, which cannot be joined from
+        // inside the user namespace.
         join(pid, Namespaces::NETWORK)
             .and_then(|()| join(pid, Namespaces::USER | Namespaces::MOUNT))
             .and_then(|()| self.become_user())

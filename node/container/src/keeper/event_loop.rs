@@ -1,4 +1,5 @@
-//! The keeper's event loop: forwards signals, serves [`exec`] requests and reaps children.
+//! The event loop of the keeper, the process that runs a container. It forwards signals, serves
+//! [`exec`] requests and reaps children.
 
 use std::{
     collections::HashMap,
@@ -36,7 +37,7 @@ struct EventLoop<'a> {
     commands: HashMap<Pid, UnixStream>,
     /// Yields a command when its connection closes.
     disconnects: JoinSet<Pid>,
-    /// The signal in whose place the keeper sent SIGKILL.
+    /// The signal that PID 1 would have discarded, so that the keeper sent SIGKILL instead.
     replaced_signal: Option<i32>,
 }
 
@@ -128,22 +129,23 @@ impl EventLoop<'_> {
         let container = self.container;
         let (argv, output) = exec::receive(client).context("read the command")?;
         allow_reopening(output.as_fd()).context("prepare the command's output")?;
-        let watched = client
+        let connection = client
             .try_clone()
             .and_then(tokio::net::UnixStream::from_std);
-        let mut watched = watched.context("watch the connection")?;
+        let mut connection = connection.context("watch the connection")?;
         let process = config::process(container.spec, &container.user, &argv);
         let pid = container
             .runtime
             .exec(&container.bundle, &process, output)?;
         self.disconnects.spawn(async move {
-            let _ = watched.read_u8().await;
+            let _ = connection.read_u8().await;
             pid
         });
         Ok(pid)
     }
 
-    /// Kills a command with its children. Under crun, it is not the leader of its group.
+    /// Kills the process group of a command. The group is looked up, because under crun the command
+    /// is not its leader.
     fn cancel(&mut self, pid: Pid) {
         if self.commands.remove(&pid).is_some()
             && let Ok(group) = process::getpgid(Some(pid))

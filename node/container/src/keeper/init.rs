@@ -10,7 +10,7 @@ use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use super::oci_runtime::find_program;
 use crate::{signal::is_fatal, sys};
 
-/// All take `-- PROGRAM [ARGUMENT]...`.
+/// The supported init programs. Each takes the arguments `-- PROGRAM [ARGUMENT]...`.
 const PROGRAMS: [&str; 5] = [
     "catatonit",
     "tini-static",
@@ -23,7 +23,8 @@ pub(crate) fn find() -> Option<PathBuf> {
     PROGRAMS.into_iter().find_map(find_program)
 }
 
-/// An init exits with 128 + N when signal N killed the program.
+/// Recovers the program's status from that of the init, which exits with 128 + N when signal N
+/// killed the program.
 pub(super) fn program_status(init: ExitStatus) -> ExitStatus {
     let signal = init.code().map(|code| code - 128);
     signal
@@ -34,20 +35,20 @@ pub(super) fn program_status(init: ExitStatus) -> ExitStatus {
 /// Whether the kernel discards a signal that would end this child if it were not PID 1. That applies
 /// to a program without a handler on a node without an init, and to an init that is still starting.
 pub(super) fn discards(pid: Pid, signal: i32) -> bool {
-    if !is_fatal(signal) || expects(pid, signal) {
+    if !is_fatal(signal) || handles(pid, signal) {
         return false;
     }
     // A process in sigwait(3) shows the signals it waits for as unblocked, except while it is stopped.
     sys::kill(pid, libc::SIGSTOP);
     let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
     let _ = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), options));
-    let expected = expects(pid, signal);
+    let is_handled = handles(pid, signal);
     sys::kill(pid, libc::SIGCONT);
-    !expected
+    !is_handled
 }
 
 /// Whether the process catches, blocks or ignores the signal.
-fn expects(pid: Pid, signal: i32) -> bool {
+fn handles(pid: Pid, signal: i32) -> bool {
     let status = fs::read(format!("/proc/{}/status", pid.as_raw_pid())).unwrap_or_default();
     String::from_utf8_lossy(&status)
         .lines()

@@ -1,4 +1,4 @@
-//! The keeper's mount namespace, and the OCI bundle in it.
+//! The mount namespace of the keeper (the process that runs a container), and the OCI bundle in it.
 
 use std::{
     collections::BTreeSet,
@@ -68,10 +68,10 @@ impl Bundle {
     }
 }
 
-/// Afterwards, relative paths are in the bundle.
+/// Enters a new mount namespace and makes the bundle the working directory.
 fn enter_namespace() -> io::Result<()> {
     sys::unshare_mounts()?;
-    // The host's unmounts must still arrive, or the keeper would keep its file systems busy.
+    // Unmounts on the host must propagate here, or the keeper would keep those file systems busy.
     mount_change(
         "/",
         MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC,
@@ -149,9 +149,14 @@ fn mount_overlay(spec: &Spec) -> Result<(), Error> {
 /// Returns the options of the overlay. They must fit in one page, so they name short links.
 fn link_layers(spec: &Spec) -> Result<String, Error> {
     // overlayfs refuses a repeated layer. Its highest occurrence hides the others completely.
-    let mut seen = BTreeSet::new();
+    let mut unique_layers = BTreeSet::new();
     let mut links = Vec::new();
-    for layer in spec.layers.iter().rev().filter(|layer| seen.insert(*layer)) {
+    for layer in spec
+        .layers
+        .iter()
+        .rev()
+        .filter(|layer| unique_layers.insert(*layer))
+    {
         let link = links.len().to_string();
         symlink(Path::new("layers").join(layer), &link)
             .and_then(|()| fs::metadata(&link))

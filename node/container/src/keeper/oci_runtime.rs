@@ -17,7 +17,8 @@ use super::{
 };
 use crate::{Error, error::Context as _, spec::node_path};
 
-/// Each keeper has its own state directory, so the id need not be unique.
+/// The container id. It need not be unique, because each keeper (the `fleetd keep` process that
+/// runs one container) has its own state directory.
 pub(super) const ID: &str = "fleet-container";
 const LOG: &str = "runtime.log";
 const PID_FILE: &str = "pid";
@@ -57,7 +58,7 @@ impl OciRuntime {
             })
     }
 
-    /// For example `runc 1.1.5`.
+    /// Returns the name and version of the runtime, such as `runc 1.1.5`.
     pub(crate) fn version(&self) -> Result<String, Error> {
         let output = Command::new(&self.program).arg("--version").output();
         let output = output.context(format!("run {}", self.program.display()))?;
@@ -69,8 +70,8 @@ impl OciRuntime {
             .replace(" version", ""))
     }
 
-    /// Returns the container's PID 1, which is a child of the keeper. Without a console, it shares the
-    /// keeper's standard streams.
+    /// Creates the container and returns its PID 1, which is a child of the keeper. Without a
+    /// console, it shares the keeper's standard streams.
     pub(super) fn create(
         &self,
         bundle: &Bundle,
@@ -107,7 +108,8 @@ impl OciRuntime {
         read_pid(bundle)
     }
 
-    /// Errors go to the file `log` in the bundle, or else to standard error.
+    /// Returns a command for the runtime. Its errors go to the file `log` in the bundle, or else to
+    /// standard error.
     pub(super) fn command(&self, subcommand: &str, log: Option<&str>) -> Command {
         let bundle = Path::new(BUNDLE);
         let mut command = Command::new(&self.program);

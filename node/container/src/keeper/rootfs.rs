@@ -1,5 +1,5 @@
-//! Access to the image's files before the container starts. The image is untrusted: the kernel resolves
-//! its links as if it were the root directory.
+//! Access to the image's files before the container starts. The image is untrusted, so the kernel
+//! resolves its symlinks as if the image were the root directory.
 
 use std::{
     fs::{self, File},
@@ -38,7 +38,8 @@ impl Rootfs {
         Ok(bytes)
     }
 
-    /// Creates the missing directories of `path` and returns its path for the keeper, without links.
+    /// Creates the missing directories of `path`. Returns its path outside the container, with
+    /// symlinks resolved.
     pub(super) fn create_directory(&self, path: &Path, owner: u32) -> Result<PathBuf, Error> {
         self.open_or_create(&Path::new("/").join(path), owner)
             .and_then(|directory| fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())))

@@ -6,7 +6,7 @@ use fleet_model::manifest::SecurityContext;
 use rustix::thread::CapabilitySet;
 use serde_json::{Value, json};
 
-/// Podman's defaults.
+/// The default capabilities, which are those of Podman.
 const CAPABILITIES: &str = "CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE SETFCAP SETGID \
     SETPCAP SETUID SYS_CHROOT";
 
@@ -43,7 +43,8 @@ const DENIED: &str = "acct add_key bpf clock_settime clock_settime64 delete_modu
 const MOUNTS_AND_NAMESPACES: &str = "fsconfig fsmount fsopen fspick mount mount_setattr \
     move_mount open_tree open_tree_attr pivot_root setns umount umount2 unshare";
 
-/// A filter cannot inspect what these do. On ENOSYS, programs fall back to other calls.
+/// System calls that fail with ENOSYS, because a filter cannot inspect what they do. Programs then
+/// fall back to other calls.
 const UNIMPLEMENTED: &str = "clone3 io_uring_enter io_uring_register io_uring_setup";
 
 /// The filter kills programs of an ABI that is not listed here and is not the native one.
@@ -55,7 +56,8 @@ const ARCHITECTURES: &[&str] = if cfg!(target_arch = "x86_64") {
     &[]
 };
 
-/// Names without `CAP_`. As in Kubernetes, `ALL` is applied before the single names.
+/// Returns the container's capabilities, without the prefix `CAP_`. As in Kubernetes, `ALL` is
+/// applied before the single names.
 pub(super) fn capabilities(context: &SecurityContext) -> BTreeSet<&str> {
     let (add, drop) = (&context.add_capabilities, &context.drop_capabilities);
     let mut names = if drop.contains("ALL") {

@@ -15,7 +15,7 @@ pub(super) struct User {
     pub(super) home: String,
 }
 
-/// A line of either file.
+/// A line of `/etc/passwd` or `/etc/group`.
 struct Entry<'a> {
     name: &'a str,
     id: u32,
@@ -85,7 +85,8 @@ impl User {
     }
 }
 
-/// A number needs no entry, and neither does root.
+/// Returns the id of a user or group, and its entry in `file`. A numeric name and `root` are valid
+/// even without an entry.
 fn find<'a>(name: &str, file: &'a str) -> Option<(u32, Option<Entry<'a>>)> {
     let id = match name {
         "" | "root" => Ok(0),

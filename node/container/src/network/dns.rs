@@ -49,7 +49,8 @@ pub(super) fn has_server(resolv_conf: &str) -> bool {
     lines.any(|line| line.starts_with("nameserver "))
 }
 
-/// A container has its own loopback interface and no IPv6 route.
+/// Returns whether a container can reach the address. It has its own loopback interface and no IPv6
+/// route.
 fn is_reachable(address: IpAddr) -> bool {
     address.is_ipv4() && !address.is_loopback() && !address.is_unspecified()
 }

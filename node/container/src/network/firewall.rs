@@ -10,17 +10,18 @@ use super::forwarding::Forwarding;
 use super::ruleset::{self, Ruleset};
 use super::{Error, iptables, nftables};
 
-/// Serializes the keepers and agents of all nodes on the machine.
+/// A lock file that serializes firewall changes by all fleetd processes on the machine.
 const LOCK: &str = "/run/fleet-network.lock";
 /// How often to retry after an error, and to check iptables-legacy, which has no change counter.
 const RECHECK: Duration = Duration::from_secs(10);
-/// The kernel removes a veth pair shortly after the last process of its namespace has exited.
-const TEARDOWN: Duration = Duration::from_secs(1);
+/// How long to wait for veth pairs to disappear. The kernel removes a pair shortly after the last
+/// process of its namespace has exited.
+const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 static LAST_RUN: Mutex<Option<Run>> = Mutex::new(None);
 
 struct Run {
-    /// Read before the run, so a change during the run causes another one.
+    /// The state before the run, so that a change during the run causes another run.
     state: State,
     time: Instant,
     result: Result<(), String>,
@@ -68,7 +69,8 @@ pub(super) fn reconcile_if_changed() -> Result<(), String> {
         }
     }
     let result = reconcile().map_err(|error| error.to_string());
-    // Forwarding has no counter: if this run enabled it, the same state later is a new change.
+    // Forwarding has no change counter. If this run changed it, do not cache the result: the old
+    // state would match again after another program disabled forwarding.
     let is_stable = Forwarding::read().is_ok_and(|now| now == state.forwarding);
     *last = is_stable.then(|| Run {
         state,
@@ -84,10 +86,10 @@ pub(super) fn remove_if_unused() -> Result<(), Error> {
     }
     let start = Instant::now();
     while Forwarding::read()?.has_containers {
-        if start.elapsed() > TEARDOWN {
+        if start.elapsed() > TEARDOWN_TIMEOUT {
             return Ok(());
         }
-        std::thread::sleep(TEARDOWN / 20);
+        std::thread::sleep(TEARDOWN_TIMEOUT / 20);
     }
     reconcile()
 }

@@ -30,7 +30,8 @@ impl Forwarding {
         let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let mut state = Self::default();
         for name in names {
-            // An interface whose name a rule cannot quote could not be restricted.
+            // Also skip names that cannot be quoted in an nftables rule, because no rule could
+            // restrict those interfaces.
             if matches!(&*name, "all" | "default" | "lo") || name.contains(['"', '\\', '*']) {
                 continue;
             }
@@ -69,7 +70,8 @@ fn value(interface: &str) -> Option<String> {
     Some(fs::read_to_string(path(interface)).ok()?.trim().to_owned())
 }
 
-/// Skips interfaces that were changed or removed since they were listed.
+/// Changes the forwarding value from `old` to `new`. Skips interfaces that were changed or removed
+/// since they were listed.
 fn replace(interfaces: &BTreeSet<String>, old: &str, new: &str) -> Result<(), Error> {
     for interface in interfaces {
         if value(interface).as_deref() == Some(old)

@@ -3,7 +3,8 @@
 use super::program::IPTABLES_LEGACY;
 use super::{Error, INTERFACE_PREFIX};
 
-/// Does not run the program, because that would load the table.
+/// Returns whether the legacy filter table is loaded. It does not run iptables-legacy, because that
+/// would load the table.
 pub(super) fn is_in_use() -> bool {
     let tables = std::fs::read_to_string("/proc/thread-self/net/ip_tables_names");
     tables.is_ok_and(|tables| tables.lines().any(|table| table == "filter"))

@@ -80,8 +80,9 @@ fn container_matches() -> [String; 2] {
     ["iifname", "oifname"].map(|key| format!(r#"{key} "{INTERFACE_PREFIX}*""#))
 }
 
-/// Adds or removes the exceptions. A packet must pass every chain of a hook, so `accept` in fleet's
-/// table is not enough. An error in one chain does not keep the others from being updated.
+/// Adds or removes the rules that accept container traffic in the chains of other firewalls. A
+/// packet must pass every chain of a hook, so `accept` in fleet's table is not enough. An error in
+/// one chain does not keep the others from being updated.
 pub(super) fn set_exceptions(ruleset: &Ruleset, needed: bool) -> Result<(), Error> {
     let mut result = Ok(());
     for chain in &ruleset.chains {
@@ -118,8 +119,9 @@ fn set_accept_rules(chain: &Chain, needed: bool) -> Result<(), Error> {
     apply(&script)
 }
 
-/// firewalld can own its table, which makes the table read-only for other processes. A zone that
-/// the operator has assigned is kept.
+/// Adds the container interfaces to firewalld's trusted zone, or removes them. Rules cannot be
+/// inserted directly, because firewalld can make its table read-only for other processes. A zone
+/// that the operator has assigned is kept.
 fn set_firewalld_zone(ruleset: &Ruleset, needed: bool) -> Result<(), Error> {
     let [from, _] = container_matches();
     let mut rules = ruleset.rules(FIREWALLD_TABLE);

@@ -8,7 +8,8 @@ use super::routes::Route;
 use super::{Error, INTERFACE_PREFIX};
 
 const DEFAULT: &str = "10.231.0.0/16";
-/// The last one, reserved for benchmarks, is for machines that route all private networks.
+/// The ranges to try if a route overlaps the default. The last one, reserved for benchmarks by RFC
+/// 2544, is for machines that route all private networks.
 const ALTERNATIVES: [&str; 3] = ["172.29.224.0/20", "192.168.224.0/20", "198.19.0.0/16"];
 
 /// Returns the configured range, or the first default that no route overlaps.

@@ -26,23 +26,24 @@ pub(super) struct Rule {
 }
 
 impl Ruleset {
-    /// Uses the text format, because JSON is a build option of nft and omits iptables targets.
+    /// Reads the ruleset. It parses the text format, because JSON is a build option of nft and
+    /// omits iptables targets.
     pub(super) fn read() -> Result<Self, Error> {
         let listing = NFT.run(&["--handle", "--stateless", "--terse", "list", "ruleset"])?;
-        let (mut chains, mut table, mut open) = (Vec::new(), String::new(), None);
+        let (mut chains, mut table, mut current_chain) = (Vec::new(), String::new(), None);
         for line in listing.lines() {
             let (text, handle) = line.rsplit_once(" # handle ").unwrap_or((line, ""));
             let mut words: Vec<&str> = text.split_whitespace().collect();
-            match (&words[..], &mut open) {
+            match (&words[..], &mut current_chain) {
                 (["table", family, name, ..], None) => table = format!("{family} {name}"),
                 (["chain", name, ..], None) => {
-                    open = Some(Chain {
+                    current_chain = Some(Chain {
                         table: table.clone(),
                         name: (*name).to_owned(),
                         ..Chain::default()
                     });
                 }
-                _ if line == "\t}" => chains.extend(open.take()),
+                _ if line == "\t}" => chains.extend(current_chain.take()),
                 (["type", ..], Some(chain)) => chain.declaration = words.join(" "),
                 // Rules with more indentation belong to an anonymous chain.
                 (_, Some(chain)) if !handle.is_empty() && !line.starts_with("\t\t\t") => {

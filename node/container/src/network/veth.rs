@@ -13,7 +13,8 @@ use super::routes::Route;
 use super::{Error, INTERFACE_PREFIX, namespace, range};
 
 const ETHERNET_MTU: u64 = 1500;
-/// udev replaces a random MAC address, which would invalidate the container's ARP entry.
+/// A fixed MAC address. udev would replace a random one, which would invalidate the container's ARP
+/// entry.
 const GATEWAY_MAC: &str = "02:66:6c:65:65:74";
 
 /// Creates and configures the pair. Returns the container's address.
@@ -25,8 +26,9 @@ pub(super) fn create(range: Network, routes: &[Route], pid: u32) -> Result<Ipv4A
         if routes.iter().any(|route| route.interface == name) {
             continue;
         }
-        // The peer is created in the container's namespace, so the pair can never outlive it.
-        // With `%d` its name cannot be the one that exists.
+        // The peer is created in the container's namespace, so the pair can never outlive that
+        // namespace. The kernel picks a free name for `eth%d`, so "File exists" always refers to
+        // the machine's end.
         let add = format!(
             "link add {name} address {GATEWAY_MAC} mtu {mtu} type veth \
              peer name eth%d mtu {mtu} netns {pid}"

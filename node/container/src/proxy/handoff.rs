@@ -26,7 +26,7 @@ impl Handoff {
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(directory)?;
         let path = directory.join(node_port.to_string());
-        // A killed keeper leaves its socket file behind.
+        // A killed proxy leaves its socket file behind.
         let _ = fs::remove_file(&path);
         // A socket address holds 108 bytes, and the directory's path may be longer.
         let directory = File::open(directory)?;
@@ -47,7 +47,8 @@ impl Drop for Handoff {
     }
 }
 
-/// One byte always fits into a new socket. After an error the client falls back to the node port.
+/// Sends `connection` to the client. This never blocks, because one byte always fits into a new
+/// socket. After an error the client falls back to the node port.
 pub(super) fn send(client: &UnixStream, connection: &TcpStream) {
     let descriptors = [connection.as_fd()];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

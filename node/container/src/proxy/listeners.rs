@@ -1,7 +1,7 @@
 //! Lists the listening TCP sockets of a network namespace. See sock_diag(7).
 //!
-//! Test connections would appear in the program's log, and reading `/proc/net/tcp` takes
-//! milliseconds because it walks the connection table of the whole machine.
+//! The alternatives are worse: test connections would appear in the program's log, and reading
+//! `/proc/net/tcp` takes milliseconds because it walks the connection table of the whole machine.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -21,7 +21,7 @@ const LOCAL_ADDRESS: usize = 8;
 pub(super) struct Listeners(Socket);
 
 impl Listeners {
-    /// For the namespace of the calling thread.
+    /// Opens a sock_diag socket in the network namespace of the calling thread.
     pub(super) fn open() -> io::Result<Self> {
         Socket::open(rustix::net::netlink::SOCK_DIAG).map(Self)
     }

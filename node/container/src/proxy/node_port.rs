@@ -1,4 +1,5 @@
-//! The frontend's port on the node. It stays bound, and listens only while the program does.
+//! The frontend's port on the node. It stays bound, but listens only while the program in the
+//! container listens.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -17,8 +18,8 @@ pub(super) struct NodePort {
 }
 
 impl NodePort {
-    /// Binds to all addresses unless `host` is an address of this machine: it may be behind NAT,
-    /// and a name may resolve differently on other nodes.
+    /// Binds `host` if it is an address of this machine, and otherwise all addresses: the node may
+    /// be behind NAT, and a name may resolve differently on other nodes.
     pub(super) fn bind(host: &str, port: u16) -> io::Result<Self> {
         let address = match host.trim_matches(['[', ']']) {
             "localhost" => Some(Ipv4Addr::LOCALHOST.into()),

@@ -1,4 +1,4 @@
-//! Tracks whether the program listens on its port, and on which address.
+//! Tracks whether the program in a container listens on its port, and on which address.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,7 +11,8 @@ use crate::network::routes;
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
 const LONGEST_INTERVAL: Duration = Duration::from_millis(250);
 const READY_INTERVAL: Duration = Duration::from_secs(1);
-/// A program may open a debug or metrics port shortly before its main port.
+/// The delay before warning that the program listens on other ports. A program may open a debug or
+/// metrics port shortly before its main port.
 const WRONG_PORT_GRACE: Duration = Duration::from_secs(3);
 const MAX_REPORTED_PORTS: usize = 8;
 
@@ -21,7 +22,7 @@ pub(super) struct Readiness {
     /// The address that the program has bound, and the one to connect to.
     bound: Option<IpAddr>,
     target: Option<SocketAddr>,
-    changed: Instant,
+    last_change: Instant,
     other_ports_since: Option<Instant>,
     /// False after the warning, and after the program has listened on the right port.
     may_warn: bool,
@@ -36,7 +37,7 @@ impl Readiness {
             port,
             bound: None,
             target: None,
-            changed: Instant::now(),
+            last_change: Instant::now(),
             other_ports_since: None,
             may_warn: true,
         })
@@ -46,11 +47,12 @@ impl Readiness {
         self.target
     }
 
-    /// The time until the next check. It adds about 5 % to the program's start time.
+    /// Returns the time until the next check. Polling at this rate adds about 5 % to the program's
+    /// start time.
     pub(super) fn interval(&self) -> Duration {
         match self.target {
             Some(_) => READY_INTERVAL,
-            None => (self.changed.elapsed() / 20).clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL),
+            None => (self.last_change.elapsed() / 20).clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL),
         }
     }
 
@@ -65,7 +67,7 @@ impl Readiness {
             let address = bound.map(connect_address).transpose()?;
             self.target = address.map(|address| (address, self.port).into());
             self.bound = bound;
-            self.changed = Instant::now();
+            self.last_change = Instant::now();
             self.may_warn = false;
         }
         if listeners.is_empty() {
@@ -94,8 +96,9 @@ impl Readiness {
     }
 }
 
-/// Prefers the container's own address for a wildcard, because it becomes the client address too.
-/// Programs such as PostgreSQL and Redis can be set to skip authentication for loopback clients.
+/// Returns the address to connect to. For a wildcard it prefers the container's own address to
+/// loopback, because the program also sees it as the client address. Programs such as PostgreSQL
+/// and Redis can be set to skip authentication for loopback clients.
 fn connect_address(bound: IpAddr) -> io::Result<IpAddr> {
     if !bound.is_unspecified() {
         return Ok(bound);

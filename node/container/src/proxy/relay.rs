@@ -1,4 +1,5 @@
-//! Copies bytes between a client and the program, and passes on half-closes and resets.
+//! Copies bytes between a client and the program in a container, and passes on half-closes and
+//! resets.
 //!
 //! All connections share one buffer. A connection holds data only while its receiver is slower than
 //! its sender, and does not read more until that data is sent.
@@ -75,7 +76,8 @@ impl Future for Relay {
 }
 
 impl Drop for Relay {
-    /// Resets the receiver of a truncated stream, which would take a normal close for its end.
+    /// Sends a reset to the receiver of a truncated stream. After a normal close, it would assume
+    /// that the stream is complete.
     fn drop(&mut self) {
         for (from, to) in [(&self.client, &self.program), (&self.program, &self.client)] {
             if !from.ended {

@@ -19,7 +19,8 @@ use super::relay::Relay;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connecting takes time only while the program's backlog is full.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Errors such as a lack of descriptors persist, and would otherwise cause a busy loop.
+/// The pause after an error. Errors such as a lack of descriptors persist, and would otherwise
+/// cause a busy loop.
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) struct Server {
@@ -105,13 +106,15 @@ impl Server {
                 program = connect => if let Some(program) = program {
                     handoff::send(&client, &program);
                 },
-                // The client sends nothing, so it has given up.
+                // The protocol has no client data, so a completed read means that the client has
+                // disconnected.
                 _ = client.read_u8() => {}
             }
         });
     }
 
-    /// Boxed, so an established connection does not keep the memory.
+    /// Connects to the program. The future is boxed, so that its memory is freed once the
+    /// connection is established.
     fn connect(&self) -> impl Future<Output = Option<TcpStream>> + use<> {
         let (target, failed) = (self.readiness.target(), Arc::clone(&self.connect_failed));
         Box::pin(async move {

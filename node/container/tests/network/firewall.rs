@@ -60,7 +60,7 @@ const FIREWALLS: [(&str, &str, &str); 7] = [
 ];
 
 #[test]
-fn containers_reach_out_and_stay_unreachable_with_every_firewall() {
+fn containers_have_outbound_but_no_inbound_access_with_every_firewall() {
     isolated_cases(&FIREWALLS, |(name, load, list)| {
         println!("{name}");
         if let Err(reason) = try_sh(list) {
@@ -81,9 +81,9 @@ fn containers_reach_out_and_stay_unreachable_with_every_firewall() {
         let (other, _) = self::container();
         let check = || {
             assert_reaches_peer(&container);
-            assert!(!delivers(&peer, &container, &address));
-            assert!(!delivers(&other, &container, &address));
-            assert!(!delivers(&peer, &lan, "198.51.100.2"));
+            assert!(!datagram_arrives(&peer, &container, &address));
+            assert!(!datagram_arrives(&other, &container, &address));
+            assert!(!datagram_arrives(&peer, &lan, "198.51.100.2"));
             assert!(sh(list).contains("vfleet"));
         };
         check();
@@ -113,12 +113,12 @@ fn the_machine_routes_for_others_only_when_the_operator_enables_it() {
             sh(&format!("echo {ip_forward} >/proc/sys/net/ipv4/ip_forward"));
             maintain(&AUTOMATIC).unwrap();
             assert_reaches_peer(&container);
-            let routes = || delivers(&peer, &lan, "198.51.100.2");
+            let routes = || datagram_arrives(&peer, &lan, "198.51.100.2");
             match ip_forward {
                 0 => assert!(!routes()),
                 _ => wait_until("the machine routes", routes),
             }
-            assert!(!delivers(&peer, &container, &address));
+            assert!(!datagram_arrives(&peer, &container, &address));
         }
         cleanup();
         assert_reaches_peer(&container);
@@ -127,7 +127,7 @@ fn the_machine_routes_for_others_only_when_the_operator_enables_it() {
         wait_until_no_container_is_left();
         maintain(&AUTOMATIC).unwrap();
         assert_eq!(sh("nft list ruleset"), "");
-        assert!(!delivers(&peer, &lan, "198.51.100.2"));
+        assert!(!datagram_arrives(&peer, &lan, "198.51.100.2"));
     });
 }
 
@@ -138,7 +138,7 @@ fn a_deny_list_of_the_operator_applies_to_containers() {
         sh("iptables-nft -A FORWARD -d 198.51.100.2 -j DROP");
         let (container, _) = container();
         assert_reaches_peer(&container);
-        assert!(!delivers(&container, &lan, "198.51.100.2"));
+        assert!(!datagram_arrives(&container, &lan, "198.51.100.2"));
     });
 }
 
@@ -224,7 +224,7 @@ fn assert_reaches_peer(container: &Namespace) {
 }
 
 /// Whether a datagram arrives. A veth pair normally delivers it before `send_to` returns.
-fn delivers(from: &Namespace, to: &Namespace, address: &str) -> bool {
+fn datagram_arrives(from: &Namespace, to: &Namespace, address: &str) -> bool {
     let receiver = to.run(|| UdpSocket::bind((address, 0)).unwrap());
     let sender = from.run(|| UdpSocket::bind("0.0.0.0:0").unwrap());
     sender

@@ -13,7 +13,7 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 pub(crate) const AUTOMATIC: Settings = Settings { range: None };
 const CASE: &str = "FLEET_TEST_NETWORK_CASE";
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
-/// A new namespace copies these settings from the machine.
+/// Resets the sysctls that a new network namespace inherits from the machine.
 const RESET: &str = "ip link set lo up; cd /proc/sys/net/ipv4/conf
     echo 0 | tee all/forwarding default/forwarding all/rp_filter default/rp_filter >/dev/null";
 

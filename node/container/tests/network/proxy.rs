@@ -22,23 +22,23 @@ const PORT: u16 = 3000;
 fn the_node_port_is_open_only_while_the_program_listens_on_any_address() {
     isolated(|| {
         let container = Namespace::new();
-        let own = &*attach(&AUTOMATIC, container.pid()).unwrap().to_string();
+        let container_address = &*attach(&AUTOMATIC, container.pid()).unwrap().to_string();
         let _proxy = start(&container, NODE).unwrap();
         for (address, v6only, client_address) in [
             ("127.0.0.1", 0, "127.0.0.1"),
             ("::1", 0, "::1"),
             ("::ffff:127.0.0.1", 0, "127.0.0.1"),
-            ("0.0.0.0", 0, own),
-            ("::", 0, own),
+            ("0.0.0.0", 0, container_address),
+            ("::", 0, container_address),
             ("::", 1, "::1"),
-            (own, 0, own),
+            (container_address, 0, container_address),
         ] {
             assert!(is_refused(NODE));
             container.sh(&format!("echo {v6only} >/proc/sys/net/ipv6/bindv6only"));
             let listener = listen(&container, address, PORT);
             let (client, program) = connect(NODE, &listener);
-            let seen = program.peer_addr().unwrap().ip().to_canonical();
-            assert_eq!(seen.to_string(), client_address, "{address}");
+            let peer_address = program.peer_addr().unwrap().ip().to_canonical();
+            assert_eq!(peer_address.to_string(), client_address, "{address}");
 
             drop(listener);
             wait_until("the node port closes", || !node_port_listens());
@@ -116,16 +116,16 @@ fn finishing_delivers_the_last_output_or_resets() {
         let (client, mut program) = connect(NODE, &listener);
 
         let flush_deadline = Instant::now() + Duration::from_secs(5);
-        let finishing = thread::spawn(|| proxy.finish());
+        let finish_thread = thread::spawn(|| proxy.finish());
         wait_until("the node port closes", || !node_port_listens());
         let _ = program.write_all(b"last");
         drop(program);
         let received = io::read_to_string(client);
-        // On an overloaded machine this client can be too late as well.
+        // On an overloaded machine, the proxy's flush timeout can expire for this client too.
         if Instant::now() < flush_deadline {
             assert_eq!(received.unwrap(), "last");
         }
-        finishing.join().unwrap();
+        finish_thread.join().unwrap();
         let error = io::read_to_string(stalled).err().unwrap();
         assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     });
@@ -196,7 +196,7 @@ fn for_idle_and_uploading_peers(test: impl Fn(TcpStream, TcpStream)) {
     });
 }
 
-/// Too long for a socket address.
+/// Returns a directory whose path is too long for a socket address.
 fn socket_dir() -> PathBuf {
     Path::new("/run").join("ports".repeat(30))
 }
@@ -207,13 +207,14 @@ fn start(container: &Namespace, host: &str) -> io::Result<Proxy> {
 
 fn listen(container: &Namespace, address: &str, port: u16) -> TcpListener {
     let listener = container.run(|| TcpListener::bind((address, port)).unwrap());
-    // Accepted connections inherit both.
+    // Accepted connections inherit both socket options.
     sockopt::set_socket_timeout(&listener, sockopt::Timeout::Recv, Some(DEADLINE)).unwrap();
     sockopt::set_tcp_nodelay(&listener, true).unwrap();
     listener
 }
 
-/// Does not connect, because the program would receive that connection.
+/// Returns whether the node port listens. It does not connect, because the program would receive
+/// that connection.
 fn node_port_listens() -> bool {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap());
     tables.concat().contains(":0000 0A ")

@@ -33,7 +33,8 @@ async fn the_image_and_the_manifest_define_the_process() {
         });
         spec.assignment.id = FrontendId(1);
         spec.assignment.variables.insert("B".into(), "x; y".into());
-        // The dynamic loader of the keeper or of runc would print an error.
+        // If this variable reached `fleetd keep` or runc, their dynamic loader would print an
+        // error.
         spec.assignment
             .variables
             .insert("LD_PRELOAD".into(), "/missing.so".into());
@@ -75,7 +76,7 @@ async fn an_entrypoint_drops_privileges_and_serves_on_port_80() {
         (spec.port, spec.assignment.manifest_port) = (Some(port), Some(80));
 
         let id = node.launch(spec).await.id;
-        node.printed(id, "ready").await;
+        node.wait_for_output(id, "ready").await;
         let connect = async || TcpStream::connect(("127.0.0.1", port)).await.ok();
         let mut stream = eventually("the port opens", connect).await;
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
@@ -128,12 +129,13 @@ async fn a_new_agent_does_not_reuse_the_ids_of_a_running_container() {
         return;
     };
     let mut maps = Vec::new();
-    // Both would get the same one of the four ranges if it were free.
+    // Both ids map to the same one of the four uid ranges, so the second frontend must get another
+    // range.
     for id in [FrontendId(1), FrontendId(5)] {
         let mut spec = node.spec("echo map $(cat /proc/self/uid_map); sleep 999", |_| {});
         spec.assignment.id = id;
         node.launch(spec).await;
-        maps.push(node.printed(id, "map").await);
+        maps.push(node.wait_for_output(id, "map").await);
         node.restart_agent().await;
     }
     assert_eq!(maps, [101, 102].map(|n| format!("0 {} 65536", n << 16)));
@@ -149,7 +151,7 @@ async fn files_and_variables_are_hidden_from_users_of_the_host() {
         .variables
         .insert("TOKEN".into(), "top-secret".into());
     let frontend = node.launch(spec).await;
-    node.printed(frontend.id, "ready").await;
+    node.wait_for_output(frontend.id, "ready").await;
     for directory in ["worker/layers", "worker/containers", "run/fifos"] {
         let metadata = fs::metadata(node.data_dir.join(directory)).unwrap();
         assert_eq!((metadata.uid(), metadata.mode() & 0o777), (0, 0o700));
@@ -246,21 +248,21 @@ async fn an_invalid_configuration_is_refused_before_the_start() {
     let Some(node) = Node::start().await else {
         return;
     };
-    let refused = |want: &str, change: fn(&mut Container)| {
+    let assert_refused = |want: &str, change: fn(&mut Container)| {
         let error = node
             .runtime
             .prepare(&node.spec("true", change))
             .unwrap_err();
         assert!(error.to_string().contains(want), "{error}");
     };
-    refused("neither ENTRYPOINT nor CMD", |c| c.config.cmd.clear());
-    refused("no files", |c| c.layers.clear());
-    refused("STOPSIGNAL", |c| c.config.stop_signal = Some("X".into()));
-    refused("quote", |c| c.command = Some(Run::Shell("a '".into())));
+    assert_refused("neither ENTRYPOINT nor CMD", |c| c.config.cmd.clear());
+    assert_refused("no files", |c| c.layers.clear());
+    assert_refused("STOPSIGNAL", |c| c.config.stop_signal = Some("X".into()));
+    assert_refused("quote", |c| c.command = Some(Run::Shell("a '".into())));
 }
 
 #[tokio::test]
-async fn the_probe_names_the_runtime_and_leaves_no_files() {
+async fn container_detection_names_the_runtime_and_leaves_no_files() {
     let Some(node) = Node::start().await else {
         return;
     };

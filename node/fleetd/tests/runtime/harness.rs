@@ -109,7 +109,8 @@ impl Node {
         }
         enter_network_namespace();
         let temporary = tempfile::tempdir().unwrap();
-        // Closed to other users, too long for a socket address, and unfit for mount options.
+        // The data directory is deliberately awkward: closed to other users, too long for a socket
+        // address, and with characters that are special in mount options.
         fs::set_permissions(&temporary, fs::Permissions::from_mode(0o700)).unwrap();
         let data_dir = temporary.path().join("data, dir:".repeat(12));
         let (runtime, supervisor_pid) = connect(&data_dir).await;
@@ -126,7 +127,8 @@ impl Node {
         ];
         let bin = node.layer("base", &files).join("bin");
         fs::create_dir(&bin).unwrap();
-        // A copy made by this process could still be open in a child that another test has forked.
+        // Copy in a child process. A file that this process writes could still be open in a child
+        // that another test has forked, and executing it would fail with ETXTBSY.
         busybox(&["cp", BUSYBOX, bin.to_str().unwrap()]);
         for applet in busybox(&["--list"])
             .lines()
@@ -137,7 +139,7 @@ impl Node {
         Some(node)
     }
 
-    /// Also starts a supervisor if there is none.
+    /// Creates a new runtime, as a restarted agent does. Also starts a supervisor if there is none.
     pub(crate) async fn restart_agent(&mut self) {
         (self.runtime, self.supervisor_pid) = connect(&self.data_dir).await;
     }
@@ -229,7 +231,7 @@ impl Node {
     }
 
     /// Waits for a line with `text` and returns the rest of it.
-    pub(crate) async fn printed(&self, id: FrontendId, text: &str) -> String {
+    pub(crate) async fn wait_for_output(&self, id: FrontendId, text: &str) -> String {
         let supervisor = Client::connect(&self.data_dir.join("run")).await.unwrap();
         let name = ProcessId::parse(&format!("f-{id}")).unwrap();
         eventually(text, async || {

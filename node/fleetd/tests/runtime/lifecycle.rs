@@ -1,4 +1,5 @@
-//! Steps, health checks, signals and crashes of containers.
+//! Steps, health checks, signals and crashes of containers. A keeper is the `fleetd keep` process
+//! that runs a container.
 
 use std::{fs, os::unix::fs::symlink, time::Duration};
 
@@ -56,7 +57,7 @@ async fn the_stop_signal_works_with_and_without_an_init_on_the_node() {
             prepared.env.insert("PATH".into(), path.clone());
             node.runtime.start(prepared).await.unwrap();
             let id = spec.assignment.id;
-            node.printed(id, "ready").await;
+            node.wait_for_output(id, "ready").await;
             assert_eq!(
                 node.runtime.stop(id, DEADLINE).await.unwrap().status(),
                 want
@@ -114,7 +115,7 @@ async fn a_health_check_runs_like_the_program_and_is_killed_on_timeout() {
         .launch(node.spec(IDLE, |c| c.config.user = "app".into()))
         .await
         .id;
-    node.printed(id, "ready").await;
+    node.wait_for_output(id, "ready").await;
     let check = async |script| node.runtime.exec_check(id, &shell(script), DEADLINE).await;
     check("cmp /proc/1/cgroup /proc/self/cgroup; grep Seccomp:.2 /proc/self/status")
         .await
@@ -187,25 +188,25 @@ async fn containers_outlive_the_supervisor_and_record_their_status() {
         return;
     };
     let script = "trap 'exit 5' HUP; echo ready; while :; do sleep 0.1; done";
-    let stays = node.launch(node.spec(script, |_| {})).await.id;
-    let ends = node.launch(node.spec(script, |_| {})).await;
-    node.printed(stays, "ready").await;
-    node.printed(ends.id, "ready").await;
+    let survivor = node.launch(node.spec(script, |_| {})).await.id;
+    let victim = node.launch(node.spec(script, |_| {})).await;
+    node.wait_for_output(survivor, "ready").await;
+    node.wait_for_output(victim.id, "ready").await;
     for (pid, signal) in [
         (node.supervisor_pid, Signal::KILL),
-        (ends.pid.unwrap(), Signal::HUP),
+        (victim.pid.unwrap(), Signal::HUP),
     ] {
         kill(pid, signal);
         eventually("the process ends", async || (!is_alive(pid)).then_some(())).await;
     }
     node.restart_agent().await;
-    assert_eq!(node.exit(ends.id).await.status(), ExitStatus::Code(5));
+    assert_eq!(node.exit(victim.id).await.status(), ExitStatus::Code(5));
     node.runtime
-        .exec_check(stays, &shell("true"), DEADLINE)
+        .exec_check(survivor, &shell("true"), DEADLINE)
         .await
         .unwrap();
 
-    node.runtime.reset(ends.id).await.unwrap();
-    let lines = node.output(node.step(ends.id, "echo again")).await;
+    node.runtime.reset(victim.id).await.unwrap();
+    let lines = node.output(node.step(victim.id, "echo again")).await;
     assert_eq!(lines.last().unwrap(), "again");
 }

@@ -1,4 +1,5 @@
-//! Commands, tools and jobs under real session processes, as plain processes and in containers.
+//! Tests `fleet exec` commands, built-in tools and jobs with real `fleetd session` processes, with
+//! and without containers.
 
 #[path = "sessions/tools.rs"]
 mod tools;
@@ -176,7 +177,7 @@ async fn check_commands(frontend: &Frontend<'_>) {
             "1",
         )
         .await;
-    // The fourth is the directory itself.
+    // Descriptor 3 is the directory that `ls` reads.
     frontend
         .check(script("echo [$(ls /proc/self/fd)]"), 0, "[0 1 2 3]")
         .await;
@@ -219,7 +220,7 @@ async fn check_commands(frontend: &Frontend<'_>) {
         .await;
 }
 
-/// `spec` makes a frontend from a script.
+/// Checks the behaviour of jobs. `spec` returns the launch for an id and a script.
 async fn check_jobs(runtime: &Runtime, spec: impl Fn(u64, &str) -> Launch) {
     let mut exits = runtime.exits().await.unwrap();
     let attach = async |id, script, terminal| {
@@ -313,7 +314,7 @@ async fn sessions_of_plain_processes() {
     }]) {
         assert!(matches!(frontend.open(open).await, Err(Error::Invalid(_))));
     }
-    // The remains of a session after a power failure.
+    // Simulate the directory that a session leaves after a power failure.
     let retry = new_session(Mode::Start(command(&["true"])));
     let directory = format!("node/worker/sessions/x-{}", retry.id);
     fs::create_dir(node.dir.path().join(directory)).unwrap();

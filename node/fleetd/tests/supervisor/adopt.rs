@@ -6,7 +6,8 @@ use fleet_supervisor::{ExitStatus, Phase, Record, Restart};
 use fleet_wire::Wire as _;
 
 use super::harness::{
-    Supervisor, event, eventually, exited, id, info, is_alive, kill, poll_delay, printed, sh,
+    Supervisor, event, eventually, exited, id, info, is_alive, kill, poll_delay, sh,
+    wait_for_output,
 };
 
 #[tokio::test]
@@ -18,7 +19,7 @@ async fn processes_survive_the_supervisor_and_are_adopted_with_their_output() {
         go.display()
     );
     let started = supervisor.client.start(sh("f-1", &script)).await.unwrap();
-    printed(&supervisor, "f-1", "before").await;
+    wait_for_output(&supervisor, "f-1", "before").await;
 
     supervisor.crash().await;
     assert!(is_alive(started.pid.unwrap()));
@@ -36,10 +37,10 @@ async fn processes_survive_the_supervisor_and_are_adopted_with_their_output() {
     let mut events = supervisor.client.events().await.unwrap();
     fs::write(&go, "").unwrap();
     let exit = exited(&mut events, "f-1").await.exit.unwrap();
-    let known = supervisor.capabilities.exit_status_after_adoption;
+    let status_is_known = supervisor.capabilities.exit_status_after_adoption;
     assert_eq!(
         exit.status(),
-        if known {
+        if status_is_known {
             ExitStatus::Code(9)
         } else {
             ExitStatus::Unknown
@@ -54,7 +55,10 @@ async fn an_unobserved_exit_is_reported_and_its_tree_is_killed() {
     let mut supervisor = Supervisor::start().await;
     let script = "(setsid sh -c 'echo child $$; exec sleep 1000' &); exec sleep 1000";
     let started = supervisor.client.start(sh("f-1", script)).await.unwrap();
-    let child: u32 = printed(&supervisor, "f-1", "child ").await.parse().unwrap();
+    let child: u32 = wait_for_output(&supervisor, "f-1", "child ")
+        .await
+        .parse()
+        .unwrap();
     supervisor.crash().await;
     kill(started.pid.unwrap(), "KILL");
     eventually("main process is gone", || !is_alive(started.pid.unwrap())).await;
@@ -76,7 +80,10 @@ async fn an_adopted_process_is_stopped_like_any_other() {
     let mut supervisor = Supervisor::start().await;
     let script = "trap '' TERM; (setsid sh -c 'echo child $$; exec sleep 1000' &); while :; do sleep 0.1; done";
     let started = supervisor.client.start(sh("f-1", script)).await.unwrap();
-    let child: u32 = printed(&supervisor, "f-1", "child ").await.parse().unwrap();
+    let child: u32 = wait_for_output(&supervisor, "f-1", "child ")
+        .await
+        .parse()
+        .unwrap();
     supervisor.crash().await;
     supervisor.recover().await;
     let stopped = supervisor
@@ -128,7 +135,7 @@ async fn eventually_printed_twice(supervisor: &Supervisor) {
 }
 
 #[tokio::test]
-async fn a_recorded_pid_that_became_another_process_is_left_alone() {
+async fn a_process_that_reuses_a_recorded_pid_is_not_killed() {
     let mut supervisor = Supervisor::start().await;
     let started = supervisor
         .client
@@ -145,7 +152,8 @@ async fn a_recorded_pid_that_became_another_process_is_left_alone() {
     let mut record = Record::decode(&fs::read(&path).unwrap()[..]).unwrap();
     assert_eq!(Some(record.pid), started.pid);
     record.pid = unrelated.id();
-    // Both can have started within one clock tick, which is too short for a pid to be reused.
+    // Change the start time too. Both processes may have started in the same clock tick, which
+    // cannot happen when a pid is really reused.
     record.start_ticks -= 1;
     fs::write(&path, record.encode()).unwrap();
 

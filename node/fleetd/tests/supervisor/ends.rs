@@ -14,8 +14,8 @@ use fleet_supervisor::{ExitStatus, Phase};
 use fleet_worker::{ContainerSettings, Launch, Runtime, Step, UIDS};
 
 use super::harness::{
-    Supervisor, eventually, exited, id, is_alive, kill, poll_delay, printed, run, sh, skip, state,
-    zombies_of,
+    Supervisor, eventually, exited, id, is_alive, kill, poll_delay, run, sh, skip, state,
+    wait_for_output, zombies_of,
 };
 
 #[tokio::test]
@@ -60,22 +60,25 @@ async fn descendants_are_killed_and_reaped_when_the_main_process_exits() {
     let mut spec = sh("f-1", script);
     spec.env.insert("GO".into(), go.to_str().unwrap().into());
     supervisor.client.start(spec).await.unwrap();
-    let grandchild: u32 = printed(&supervisor, "f-1", "grandchild ")
+    let grandchild: u32 = wait_for_output(&supervisor, "f-1", "grandchild ")
         .await
         .parse()
         .unwrap();
-    let great: u32 = printed(&supervisor, "f-1", "great ").await.parse().unwrap();
-    assert!(is_alive(grandchild) && is_alive(great));
+    let great_grandchild: u32 = wait_for_output(&supervisor, "f-1", "great ")
+        .await
+        .parse()
+        .unwrap();
+    assert!(is_alive(grandchild) && is_alive(great_grandchild));
     std::fs::write(&go, "go\n").unwrap();
 
     let ended = exited(&mut events, "f-1").await;
     assert_eq!(ended.exit.unwrap().status(), ExitStatus::Code(5));
     assert!(
-        !is_alive(grandchild) && !is_alive(great),
+        !is_alive(grandchild) && !is_alive(great_grandchild),
         "an exit was reported too early"
     );
     eventually("all are reaped", || {
-        state(grandchild).is_none() && state(great).is_none()
+        state(grandchild).is_none() && state(great_grandchild).is_none()
     })
     .await;
     assert_eq!(zombies_of(supervisor.pid), Vec::<u32>::new());
@@ -87,7 +90,7 @@ async fn orphans_of_a_running_process_are_reaped() {
     let supervisor = Supervisor::start().await;
     let script = "for i in 1 2 3 4 5; do (sh -c 'exit 0' &); done; echo forked; exec sleep 1000";
     supervisor.client.start(sh("f-1", script)).await.unwrap();
-    printed(&supervisor, "f-1", "forked").await;
+    wait_for_output(&supervisor, "f-1", "forked").await;
     eventually("no zombie is left", || {
         zombies_of(supervisor.pid).is_empty()
     })
@@ -100,7 +103,7 @@ async fn a_process_that_handles_sigterm_exits_within_its_grace_period() {
     let supervisor = Supervisor::start().await;
     let script = "trap 'echo bye; exit 0' TERM; echo up; while :; do sleep 0.01; done";
     supervisor.client.start(sh("f-1", script)).await.unwrap();
-    printed(&supervisor, "f-1", "up").await;
+    wait_for_output(&supervisor, "f-1", "up").await;
     let stopped = supervisor
         .client
         .stop(&id("f-1"), Duration::from_secs(20))
@@ -118,10 +121,16 @@ async fn a_tree_that_ignores_sigterm_is_killed_after_its_grace() {
     let script = "trap '' TERM; (setsid sh -c 'echo child $$; while :; do sleep 0.1; done' &); \
                   while :; do sleep 0.1; done";
     supervisor.client.start(sh("f-1", script)).await.unwrap();
-    let child: u32 = printed(&supervisor, "f-1", "child ").await.parse().unwrap();
-    let (began, grace) = (Instant::now(), Duration::from_millis(300));
+    let child: u32 = wait_for_output(&supervisor, "f-1", "child ")
+        .await
+        .parse()
+        .unwrap();
+    let (start_time, grace) = (Instant::now(), Duration::from_millis(300));
     let stopped = supervisor.client.stop(&id("f-1"), grace).await.unwrap();
-    assert!(began.elapsed() >= grace, "killed during its grace period");
+    assert!(
+        start_time.elapsed() >= grace,
+        "killed during its grace period"
+    );
     assert_eq!(stopped.exit.unwrap().status(), ExitStatus::Signal(9));
     assert!(!is_alive(child));
     supervisor.finish().await;
@@ -138,13 +147,13 @@ async fn a_second_stop_with_a_shorter_grace_shortens_it() {
         ))
         .await
         .unwrap();
-    printed(&supervisor, "f-1", "up").await;
+    wait_for_output(&supervisor, "f-1", "up").await;
     let client = supervisor.client.clone();
-    let waiting =
+    let first_stop =
         tokio::spawn(async move { client.stop(&id("f-1"), Duration::from_secs(600)).await });
     let stopped = supervisor.client.kill(&id("f-1")).await.unwrap();
     assert_eq!(stopped.phase, Phase::Exited);
-    assert_eq!(waiting.await.unwrap().unwrap().exit, stopped.exit);
+    assert_eq!(first_stop.await.unwrap().unwrap().exit, stopped.exit);
     supervisor.finish().await;
 }
 
@@ -209,7 +218,7 @@ async fn usage_counts_the_tree() {
     let supervisor = Supervisor::start().await;
     let script = "sh -c 'i=0; while [ $i -lt 200000 ]; do i=$((i+1)); done; echo burnt; exec sleep 1000' & exec sleep 1000";
     supervisor.client.start(sh("f-1", script)).await.unwrap();
-    printed(&supervisor, "f-1", "burnt").await;
+    wait_for_output(&supervisor, "f-1", "burnt").await;
     let usage = supervisor
         .client
         .usage(&[id("f-1"), id("unknown")])
@@ -232,15 +241,15 @@ async fn a_cpu_limit_is_enforced() {
     let mut spec = sh("f-1", "echo up; while :; do :; done");
     spec.limits.cpu_millicores = Some(100);
     supervisor.client.start(spec).await.unwrap();
-    printed(&supervisor, "f-1", "up").await;
+    wait_for_output(&supervisor, "f-1", "up").await;
     let read = async || supervisor.client.usage(&[id("f-1")]).await.unwrap()[0].cpu_usec;
-    let (began, before) = (Instant::now(), read().await);
+    let (start_time, before) = (Instant::now(), read().await);
     let second = Duration::from_secs(1);
-    eventually("a second passes", || began.elapsed() >= second).await;
-    let (used, wall) = (read().await - before, began.elapsed());
-    // A tenth of a core, and one period (100 ms) with its quota (10 ms) at either edge.
-    let most = wall.as_micros() as u64 / 10 + 20_000;
-    assert!(used <= most, "used {used} us of at most {most} us");
+    eventually("a second passes", || start_time.elapsed() >= second).await;
+    let (used, wall) = (read().await - before, start_time.elapsed());
+    // Allow a tenth of a core, plus the quota of one period (10 ms) at each end of the measurement.
+    let max_usec = wall.as_micros() as u64 / 10 + 20_000;
+    assert!(used <= max_usec, "used {used} us of at most {max_usec} us");
     supervisor.finish().await;
 }
 
@@ -258,7 +267,7 @@ async fn a_contended_processor_is_shared_by_weight() {
         );
         spec.limits.cpu_weight = weight;
         supervisor.client.start(spec).await.unwrap();
-        printed(&supervisor, name, "up").await;
+        wait_for_output(&supervisor, name, "up").await;
     }
     let names = [id("f-1"), id("control")];
     let read = async || {
@@ -290,7 +299,7 @@ async fn sigterm_to_the_supervisor_stops_all_processes() {
     let mut spec = sh("f-1", "trap '' TERM; echo up; while :; do sleep 0.1; done");
     spec.stop_grace = Duration::from_millis(200);
     let pid = supervisor.client.start(spec).await.unwrap().pid.unwrap();
-    printed(&supervisor, "f-1", "up").await;
+    wait_for_output(&supervisor, "f-1", "up").await;
     kill(supervisor.pid, "TERM");
     eventually("all have ended", || {
         !is_alive(pid) && !is_alive(supervisor.pid)

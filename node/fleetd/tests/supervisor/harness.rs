@@ -71,8 +71,8 @@ impl Supervisor {
 
 impl Drop for Supervisor {
     /// Stops the processes of a failed test by sending SIGTERM to the supervisor. Its pid comes
-    /// from the lock file, because it may have been restarted. If none is running, one is started
-    /// for this.
+    /// from the lock file, because it may have been restarted. If no supervisor is running, one is
+    /// started to adopt and stop the processes.
     fn drop(&mut self) {
         if !self.finished {
             if !is_alive(self.pid) {
@@ -90,8 +90,8 @@ impl Drop for Supervisor {
                     .parse()
                     .ok()
             };
-            let began = Instant::now();
-            while began.elapsed() < TIMEOUT {
+            let start_time = Instant::now();
+            while start_time.elapsed() < TIMEOUT {
                 match supervisor().filter(|pid| is_alive(*pid)) {
                     Some(pid) => return kill(pid, "TERM"),
                     None => std::thread::yield_now(),
@@ -165,23 +165,23 @@ pub(crate) async fn poll_delay() {
 
 /// Waits until `condition` is true.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let began = Instant::now();
+    let start_time = Instant::now();
     while !condition() {
-        assert!(began.elapsed() < TIMEOUT, "timed out: {what}");
+        assert!(start_time.elapsed() < TIMEOUT, "timed out: {what}");
         poll_delay().await;
     }
 }
 
 /// Waits until the log of a process has a line with this text, and returns the rest of the line.
-pub(crate) async fn printed(supervisor: &Supervisor, name: &str, text: &str) -> String {
-    let began = Instant::now();
+pub(crate) async fn wait_for_output(supervisor: &Supervisor, name: &str, text: &str) -> String {
+    let start_time = Instant::now();
     loop {
         let lines = supervisor.client.tail(&id(name), 100).await.unwrap();
         if let Some(after) = lines.iter().find_map(|line| line.split_once(text)) {
             return after.1.trim().to_owned();
         }
         assert!(
-            began.elapsed() < TIMEOUT,
+            start_time.elapsed() < TIMEOUT,
             "{name} never printed {text:?}: {lines:?}"
         );
         poll_delay().await;

@@ -1,4 +1,5 @@
-//! Singletons stop when their lease is not renewed, even if the supervisor crashes.
+//! Singletons (processes that must never run twice in a cluster) stop when their lease is not
+//! renewed, even if the supervisor crashes.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ const TOLERANCE: Duration = Duration::from_secs(10);
 fn singleton(name: &str, script: &str) -> ProcessSpec {
     let mut spec = sh(name, script);
     spec.singleton = true;
-    // Much longer than the lease, whose expiry ignores it.
+    // An expired lease must override this much longer grace period.
     spec.stop_grace = Duration::from_secs(600);
     spec
 }
@@ -85,10 +86,10 @@ async fn singletons_are_terminated_and_then_killed_when_the_lease_expires() {
     let killed = exited(&mut events, "f-2").await.exit.unwrap();
     assert_eq!(killed.status(), ExitStatus::Signal(9));
     assert!(terminated.lease_expired && killed.lease_expired);
-    let late = since(until);
+    let delay = since(until);
     assert!(
-        late >= GRACE && late < GRACE + TOLERANCE,
-        "killed after {late:?}"
+        delay >= GRACE && delay < GRACE + TOLERANCE,
+        "killed after {delay:?}"
     );
     assert!(is_alive(other), "other processes are unaffected");
     supervisor.finish().await;
@@ -111,10 +112,10 @@ async fn a_crash_of_the_supervisor_does_not_extend_the_lease() {
         "its lease is still valid"
     );
     eventually("the singleton exits", || !is_alive(pid)).await;
-    let late = since(until);
+    let delay = since(until);
     assert!(
-        late < GRACE + TOLERANCE,
-        "killed {late:?} after the lease expired"
+        delay < GRACE + TOLERANCE,
+        "killed {delay:?} after the lease expired"
     );
     supervisor.finish().await;
 }
@@ -133,13 +134,13 @@ async fn a_supervisor_that_starts_after_the_expiry_kills_singletons_immediately(
     supervisor.crash().await;
     eventually("the grace period ends", || since(until) > GRACE).await;
     assert!(is_alive(pid), "no supervisor was running to kill it");
-    let back = BootTime::now();
+    let restart_time = BootTime::now();
     supervisor.recover().await;
     eventually("the singleton exits", || !is_alive(pid)).await;
     assert!(
-        since(back) < TOLERANCE,
+        since(restart_time) < TOLERANCE,
         "exited {:?} after the supervisor started",
-        since(back)
+        since(restart_time)
     );
     kill(pid, "KILL");
     supervisor.finish().await;

@@ -1,4 +1,5 @@
-//! Machines that lack descriptors, system calls or cgroups for another process.
+//! Tests the supervisor on machines that lack descriptors, system calls or cgroups for another
+//! process.
 
 use std::{fs, process::Command};
 
@@ -7,7 +8,8 @@ use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
 use super::harness::{Supervisor, cgroups_of, exe, id, run, sh, skip, spawn_errno};
 
-/// Runs `test` on a new thread for which, as for its children, `call` fails with `errno`.
+/// Runs `test` on a new thread. In that thread and its child processes, the system call `call`
+/// fails with `errno`.
 fn without_call(call: libc::c_long, errno: i32, test: impl AsyncFnOnce() + Send + 'static) {
     let thread = std::thread::spawn(move || {
         let filter = SeccompFilter::new(
@@ -52,14 +54,15 @@ fn a_kernel_without_pidfds_is_reported_at_the_start() {
 }
 
 #[tokio::test]
-async fn the_hard_limit_of_descriptors_is_used_except_for_a_reserve() {
+async fn frontends_cannot_use_the_last_descriptors_but_the_ingress_can() {
     let dir = tempfile::tempdir().unwrap();
     let wrapper = dir.path().join("fleetd");
     let script = format!(
         "#!/bin/sh\nulimit -Sn 64; ulimit -Hn 328; exec '{}' \"$@\"",
         exe().display()
     );
-    // Written by another process: a fork in a parallel test could keep it open (ETXTBSY).
+    // Write the script in a child process. Otherwise a fork in a parallel test could keep it open,
+    // and executing it would fail with ETXTBSY.
     let mut write = Command::new("/bin/sh");
     write.args(["-c", r#"echo "$0" > "$1" && chmod +x "$1""#, &script]);
     assert!(write.arg(&wrapper).status().unwrap().success());

@@ -14,7 +14,7 @@ use std::{
 use fleet_supervisor::{Phase, ProcessInfo, ProcessSpec, Refusal, Restart};
 
 use super::harness::{
-    Supervisor, TIMEOUT, eventually, id, info, is_alive, kill, poll_delay, printed, sh,
+    Supervisor, TIMEOUT, eventually, id, info, is_alive, kill, poll_delay, sh, wait_for_output,
 };
 
 /// Responds to every connection on descriptor 3 with its name, and exits on SIGTERM after the
@@ -46,7 +46,7 @@ fn server(name: &str) -> ProcessSpec {
     spec
 }
 
-fn any() -> SocketAddr {
+fn any_port() -> SocketAddr {
     "127.0.0.1:0".parse().unwrap()
 }
 
@@ -61,20 +61,20 @@ fn request(address: SocketAddr) -> std::io::Result<String> {
 /// Connects repeatedly until it is stopped.
 struct Load {
     stop: Arc<AtomicBool>,
-    answered: Arc<AtomicUsize>,
+    response_count: Arc<AtomicUsize>,
     thread: JoinHandle<Vec<std::io::Result<String>>>,
 }
 
 impl Load {
-    fn on(address: SocketAddr) -> Self {
-        let (stop, answered) = (
+    fn start(address: SocketAddr) -> Self {
+        let (stop, response_count) = (
             Arc::new(AtomicBool::new(false)),
             Arc::new(AtomicUsize::new(0)),
         );
-        let (stopped, count) = (stop.clone(), answered.clone());
+        let (stop_flag, count) = (stop.clone(), response_count.clone());
         let thread = std::thread::spawn(move || {
             let mut answers = Vec::new();
-            while !stopped.load(Ordering::Relaxed) {
+            while !stop_flag.load(Ordering::Relaxed) {
                 answers.push(request(address));
                 count.fetch_add(1, Ordering::Relaxed);
             }
@@ -82,16 +82,16 @@ impl Load {
         });
         Self {
             stop,
-            answered,
+            response_count,
             thread,
         }
     }
 
     /// Waits for 20 more responses.
     async fn wait_for_progress(&self) {
-        let enough = self.answered.load(Ordering::Relaxed) + 20;
+        let enough = self.response_count.load(Ordering::Relaxed) + 20;
         eventually("more responses arrive", || {
-            self.answered.load(Ordering::Relaxed) >= enough
+            self.response_count.load(Ordering::Relaxed) >= enough
         })
         .await;
     }
@@ -126,9 +126,9 @@ impl Load {
 #[tokio::test]
 async fn a_replacement_takes_over_without_a_failed_connection() {
     let supervisor = Supervisor::start().await;
-    let address = supervisor.client.listen("http", any()).await.unwrap();
+    let address = supervisor.client.listen("http", any_port()).await.unwrap();
     let old = supervisor.client.start(server("ingress-1")).await.unwrap();
-    let load = Load::on(address);
+    let load = Load::start(address);
     load.wait_for_progress().await;
 
     let new = supervisor
@@ -146,14 +146,14 @@ async fn a_replacement_takes_over_without_a_failed_connection() {
 #[tokio::test]
 async fn a_replacement_that_fails_leaves_the_old_one_in_place() {
     let supervisor = Supervisor::start().await;
-    let address = supervisor.client.listen("http", any()).await.unwrap();
+    let address = supervisor.client.listen("http", any_port()).await.unwrap();
     let old = supervisor.client.start(server("ingress-1")).await.unwrap();
 
-    let mut dies = server("ingress-2");
-    dies.argv = ["/bin/sh", "-c", "exit 4"].map(Into::into).to_vec();
+    let mut exiting_spec = server("ingress-2");
+    exiting_spec.argv = ["/bin/sh", "-c", "exit 4"].map(Into::into).to_vec();
     let error = supervisor
         .client
-        .replace(&id("ingress-1"), dies)
+        .replace(&id("ingress-1"), exiting_spec)
         .await
         .unwrap_err();
     assert_eq!(error.refusal(), Some(Refusal::NotReady));
@@ -164,14 +164,14 @@ async fn a_replacement_that_fails_leaves_the_old_one_in_place() {
         "{error}"
     );
 
-    let mut hangs = server("ingress-3");
-    hangs.argv = ["/bin/sh", "-c", "exec sleep 1000"]
+    let mut hanging_spec = server("ingress-3");
+    hanging_spec.argv = ["/bin/sh", "-c", "exec sleep 1000"]
         .map(Into::into)
         .to_vec();
-    hangs.ready_within = Duration::from_millis(200);
+    hanging_spec.ready_within = Duration::from_millis(200);
     let error = supervisor
         .client
-        .replace(&id("ingress-1"), hangs)
+        .replace(&id("ingress-1"), hanging_spec)
         .await
         .unwrap_err();
     assert_eq!(error.refusal(), Some(Refusal::NotReady), "{error}");
@@ -185,8 +185,8 @@ async fn a_replacement_that_fails_leaves_the_old_one_in_place() {
         .unwrap_err();
     assert_eq!(error.refusal(), Some(Refusal::Spawn), "{error}");
 
-    let still = info(&supervisor, "ingress-1").await;
-    assert_eq!((still.pid, still.phase), (old.pid, Phase::Running));
+    let original = info(&supervisor, "ingress-1").await;
+    assert_eq!((original.pid, original.phase), (old.pid, Phase::Running));
     assert_eq!(request(address).unwrap(), "ingress-1");
     supervisor.finish().await;
 }
@@ -194,7 +194,7 @@ async fn a_replacement_that_fails_leaves_the_old_one_in_place() {
 #[tokio::test]
 async fn replacing_an_unready_replacement_stops_the_original() {
     let supervisor = Supervisor::start().await;
-    let address = supervisor.client.listen("http", any()).await.unwrap();
+    let address = supervisor.client.listen("http", any_port()).await.unwrap();
     let first = supervisor.client.start(server("ingress-1")).await.unwrap();
     replace_twice(&supervisor, first, ["ingress-2", "ingress-3"], TIMEOUT).await;
     assert_eq!(request(address).unwrap(), "ingress-3");
@@ -206,27 +206,27 @@ async fn replacing_an_unready_replacement_stops_the_original() {
     supervisor.finish().await;
 }
 
-/// Replaces `old` with `never`, which does not become ready, and `never` with `last`. If `within`
-/// is short, `last` becomes ready only after `never` has timed out.
+/// Replaces `old` with `never_ready`, and that with `last`. If `ready_timeout` is short, `last`
+/// becomes ready only after `never_ready` has timed out.
 async fn replace_twice(
     supervisor: &Supervisor,
     old: ProcessInfo,
-    [never, last]: [&str; 2],
-    within: Duration,
+    [never_ready, last]: [&str; 2],
+    ready_timeout: Duration,
 ) {
-    let fails_first = within < TIMEOUT;
+    let fails_first = ready_timeout < TIMEOUT;
     let directory = tempfile::tempdir().unwrap();
     let go = directory.path().join("go");
-    let mut hangs = server(never);
-    hangs.argv = ["/bin/sleep", "1000"].map(Into::into).to_vec();
-    hangs.ready_within = within;
+    let mut hanging_spec = server(never_ready);
+    hanging_spec.argv = ["/bin/sleep", "1000"].map(Into::into).to_vec();
+    hanging_spec.ready_within = ready_timeout;
     let mut next = server(last);
     let wait = "until [ -e \"$GO\" ]; do sleep 0.01; done; exec perl -e \"$SERVER\"";
     next.argv = ["/bin/sh", "-c", wait].map(Into::into).to_vec();
     next.env.insert("GO".into(), go.display().to_string());
     next.env.insert("SERVER".into(), SERVER.into());
 
-    let first = supervisor.client.replace(&old.id, hangs);
+    let first = supervisor.client.replace(&old.id, hanging_spec);
     let second = async {
         while !supervisor
             .client
@@ -234,11 +234,11 @@ async fn replace_twice(
             .await
             .unwrap()
             .iter()
-            .any(|process| process.id == id(never))
+            .any(|process| process.id == id(never_ready))
         {
             poll_delay().await;
         }
-        supervisor.client.replace(&id(never), next).await
+        supervisor.client.replace(&id(never_ready), next).await
     };
     let release = || std::fs::write(&go, "").unwrap();
     if !fails_first {
@@ -268,11 +268,11 @@ async fn a_replaced_process_has_a_longer_grace_period_than_a_stopped_one() {
         .start(ignores_sigterm("ingress-1"))
         .await
         .unwrap();
-    printed(&supervisor, "ingress-1", "up").await;
+    wait_for_output(&supervisor, "ingress-1", "up").await;
     let new = ignores_sigterm("ingress-2");
     let new = supervisor.client.replace(&old.id, new).await.unwrap();
-    printed(&supervisor, "ingress-2", "up").await;
-    printed(&supervisor, "ingress-1", "retired").await;
+    wait_for_output(&supervisor, "ingress-2", "up").await;
+    wait_for_output(&supervisor, "ingress-1", "retired").await;
     // The next supervisor keeps the long grace period.
     supervisor.crash().await;
     supervisor.recover().await;
@@ -281,7 +281,7 @@ async fn a_replaced_process_has_a_longer_grace_period_than_a_stopped_one() {
         assert_eq!(info(&supervisor, "ingress-1").await.phase, Phase::Stopping);
         poll_delay().await;
     }
-    // A shutdown uses the short one.
+    // A shutdown uses the short grace period.
     kill(supervisor.pid, "TERM");
     let gone = |process: &ProcessInfo| !is_alive(process.pid.unwrap());
     eventually("all have ended", || gone(&old) && gone(&new)).await;
@@ -292,7 +292,7 @@ async fn a_replaced_process_has_a_longer_grace_period_than_a_stopped_one() {
 #[tokio::test]
 async fn connections_wait_until_a_process_accepts_them() {
     let supervisor = Supervisor::start().await;
-    let address = supervisor.client.listen("http", any()).await.unwrap();
+    let address = supervisor.client.listen("http", any_port()).await.unwrap();
     let waiting = std::thread::spawn(move || request(address));
     supervisor.client.start(server("ingress-1")).await.unwrap();
     assert_eq!(waiting.join().unwrap().unwrap(), "ingress-1");
@@ -302,16 +302,16 @@ async fn connections_wait_until_a_process_accepts_them() {
 #[tokio::test]
 async fn sockets_are_recovered_from_the_process_that_has_them() {
     let mut supervisor = Supervisor::start().await;
-    let address = supervisor.client.listen("http", any()).await.unwrap();
+    let address = supervisor.client.listen("http", any_port()).await.unwrap();
     let old = supervisor.client.start(server("ingress-1")).await.unwrap();
-    let load = Load::on(address);
+    let load = Load::start(address);
     load.wait_for_progress().await;
 
     supervisor.crash().await;
     load.wait_for_progress().await;
     supervisor.recover().await;
     assert_eq!(
-        supervisor.client.listen("http", any()).await.unwrap(),
+        supervisor.client.listen("http", any_port()).await.unwrap(),
         address
     );
     supervisor
@@ -334,7 +334,7 @@ async fn a_listener_that_does_not_exist_or_cannot_be_bound_is_refused() {
         .await
         .unwrap_err();
     assert_eq!(error.refusal(), Some(Refusal::Unknown), "{error}");
-    let taken = std::net::TcpListener::bind(any()).unwrap();
+    let taken = std::net::TcpListener::bind(any_port()).unwrap();
     let error = supervisor
         .client
         .listen("http", taken.local_addr().unwrap())

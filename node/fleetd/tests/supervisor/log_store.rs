@@ -1,4 +1,5 @@
-//! The output of labelled processes reaches the log store through the log writer.
+//! The output of a process that is labelled with an app and environment reaches the log store
+//! through the log writer.
 
 use std::fs;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use fleet_logs::{Cursor, Filter, Line, LogName, Reader, Source, Store, Stream};
 use fleet_supervisor::{ExitStatus, write_labels};
 
-use super::harness::{Supervisor, eventually, id, is_alive, kill, printed, run, sh, state};
+use super::harness::{Supervisor, eventually, id, is_alive, kill, run, sh, state, wait_for_output};
 
 fn label(supervisor: &Supervisor, name: &str, app: &str) {
     let source = Source {
@@ -31,7 +32,7 @@ fn read(supervisor: &Supervisor, app: &str, mut emit: impl FnMut(Line<'_>)) {
 }
 
 /// Waits until the log of `shop` consists of these lines.
-async fn stored(supervisor: &Supervisor, expected: &[&str]) {
+async fn wait_for_log(supervisor: &Supervisor, expected: &[&str]) {
     eventually(&format!("the log is {expected:?}"), || {
         let mut lines = Vec::new();
         read(supervisor, "shop", |line| {
@@ -58,10 +59,10 @@ fn writer(supervisor: &Supervisor) -> u32 {
         .unwrap()
 }
 
-/// Stops the writer, as a disk that does not respond would, until it is dropped.
-struct Stalled(u32);
+/// Suspends the log writer until this value is dropped, to simulate a disk that does not respond.
+struct StalledWriter(u32);
 
-impl Stalled {
+impl StalledWriter {
     async fn new(supervisor: &Supervisor) -> Self {
         let stalled = Self(writer(supervisor));
         kill(stalled.0, "STOP");
@@ -70,7 +71,7 @@ impl Stalled {
     }
 }
 
-impl Drop for Stalled {
+impl Drop for StalledWriter {
     fn drop(&mut self) {
         kill(self.0, "CONT");
     }
@@ -87,7 +88,7 @@ async fn output_outlives_its_process_and_is_complete_after_a_shutdown() {
     let mut spec = sh("f-1", script);
     spec.stop_grace = Duration::from_secs(30);
     supervisor.client.start(spec).await.unwrap();
-    stored(&supervisor, &["migrated", "up"]).await;
+    wait_for_log(&supervisor, &["migrated", "up"]).await;
 
     // A service manager signals all processes.
     let writer = writer(&supervisor);
@@ -98,7 +99,7 @@ async fn output_outlives_its_process_and_is_complete_after_a_shutdown() {
     })
     .await;
     supervisor.finished = true;
-    stored(&supervisor, &["migrated", "up", "bye"]).await;
+    wait_for_log(&supervisor, &["migrated", "up", "bye"]).await;
     read(&supervisor, "shop", |line| match line.text {
         b"migrated" => assert_eq!((line.source.step, line.stream), ("init", Stream::Err)),
         _ => assert_eq!((line.source.step, line.stream), ("", Stream::Out)),
@@ -115,22 +116,22 @@ async fn a_running_process_is_labelled_and_logs_across_crashes() {
         .start(sh("f-1", "echo unlabelled; exec sleep 1000"))
         .await
         .unwrap();
-    printed(&supervisor, "f-1", "unlabelled").await;
+    wait_for_output(&supervisor, "f-1", "unlabelled").await;
     label(&supervisor, "f-1", "shop");
     let stdout = supervisor.dir.path().join("run/fifos/f-1~out");
     fs::write(&stdout, "1\n").unwrap();
-    stored(&supervisor, &["1"]).await;
+    wait_for_log(&supervisor, &["1"]).await;
 
-    let stalled = Stalled::new(&supervisor).await;
+    let stalled = StalledWriter::new(&supervisor).await;
     run(&supervisor, sh("f-1.post-start", "echo 2")).await;
     kill(stalled.0, "KILL");
     drop(stalled);
-    stored(&supervisor, &["1", "2"]).await;
+    wait_for_log(&supervisor, &["1", "2"]).await;
 
     supervisor.crash().await;
     fs::write(&stdout, "3\n").unwrap();
     supervisor.recover().await;
-    stored(&supervisor, &["1", "2", "3"]).await;
+    wait_for_log(&supervisor, &["1", "2", "3"]).await;
     supervisor.finish().await;
 }
 
@@ -141,26 +142,26 @@ async fn a_stalled_disk_blocks_no_process_and_drops_only_the_flood() {
     label(&supervisor, "f-1", "shop");
     label(&supervisor, "f-2", "flood");
     run(&supervisor, sh("f-1.init", "echo before")).await;
-    stored(&supervisor, &["before"]).await;
+    wait_for_log(&supervisor, &["before"]).await;
 
-    let stalled = Stalled::new(&supervisor).await;
+    let stalled = StalledWriter::new(&supervisor).await;
     let script = format!("yes {} 2>/dev/null | head -n {LINES}", "x".repeat(999));
     let flood = run(&supervisor, sh("f-2", &script)).await;
     assert_eq!(flood.exit.unwrap().status(), ExitStatus::Code(0));
     run(&supervisor, sh("f-1", "echo during")).await;
     drop(stalled);
 
-    stored(&supervisor, &["before", "during"]).await;
+    wait_for_log(&supervisor, &["before", "during"]).await;
     eventually("each line is stored or counted", || {
-        let (mut kept, mut dropped) = (0, 0);
+        let (mut stored, mut dropped) = (0, 0);
         read(&supervisor, "flood", |line| match line.stream {
             Stream::System => {
                 let (count, _) = str::from_utf8(line.text).unwrap().split_once(' ').unwrap();
                 dropped += count.parse::<usize>().unwrap();
             }
-            _ => kept += 1,
+            _ => stored += 1,
         });
-        dropped > 0 && kept + dropped == LINES
+        dropped > 0 && stored + dropped == LINES
     })
     .await;
     supervisor.finish().await;

@@ -4,7 +4,7 @@ use std::fs;
 
 use fleet_supervisor::{ExitStatus, Phase};
 
-use super::harness::{Supervisor, TIMEOUT, id, printed, run, sh};
+use super::harness::{Supervisor, TIMEOUT, id, run, sh, wait_for_output};
 
 #[tokio::test]
 async fn both_streams_are_kept_with_time_and_name() {
@@ -88,7 +88,7 @@ async fn endless_output_does_not_delay_an_exit() {
         .stdout(output)
         .spawn()
         .unwrap();
-    printed(&supervisor, "f-1", "out y").await;
+    wait_for_output(&supervisor, "f-1", "out y").await;
     let f_1 = id("f-1");
     let killed = tokio::time::timeout(TIMEOUT, supervisor.client.kill(&f_1)).await;
     // Kill the writer before asserting, in case it is blocking the supervisor.

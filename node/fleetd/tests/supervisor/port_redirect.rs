@@ -5,7 +5,7 @@ use std::io::read_to_string;
 use fleet_supervisor::{ExitStatus, Landlock, PortRedirect, ProcessSpec, User};
 use tokio::net::TcpSocket;
 
-use super::harness::{Supervisor, info, printed, run, sh, skip};
+use super::harness::{Supervisor, info, run, sh, skip, wait_for_output};
 
 /// `bind_port` prints the port that it got, or the error, and returns the socket.
 const PRELUDE: &str = r#"
@@ -21,7 +21,7 @@ const PRELUDE: &str = r#"
 "#;
 
 /// A bound socket that does not listen, so that the kernel gives its port to no other test.
-fn reserve(host: &str) -> std::io::Result<(TcpSocket, u16)> {
+fn reserve_port(host: &str) -> std::io::Result<(TcpSocket, u16)> {
     let address = std::net::SocketAddr::new(host.parse().unwrap(), 0);
     let socket = if address.is_ipv4() {
         TcpSocket::new_v4()
@@ -53,7 +53,9 @@ fn frontend(name: &str, host: &str, from: u16, to: u16, script: &str) -> Process
     spec
 }
 
-/// Does not skip on `port_redirect`: a program that the kernel rejects must fail the tests.
+/// Starts a supervisor, or skips the test on a machine without root, cgroups or BPF. It does not
+/// skip on the capability `port_redirect`, because a BPF program that the kernel rejects must fail
+/// the tests.
 async fn supervisor() -> Option<Supervisor> {
     let supervisor = Supervisor::start().await;
     let has_bpf = std::path::Path::new("/proc/sys/kernel/unprivileged_bpf_disabled").exists();
@@ -73,14 +75,17 @@ async fn several_copies_bind_the_same_privileged_port() {
     };
     let mut copies = Vec::new();
     for (name, host) in [("f-1", "127.0.0.1"), ("f-2", "127.0.0.1"), ("f-3", "::1")] {
-        let Ok((_reserved, to)) = reserve(host) else {
+        let Ok((_reserved, to)) = reserve_port(host) else {
             skip(&format!("this machine has no address {host}"));
             continue;
         };
         let script = format!("accept(my $c, bind_port($from)); print $c '{name}'");
         let spec = frontend(name, host, 80, to, &script);
         supervisor.client.start(spec).await.unwrap();
-        assert_eq!(printed(&supervisor, name, "port ").await, to.to_string());
+        assert_eq!(
+            wait_for_output(&supervisor, name, "port ").await,
+            to.to_string()
+        );
         copies.push((name, host, to));
     }
     for (name, host, port) in copies {
@@ -97,7 +102,7 @@ async fn other_programs_get_the_same_results_as_without_a_redirect() {
     };
     // No other test binds UDP ports on this address.
     let host = "127.80.0.1";
-    let [(_a, from), (_b, to), (_c, other)] = [host; 3].map(|host| reserve(host).unwrap());
+    let [(_a, from), (_b, to), (_c, other)] = [host; 3].map(|host| reserve_port(host).unwrap());
     let other_port = format!("bind_port({other})");
     let cases = [
         ("assigned", "bind_port($to) or exit 1"),
@@ -140,15 +145,18 @@ async fn the_redirect_survives_the_supervisor() {
     let Some(mut supervisor) = supervisor().await else {
         return;
     };
-    let (_reserved, to) = reserve("127.0.0.1").unwrap();
+    let (_reserved, to) = reserve_port("127.0.0.1").unwrap();
     let script = r#"$SIG{USR1} = sub { bind_port($from) }; print "waiting\n"; sleep 1 while 1"#;
     let spec = frontend("f-1", "127.0.0.1", 80, to, script);
     let pid = supervisor.client.start(spec).await.unwrap().pid;
-    printed(&supervisor, "f-1", "waiting").await;
+    wait_for_output(&supervisor, "f-1", "waiting").await;
     supervisor.crash().await;
     supervisor.recover().await;
     super::harness::kill(pid.unwrap(), "USR1");
-    assert_eq!(printed(&supervisor, "f-1", "port ").await, to.to_string());
+    assert_eq!(
+        wait_for_output(&supervisor, "f-1", "port ").await,
+        to.to_string()
+    );
     assert_eq!(info(&supervisor, "f-1").await.pid, pid);
     supervisor.finish().await;
 }

@@ -84,7 +84,7 @@ async fn a_confined_process_cannot_access_other_files() {
     let other = supervisor.dir.path().join("other");
     fs::write(&other, "of another").unwrap();
     fs::set_permissions(&other, fs::Permissions::from_mode(0o666)).unwrap();
-    let tries = [
+    let attempts = [
         format!("cat {}", other.display()),
         format!("echo x > {}", other.display()),
         "ls /var/log".to_owned(),
@@ -93,7 +93,7 @@ async fn a_confined_process_cannot_access_other_files() {
         "unshare --user true".to_owned(),
         "mount -t tmpfs none .".to_owned(),
     ];
-    for (number, attempt) in tries.iter().enumerate() {
+    for (number, attempt) in attempts.iter().enumerate() {
         let name = format!("f-{number}");
         let exit = run(
             &supervisor,
@@ -125,7 +125,7 @@ async fn a_confined_process_binds_only_its_port_and_signals_only_itself() {
         return supervisor.finish().await;
     }
     let dir = own_dir(&supervisor);
-    let free = std::net::TcpListener::bind("127.0.0.1:0")
+    let free_port = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
         .unwrap()
@@ -133,13 +133,13 @@ async fn a_confined_process_binds_only_its_port_and_signals_only_itself() {
     let bind = "use Socket; socket(my $s, PF_INET, SOCK_STREAM, 0); \
                 print((bind($s, sockaddr_in($ENV{AT}, INADDR_LOOPBACK)) ? 'bound' : \"refused: $!\") . \"\\n\")";
     for (name, at, want) in [
-        ("f-1", free, "bound"),
+        ("f-1", free_port, "bound"),
         ("f-2", 0, "refused: Permission denied"),
     ] {
         let mut spec = confined(name, &dir, "");
         spec.argv = ["perl", "-e", bind].map(Into::into).to_vec();
         spec.env.insert("AT".into(), at.to_string());
-        spec.sandbox.landlock.as_mut().unwrap().bind_tcp = vec![free];
+        spec.sandbox.landlock.as_mut().unwrap().bind_tcp = vec![free_port];
         assert_eq!(run(&supervisor, spec).await.exit.unwrap().output, [want]);
     }
     // A process with the same uid, which it could signal without Landlock.

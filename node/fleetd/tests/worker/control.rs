@@ -1,4 +1,5 @@
-//! A fake control node that serves one artefact and sends the orders of the test.
+//! A fake control node that serves one artefact (a build's archive) and sends the assignments that
+//! a test specifies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ pub(crate) struct Control {
     _blobs: TempDir,
 }
 
-/// The control side of a session.
+/// The control node's side of its gRPC stream with a worker.
 pub(crate) struct Session {
     reports: Streaming<wire::WorkerReport>,
     orders: mpsc::Sender<Result<wire::WorkerOrder, Status>>,
@@ -73,11 +74,11 @@ impl Control {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (sender, sessions) = mpsc::channel(4);
-        let served = Server::builder()
+        let server_future = Server::builder()
             .add_service(WorkerSessionsServer::new(Service(sender)))
             .add_service(BlobsServer::new(fleet_blobs::Service::new(store)))
             .serve_with_incoming(Incoming::new(listener, move || credentials.clone()));
-        let server = tokio::spawn(async move { served.await.unwrap() });
+        let server = tokio::spawn(async move { server_future.await.unwrap() });
         Self {
             address,
             authority,
@@ -88,7 +89,7 @@ impl Control {
         }
     }
 
-    /// Returns the next session and its hello.
+    /// Returns the next session and the worker's first message.
     pub(crate) async fn accept(&mut self) -> (Session, wire::WorkerHello) {
         let mut session = with_timeout(self.sessions.recv()).await.unwrap();
         match with_timeout(session.next()).await {
@@ -136,7 +137,8 @@ impl Drop for Control {
 }
 
 impl Session {
-    /// Sends a full order. Ignores the error if the worker was killed.
+    /// Sends the complete list of assignments, with the log index `index`. Ignores the error if the
+    /// worker was killed.
     pub(crate) async fn order(&self, index: u64, assignments: Vec<Assignment>) {
         let assignments = assignments.iter().map(|a| a.encode().into()).collect();
         let order = wire::WorkerOrder {
@@ -150,7 +152,7 @@ impl Session {
     }
 
     /// Waits until the latest status of a frontend has this phase.
-    pub(crate) async fn until(&mut self, id: u64, phase: Phase) -> FrontendStatus {
+    pub(crate) async fn wait_for_phase(&mut self, id: u64, phase: Phase) -> FrontendStatus {
         // One deadline for the whole loop, because heartbeats keep arriving.
         let deadline = tokio::time::Instant::now() + crate::TIMEOUT;
         loop {

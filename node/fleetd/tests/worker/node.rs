@@ -72,7 +72,7 @@ impl Node {
     }
 
     /// Waits until the supervisor has no processes.
-    pub(crate) async fn until_empty(&self) {
+    pub(crate) async fn wait_until_empty(&self) {
         crate::with_timeout(async {
             let mut polls = tokio::time::interval(Duration::from_millis(20));
             while !self.supervisor.list().await.unwrap().is_empty() {
@@ -83,7 +83,7 @@ impl Node {
     }
 
     /// Waits until a process has exited and returns its exit code.
-    pub(crate) async fn until_exited(&self, name: &str) -> Option<i32> {
+    pub(crate) async fn wait_until_exited(&self, name: &str) -> Option<i32> {
         crate::with_timeout(async {
             let mut polls = tokio::time::interval(Duration::from_millis(20));
             loop {
@@ -159,7 +159,7 @@ fn write_certificates(paths: &Paths, authority: &Authority) {
 
 /// Returns a range of ten ports that starts at a free one.
 fn ports() -> String {
-    let given = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let first = given.local_addr().unwrap().port().min(65_500);
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let first = listener.local_addr().unwrap().port().min(65_500);
     format!("{first}-{}", first + 9)
 }

@@ -27,8 +27,8 @@ use crate::types::{Proposal, TypeConfig};
 /// How long a batch waits for the previous one. Bounds the added latency on slow disks and links.
 const MAX_WAIT: Duration = Duration::from_millis(20);
 
-/// The pause after a batch of several proposals, in which the next one grows. A single caller never
-/// waits for it.
+/// The pause after a batch of several proposals, so that the next batch can fill. A single caller
+/// never waits for it.
 const GROUP_DELAY: Duration = Duration::from_millis(1);
 
 impl Handle {
@@ -53,9 +53,9 @@ impl Handle {
     async fn send_batches(self) {
         while let Some(batch) = self.core().proposals.next_batch() {
             let concurrent = batch.len() > 1;
-            let mut sending = Box::pin(self.clone().send_batch(batch));
-            if timeout(MAX_WAIT, &mut sending).await.is_err() {
-                tokio::spawn(sending);
+            let mut send_future = Box::pin(self.clone().send_batch(batch));
+            if timeout(MAX_WAIT, &mut send_future).await.is_err() {
+                tokio::spawn(send_future);
             } else if concurrent {
                 sleep(GROUP_DELAY).await;
             }
@@ -84,10 +84,10 @@ impl Handle {
             return vec![Attempt::NotAppended("no leader is known".to_owned()); count];
         };
         if leader.id == self.node_id() {
-            return self.propose_here(payloads, deadline).await;
+            return self.propose_locally(payloads, deadline).await;
         }
         let reason = tokio::select! {
-            attempts = self.propose_there(&leader, payloads, deadline) => return attempts,
+            attempts = self.propose_remotely(&leader, payloads, deadline) => return attempts,
             () = sleep_until(deadline) => "did not answer in time",
             () = self.silence_timeout(|| self.core().leader_contact.silence(leader.id)) => {
                 "lost the leadership before it answered"
@@ -96,7 +96,7 @@ impl Handle {
         vec![Attempt::Unknown(format!("node {} {reason}", leader.id)); count]
     }
 
-    async fn propose_here(&self, payloads: Vec<Bytes>, deadline: Instant) -> Vec<Attempt> {
+    async fn propose_locally(&self, payloads: Vec<Bytes>, deadline: Instant) -> Vec<Attempt> {
         let core = self.core();
         let count = payloads.len();
         let time_ms = (core.clock)();
@@ -135,7 +135,7 @@ impl Handle {
         attempts
     }
 
-    async fn propose_there(
+    async fn propose_remotely(
         &self,
         leader: &Peer,
         payloads: Vec<Bytes>,
@@ -205,7 +205,8 @@ impl Handle {
         acked.map_or(Duration::MAX, |acked| acked.into_inner().elapsed())
     }
 
-    /// Resolves when both this call and `silence` have lasted for `Timers::unavailable_after`.
+    /// Resolves when this call has waited for `Timers::unavailable_after` and `silence`, the time
+    /// since the last contact, is at least as long.
     async fn silence_timeout(&self, silence: impl Fn() -> Duration) {
         let limit = self.core().timers.unavailable_after;
         let mut silent = Duration::ZERO;
@@ -228,7 +229,7 @@ pub(crate) async fn answer_proposals(
         return vec![RaftProposeResponse { outcome }; payloads.len()];
     }
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
-    let attempts = handle.propose_here(payloads, deadline).await;
+    let attempts = handle.propose_locally(payloads, deadline).await;
     attempts.into_iter().map(encode).collect()
 }
 

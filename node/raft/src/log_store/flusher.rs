@@ -3,7 +3,8 @@
 //! openraft keeps only the newest completion: "append 7 is durable" implies that all earlier
 //! appends are. So there is exactly one thread. It takes all waiting requests, syncs once, and
 //! completes them in the order of submission. The next batch accumulates during the sync, which
-//! gives group commit without a timer.
+//! gives group commit without a timer. It also updates the [`Mark`], a separate record of the
+//! highest durable index and term.
 //!
 //! After a failed sync the state of the disk is unknown, and a later successful sync proves
 //! nothing. The failure is latched, all waiting requests fail, and the process is aborted.
@@ -140,7 +141,8 @@ struct FlushThread {
     io: OpenIo,
     health: Arc<Health>,
     fatal: FatalHook,
-    // `mark` is what is durable now. `written` is the mark on disk.
+    // `mark` has the index and term that are durable now. `written` is the last mark written to
+    // disk.
     mark: Mark,
     written: Mark,
     written_at: Instant,

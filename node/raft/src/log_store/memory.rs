@@ -31,7 +31,7 @@ struct State {
     syncs: u64,
     fail_after: Option<u64>,
     failed: bool,
-    held: bool,
+    syncs_blocked: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -45,12 +45,12 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// Returns a copy of the disk as after a power failure, which kept only the first `kept`
-    /// unsynced writes. The original is unchanged, so an open store can continue to use it.
-    pub fn crash(&self, kept: usize) -> MemoryDisk {
+    /// Returns a copy of the disk as after a power failure that only the first `surviving` unsynced
+    /// writes survived. The original is unchanged, so an open store can continue to use it.
+    pub fn crash(&self, surviving: usize) -> MemoryDisk {
         let state = self.lock();
         let mut image = state.synced.clone();
-        for ops in state.unsynced.iter().take(kept) {
+        for ops in state.unsynced.iter().take(surviving) {
             image.apply(ops);
         }
         let found = State {
@@ -73,15 +73,15 @@ impl MemoryDisk {
     }
 
     /// Blocks or unblocks syncs, to simulate a busy disk.
-    pub fn hold_syncs(&self, held: bool) {
-        self.lock().held = held;
+    pub fn hold_syncs(&self, syncs_blocked: bool) {
+        self.lock().syncs_blocked = syncs_blocked;
         self.shared.released.notify_all();
     }
 
-    /// Lets the next `good` syncs succeed and fails the following one. Like a real kernel, the disk
+    /// Lets the next `successes` syncs succeed and fails the following one. Like a real kernel, the disk
     /// then reports success again but loses all further writes.
-    pub fn fail_sync_after(&self, good: u64) {
-        self.lock().fail_after = Some(good);
+    pub fn fail_sync_after(&self, successes: u64) {
+        self.lock().fail_after = Some(successes);
     }
 
     /// Overwrites a metadata value durably, to simulate bit rot.
@@ -116,17 +116,17 @@ impl LogIo for MemoryDisk {
         let state = self
             .shared
             .released
-            .wait_while(self.lock(), |state| state.held);
+            .wait_while(self.lock(), |state| state.syncs_blocked);
         let mut state = state.unwrap_or_else(|poisoned| poisoned.into_inner());
-        if let Some(left) = state.fail_after {
-            if left == 0 {
+        if let Some(remaining) = state.fail_after {
+            if remaining == 0 {
                 state.fail_after = None;
                 state.failed = true;
                 // The kernel marks the pages clean: these writes will never reach the disk.
                 state.unsynced.clear();
                 return Err(io::Error::other("injected: sync failed"));
             }
-            state.fail_after = Some(left - 1);
+            state.fail_after = Some(remaining - 1);
         }
         state.syncs += 1;
         if !state.failed {

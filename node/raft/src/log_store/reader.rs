@@ -110,15 +110,15 @@ fn from_disk(shared: &Shared, start: u64, end: u64, max_bytes: usize) -> io::Res
 
 fn limit(entries: impl Iterator<Item = Entry>, max_bytes: usize) -> Vec<Entry> {
     let mut bytes = 0;
-    let mut taken = Vec::new();
+    let mut batch = Vec::new();
     for entry in entries {
         bytes += size(&entry);
-        if bytes > max_bytes && !taken.is_empty() {
+        if bytes > max_bytes && !batch.is_empty() {
             break;
         }
-        taken.push(entry);
+        batch.push(entry);
     }
-    taken
+    batch
 }
 
 fn damaged(what: String) -> io::Error {

@@ -75,7 +75,8 @@ impl Rocks {
         Self::read_only(dir, &options)
     }
 
-    /// The durable mark in `dir`, which is readable even if the database is not.
+    /// Reads the durable mark (the highest durable index and term) in `dir`. It is a separate file,
+    /// and readable even if the database is not.
     pub(crate) fn mark_in(dir: &Path) -> io::Result<Mark> {
         Ok(MarkFile::open(&dir.join(MARK))?.read())
     }

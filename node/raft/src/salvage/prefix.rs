@@ -25,7 +25,7 @@ pub(crate) struct Prefix {
     pub(crate) term: u64,
     /// The first damage found, or the reason of an unfinished repair.
     pub(crate) damage: Option<String>,
-    /// The durable mark, if the intact part ends before it.
+    /// The index and term that were durable, if the intact part ends before them.
     pub(crate) lost: Option<Mark>,
     rocks: Option<Rocks>,
 }
@@ -53,7 +53,7 @@ impl Prefix {
             Ok(snapshot) => prefix.snapshot = snapshot,
             Err(SnapshotError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error @ (SnapshotError::Frame(_) | SnapshotError::Damaged(_))) => {
-                prefix.note(&error)
+                prefix.record_damage(&error)
             }
             Err(error) => return Err(snapshot_failed(options, None, error)),
         }
@@ -63,7 +63,7 @@ impl Prefix {
         }
         if prefix.last_index() < mark.index || prefix.term < mark.term {
             let (term, index) = (mark.term, mark.index);
-            prefix.note(&format!(
+            prefix.record_damage(&format!(
                 "the log was durable up to entry {index} in term {term}"
             ));
             let index = index.max(prefix.lost.map_or(0, |lost| lost.index));
@@ -92,7 +92,7 @@ impl Prefix {
         if let Some(Some(repair)) = self.tolerate(repair::stored(rocks))?
             && !repair::is_complete(&repair, self.last)
         {
-            self.note(&repair.reason);
+            self.record_damage(&repair.reason);
             self.lost = repair.lost;
         }
         Ok(())
@@ -127,11 +127,11 @@ impl Prefix {
         if undecodable || error.kind() != io::ErrorKind::InvalidData {
             return Err(error);
         }
-        self.note(&error);
+        self.record_damage(&error);
         Ok(None)
     }
 
-    fn note(&mut self, damage: &impl ToString) {
+    fn record_damage(&mut self, damage: &impl ToString) {
         self.damage.get_or_insert_with(|| damage.to_string());
     }
 }

@@ -15,7 +15,7 @@ use crate::types::SnapshotMeta;
 
 const SUFFIX: &str = ".snap";
 const TEMPORARY: &str = ".tmp";
-/// The extension for a damaged snapshot that the log can still replace.
+/// The extension that a damaged snapshot gets if replaying the log can replace it.
 const SET_ASIDE: &str = "damaged";
 
 /// The snapshots of one node. Clones share it.

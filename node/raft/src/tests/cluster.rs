@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 
-use super::harness::{Cluster, Node, NodeFixture, TIMEOUT, join, set_voters, until};
+use super::harness::{Cluster, Node, NodeFixture, TIMEOUT, join, set_voters, wait_until};
 use crate::{Consensus, MembershipError};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_proposes_and_reads_what_was_acknowledged() {
+async fn every_node_can_propose_and_reads_all_acknowledged_entries() {
     let cluster = Cluster::start().await;
     let mut last = 0;
     for round in 0..5 {
@@ -16,7 +16,7 @@ async fn every_node_proposes_and_reads_what_was_acknowledged() {
             let text = format!("round {round} by {id}");
             last = cluster.node(id).propose(&text).await;
             for reader in cluster.running() {
-                let applied = reader.barrier().await;
+                let applied = reader.read_barrier().await;
                 assert!(applied >= last, "node {} read before {last}", reader.id);
                 assert_eq!(
                     reader.journal.texts().last(),
@@ -36,11 +36,11 @@ async fn many_proposals_share_their_fsyncs() {
     let cluster = Cluster::start().await;
     let leader = cluster.node(cluster.leader().await);
     let before = leader.handle.counters();
-    let proposals = (0..300).map(|n| leader.propose_owned(format!("entry {n}")));
+    let proposals = (0..300).map(|n| leader.propose_string(format!("entry {n}")));
     let last = join_all(proposals).await.into_iter().max().unwrap();
     assert_eq!(cluster.wait_for_equal_states(last).await.len(), 300);
     // The followers may commit all entries before the leader's own disk has synced them.
-    let (entries, fsyncs) = until(|| async {
+    let (entries, fsyncs) = wait_until(|| async {
         let after = leader.handle.counters();
         let entries = after.appended_entries - before.appended_entries;
         (entries >= 300).then_some((entries, after.fsyncs - before.fsyncs))
@@ -54,7 +54,7 @@ async fn many_proposals_share_their_fsyncs() {
 }
 
 impl Node {
-    async fn propose_owned(&self, text: String) -> u64 {
+    async fn propose_string(&self, text: String) -> u64 {
         self.propose(&text).await
     }
 }
@@ -110,7 +110,7 @@ async fn all_nodes_crash_and_restart_without_loss() {
         cluster.restart(id).await;
     }
     let leader = cluster.leader().await;
-    cluster.node(leader).barrier().await;
+    cluster.node(leader).read_barrier().await;
     assert_eq!(cluster.wait_for_equal_states(last).await, before);
     cluster.stop().await;
 }
@@ -136,7 +136,7 @@ async fn a_learner_far_behind_gets_a_snapshot() {
             .collect();
         leader.propose(&format!("{n}-{noise}")).await;
     }
-    until(|| async { (leader.handle.snapshot_index()? >= 150).then_some(()) }).await;
+    wait_until(|| async { (leader.handle.snapshot_index()? >= 150).then_some(()) }).await;
 
     let learner = fixtures[1].create().await;
     join(&leader, &learner).await;
@@ -152,7 +152,7 @@ async fn a_learner_far_behind_gets_a_snapshot() {
     let lines = learner.journal.lines();
     learner.kill().await;
     let learner = fixtures[1].open().await;
-    learner.barrier().await;
+    learner.read_barrier().await;
     assert_eq!(learner.journal.lines(), lines);
     set_voters(&leader, &[1, 2]).await;
     let members = learner.handle.members();
@@ -214,7 +214,7 @@ async fn a_leader_that_removes_itself_transfers_the_leadership() {
     let leader = cluster.leader().await;
     cluster.node(leader).handle.remove(leader).await.unwrap();
     let other = cluster.running().find(|node| node.id != leader).unwrap();
-    until(|| async {
+    wait_until(|| async {
         let now = other.handle.leadership().borrow().leader.clone()?;
         (now.id != leader).then_some(())
     })

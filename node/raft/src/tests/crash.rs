@@ -1,5 +1,6 @@
 //! Power failures and failing disks. Acknowledged writes survive, others may be lost, and nothing
-//! is acknowledged after a failed fsync.
+//! is acknowledged after a failed fsync. The mark is the separate record of the highest durable
+//! index and term.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -63,7 +64,7 @@ async fn indexes(store: &mut LogStore) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_power_failure_loses_only_unacknowledged_entries() {
-    for kept in 0..=3 {
+    for surviving_writes in 0..=3 {
         let disk = MemoryDisk::new();
         let mut store = open(&disk);
         store.save_vote(&vote(1)).await.unwrap();
@@ -86,10 +87,10 @@ async fn a_power_failure_loses_only_unacknowledged_entries() {
             assert!(flushed.try_recv().is_err(), "acknowledged before the sync");
         }
 
-        let found = disk.crash(kept);
+        let found = disk.crash(surviving_writes);
         disk.hold_syncs(false);
         let mut store = open(&found);
-        let expected: Vec<u64> = (1..=3 + kept as u64).collect();
+        let expected: Vec<u64> = (1..=3 + surviving_writes as u64).collect();
         assert_eq!(indexes(&mut store).await, expected);
         assert_eq!(
             store.get_log_reader().await.read_vote().await.unwrap(),
@@ -153,8 +154,9 @@ async fn one_sync_completes_all_waiting_appends() {
 async fn a_failed_sync_poisons_the_store_permanently() {
     let disk = MemoryDisk::new();
     let reasons: Arc<Mutex<Vec<String>>> = Arc::default();
-    let seen = reasons.clone();
-    let fatal: FatalHook = Arc::new(move |reason| seen.lock().unwrap().push(reason.to_owned()));
+    let hook_reasons = reasons.clone();
+    let fatal: FatalHook =
+        Arc::new(move |reason| hook_reasons.lock().unwrap().push(reason.to_owned()));
     let (mut store, _) = LogStore::open(Arc::new(disk.clone()), fatal).unwrap();
     append(&mut store, vec![entry(1, 1)])
         .await
@@ -196,7 +198,7 @@ async fn gaps_are_refused_and_conflicts_are_truncated() {
         .unwrap();
     assert!(
         append(&mut store, vec![entry(1, 7)]).await.is_err(),
-        "a hole"
+        "appended an entry after a gap"
     );
     store.truncate_after(Some(log_id(1, 2))).await.unwrap();
     append(&mut store, vec![entry(2, 3)])
@@ -232,11 +234,12 @@ async fn the_mark_is_lowered_before_the_log_is_truncated() {
         .unwrap()
         .unwrap();
     // The mark catches up with the log within two seconds, even without further writes.
-    super::harness::until(|| async { (disk.read_mark().unwrap().index == 9).then_some(()) }).await;
+    super::harness::wait_until(|| async { (disk.read_mark().unwrap().index == 9).then_some(()) })
+        .await;
     store.truncate_after(Some(log_id(1, 4))).await.unwrap();
     assert_eq!(disk.read_mark().unwrap().index, 4);
-    for kept in 0..=1 {
-        let found = LogStore::open(Arc::new(disk.crash(kept)), no_fatal())
+    for surviving_writes in 0..=1 {
+        let found = LogStore::open(Arc::new(disk.crash(surviving_writes)), no_fatal())
             .unwrap()
             .1;
         assert!(!found.lost_data(), "{found:?} after an intended truncation");
@@ -328,8 +331,10 @@ async fn a_disk_that_lost_durable_entries_is_refused() {
         .await
         .unwrap()
         .index;
-    super::harness::until(|| async { (disk.read_mark().unwrap().index >= index).then_some(()) })
-        .await;
+    super::harness::wait_until(|| async {
+        (disk.read_mark().unwrap().index >= index).then_some(())
+    })
+    .await;
     node.shutdown().await;
     let damaged = disk.crash(0);
     damaged
@@ -356,7 +361,7 @@ async fn a_vote_that_cannot_be_read_is_fatal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn terms_and_memberships_are_marked_before_they_are_acknowledged() {
+async fn the_mark_covers_terms_and_memberships_before_they_are_acknowledged() {
     use crate::types::{Membership, Payload, Vote};
     let disk = MemoryDisk::new();
     let mut store = open(&disk);

@@ -3,7 +3,7 @@
 use fleet_proto::internal::RaftStateHashRequest;
 use futures::future::join_all;
 
-use super::harness::{Cluster, TIMEOUT, until};
+use super::harness::{Cluster, TIMEOUT, wait_until};
 use crate::Fault;
 use crate::divergence::answer_hash;
 
@@ -16,7 +16,8 @@ async fn a_diverged_leader_steps_down_and_takes_the_state_of_the_majority() {
     leader.journal.corrupt();
     let index = leader.propose("two").await;
     let fault = leader.handle.fault();
-    until(|| async { matches!(*fault.borrow(), Some(Fault::Replaced { .. })).then_some(()) }).await;
+    wait_until(|| async { matches!(*fault.borrow(), Some(Fault::Replaced { .. })).then_some(()) })
+        .await;
     assert!(!leader.handle.leadership().borrow().is_self);
     for node in cluster.running() {
         assert_eq!(node.handle.has_diverged(), node.id == id);
@@ -40,8 +41,10 @@ async fn without_a_majority_a_difference_is_only_reported() {
     cluster.node(1).propose_until_applied("two").await;
     for node in cluster.running() {
         let fault = node.handle.fault();
-        until(|| async { matches!(*fault.borrow(), Some(Fault::Disputed { .. })).then_some(()) })
-            .await;
+        wait_until(|| async {
+            matches!(*fault.borrow(), Some(Fault::Disputed { .. })).then_some(())
+        })
+        .await;
         assert!(node.handle.may_lead() && !node.handle.has_diverged());
     }
     cluster.stop().await;

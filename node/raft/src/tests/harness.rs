@@ -31,7 +31,7 @@ pub(super) struct Line {
     pub(super) text: String,
 }
 
-/// A state machine that records every proposal and responds with their number.
+/// A state machine that records every proposal and responds with the number of proposals so far.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Journal(Arc<Mutex<Vec<Line>>>);
 
@@ -214,7 +214,7 @@ pub(super) struct Node {
 struct Connections(Option<Runtime>);
 
 impl Connections {
-    fn cut(&mut self) {
+    fn close(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }
@@ -223,7 +223,7 @@ impl Connections {
 
 impl Drop for Connections {
     fn drop(&mut self) {
-        self.cut();
+        self.close();
     }
 }
 
@@ -261,7 +261,7 @@ impl Node {
     /// Proposes, and retries refusals, which a loaded machine can cause. An unknown outcome fails
     /// the test, because no node was killed.
     pub(super) async fn propose(&self, text: &str) -> u64 {
-        until(|| async {
+        wait_until(|| async {
             let payload = Bytes::copy_from_slice(text.as_bytes());
             match self.handle.propose(payload, TIMEOUT).await {
                 Ok(applied) => Some(applied.index),
@@ -273,8 +273,8 @@ impl Node {
     }
 
     /// Waits for a linearizable read.
-    pub(super) async fn barrier(&self) -> u64 {
-        until(|| async { self.handle.read_barrier().await.ok() }).await
+    pub(super) async fn read_barrier(&self) -> u64 {
+        wait_until(|| async { self.handle.read_barrier().await.ok() }).await
     }
 
     /// Proposes until the proposal is applied, also across elections.
@@ -283,7 +283,7 @@ impl Node {
             let payload = Bytes::copy_from_slice(text.as_bytes());
             self.handle.propose(payload, TIMEOUT).await.ok()
         };
-        until(propose).await.index
+        wait_until(propose).await.index
     }
 
     pub(super) async fn wait_leader(&self) -> u64 {
@@ -298,8 +298,8 @@ impl Node {
 
     pub(super) async fn wait_until_leader(&self) {
         let mut leadership = self.handle.leadership();
-        let leads = leadership.wait_for(|now| now.is_self);
-        tokio::time::timeout(TIMEOUT, leads)
+        let became_leader = leadership.wait_for(|now| now.is_self);
+        tokio::time::timeout(TIMEOUT, became_leader)
             .await
             .expect("the node did not become the leader")
             .unwrap();
@@ -307,7 +307,7 @@ impl Node {
 
     /// Stops the node gracefully.
     pub(super) async fn shutdown(mut self) {
-        self.server.cut();
+        self.server.close();
         tokio::time::timeout(TIMEOUT, self.consensus.shutdown())
             .await
             .unwrap();
@@ -315,7 +315,7 @@ impl Node {
 
     /// Stops the node abruptly. Returns when the directory can be opened again.
     pub(super) async fn kill(mut self) {
-        self.server.cut();
+        self.server.close();
         drop(self.handle);
         tokio::time::timeout(TIMEOUT, self.consensus.kill())
             .await
@@ -359,7 +359,8 @@ impl Cluster {
         self.nodes[id as usize - 1].take().unwrap().kill().await;
     }
 
-    /// Ends the test. A database that is still closing when the process exits aborts it.
+    /// Stops all nodes and waits for their databases to close. RocksDB aborts a process that exits
+    /// while a database is still closing.
     pub(super) async fn stop(self) {
         for node in self.nodes.into_iter().flatten() {
             node.kill().await;
@@ -374,7 +375,7 @@ impl Cluster {
 
     /// Waits until all running nodes report the same running leader.
     pub(super) async fn leader(&self) -> u64 {
-        until(|| async {
+        wait_until(|| async {
             let mut leaders = BTreeSet::new();
             for node in self.running() {
                 leaders.insert(
@@ -419,7 +420,7 @@ pub(super) async fn join(leader: &Node, node: &Node) {
 
 /// Sets the voters as soon as the learners among them have caught up.
 pub(super) async fn set_voters(leader: &Node, ids: &[u64]) {
-    until(|| async {
+    wait_until(|| async {
         match leader
             .handle
             .set_voters(ids.iter().copied().collect())
@@ -433,17 +434,19 @@ pub(super) async fn set_voters(leader: &Node, ids: &[u64]) {
     .await;
 }
 
-/// Polls `ask` until it returns a value.
-pub(super) async fn until<T, F: Future<Output = Option<T>>>(mut ask: impl FnMut() -> F) -> T {
-    let asking = async {
+/// Polls `attempt` until it returns a value.
+pub(super) async fn wait_until<T, F: Future<Output = Option<T>>>(
+    mut attempt: impl FnMut() -> F,
+) -> T {
+    let poll_loop = async {
         loop {
-            if let Some(answer) = ask().await {
+            if let Some(answer) = attempt().await {
                 return answer;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, asking)
+    tokio::time::timeout(TIMEOUT, poll_loop)
         .await
         .expect("timed out waiting for a condition")
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::harness::{Cluster, Node, TIMEOUT, until};
+use super::harness::{Cluster, Node, TIMEOUT, wait_until};
 use crate::{ProposeError, ReadError};
 
 /// The longest acceptable time for a refusal on a loaded machine. Without
@@ -13,7 +13,7 @@ use crate::{ProposeError, ReadError};
 const MAX_REFUSAL_TIME: Duration = TIMEOUT.checked_div(2).unwrap();
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_minority_refuses_and_recovers() {
+async fn a_leader_without_a_quorum_refuses_requests_until_the_quorum_returns() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let index = cluster.node(leader).propose("before").await;
@@ -40,7 +40,7 @@ async fn a_minority_refuses_and_recovers() {
 
     // After its lease has expired, it refuses proposals without appending them.
     let mut attempts = 0;
-    let refused = until(|| {
+    let refused = wait_until(|| {
         attempts += 1;
         propose_promptly(isolated, format!("attempt {attempts}"))
     })
@@ -87,7 +87,7 @@ async fn propose_promptly(node: &Node, text: String) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_without_a_leader_refuses() {
+async fn a_follower_without_a_leader_refuses_requests() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let follower = (1..=3).find(|id| *id != leader).unwrap();
@@ -97,7 +97,7 @@ async fn a_follower_without_a_leader_refuses() {
     let node = cluster.node(follower);
     // While a connection can still be opened or breaks during a call, the outcome is unknown. When
     // connecting fails, the proposal was certainly not appended.
-    until(|| propose_promptly(node, "lost".to_owned())).await;
+    wait_until(|| propose_promptly(node, "lost".to_owned())).await;
     let read = node.handle.read_barrier().await;
     assert!(
         matches!(read, Err(ReadError::Unavailable { .. })),

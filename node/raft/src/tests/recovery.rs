@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::harness::{Journal, Node, NodeFixture, until};
+use super::harness::{Journal, Node, NodeFixture, wait_until};
 use crate::{
     Consensus, OpenError, Options, Position, StateMachine as _, create_from_state,
     read_stored_state,
@@ -22,7 +22,8 @@ fn read_files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     read_files
 }
 
-/// Returns the options for the store of the next log epoch.
+/// Returns the options for the store that a recovery creates, with new directories and a new
+/// cluster id.
 fn next_epoch(fixture: &NodeFixture) -> Options {
     let mut options = fixture.options();
     options.dir = fixture.dir.path().join("raft-1");
@@ -48,7 +49,7 @@ async fn a_surviving_node_recovers_its_whole_log() {
         let names: Vec<String> = read_files(&fixture.snapshot_dir()).into_keys().collect();
         (names.len() == 1 && names[0].ends_with(".snap")).then_some(())
     };
-    until(one_snapshot).await;
+    wait_until(one_snapshot).await;
     let before = (
         read_files(&fixture.log_dir()),
         read_files(&fixture.snapshot_dir()),
@@ -71,7 +72,7 @@ async fn a_surviving_node_recovers_its_whole_log() {
     let consensus = Consensus::open(options.clone(), journal.clone()).await;
     let node = Node::run(&fixture, consensus.unwrap(), journal).await;
     node.wait_until_leader().await;
-    node.barrier().await;
+    node.read_barrier().await;
     assert_eq!(node.journal.lines(), lines);
     assert!(node.handle.leadership().borrow().term > term + 1_000);
     let index = node.propose("and on").await;
@@ -89,7 +90,7 @@ async fn a_surviving_node_recovers_its_whole_log() {
     let consensus = Consensus::open(options, journal.clone()).await;
     let node = Node::run(&fixture, consensus.unwrap(), journal).await;
     node.wait_until_leader().await;
-    node.barrier().await;
+    node.read_barrier().await;
     assert_eq!(node.journal.lines(), lines);
     node.shutdown().await;
 }
@@ -105,10 +106,11 @@ async fn the_two_logs_refuse_each_others_stores() {
     let options = next_epoch(&fixture);
     create_from_state(&options, stored.last, stored.term, found.view().as_ref()).unwrap();
     // A complete store is not created again.
-    let twice = create_from_state(&options, stored.last, stored.term, found.view().as_ref());
+    let second_creation =
+        create_from_state(&options, stored.last, stored.term, found.view().as_ref());
     assert!(
-        matches!(twice, Err(OpenError::NotEmpty { .. })),
-        "{twice:?}"
+        matches!(second_creation, Err(OpenError::NotEmpty { .. })),
+        "{second_creation:?}"
     );
     let mut mismatched = options;
     mismatched.cluster_id = fixture.options().cluster_id;

@@ -4,18 +4,18 @@ use bytes::Bytes;
 use fleet_proto::internal::{RaftVote, RaftVoteRequest};
 use tonic::Code;
 
-use super::harness::{Journal, NodeFixture, TIMEOUT, until};
+use super::harness::{Journal, NodeFixture, TIMEOUT, wait_until};
 use crate::transport::{Credentials, Pool, Purpose};
 use crate::{Consensus, MAX_PROPOSAL_BYTES, OpenError, ProposeError, Rocks, read_stored_state};
 
-async fn refused(fixture: &NodeFixture) -> OpenError {
+async fn open_error(fixture: &NodeFixture) -> OpenError {
     fixture.try_open().await.err().expect("it was not refused")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_disk_is_refused() {
     let fixture = NodeFixture::new(1);
-    let error = refused(&fixture).await;
+    let error = open_error(&fixture).await;
     assert!(
         matches!(error, OpenError::Wiped { node_id: 1, .. }),
         "{error}"
@@ -29,7 +29,10 @@ async fn a_wiped_disk_is_refused() {
     let node = fixture.create().await;
     node.shutdown().await;
     std::fs::remove_dir_all(fixture.log_dir()).unwrap();
-    assert!(matches!(refused(&fixture).await, OpenError::Wiped { .. }));
+    assert!(matches!(
+        open_error(&fixture).await,
+        OpenError::Wiped { .. }
+    ));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,7 +40,10 @@ async fn an_interrupted_first_start_is_continued() {
     let fixture = NodeFixture::new(1);
     // The database was created, but its identity was not written.
     drop(Rocks::open(&fixture.log_dir(), true).unwrap());
-    assert!(matches!(refused(&fixture).await, OpenError::Wiped { .. }));
+    assert!(matches!(
+        open_error(&fixture).await,
+        OpenError::Wiped { .. }
+    ));
     fixture.create().await.shutdown().await;
     // The process ended before it recorded that the first start was complete.
     let node = fixture.bootstrap().await;
@@ -59,7 +65,7 @@ async fn a_foreign_disk_is_refused() {
     let foreign = Consensus::open(options, Journal::default()).await;
     assert!(matches!(foreign.err(), Some(OpenError::Foreign { .. })));
     fixture.id = 2;
-    let error = refused(&fixture).await;
+    let error = open_error(&fixture).await;
     assert!(
         matches!(
             error,
@@ -85,21 +91,21 @@ async fn a_node_restarts_with_its_state_and_bootstraps_only_once() {
     node.shutdown().await;
     let node = fixture.open().await;
     node.wait_until_leader().await;
-    node.barrier().await;
+    node.read_barrier().await;
     assert_eq!(node.journal.lines(), before);
     assert!(node.handle.bootstrap().await.is_err(), "bootstrapped twice");
     node.propose("killed").await;
     node.kill().await;
     let node = fixture.open().await;
     node.wait_until_leader().await;
-    node.barrier().await;
+    node.read_barrier().await;
     assert_eq!(node.journal.texts().last().unwrap(), "killed");
     assert_eq!(node.journal.lines().len(), before.len() + 1);
     node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_node_with_a_damaged_snapshot_is_recovered_once_it_is_put_back() {
+async fn a_single_node_recovers_after_its_damaged_snapshot_is_restored() {
     let mut fixture = NodeFixture::new(1);
     fixture.snapshot_every = 20;
     let node = fixture.bootstrap().await;
@@ -107,13 +113,13 @@ async fn a_single_node_with_a_damaged_snapshot_is_recovered_once_it_is_put_back(
         node.propose(&format!("entry {n}")).await;
     }
     let before = node.journal.lines();
-    until(|| async { (node.handle.snapshot_index()? >= 80).then_some(()) }).await;
+    wait_until(|| async { (node.handle.snapshot_index()? >= 80).then_some(()) }).await;
     node.shutdown().await;
 
     // The log below the snapshot is purged, so the state comes from the snapshot.
     let node = fixture.open().await;
     node.wait_until_leader().await;
-    node.barrier().await;
+    node.read_barrier().await;
     assert_eq!(node.journal.lines(), before);
     node.shutdown().await;
 
@@ -146,7 +152,7 @@ async fn a_missing_snapshot_does_not_become_an_empty_state() {
     for n in 0..100 {
         node.propose(&format!("entry {n}")).await;
     }
-    until(|| async { (node.handle.snapshot_index()? >= 80).then_some(()) }).await;
+    wait_until(|| async { (node.handle.snapshot_index()? >= 80).then_some(()) }).await;
     node.shutdown().await;
     std::fs::remove_dir_all(fixture.snapshot_dir()).unwrap();
     assert_nothing_intact(&fixture).await;

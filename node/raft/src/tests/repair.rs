@@ -1,4 +1,5 @@
-//! Repair of RocksDB stores with damaged files.
+//! Repair of RocksDB stores with damaged files. The mark is a separate file that records the
+//! highest durable index and term.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use fleet_proto::internal::{RaftVote, RaftVoteRequest};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
-use super::harness::{Cluster, Journal, Node, NodeFixture, until};
+use super::harness::{Cluster, Journal, Node, NodeFixture, wait_until};
 use crate::transport::Purpose;
 use crate::{LogIo as _, Mark, Op, OpenError, Rocks, codec, read_stored_state};
 
@@ -33,12 +34,13 @@ fn edit(dir: &Path, pattern: &str, change: impl Fn(&mut Vec<u8>)) {
     }
 }
 
-/// Flips a bit in the write-ahead log record of the proposal "victim", and sets the mark to `marked`.
-fn damage_victim(fixture: &NodeFixture, marked: u64) {
+/// Flips a bit in the write-ahead log record of the proposal "victim", and sets the mark to
+/// `mark_index`.
+fn damage_victim(fixture: &NodeFixture, mark_index: u64) {
     let dir = fixture.log_dir();
     let scratch = tempfile::tempdir().unwrap();
     let mark = Mark {
-        index: marked,
+        index: mark_index,
         ..Rocks::mark_in(&dir).unwrap()
     };
     Rocks::open(scratch.path(), true)
@@ -59,13 +61,13 @@ fn write(fixture: &NodeFixture, op: Op) {
         .unwrap();
 }
 
-async fn repaired(node: &Node) {
-    until(|| async { node.handle.may_lead().then_some(()) }).await;
-    node.barrier().await;
+async fn wait_until_repaired(node: &Node) {
+    wait_until(|| async { node.handle.may_lead().then_some(()) }).await;
+    node.read_barrier().await;
 }
 
 /// A stopped node with three proposals, and the index of the second.
-async fn single() -> (NodeFixture, u64) {
+async fn stopped_node_with_three_entries() -> (NodeFixture, u64) {
     let fixture = NodeFixture::new(1);
     let node = fixture.create().await;
     node.handle.bootstrap().await.unwrap();
@@ -77,9 +79,9 @@ async fn single() -> (NodeFixture, u64) {
 }
 
 /// Whether `voter` grants a pre-vote or a vote to `candidate` in a much later term.
-async fn supports(voter: &Node, candidate: &Node) -> bool {
+async fn grants_vote(voter: &Node, candidate: &Node) -> bool {
     let core = candidate.handle.core();
-    let last = until(|| async { core.raft.data_metrics().borrow_watched().last_log }).await;
+    let last = wait_until(|| async { core.raft.data_metrics().borrow_watched().last_log }).await;
     let message = RaftVoteRequest {
         vote: Some(RaftVote {
             term: 100,
@@ -96,7 +98,7 @@ async fn supports(voter: &Node, candidate: &Node) -> bool {
             .client(voter.id, &voter.address, Purpose::Control)
             .unwrap()
     };
-    let pre_vote = until(|| async { client().pre_vote(request()).await.ok() }).await;
+    let pre_vote = wait_until(|| async { client().pre_vote(request()).await.ok() }).await;
     let vote = client().vote(request()).await;
     pre_vote.get_ref().granted || vote.is_ok_and(|answer| answer.get_ref().granted)
 }
@@ -117,11 +119,11 @@ async fn a_damaged_voter_does_not_elect_a_node_that_lacks_an_acknowledged_entry(
     cluster.restart(2).await;
     cluster.kill(2).await;
     cluster.restart(2).await;
-    assert!(!supports(cluster.node(2), cluster.node(3)).await);
+    assert!(!grants_vote(cluster.node(2), cluster.node(3)).await);
     assert!(!cluster.node(2).handle.may_lead());
 
     cluster.restart(1).await;
-    repaired(cluster.node(2)).await;
+    wait_until_repaired(cluster.node(2)).await;
     cluster.wait_for_equal_states(victim).await;
     assert_eq!(cluster.node(2).journal.texts(), ["first", "victim"]);
     cluster.stop().await;
@@ -145,7 +147,7 @@ async fn one_intact_copy_repairs_a_damaged_majority() {
         cluster.restart(id).await;
     }
     for node in cluster.running() {
-        repaired(node).await;
+        wait_until_repaired(node).await;
         assert_eq!(node.journal.texts(), ["victim"]);
     }
     cluster.stop().await;
@@ -159,7 +161,7 @@ async fn a_damaged_snapshot_is_fetched_from_the_running_cluster() {
     for node in cluster.running() {
         let raft = &node.handle.core().raft;
         node.handle.trigger_snapshot().await;
-        until(|| async {
+        wait_until(|| async {
             raft.trigger().purge_log(index).await.unwrap();
             raft.metrics().borrow_watched().purged
         })
@@ -170,33 +172,33 @@ async fn a_damaged_snapshot_is_fetched_from_the_running_cluster() {
     edit(&snapshots, ".snap", |bytes| bytes[20] ^= 1);
     cluster.restart(3).await;
     assert!(cluster.node(3).handle.core().repair.is_some());
-    repaired(cluster.node(3)).await;
+    wait_until_repaired(cluster.node(3)).await;
     assert_eq!(cluster.node(3).journal.texts(), ["first"]);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_continues_after_damage_beyond_the_mark() {
-    let (fixture, victim) = single().await;
+    let (fixture, victim) = stopped_node_with_three_entries().await;
     damage_victim(&fixture, victim - 1);
     let node = fixture.open().await;
-    repaired(&node).await;
+    wait_until_repaired(&node).await;
     assert_eq!(node.journal.texts(), ["first"]);
     node.shutdown().await;
-    let remains = read_stored_state(&fixture.options(), &mut Journal::default());
-    assert_eq!(remains.unwrap().damage, None);
+    let stored_state = read_stored_state(&fixture.options(), &mut Journal::default());
+    assert_eq!(stored_state.unwrap().damage, None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recovery_reports_the_loss_before_during_and_after_a_rebuild() {
-    let (fixture, victim) = single().await;
+    let (fixture, victim) = stopped_node_with_three_entries().await;
     damage_victim(&fixture, victim + 1);
     let check = || {
         let mut journal = Journal::default();
-        let remains = read_stored_state(&fixture.options(), &mut journal).unwrap();
+        let stored_state = read_stored_state(&fixture.options(), &mut journal).unwrap();
         assert_eq!(journal.texts(), ["first"]);
-        assert_eq!(remains.last.index, victim - 1);
-        let damage = remains.damage.unwrap();
+        assert_eq!(stored_state.last.index, victim - 1);
+        let damage = stored_state.damage.unwrap();
         assert_eq!(damage.lost_entries, 2);
         assert!(damage.reason.contains("checksum"), "{damage:?}");
     };
@@ -209,7 +211,7 @@ async fn recovery_reports_the_loss_before_during_and_after_a_rebuild() {
     fs::remove_file(dir.join("CURRENT")).unwrap();
     check();
     let node = fixture.open().await;
-    assert!(!supports(&node, &node).await);
+    assert!(!grants_vote(&node, &node).await);
     node.shutdown().await;
     check();
 }
@@ -217,7 +219,7 @@ async fn recovery_reports_the_loss_before_during_and_after_a_rebuild() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_kind_of_damage_starts_a_repair_in_a_new_term() {
     for kind in ["hole", "table", "truncated", "zeroed"] {
-        let (fixture, victim) = single().await;
+        let (fixture, victim) = stopped_node_with_three_entries().await;
         let dir = fixture.log_dir();
         let term = Rocks::mark_in(&dir).unwrap().term;
         match kind {
@@ -240,7 +242,7 @@ async fn every_kind_of_damage_starts_a_repair_in_a_new_term() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_mark_is_replaced_only_if_the_log_is_intact() {
-    let (fixture, victim) = single().await;
+    let (fixture, victim) = stopped_node_with_three_entries().await;
     let dir = fixture.log_dir();
     edit(&dir, MARK, |bytes| bytes.fill(7));
     fixture.open().await.shutdown().await;
@@ -254,7 +256,7 @@ async fn a_damaged_mark_is_replaced_only_if_the_log_is_intact() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_entry_of_a_newer_version_is_not_discarded_as_damage() {
-    let (fixture, victim) = single().await;
+    let (fixture, victim) = stopped_node_with_three_entries().await;
     write(&fixture, Op::PutEntry(victim, Bytes::from_static(b"\x07")));
     let error = fixture.try_open().await.err().unwrap();
     assert!(error.to_string().contains("version 7"), "{error}");

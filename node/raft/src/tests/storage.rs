@@ -13,8 +13,8 @@ use crate::log_store::{Closed, LogIo, LogStore, MemoryDisk, Rocks};
 use crate::snapshot::SnapshotDir;
 use crate::types::TypeConfig;
 
-/// Outlives the stores of one case, and waits until they are closed: a database that is still
-/// closing when the process exits aborts it.
+/// Outlives the stores of one case, and waits until they are closed. RocksDB aborts a process that
+/// exits while a database is still closing.
 struct Guard {
     _dir: TempDir,
     closed: Closed,

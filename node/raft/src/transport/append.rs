@@ -41,28 +41,28 @@ impl NetStreamAppend<TypeConfig> for Network {
     {
         Box::pin(async move {
             let mut client = self.client(self.purpose)?;
-            let (requests, sent) = one_at_a_time(input);
+            let (requests, sent_permits) = one_at_a_time(input);
             let messages = requests.map(append_to_proto);
             let request = self.credentials.request(self.target, messages);
             let opening = timeout(option.soft_ttl(), client.append(request)).await;
-            let refusal = match opening {
+            let open_result = match opening {
                 Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => Err(self.unreachable(describe(&status))),
                 Err(_) => Err(self.unreachable("append stream not accepted in time")),
             };
-            let responses = match refusal {
+            let responses = match open_result {
                 Ok(responses) => responses,
                 Err(error) => {
                     self.back_off().await;
                     return Err(error);
                 }
             };
-            self.refused = 0;
+            self.open_failures = 0;
             let answers = Responses {
                 network: self,
                 responses,
-                sent,
-                answered: None,
+                sent_permits,
+                last_permit: None,
                 ended: false,
             };
             let stream: BoxStream<'s, Answer> =
@@ -78,8 +78,8 @@ impl Network {
     /// openraft backs off only while it writes to the stream. A refused connection fails before
     /// that, so without this pause it would be retried in a tight loop.
     async fn back_off(&mut self) {
-        let pause = FIRST_BACKOFF.saturating_mul(1 << self.refused.min(5));
-        self.refused = self.refused.saturating_add(1);
+        let pause = FIRST_BACKOFF.saturating_mul(1 << self.open_failures.min(5));
+        self.open_failures = self.open_failures.saturating_add(1);
         sleep(pause).await;
     }
 }
@@ -91,11 +91,11 @@ type Permit = oneshot::Sender<()>;
 fn one_at_a_time(
     input: impl Stream<Item = Request> + Unpin,
 ) -> (impl Stream<Item = Request>, mpsc::Receiver<Permit>) {
-    let (permits, sent) = mpsc::channel(1);
+    let (permits, sent_permits) = mpsc::channel(1);
     let start = (input.fuse(), permits, None::<oneshot::Receiver<()>>);
     let requests = futures::stream::unfold(start, |(mut input, permits, previous)| async move {
-        if let Some(answered) = previous {
-            answered.await.ok()?;
+        if let Some(permit_receiver) = previous {
+            permit_receiver.await.ok()?;
         }
         let mut request = input.next().await?;
         // The next request starts at the same log id, so it replaces one without entries.
@@ -104,21 +104,22 @@ fn one_at_a_time(
         {
             request = next;
         }
-        let (permit, answered) = oneshot::channel();
+        let (permit, permit_receiver) = oneshot::channel();
         permits.send(permit).await.ok()?;
-        let previous = (!input.is_done()).then_some(answered);
+        let previous = (!input.is_done()).then_some(permit_receiver);
         Some((request, (input, permits, previous)))
     });
-    (requests, sent)
+    (requests, sent_permits)
 }
 
 /// The responses to the requests of one stream.
 struct Responses<'s> {
     network: &'s Network,
     responses: Streaming<RaftAppendResponse>,
-    sent: mpsc::Receiver<Permit>,
-    /// Used when openraft asks for the next response: by then it has handled the last one.
-    answered: Option<Permit>,
+    sent_permits: mpsc::Receiver<Permit>,
+    /// The permit of the last request. It is released when openraft asks for the next response,
+    /// because by then it has handled the previous one.
+    last_permit: Option<Permit>,
     ended: bool,
 }
 
@@ -127,8 +128,8 @@ impl Responses<'_> {
         if self.ended {
             return None;
         }
-        if let Some(permit) = self.answered.take() {
-            // The requests may have ended.
+        if let Some(permit) = self.last_permit.take() {
+            // Ignore the error: the request stream may have ended.
             let _ = permit.send(());
         }
         let answer = self.receive().await.transpose();
@@ -141,7 +142,7 @@ impl Responses<'_> {
         let idle = self.network.append_idle;
         // A stream without a pending request may be idle for any time.
         let overdue = async {
-            self.answered = self.sent.recv().await;
+            self.last_permit = self.sent_permits.recv().await;
             sleep(idle).await;
         };
         let response = tokio::select! {
@@ -149,8 +150,8 @@ impl Responses<'_> {
             response = self.responses.message() => response.map_err(|status| describe(&status))?,
             () = overdue => return Err(format!("no answer to an append within {idle:?}")),
         };
-        if self.answered.is_none() {
-            self.answered = self.sent.try_recv().ok();
+        if self.last_permit.is_none() {
+            self.last_permit = self.sent_permits.try_recv().ok();
         }
         let answer = response.map(appended_from_proto).transpose();
         answer.map_err(|error| error.to_string())

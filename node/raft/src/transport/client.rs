@@ -41,7 +41,7 @@ pub(crate) struct Network {
     pub(super) append_idle: Duration,
     pub(super) snapshot_bytes_per_second: u64,
     /// The number of consecutive failures to open a stream.
-    pub(super) refused: u32,
+    pub(super) open_failures: u32,
 }
 
 impl NetworkFactory {
@@ -55,7 +55,7 @@ impl NetworkFactory {
             credentials: self.credentials.clone(),
             append_idle: self.append_idle,
             snapshot_bytes_per_second: self.snapshot_bytes_per_second,
-            refused: 0,
+            open_failures: 0,
         }
     }
 }
@@ -87,13 +87,13 @@ impl Network {
     /// then backs off. It would retry a "network error" at once.
     async fn call<M>(
         &self,
-        within: Duration,
+        timeout: Duration,
         call: impl Future<Output = Result<Response<M>, Status>>,
     ) -> Result<M, RpcError> {
-        match tokio::time::timeout(within, call).await {
+        match tokio::time::timeout(timeout, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.unreachable(describe(&status))),
-            Err(_) => Err(self.unreachable(format!("no answer within {within:?}"))),
+            Err(_) => Err(self.unreachable(format!("no answer within {timeout:?}"))),
         }
     }
 

@@ -101,7 +101,8 @@ impl Credentials {
             );
             return Err(Status::failed_precondition(text));
         }
-        // A node that was downgraded too late must not be elected.
+        // Refuse a caller that does not support the version in use. Otherwise a node that was
+        // downgraded after the cluster switched versions could be elected.
         let required = self.version.load(Ordering::Relaxed);
         if number(metadata, MAX_VERSION_KEY).unwrap_or(version) < required {
             let text = format!("the cluster uses Raft protocol version {required}: upgrade fleetd");
@@ -139,8 +140,8 @@ mod tests {
 
     #[test]
     fn a_node_accepts_only_calls_addressed_to_it() {
-        let here = node("c", 2);
-        let check = |from: &Credentials, to: u64| here.check(from.request(to, ()).metadata());
+        let receiver = node("c", 2);
+        let check = |from: &Credentials, to: u64| receiver.check(from.request(to, ()).metadata());
         let one = node("c", 1);
         assert_eq!(check(&one, 2).unwrap().node, 1);
         let again = check(&node("c", 1), 2).unwrap();
@@ -154,26 +155,26 @@ mod tests {
         }
         let bare = MetadataMap::new();
         assert_eq!(
-            here.check(&bare).unwrap_err().code(),
+            receiver.check(&bare).unwrap_err().code(),
             Code::FailedPrecondition
         );
     }
 
     #[test]
     fn a_caller_must_support_the_version_in_use() {
-        let here = node("c", 2);
+        let receiver = node("c", 2);
         let current = node("c", 1).request(2, ()).metadata().clone();
-        let mut released = current.clone();
-        released.remove(MAX_VERSION_KEY);
-        assert!(here.check(&released).is_ok());
-        here.set_version(2);
-        assert!(here.check(&released).is_err());
-        assert!(here.check(&current).is_ok());
+        let mut from_version_0_1 = current.clone();
+        from_version_0_1.remove(MAX_VERSION_KEY);
+        assert!(receiver.check(&from_version_0_1).is_ok());
+        receiver.set_version(2);
+        assert!(receiver.check(&from_version_0_1).is_err());
+        assert!(receiver.check(&current).is_ok());
     }
 
     #[test]
     fn a_range_of_versions_is_accepted_and_the_lowest_is_sent_first() {
-        let (caller, here) = (node("c", 1), node("c", 2));
+        let (caller, receiver) = (node("c", 1), node("c", 2));
         assert_eq!(
             number(caller.request(2, ()).metadata(), VERSION_KEY).unwrap(),
             1
@@ -181,7 +182,7 @@ mod tests {
         let refused = Some(Code::FailedPrecondition);
         for (version, expected) in [(0, refused), (1, None), (2, None), (3, refused)] {
             caller.set_version(version);
-            let checked = here.check(caller.request(2, ()).metadata());
+            let checked = receiver.check(caller.request(2, ()).metadata());
             assert_eq!(checked.err().map(|status| status.code()), expected);
         }
     }

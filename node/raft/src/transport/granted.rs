@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_second_process_of_a_node_is_not_elected_in_the_term_of_the_first() {
+    fn a_second_process_of_a_node_gets_no_vote_in_the_same_term() {
         let vote = |term| Vote::new(term, 2);
         let caller = |node, instance| Caller { node, instance };
         let mut granted = Granted::default();

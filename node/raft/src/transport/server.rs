@@ -70,7 +70,7 @@ impl Service {
     }
 
     fn admit(&self, caller: Caller) -> Result<(), Status> {
-        match (self.handle.core().expelled)(caller.node) {
+        match (self.handle.core().removal_reason)(caller.node) {
             Some(why) => Err(Status::permission_denied(why)),
             None => Ok(()),
         }
@@ -93,7 +93,7 @@ impl RaftRpc for Service {
             caller,
             watch: LeaderWatch::new(self.handle.clone(), caller.node),
         };
-        let requests = decoded(requests, sender, failure.clone());
+        let requests = decode_requests(requests, sender, failure.clone());
         let answers = self
             .handle
             .core()
@@ -246,7 +246,7 @@ struct Sender {
 
 /// Decodes the requests. The stream ends at the first transport error, malformed request, or
 /// request from a removed node, and that error is stored in `failure`.
-fn decoded(
+fn decode_requests(
     requests: Streaming<RaftAppendRequest>,
     sender: Sender,
     failure: Arc<Mutex<Option<Status>>>,

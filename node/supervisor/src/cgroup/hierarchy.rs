@@ -33,19 +33,20 @@ impl Hierarchy {
         let mounts = Mounts::parse(&mounts);
         let mount = mounts.unified.ok_or(CgroupError::NoUnified)?;
         let root = rustix::process::geteuid().is_root();
-        let base = base(&mount, own_cgroup(&memberships), root).ok_or(CgroupError::NotDelegated)?;
+        let base = parent_directory(&mount, own_cgroup(&memberships), root)
+            .ok_or(CgroupError::NotDelegated)?;
         let controllers = fs::read_to_string(base.join("cgroup.controllers")).unwrap_or_default();
         let unified = controllers.split_whitespace().any(|name| name == "memory");
         let mut roots = vec![(Kind::Unified, base.join(name))];
-        make(&roots[0].1)?;
+        create_dir(&roots[0].1)?;
         if unified {
-            enable(&base);
-            enable(&roots[0].1);
+            enable_controllers(&base);
+            enable_controllers(&roots[0].1);
         } else {
             for (kind, mount) in mounts.v1 {
                 let dir = mount.join(name);
                 // An unusable controller is reported as a missing capability.
-                if make(&dir).is_ok() {
+                if create_dir(&dir).is_ok() {
                     roots.push((kind, dir));
                 }
             }
@@ -133,9 +134,9 @@ impl Hierarchy {
 
 /// Returns the v2 parent directory: the own cgroup if it is delegated (systemd marks it), otherwise
 /// the top of the hierarchy if the user is root.
-fn base(mount: &Path, own: Option<&str>, root: bool) -> Option<PathBuf> {
+fn parent_directory(mount: &Path, own: Option<&str>, root: bool) -> Option<PathBuf> {
     let own = mount.join(own.unwrap_or("/").trim_start_matches('/'));
-    let marked = |name| rustix::fs::getxattr(&own, name, &mut [0_u8; 8][..]).is_ok();
+    let has_xattr = |name| rustix::fs::getxattr(&own, name, &mut [0_u8; 8][..]).is_ok();
     let writable = || {
         let access = rustix::fs::Access::WRITE_OK;
         ["cgroup.procs", "cgroup.subtree_control"]
@@ -143,11 +144,12 @@ fn base(mount: &Path, own: Option<&str>, root: bool) -> Option<PathBuf> {
             .all(|file| rustix::fs::access(own.join(file), access).is_ok())
     };
     if own != mount
-        && (marked("trusted.delegate") || marked("user.delegate") || !root && writable())
+        && (has_xattr("trusted.delegate") || has_xattr("user.delegate") || !root && writable())
     {
-        // A v2 cgroup that enables controllers for its children cannot contain processes.
+        // Move the processes to a leaf cgroup, because a v2 cgroup that enables controllers for its
+        // children cannot contain processes.
         let anchor = own.join("anchor");
-        make(&anchor).ok()?;
+        create_dir(&anchor).ok()?;
         for pid in members(&own).unwrap_or_default() {
             let _ = write(&anchor.join("cgroup.procs"), &pid.to_string());
         }
@@ -156,7 +158,7 @@ fn base(mount: &Path, own: Option<&str>, root: bool) -> Option<PathBuf> {
     root.then(|| mount.to_owned())
 }
 
-fn make(dir: &Path) -> Result<(), CgroupError> {
+fn create_dir(dir: &Path) -> Result<(), CgroupError> {
     match fs::create_dir(dir) {
         Err(source) if source.kind() != io::ErrorKind::AlreadyExists => {
             Err(CgroupError::ReadOnly {
@@ -170,7 +172,7 @@ fn make(dir: &Path) -> Result<(), CgroupError> {
 
 /// Enables the controllers for the children of a v2 cgroup, one at a time because one may be
 /// missing.
-fn enable(dir: &Path) {
+fn enable_controllers(dir: &Path) {
     for kind in Kind::V1 {
         let _ = write(
             &dir.join("cgroup.subtree_control"),

@@ -8,7 +8,7 @@ use super::{Cgroup, Kind};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in super::super) struct Reading {
     pub(in super::super) cpu_usec: u64,
-    /// Without file cache that could be reclaimed.
+    /// Excludes reclaimable file cache.
     pub(in super::super) memory_bytes: u64,
     pub(in super::super) pids: u32,
     pub(in super::super) oom_kills: u64,

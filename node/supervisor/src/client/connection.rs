@@ -36,7 +36,7 @@ const UNSENT_CALLS: usize = 256;
 #[derive(Clone)]
 pub(super) struct Connection {
     calls: mpsc::Sender<VecDeque<Vec<u8>>>,
-    waiting: Arc<Mutex<Waiting>>,
+    pending: Arc<Mutex<PendingCalls>>,
     events: Arc<Mutex<Option<mpsc::Receiver<ProcessEvent>>>>,
     /// The pid of the peer.
     pub(super) peer_pid: Option<u32>,
@@ -44,8 +44,8 @@ pub(super) struct Connection {
 
 /// The pending calls. `calls` is `None` after the connection is lost, so that a new call fails
 /// instead of waiting.
-struct Waiting {
-    last: u64,
+struct PendingCalls {
+    last_number: u64,
     calls: Option<HashMap<u64, oneshot::Sender<Result<Response, Error>>>>,
 }
 
@@ -61,24 +61,24 @@ impl Connection {
         rustix::net::connect(&socket, &address)?;
         let peer = rustix::net::sockopt::socket_peercred(&socket).ok();
         let socket = Arc::new(register(socket)?);
-        let waiting = Arc::new(Mutex::new(Waiting {
-            last: 0,
+        let pending = Arc::new(Mutex::new(PendingCalls {
+            last_number: 0,
             calls: Some(HashMap::new()),
         }));
         let (calls, unsent) = mpsc::channel(UNSENT_CALLS);
         let (event_sender, events) = mpsc::channel(UNREAD_EVENTS);
         tokio::spawn(write(socket.clone(), unsent));
-        tokio::spawn(read(socket, waiting.clone(), event_sender));
+        tokio::spawn(read(socket, pending.clone(), event_sender));
         Ok(Self {
             calls,
-            waiting,
+            pending,
             events: Arc::new(Mutex::new(Some(events))),
             peer_pid: peer.map(|peer| peer.pid.as_raw_nonzero().get().unsigned_abs()),
         })
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        lock(&self.waiting).calls.is_none()
+        lock(&self.pending).calls.is_none()
     }
 
     /// Takes the event receiver. Events arrive after a `Watch` request.
@@ -87,18 +87,23 @@ impl Connection {
         events.unwrap_or_else(|| mpsc::channel(1).1)
     }
 
-    pub(super) async fn call(&self, request: Request, within: Duration) -> Result<Response, Error> {
+    pub(super) async fn call(
+        &self,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Response, Error> {
         let call = {
-            let mut waiting = lock(&self.waiting);
-            waiting.last += 1;
-            waiting.last
+            let mut pending = lock(&self.pending);
+            pending.last_number += 1;
+            pending.last_number
         };
         let message = Call {
             number: call,
             request,
         }
         .encode();
-        // The supervisor would close the connection, which all calls share.
+        // Refuse an oversized request here. The supervisor would close the connection, which all
+        // calls share.
         if message.len() > framing::MAX_MESSAGE - MAX_PACKET {
             let text = format!(
                 "arguments and variables are too long: {} bytes",
@@ -107,7 +112,7 @@ impl Connection {
             return Err(refuse(Refusal::Invalid, text).into());
         }
         let (sender, receiver) = oneshot::channel();
-        lock(&self.waiting)
+        lock(&self.pending)
             .calls
             .as_mut()
             .ok_or(Error::Disconnected)?
@@ -120,11 +125,11 @@ impl Connection {
                 .map_err(|_| Error::Disconnected)?;
             receiver.await.map_err(|_| Error::Disconnected)?
         };
-        let reply = tokio::time::timeout(within, reply).await;
-        if let Some(calls) = lock(&self.waiting).calls.as_mut() {
+        let reply = tokio::time::timeout(timeout, reply).await;
+        if let Some(calls) = lock(&self.pending).calls.as_mut() {
             calls.remove(&call);
         }
-        reply.unwrap_or(Err(Error::TimedOut(within)))
+        reply.unwrap_or(Err(Error::TimedOut(timeout)))
     }
 }
 
@@ -155,7 +160,7 @@ async fn write(socket: Arc<AsyncFd<OwnedFd>>, mut unsent: mpsc::Receiver<VecDequ
 
 async fn read(
     socket: Arc<AsyncFd<OwnedFd>>,
-    waiting: Arc<Mutex<Waiting>>,
+    pending: Arc<Mutex<PendingCalls>>,
     events: mpsc::Sender<ProcessEvent>,
 ) {
     let mut reassembler = Reassembler::default();
@@ -173,7 +178,7 @@ async fn read(
         loop {
             match reassembler.next() {
                 Ok(Some(frame)) => {
-                    if !deliver(&frame, &waiting, &events) {
+                    if !deliver(&frame, &pending, &events) {
                         break 'connected;
                     }
                 }
@@ -186,12 +191,16 @@ async fn read(
         }
     }
     // Dropping the senders wakes every caller with Disconnected.
-    lock(&waiting).calls = None;
+    lock(&pending).calls = None;
 }
 
 /// Passes a frame to its caller or to the subscriber. Returns false if the connection must be
 /// closed.
-fn deliver(frame: &[u8], waiting: &Mutex<Waiting>, events: &mpsc::Sender<ProcessEvent>) -> bool {
+fn deliver(
+    frame: &[u8],
+    pending: &Mutex<PendingCalls>,
+    events: &mpsc::Sender<ProcessEvent>,
+) -> bool {
     let (number, result) = match Frame::decode(frame) {
         Ok(Frame::Reply(reply)) => match reply.response {
             Response::Refused(refused) => (reply.number, Err(refused.into())),
@@ -209,7 +218,7 @@ fn deliver(frame: &[u8], waiting: &Mutex<Waiting>, events: &mpsc::Sender<Process
             }
         },
     };
-    let caller = lock(waiting)
+    let caller = lock(pending)
         .calls
         .as_mut()
         .and_then(|calls| calls.remove(&number));

@@ -42,7 +42,7 @@ impl Launch {
             source,
         };
         let mut child = self.spawn().map_err(failed)?;
-        let began = Instant::now();
+        let start_time = Instant::now();
         loop {
             if let Ok(connection) = Connection::open(run_dir) {
                 // Kill the redundant child. If it starts slowly, it could take the lock after the
@@ -52,11 +52,11 @@ impl Launch {
                 }
                 return Ok(connection);
             }
-            let ended = child.try_wait().map_err(failed)?;
-            if began.elapsed() > START_TIMEOUT {
+            let exit_status = child.try_wait().map_err(failed)?;
+            if start_time.elapsed() > START_TIMEOUT {
                 return Err(Error::LaunchTimedOut(START_TIMEOUT));
             }
-            if let Some(status) = ended.filter(|status| !status.success()) {
+            if let Some(status) = exit_status.filter(|status| !status.success()) {
                 let path = self.data_dir.join("logs/holder.log");
                 let log = std::fs::read_to_string(&path).unwrap_or_default();
                 let message = format!(
@@ -81,20 +81,20 @@ impl Launch {
             .append(true)
             .mode(0o600)
             .open(logs.join("holder.log"))?;
-        let hold = [
+        let supervisor_command = [
             self.exe.clone().into(),
             "hold".into(),
             "--data-dir".into(),
             self.data_dir.clone().into(),
         ];
-        let line = if in_systemd_unit() {
-            in_own_scope(&hold, rustix::process::geteuid().is_root())
+        let argv = if in_systemd_unit() {
+            in_own_scope(&supervisor_command, rustix::process::geteuid().is_root())
         } else {
-            hold.into()
+            supervisor_command.into()
         };
         // Without `kill_on_drop`, tokio still reaps the supervisor if it exits first.
-        tokio::process::Command::new(&line[0])
-            .args(&line[1..])
+        tokio::process::Command::new(&argv[0])
+            .args(&argv[1..])
             .current_dir("/")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -109,31 +109,32 @@ impl Launch {
 fn in_systemd_unit() -> bool {
     Path::new("/run/systemd/system").is_dir()
         && std::fs::read_to_string("/proc/self/cgroup")
-            .is_ok_and(|cgroups| cgroups.lines().any(|line| line.ends_with(".service")))
+            .is_ok_and(|cgroups| cgroups.lines().any(|argv| argv.ends_with(".service")))
 }
 
 /// Wraps the command to run in its own delegated scope. Frontends inside the agent's unit would
 /// prevent systemd from restarting the agent (status 219/CGROUP).
 fn in_own_scope(command: &[OsString], root: bool) -> Vec<OsString> {
-    let mut line: Vec<OsString> = vec!["systemd-run".into()];
+    let mut argv: Vec<OsString> = vec!["systemd-run".into()];
     if !root {
-        line.push("--user".into());
+        argv.push("--user".into());
     }
-    line.extend(
+    argv.extend(
         [
             "--scope",
             "--quiet",
             "--collect",
             "--slice=fleet",
             "--property=Delegate=yes",
-            // The default, often 4,915, would count the threads of all frontends together.
+            // The default task limit, often 4,915, would apply to the threads of all frontends
+            // together.
             "--property=TasksMax=infinity",
             "--",
         ]
         .map(Into::into),
     );
-    line.extend_from_slice(command);
-    line
+    argv.extend_from_slice(command);
+    argv
 }
 
 #[cfg(test)]
@@ -142,12 +143,12 @@ mod tests {
 
     #[test]
     fn the_scope_is_delegated_and_belongs_to_the_user_unless_root() {
-        let hold = ["/usr/bin/fleetd".into(), "hold".into()];
-        let root = in_own_scope(&hold, true);
+        let supervisor_command = ["/usr/bin/fleetd".into(), "hold".into()];
+        let root = in_own_scope(&supervisor_command, true);
         assert!(root.contains(&"--property=Delegate=yes".into()));
         assert!(root.contains(&"--property=TasksMax=infinity".into()));
         assert!(!root.contains(&"--user".into()));
-        assert!(root.ends_with(&hold));
-        assert_eq!(in_own_scope(&hold, false)[1], "--user");
+        assert!(root.ends_with(&supervisor_command));
+        assert_eq!(in_own_scope(&supervisor_command, false)[1], "--user");
     }
 }

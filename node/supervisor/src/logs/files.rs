@@ -1,4 +1,5 @@
-//! The text log of a process without labels. When `current` is full, it replaces `previous`.
+//! The text log of a process whose output does not go to the log store, such as the ingress or a
+//! build step. When the file `current` is full, it replaces `previous`.
 //!
 //! Every line begins with its time and stream. Lines that cannot be written are counted.
 

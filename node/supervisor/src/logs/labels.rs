@@ -1,4 +1,5 @@
-//! `logs/<id>/labels` sends the output of a process and its steps to the log store.
+//! The file `logs/<id>/labels` names the app, environment and release of a process. If it exists,
+//! the output of the process, its init step and its hooks goes to the log store.
 //!
 //! It is a file and not part of the process specification, so that it can be added to a process
 //! that an earlier version started, and does not change the hash that identifies a repeated start.
@@ -17,7 +18,8 @@ pub fn write_labels(dir: &Path, source: Source<'_>) -> io::Result<()> {
     record::replace(&dir.join(FILE), source.to_string().as_bytes())
 }
 
-/// The source of a process in text form. Step `f-17.init` has the labels of `f-17`.
+/// Returns the labels of a process as the text of a [`Source`]. The init step `f-17.init` uses the
+/// labels of `f-17`.
 pub fn read_labels(dir: &Path) -> Option<String> {
     let text = fs::read_to_string(dir.with_extension("").join(FILE)).ok()?;
     let source = Source {

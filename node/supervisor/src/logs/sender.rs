@@ -120,7 +120,7 @@ impl Sender {
     }
 
     fn start(&mut self, now: Now) {
-        // The supervisor's own build, even if another is installed by now.
+        // Run the supervisor's own executable, even if another version is installed by now.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("fleetd").arg(LOG_WRITER).arg(&self.dir);
         self.writer = match self

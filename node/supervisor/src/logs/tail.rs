@@ -31,11 +31,11 @@ fn last_lines(path: &Path, n: usize) -> io::Result<Vec<Vec<u8>>> {
     file.seek(SeekFrom::Start(begin))?;
     let mut bytes = Vec::new();
     file.take(READ_LIMIT).read_to_end(&mut bytes)?;
-    let ended = bytes.strip_suffix(b"\n").unwrap_or(&bytes);
-    if ended.is_empty() {
+    let text = bytes.strip_suffix(b"\n").unwrap_or(&bytes);
+    if text.is_empty() {
         return Ok(Vec::new());
     }
-    let mut lines: Vec<Vec<u8>> = ended
+    let mut lines: Vec<Vec<u8>> = text
         .rsplit(|byte| *byte == b'\n')
         .take(n)
         .map(<[u8]>::to_vec)

@@ -20,7 +20,8 @@ use rustix::{
 /// The subcommand; its argument is the node's `logs` directory.
 pub const LOG_WRITER: &str = "log-writer";
 
-/// What a power loss can cost. Shorter intervals compete with the syncs of the Raft log.
+/// A power loss can lose the logs of this period. Shorter intervals compete with the syncs of the
+/// Raft log.
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 
 pub fn run_log_writer(dir: &Path) -> io::Result<()> {
@@ -56,7 +57,8 @@ pub fn run_log_writer(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Logs stop growing well before the reserve, so that they do not prevent deploys.
+/// Classifies the free disk space. Logs stop growing at twice the free space that the node must
+/// keep, so that they do not prevent deploys.
 fn space(dir: &Path) -> Space {
     match fleet_images::space::measure(dir) {
         Ok(disk) if disk.is_full() => Space::Full,

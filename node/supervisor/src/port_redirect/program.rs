@@ -1,4 +1,6 @@
-//! The BPF program that runs for each `bind`. It is short enough to need no compiler:
+//! The BPF program that redirects a `bind` of port `from` to port `to`. `direct` records that the
+//! process has bound `to` itself, and `confined` that its sandbox forbids `from`. The program is
+//! short enough to need no compiler:
 //!
 //! ```text
 //! if type == SOCK_STREAM {

@@ -1,4 +1,5 @@
-//! Pins the encoding. prost produced these bytes from the `.proto` file of the previous version.
+//! Tests that the encoding does not change. The expected bytes were produced by prost from the
+//! `.proto` file of the previous version.
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Debug;
@@ -86,7 +87,7 @@ fn process() -> ProcessInfo {
 }
 
 #[test]
-fn specs_keep_their_bytes_and_therefore_their_hash() {
+fn specs_have_a_stable_encoding_and_hash() {
     check(
         &minimal_spec(),
         "0a03662d3112047472756522012f32004a0058b0ea0160e0d403",
@@ -100,7 +101,7 @@ fn specs_keep_their_bytes_and_therefore_their_hash() {
 }
 
 #[test]
-fn calls_keep_their_bytes() {
+fn calls_have_a_stable_encoding() {
     let call = |request| Call { number: 1, request };
     let (name, grace) = (|| "http".to_owned(), FIVE_SECONDS);
     check(&call(Request::Ping), "08011200");
@@ -154,7 +155,7 @@ fn calls_keep_their_bytes() {
 }
 
 #[test]
-fn replies_and_events_keep_their_bytes() {
+fn replies_and_events_have_a_stable_encoding() {
     let reply = |response| {
         Frame::Reply(Reply {
             number: 1,
@@ -242,7 +243,7 @@ fn replies_and_events_keep_their_bytes() {
 }
 
 #[test]
-fn files_keep_their_bytes() {
+fn files_have_a_stable_encoding() {
     let record = Record {
         version: 1,
         spec: minimal_spec(),
@@ -306,7 +307,8 @@ fn invalid_specs_are_rejected() {
         change(&mut spec);
         assert!(spec.validate().is_err(), "{name}");
     }
-    // The last occurrence of a field counts: the id "../x", and a redirect from port 70,000.
+    // In protobuf, the last occurrence of a field wins. These set the id to "../x", and the
+    // redirected port to 70,000.
     for field in [&b"\x0a\x04../x"[..], b"\x92\x05\x04\x08\xf0\xa2\x04"] {
         let bytes = [&full_spec().encode(), field].concat();
         let error = ProcessSpec::decode(&bytes).unwrap_err().to_string();

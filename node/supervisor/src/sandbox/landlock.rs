@@ -16,7 +16,7 @@ use super::super::spec::Landlock;
 /// The newest supported ABI. Older kernels enforce the rights that they know.
 const NEWEST: ABI = ABI::V6;
 
-/// `None` on a kernel without Landlock.
+/// Builds the ruleset. Returns `None` on a kernel without Landlock.
 pub(super) fn ruleset(
     rules: &Landlock,
     fifos: &[&Path],

@@ -24,7 +24,7 @@ use super::super::{
 /// A client is dropped if more packets (of at most 64 KiB each) wait for it.
 const MAX_UNSENT: usize = 1024;
 
-/// Enough for one agent and a few tools.
+/// The limit is enough for one agent and a few tools.
 const MAX_CONNECTIONS: usize = 64;
 
 /// The time for sending the last replies at shutdown.
@@ -42,7 +42,7 @@ struct Connection {
     token: Token,
     reassembler: Reassembler,
     unsent: VecDeque<Vec<u8>>,
-    watches: bool,
+    is_subscribed: bool,
 }
 
 impl Connections {
@@ -81,7 +81,7 @@ impl Connections {
                     token,
                     reassembler: Reassembler::default(),
                     unsent: VecDeque::new(),
-                    watches: false,
+                    is_subscribed: false,
                 };
                 self.open.insert(number, connection);
             }
@@ -124,15 +124,15 @@ impl Connections {
 
     pub(super) fn watch(&mut self, number: u64) {
         if let Some(connection) = self.open.get_mut(&number) {
-            connection.watches = true;
+            connection.is_subscribed = true;
         }
     }
 
     /// Sends replies to callers and events to watchers. Queues what cannot be sent now.
     pub(super) fn send(&mut self, notices: Vec<Notice>, poll: &mut Poll) {
-        let mut touched = Vec::new();
+        let mut to_flush = Vec::new();
         for notice in notices {
-            let (frame, only) = match notice {
+            let (frame, recipient) = match notice {
                 Notice::Reply(Caller { connection, call }, response) => (
                     Frame::Reply(Reply {
                         number: call,
@@ -144,13 +144,13 @@ impl Connections {
             };
             let packets = framing::packets(&frame.encode());
             for (number, connection) in &mut self.open {
-                if only.map_or(connection.watches, |only| only == *number) {
+                if recipient.map_or(connection.is_subscribed, |recipient| recipient == *number) {
                     connection.unsent.extend(packets.iter().cloned());
-                    touched.push(*number);
+                    to_flush.push(*number);
                 }
             }
         }
-        for number in touched {
+        for number in to_flush {
             if self
                 .open
                 .get_mut(&number)

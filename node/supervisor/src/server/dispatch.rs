@@ -44,7 +44,7 @@ pub(super) fn dispatch(
     }
 }
 
-/// Returns `None` if the table sends the reply.
+/// Executes a request. Returns `None` if the process table sends the reply itself, possibly later.
 fn execute(
     table: &mut Table,
     request: Request,

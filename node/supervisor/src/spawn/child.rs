@@ -11,7 +11,7 @@ use std::{
 
 use seccompiler::BpfProgram;
 
-use super::{super::spec::User, Failed, SPARE_FDS_FROM};
+use super::{super::spec::User, ExecError, SPARE_FDS_FROM};
 
 /// What the child was doing when it failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,9 +41,9 @@ impl Step {
 }
 
 /// Encodes a failure as eight bytes for the pipe.
-pub(super) struct Failure;
+pub(super) struct ExecErrorCodec;
 
-impl Failure {
+impl ExecErrorCodec {
     pub(super) const SIZE: usize = 8;
 
     fn encode(step: Step, errno: c_int) -> [u8; Self::SIZE] {
@@ -51,13 +51,13 @@ impl Failure {
         [a, b, c, d, e, f, g, h]
     }
 
-    pub(super) fn decode([a, b, c, d, e, f, g, h]: [u8; Self::SIZE]) -> Failed {
+    pub(super) fn decode([a, b, c, d, e, f, g, h]: [u8; Self::SIZE]) -> ExecError {
         let number = i32::from_ne_bytes([a, b, c, d]);
         let step = Step::ALL
             .into_iter()
             .find(|step| *step as i32 == number)
             .unwrap_or(Step::Exec);
-        Failed {
+        ExecError {
             step,
             errno: i32::from_ne_bytes([e, f, g, h]),
         }
@@ -95,7 +95,7 @@ pub(super) struct Child<'a> {
     pub(super) cwd: CString,
     /// These become descriptors 0, 1, 2, …. Their own numbers are higher than all targets.
     pub(super) descriptors: &'a [OwnedFd],
-    /// Membership files of the cgroups that it does not start in.
+    /// The `cgroup.procs` files of the cgroups that the child must join after the clone.
     pub(super) members: Vec<OwnedFd>,
     pub(super) report: &'a OwnedFd,
     pub(super) limits: Vec<(u32, u64)>,
@@ -116,7 +116,7 @@ impl Child<'_> {
     pub(super) unsafe fn run(&self) -> ! {
         // SAFETY: guaranteed by the caller.
         let (step, errno) = unsafe { self.become_program() };
-        let failure = Failure::encode(step, errno);
+        let failure = ExecErrorCodec::encode(step, errno);
         // SAFETY: writes eight bytes from the stack to an open descriptor; _exit never returns.
         unsafe {
             libc::write(
@@ -323,7 +323,8 @@ impl Child<'_> {
 unsafe fn call(function: &dyn Fn() -> u8) -> ! {
     // SAFETY: the owners of the descriptors are never used or dropped again, also after a panic.
     unsafe {
-        // A session process has a few from 3 and a few from `SPARE_FDS_FROM`. close_range needs Linux 5.9.
+        // A session process has only a few descriptors, from 3 and from `SPARE_FDS_FROM`, so this
+        // range covers them. `close_range` would need Linux 5.9.
         for fd in 3..4 * SPARE_FDS_FROM {
             libc::close(fd);
         }

@@ -1,5 +1,6 @@
-//! Lets a session process start its command as the supervisor starts a frontend. Like the supervisor, the
-//! caller must have one thread.
+//! Lets a session process (`fleetd session`, which runs a `fleet exec` command or a job) start its
+//! command as the supervisor starts a frontend. Like the supervisor, the caller must have one
+//! thread.
 #![allow(unsafe_code)]
 
 use std::{
@@ -23,7 +24,7 @@ use super::{
 #[error("{message}")]
 pub struct StartError {
     message: String,
-    /// As in `docker run`.
+    /// 125, 126 or 127, with the same meanings as in `docker run`.
     pub exit_code: u8,
 }
 
@@ -36,9 +37,9 @@ impl From<io::Error> for StartError {
     }
 }
 
-/// Starts a child that executes `spec`, or that calls `function` and exits with its result. With
-/// `join`, the node's data directory, the child is part of the running process `spec.id`: it shares
-/// its limits and is killed when it ends.
+/// Starts a child that executes `spec`, or that calls `function` and exits with its result. If
+/// `join` is set to the node's data directory, the child joins the running process `spec.id`: it
+/// shares the limits of that process and is killed when that process ends.
 pub fn start(
     spec: &ProcessSpec,
     join: Option<&Path>,
@@ -54,12 +55,13 @@ pub fn start(
         }
         cgroup = Cgroup::from_record(&record.cgroups);
     }
-    // Set only on nodes without cgroups.
+    // On nodes without cgroups, an inherited variable marks the processes of each tree.
     let own_mark = std::env::var(tree::MARK).unwrap_or_default();
     let node = own_mark.rsplit_once('/').map(|(node, _)| node);
     let mut env = spec.env.clone();
     env.extend(node.map(|node| (tree::MARK.into(), tree::mark(node, &spec.id))));
-    // The command may signal its frontend where a separate uid protects all other processes.
+    // The command may signal its frontend only if it has a separate uid, which protects all other
+    // processes.
     let scope_signals = join.is_none() || spec.user.is_none();
     let processes = spec.limits.pids.map(u64::from);
     let setup = ChildSetup {
@@ -70,7 +72,7 @@ pub fn start(
         sandbox: sandbox::build(&spec.sandbox, &[], scope_signals).map_err(io::Error::other)?,
         cgroup: cgroup.as_ref(),
         env,
-        // Inherited from the session process.
+        // The memory limit is inherited from the session process.
         limit_data: None,
         limit_processes: processes.filter(|_| node.is_some() && spec.user.is_some()),
         function,

@@ -1,4 +1,5 @@
-//! System calls for the container keeper. They are here so that all unsafe code is in one crate.
+//! System calls for `fleetd keep`, the process that runs a container. They are here so that all
+//! unsafe code is in one crate.
 
 use std::{
     fs::{self, File},
@@ -23,7 +24,8 @@ pub fn unshare_mounts() -> io::Result<()> {
 
 /// Creates a user namespace that maps `count` ids from 0 to the host's ids from `first`.
 pub fn user_namespace(first: u32, count: u32) -> io::Result<File> {
-    // The maps can only be written through a process. It waits until the pipe is closed.
+    // The id maps can only be written for a process, so clone a child. It waits until the pipe is
+    // closed.
     let (reader, writer) = io::pipe()?;
     let flags = libc::c_long::from(libc::CLONE_NEWUSER | libc::SIGCHLD);
     // SAFETY: with a null stack, clone works like fork.

@@ -146,8 +146,9 @@ impl Table {
         Ok(())
     }
 
-    /// Handles a process from before a reboot. The agent starts control and ingress as on a new
-    /// machine. Other processes are reported as exited, so that they are replaced.
+    /// Handles a process from before a reboot. The control process and the ingress are forgotten,
+    /// and the agent starts them again. Other processes are reported as exited, so that they are
+    /// replaced.
     fn exited_with_reboot(
         &mut self,
         mut process: Process,

@@ -18,7 +18,7 @@ use super::{
 
 /// The time that the parent of an adopted process (usually init) has to reap it. The kernel reports
 /// the status only afterwards, and some inits reap every two seconds.
-const REAPED_WITHIN: Duration = Duration::from_secs(5);
+const REAP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Table {
     /// Reaps all exited children: main processes, and orphans, which the supervisor inherits as a
@@ -62,7 +62,7 @@ impl Table {
             .filter(|_| self.capabilities.exit_status_after_adoption);
         self.main_exited(id, ExitStatus::Unknown, now);
         if let Some(process) = self.processes.get_mut(id) {
-            process.unread_status = pidfd.map(|pidfd| (pidfd, now.mono + REAPED_WITHIN));
+            process.unread_status = pidfd.map(|pidfd| (pidfd, now.mono + REAP_TIMEOUT));
         }
         self.clear(id, now);
     }
@@ -115,7 +115,7 @@ impl Table {
             }
             Some(cgroup) => {
                 let kills = cgroup.reading().oom_kills;
-                // Busy until its last zombie is reaped.
+                // The removal fails until the last zombie of the cgroup is reaped.
                 (cgroup.remove().is_err(), kills)
             }
             None => {
@@ -179,11 +179,11 @@ impl Table {
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
-        if process.restarts() && self.shutting_down.is_none() {
-            let lived = process
+        if process.should_restart() && self.shutting_down.is_none() {
+            let uptime = process
                 .started
                 .map_or_else(Default::default, |started| now.mono - started.mono);
-            let pause = process.backoff.pause(lived);
+            let pause = process.backoff.pause(uptime);
             process.phase = Phase::BackingOff;
             process.ready = false;
             process.restart_at = Some(now.mono + pause);
@@ -250,7 +250,7 @@ fn is_status_pending(process: &mut Process, now: Now) -> bool {
     false
 }
 
-/// A wait status as the kernel encodes it.
+/// Decodes a wait status.
 fn decode(status: i32) -> ExitStatus {
     if libc::WIFEXITED(status) {
         ExitStatus::Code(libc::WEXITSTATUS(status))

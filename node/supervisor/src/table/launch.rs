@@ -107,7 +107,7 @@ impl Table {
         let token = self.poll.watch(&spawned.outcome, Source::Exec(id))?;
         process.main = Some(Main {
             // The child has not been reaped, so its pid cannot have been reused.
-            identity: Identity::of(spawned.pid, &self.boot_id)?,
+            identity: Identity::read(spawned.pid, &self.boot_id)?,
             pidfd: spawned.pidfd,
             outcome: Some((spawned.outcome, token)),
             end: None,

@@ -1,4 +1,5 @@
-//! Stops singletons when their lease expires.
+//! Stops singletons (processes that must never run twice in the cluster) when the node's lease
+//! expires.
 
 use std::time::Duration;
 

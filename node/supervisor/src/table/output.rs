@@ -17,7 +17,7 @@ use super::{
 /// The maximum size of one read, so that one stream cannot starve the others.
 const READ_SIZE: usize = 64 << 10;
 
-/// The same for the log store, which has no cost per line.
+/// The maximum size of one read if the output goes to the log store, which has no cost per line.
 pub(super) const LABELLED_READ_SIZE: usize = 256 << 10;
 
 /// Input on the notify FIFO beyond this size is ignored.
@@ -60,7 +60,8 @@ impl Table {
             return;
         };
         let labelled = process.log.is_labelled();
-        // A pause would slow down a process whose FIFO could not be enlarged.
+        // Pause only if the FIFO has its full capacity. With a small FIFO, a pause would block the
+        // process.
         let pause = labelled
             && !process.reads.take(1, now.mono)
             && rustix::pipe::fcntl_getpipe_size(fd) == Ok(fifos::CAPACITY);

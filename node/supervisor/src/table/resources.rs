@@ -12,22 +12,24 @@ use super::{
     Refusal, Refused, Table, refuse,
 };
 
-/// The log, two FIFOs, the pidfd, and the pipe that reports the exec.
+/// Each process needs descriptors for its log, two FIFOs, its pidfd, and the pipe that reports the
+/// exec.
 const DESCRIPTORS_PER_PROCESS: u64 = 5;
 
-/// For clients, listeners and short-lived files. A supervisor without free descriptors could neither
-/// accept the agent nor restart the ingress.
+/// Descriptors that stay free for clients, listeners and short-lived files. Without them, the
+/// supervisor could neither accept the agent nor restart the ingress.
 const RESERVED_DESCRIPTORS: u64 = 128;
 
 const RAISE_NOFILE: &str =
     "raise the hard limit (LimitNOFILE or ulimit -Hn), then stop and start the node";
 
 impl Table {
-    /// Only control and ingress may use the reserve.
+    /// Refuses a process that would use the reserved descriptors. The control process and the
+    /// ingress are exempt.
     pub(super) fn check_descriptors(&self, spec: &ProcessSpec) -> Result<(), Refused> {
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let used = self.processes.values().map(|process| match process.phase {
-            // Its log stays open.
+            // The log of an exited process stays open.
             Phase::Exited => 1,
             _ => DESCRIPTORS_PER_PROCESS,
         });
@@ -45,7 +47,8 @@ impl Table {
     }
 }
 
-/// The worker retries `Internal` without reporting it, so that kind is only for transient errors.
+/// Converts an error to a refusal. The worker retries `Refusal::Internal` without reporting it, so
+/// that kind is only for transient errors.
 pub(super) fn start_error(id: &ProcessId, action: &str, error: &io::Error) -> Refused {
     let errno = error.raw_os_error().unwrap_or(0);
     let kind = match errno {

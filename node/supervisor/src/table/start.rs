@@ -39,13 +39,13 @@ impl Table {
             let log = log.map_err(|error| start_error(&id, "open the log of", &error))?;
             Ok(Process::new(spec, fifos, log))
         };
-        if let Some(present) = self.processes.get(&id) {
+        if let Some(existing) = self.processes.get(&id) {
             let process = open(spec)?;
-            let same = present.hash == process.hash;
-            match (present.phase, present.spec.restart) {
+            let same = existing.hash == process.hash;
+            match (existing.phase, existing.spec.restart) {
                 // A stopped control or ingress process can be started again.
                 (Phase::Exited, Restart::Always) => {
-                    let starts = present.starts;
+                    let starts = existing.starts;
                     self.drop_process(&id);
                     return self.insert(Process { starts, ..process }, now);
                 }
@@ -96,12 +96,12 @@ impl Table {
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
-        let already = match until {
+        let is_reached = match until {
             Until::Executed => process.phase != Phase::Starting,
             Until::Ready => process.ready && process.replaces.is_none(),
             Until::Exited => process.phase == Phase::Exited,
         };
-        if already {
+        if is_reached {
             let info = process.info();
             self.reply(caller, Ok(&info));
         } else {
@@ -138,10 +138,10 @@ impl Table {
         self.complete_replacement(id, now);
         let process = self.processes.get(id);
         // A cancelled replacement does not serve, so the old process keeps its ports.
-        let serves =
+        let serving_process =
             process.filter(|process| !process.spec.listeners.is_empty() && !process.stop_requested);
-        if let Some(started) = serves.and_then(|process| process.started) {
-            self.listeners.served(started.mono);
+        if let Some(started) = serving_process.and_then(|process| process.started) {
+            self.listeners.close_replaced(started.mono);
         }
         self.save(id);
         self.announce(id, EventKind::Ready, Duration::ZERO);

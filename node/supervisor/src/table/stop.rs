@@ -45,11 +45,11 @@ impl Table {
     ) {
         self.shutting_down.get_or_insert_default().extend(caller);
         for id in self.processes.keys().cloned().collect::<Vec<_>>() {
-            let own = self
+            let own_grace = self
                 .processes
                 .get(&id)
                 .map_or(Duration::ZERO, |process| process.spec.stop_grace);
-            self.request_stop(&id, grace.unwrap_or(own), now);
+            self.request_stop(&id, grace.unwrap_or(own_grace), now);
         }
     }
 
@@ -86,7 +86,7 @@ impl Table {
                         .map_or(deadline, |before| before.min(deadline)),
                 );
                 let signalled = process.phase == Phase::Stopping
-                    && (signal != Signal::TERM || !process.retires());
+                    && (signal != Signal::TERM || !process.has_retire_grace());
                 process.phase = Phase::Stopping;
                 if !signalled && grace > Duration::ZERO {
                     send(process, signal);
@@ -118,7 +118,8 @@ impl Table {
     }
 }
 
-/// Fails only for a process that has exited and is about to be reaped.
+/// Signals the main process. Errors are ignored, because they occur only for a process that has
+/// exited and is about to be reaped.
 fn send(process: &Process, signal: Signal) {
     if let Some(main) = &process.main {
         let _ = pidfd_send_signal(&main.pidfd, signal);

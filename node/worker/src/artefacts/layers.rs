@@ -15,8 +15,8 @@ use tokio::sync::Semaphore;
 use super::{Artefacts, FetchError, Replicas, Source};
 use crate::error::{blocking, chain};
 
-/// Layers that a node fetches at the same time; Docker's default.
-const CONCURRENT: usize = 3;
+/// The number of layers that a node fetches at the same time. This is Docker's default.
+const CONCURRENT_FETCHES: usize = 3;
 
 pub(crate) struct Layers {
     replicas: Replicas,
@@ -25,21 +25,22 @@ pub(crate) struct Layers {
 
 impl Layers {
     pub(crate) fn cache(root: PathBuf, replicas: Replicas) -> io::Result<Artefacts<Self>> {
-        // Layers contain set-user-id programs that root owns.
+        // Only root may enter the cache, because layers contain set-user-id programs that root
+        // owns.
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(&root)?;
-        let permits = Semaphore::new(CONCURRENT);
+        let permits = Semaphore::new(CONCURRENT_FETCHES);
         Artefacts::open(root, Self { replicas, permits })
     }
 }
 
 impl Source for Layers {
-    /// The names of 127 layers must fit into one page of mount options.
+    /// Names are shortened, because those of 127 layers must fit into one page of mount options.
     const NAME_LENGTH: usize = 26;
-    /// A rollback on the same day transfers nothing.
-    const KEPT_UNUSED: Duration = Duration::from_secs(24 * 3600);
+    /// Layers are kept for a day, so that a rollback on the same day downloads nothing.
+    const UNUSED_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
     async fn unpack(&self, artefact: &Artefact, directory: &Path) -> Result<(), FetchError> {
         let _permit = self.permits.acquire().await;

@@ -1,4 +1,5 @@
-//! Downloads artefacts from their replicas, verifies their digests and unpacks them.
+//! Downloads artefacts from their replicas (the nodes that store them), verifies their digests and
+//! unpacks them.
 
 use std::fs::File;
 use std::io;
@@ -21,7 +22,7 @@ impl Replicas {
     /// Downloads are stored in `directory`. Artefacts are unpacked below `artefacts`.
     pub(crate) fn open(trust: &Trust, directory: &Path, artefacts: &Path) -> anyhow::Result<Self> {
         let archives = fleet_blobs::Store::open(directory, fleet_blobs::MAX_ARTEFACT_BYTES)?;
-        // Left by an agent that was killed before it could unpack them.
+        // Remove the archives that a killed agent downloaded but did not unpack.
         for object in archives.list()? {
             archives.remove(&object.digest)?;
         }
@@ -86,7 +87,8 @@ fn unpack(file: File, directory: &Path) -> Result<(), FetchError> {
     }
 }
 
-/// Not retried: the failure makes the reason visible, and the replacement can go to another node.
+/// A full disk is a permanent error, so that the user sees the reason and the replacement frontend
+/// can go to another node.
 fn disk_full(error: &(dyn std::error::Error + 'static)) -> FetchError {
     FetchError {
         reason: chain(error),

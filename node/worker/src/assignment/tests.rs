@@ -1,5 +1,5 @@
-//! Tests validation, and pins the encoding. prost produced the fixed bytes from the `.proto` files of
-//! the previous version.
+//! Tests the validation of assignments, and that their encoding does not change. The expected bytes
+//! were produced by prost from the `.proto` files of the previous version.
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Debug;
@@ -35,12 +35,12 @@ fn check_bytes<T: Wire + Debug + PartialEq>(value: &T, hex: &str) {
     assert_eq!(&T::decode(&bytes).unwrap(), value);
 }
 
-fn line(text: &str) -> Option<Run> {
+fn shell_command(text: &str) -> Option<Run> {
     Some(Run::Shell(text.into()))
 }
 
 #[test]
-fn an_assignment_keeps_its_bytes() {
+fn an_assignment_has_a_stable_encoding() {
     let seconds = Duration::from_secs;
     let repeated = |kind, path: &str| RepeatedCheck {
         kind,
@@ -98,9 +98,9 @@ fn an_assignment_keeps_its_bytes() {
             pids: Some(20),
             ..Limits::default()
         },
-        init_step: line("init"),
-        post_start: line("post"),
-        pre_stop: line("pre"),
+        init_step: shell_command("init"),
+        post_start: shell_command("post"),
+        pre_stop: shell_command("pre"),
         liveness: Some(repeated(CheckKind::Http, "/alive")),
         startup: Some(repeated(CheckKind::Tcp, "")),
         agent: true,
@@ -125,7 +125,7 @@ fn an_assignment_keeps_its_bytes() {
 }
 
 #[test]
-fn a_status_keeps_its_bytes() {
+fn a_status_has_a_stable_encoding() {
     let status = FrontendStatus {
         id: FrontendId(7),
         incarnation: 2,
@@ -150,7 +150,7 @@ fn a_status_keeps_its_bytes() {
 }
 
 #[test]
-fn a_build_order_keeps_its_bytes_and_prints_no_secret() {
+fn a_build_order_has_a_stable_encoding_and_prints_no_secret() {
     let dockerfile = Dockerfile {
         context: "api".into(),
         file: "api/Dockerfile".into(),
@@ -207,7 +207,7 @@ fn a_build_order_keeps_its_bytes_and_prints_no_secret() {
 }
 
 #[test]
-fn the_ledger_keeps_its_bytes() {
+fn the_worker_state_file_has_a_stable_encoding() {
     let id = FrontendId(7);
     let ledger = WorkerLedger {
         version: 1,
@@ -217,7 +217,7 @@ fn the_ledger_keeps_its_bytes() {
         applied: Fence { term: 3, index: 10 },
         frontends: vec![LedgerFrontend {
             assignment: Assignment {
-                command: line("./shop"),
+                command: shell_command("./shop"),
                 ..Assignment::new(id, artefact())
             },
             status: FrontendStatus::new(id, Phase::Healthy),
@@ -268,9 +268,9 @@ fn defaults_are_filled_in_and_network_checks_need_a_port() {
         }),
         ..assignment(1)
     };
-    let filled = validate(sparse.clone()).unwrap();
-    assert_eq!(filled.health, testing::health(http, "/"));
-    let liveness = filled.liveness.unwrap();
+    let with_defaults = validate(sparse.clone()).unwrap();
+    assert_eq!(with_defaults.health, testing::health(http, "/"));
+    let liveness = with_defaults.liveness.unwrap();
     assert_eq!((liveness.interval, liveness.failure), (MIN_DURATION, 1));
     let portless = validate(Assignment {
         wants_port: false,
@@ -285,31 +285,41 @@ fn defaults_are_filled_in_and_network_checks_need_a_port() {
 
 #[test]
 fn an_invalid_assignment_is_rejected_with_its_id_and_a_reason() {
-    let changed = |change: fn(&mut Assignment)| {
+    let encode_changed = |change: fn(&mut Assignment)| {
         let mut assignment = assignment(1);
         change(&mut assignment);
         assignment.encode()
     };
-    // The last occurrence of a field counts.
+    // In protobuf, the last occurrence of a field wins, so an appended field overrides the
+    // original.
     let with_field = |field: &[u8]| [&assignment(1).encode(), field].concat();
     for (bytes, expected) in [
         (with_field(b"\x48\x00"), "desired has the unknown value 0"),
         (b"\x08\x01\x40\x02\x48\x01".to_vec(), "artefact is missing"),
         (with_field(b"\x52\x06\x0a\x04../x"), "digest cannot be"),
-        (changed(|a| a.command = None), "no command"),
-        (changed(|a| a.directory = "..".into()), "out of the source"),
-        (changed(|a| a.health.path = "//evil/".into()), "health path"),
-        (changed(|a| a.health.path = "@host".into()), "health path"),
+        (encode_changed(|a| a.command = None), "no command"),
         (
-            changed(|a| a.health.path = "/a\r\nX: y".into()),
+            encode_changed(|a| a.directory = "..".into()),
+            "out of the source",
+        ),
+        (
+            encode_changed(|a| a.health.path = "//evil/".into()),
             "health path",
         ),
         (
-            changed(|a| drop(a.variables.insert("A=B".into(), String::new()))),
+            encode_changed(|a| a.health.path = "@host".into()),
+            "health path",
+        ),
+        (
+            encode_changed(|a| a.health.path = "/a\r\nX: y".into()),
+            "health path",
+        ),
+        (
+            encode_changed(|a| drop(a.variables.insert("A=B".into(), String::new()))),
             "variable name",
         ),
         (
-            changed(|a| drop(a.variables.insert("A".into(), "\0".into()))),
+            encode_changed(|a| drop(a.variables.insert("A".into(), "\0".into()))),
             "NUL",
         ),
     ] {

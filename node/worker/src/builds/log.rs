@@ -1,8 +1,9 @@
 //! The log of a build: one bounded file with the output of all steps, copied from the supervisor's
 //! log files while they run.
 //!
-//! The file is disposable, because a restarted agent copies it again. Output beyond the size limit
-//! is dropped. A failure report has the last lines separately.
+//! The file need not survive a crash, because a restarted agent copies the output again. Output
+//! beyond the size limit is dropped. The report of a failed build carries its last lines
+//! separately.
 
 use std::{
     fs::{self, File},
@@ -64,13 +65,13 @@ pub(super) struct Follower {
 }
 
 /// A running [`Follower`].
-pub(super) struct Following {
+pub(super) struct FollowerTask {
     /// Dropping it stops the follower.
     _stop: mpsc::Sender<()>,
     task: JoinHandle<io::Result<BuildLog>>,
 }
 
-impl Following {
+impl FollowerTask {
     /// Copies the remaining output and stops. The process must have exited.
     pub(super) async fn end(self) -> io::Result<BuildLog> {
         drop(self._stop);
@@ -88,22 +89,22 @@ impl Follower {
     }
 
     /// Starts copying in a blocking task.
-    pub(super) fn follow(mut self, mut copy: BuildLog) -> Following {
+    pub(super) fn follow(mut self, mut build_log: BuildLog) -> FollowerTask {
         let (stop, wait) = mpsc::channel();
         let task = tokio::task::spawn_blocking(move || {
             loop {
                 let last = wait.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Timeout);
-                self.poll(&mut copy)?;
+                self.poll(&mut build_log)?;
                 if last {
-                    return Ok(copy);
+                    return Ok(build_log);
                 }
             }
         });
-        Following { _stop: stop, task }
+        FollowerTask { _stop: stop, task }
     }
 
     /// Copies new output.
-    fn poll(&mut self, copy: &mut BuildLog) -> io::Result<()> {
+    fn poll(&mut self, build_log: &mut BuildLog) -> io::Result<()> {
         if self.file.is_none() {
             self.file = match open(&self.directory.join("previous"))? {
                 Some(previous) => Some(previous),
@@ -117,7 +118,7 @@ impl Follower {
             file.read_to_end(&mut data)?;
             let end = data.iter().rposition(|byte| *byte == b'\n');
             self.partial = data.split_off(end.map_or(0, |end| end + 1));
-            copy.append(&data)?;
+            build_log.append(&data)?;
             let Some(current) = current else { break };
             if inode(&current)? == inode(file)? {
                 break;
@@ -187,10 +188,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (current, previous) = (dir.path().join("current"), dir.path().join("previous"));
         let log = dir.path().join("log");
-        let mut copy = BuildLog::create(&log).unwrap();
+        let mut build_log = BuildLog::create(&log).unwrap();
         let mut follower = Follower::new(dir.path().to_owned());
         let mut poll = |expected: &str| {
-            follower.poll(&mut copy).unwrap();
+            follower.poll(&mut build_log).unwrap();
             assert_eq!(fs::read_to_string(&log).unwrap(), expected);
         };
         poll("");
@@ -211,9 +212,9 @@ mod tests {
         write(&dir.path().join("current"), "two\n");
         let log = dir.path().join("log");
         write(&log, "left from before\n");
-        let mut copy = BuildLog::create(&log).unwrap();
+        let mut build_log = BuildLog::create(&log).unwrap();
         Follower::new(dir.path().to_owned())
-            .poll(&mut copy)
+            .poll(&mut build_log)
             .unwrap();
         assert_eq!(fs::read_to_string(&log).unwrap(), "one\ntwo\n");
     }
@@ -222,11 +223,11 @@ mod tests {
     fn the_log_is_bounded_and_ends_with_a_whole_line() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
-        let mut copy = BuildLog::create(&log).unwrap();
+        let mut build_log = BuildLog::create(&log).unwrap();
         let lines = ("x".repeat(999) + "\n").repeat(10_000);
-        copy.append(lines.as_bytes()).unwrap();
-        copy.append(lines.as_bytes()).unwrap();
-        copy.append(b"more\n").unwrap();
+        build_log.append(lines.as_bytes()).unwrap();
+        build_log.append(lines.as_bytes()).unwrap();
+        build_log.append(b"more\n").unwrap();
         let size = fs::metadata(&log).unwrap().len();
         assert_eq!(size, MAX_BYTES / 1_000 * 1_000 + 5);
         let begin = tail(&log, 1_500).unwrap();

@@ -58,7 +58,7 @@ pub(super) async fn make<W: BuildRuntime, S: Source>(
     publish(Stage::Running);
     let end = loop {
         match attempt(&shared, &build).await {
-            Ok(made) => break Ok(made),
+            Ok(output) => break Ok(output),
             Err(AttemptError::Failed(failure)) => break Err(failure),
             Err(AttemptError::Transient(reason)) => {
                 tracing::warn!(build = %key, reason, "retrying");
@@ -84,26 +84,27 @@ async fn attempt<W: BuildRuntime, S: Source>(
         .as_ref()
         .map_err(|reason| failed(reason.clone()))?;
     let directory = directory(&shared.root, key);
-    let reserve = fleet_images::space::ensure(&shared.root, order.source.size_bytes);
-    reserve.map_err(|error| failed(chain(&error)))?;
+    let space_check = fleet_images::space::ensure(&shared.root, order.source.size_bytes);
+    space_check.map_err(|error| failed(chain(&error)))?;
     prepare(shared, key, order, &directory).await?;
     let log = log_in(&directory);
-    let mut copy = blocking(move || BuildLog::create(&log))
+    let mut build_log = blocking(move || BuildLog::create(&log))
         .await
         .map_err(|error| AttemptError::Transient(format!("cannot write the build log: {error}")))?;
-    // Images come first: a builder runs as root and must not read links that a command has made.
-    let mut made = Output::default();
+    // Images come first: the image builder runs as root and must not follow symlinks that a build
+    // command has created.
+    let mut output = Output::default();
     for number in 0..order.images.len() {
-        copy = images::make(shared, order, key, number, &mut made, copy).await?;
+        build_log = images::make(shared, order, key, number, &mut output, build_log).await?;
     }
     for (number, command) in (order.images.len()..).zip(&order.commands) {
-        copy = run_command(shared, order, key, number, command, copy).await?;
+        build_log = run_command(shared, order, key, number, command, build_log).await?;
     }
     if order.images.is_empty() || !order.commands.is_empty() {
         let created = order.created.0 / 1_000;
-        made.artefact = Some(blocking(move || pack(&directory, created)).await?);
+        output.artefact = Some(blocking(move || pack(&directory, created)).await?);
     }
-    Ok(made)
+    Ok(output)
 }
 
 /// Unpacks the source, unless a step of this build has already been started.
@@ -120,16 +121,18 @@ async fn prepare<W: BuildRuntime, S: Source>(
     {
         return Ok(());
     }
-    let failed_at =
+    let directory_error =
         |error: io::Error| AttemptError::Transient(format!("{}: {error}", directory.display()));
     match tokio::fs::remove_dir_all(directory).await {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed_at(error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            return Err(directory_error(error));
+        }
         Ok(()) | Err(_) => {}
     }
     // Synchronous, so that a cancelled build cannot recreate its directory. Steps can traverse the
     // directory but not change it, so they cannot replace their tree with a link.
-    let made = std::fs::DirBuilder::new().mode(0o711).create(directory);
-    made.map_err(failed_at)?;
+    let created = std::fs::DirBuilder::new().mode(0o711).create(directory);
+    created.map_err(directory_error)?;
     let tree = directory.join(TREE);
     let unpacked = shared.source.unpack(&order.source, &tree).await;
     unpacked.map_err(|error| match error.permanent {
@@ -149,9 +152,10 @@ async fn run_command<W: BuildRuntime, S: Source>(
     key: &BuildKey,
     number: usize,
     command: &BuildCommand,
-    mut copy: BuildLog,
+    mut build_log: BuildLog,
 ) -> Result<BuildLog, AttemptError> {
-    copy.heading(&format!("{}: {}", command.service, command.command))
+    build_log
+        .heading(&format!("{}: {}", command.service, command.command))
         .map_err(log_failed)?;
     let process = shared.runtime.run(BuildStep {
         key: key.clone(),
@@ -163,9 +167,9 @@ async fn run_command<W: BuildRuntime, S: Source>(
         limits: LIMITS,
     });
     let name = format!("build step of {}", command.service);
-    let (copy, exit) = run(shared, key, number, &name, process, copy).await?;
+    let (build_log, exit) = run(shared, key, number, &name, process, build_log).await?;
     match exit.problem() {
-        None => Ok(copy),
+        None => Ok(build_log),
         Some(problem) => Err(AttemptError::Failed(Failure {
             reason: format!("{name} {problem}"),
             last_lines: exit.output,
@@ -180,24 +184,24 @@ async fn run<W: BuildRuntime, S: Source>(
     number: usize,
     name: &str,
     process: impl Future<Output = Result<ProcessExit, RuntimeError>>,
-    copy: BuildLog,
+    build_log: BuildLog,
 ) -> Result<(BuildLog, ProcessExit), AttemptError> {
-    let following = Follower::new(shared.runtime.log(key, number)).follow(copy);
+    let follower_task = Follower::new(shared.runtime.log(key, number)).follow(build_log);
     let exit = process.await;
-    let copy = following.end().await.map_err(log_failed)?;
+    let build_log = follower_task.end().await.map_err(log_failed)?;
     let exit = exit.map_err(|error| match error.is_transient() {
         true => AttemptError::Transient(chain(&error)),
         false => failed(format!("{name} could not be started: {}", chain(&error))),
     })?;
     if exit.is_unobserved() {
-        // Its result cannot be trusted, so the whole build starts again.
+        // The step's exit status is unknown, so the whole build starts again.
         let closed = shared.runtime.close(key).await;
         closed.map_err(|error| AttemptError::Transient(chain(&error)))?;
         return Err(AttemptError::Transient(
             "the exit status of its step is unknown".to_owned(),
         ));
     }
-    Ok((copy, exit))
+    Ok((build_log, exit))
 }
 
 fn log_failed(error: io::Error) -> AttemptError {

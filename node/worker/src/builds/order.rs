@@ -1,4 +1,4 @@
-//! Decodes and validates build orders.
+//! Decodes and validates build orders: the control plane's requests to run a build on this node.
 
 use fleet_model::{
     assignment::{BuildOrder, ImageInput},
@@ -41,7 +41,8 @@ fn validate(mut order: BuildOrder) -> Result<BuildOrder, Invalid> {
     }
     for command in &mut order.commands {
         normalise(&mut command.path, &command.service)?;
-        // Variables belong to releases. A build has none, so it cannot leak a secret.
+        // Variables belong to releases, not to builds. `${NAME}` expands to nothing, so a build
+        // cannot leak a secret.
         for value in command.arguments.values_mut() {
             *value = interpolated(value, |_| None);
         }

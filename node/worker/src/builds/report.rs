@@ -1,5 +1,6 @@
-//! Reports the output and the results of builds on a session. Results are uploaded to the leader
-//! before they are reported, so the leader has every object that a report names.
+//! Reports the output and the results of builds over the worker's session, its connection to the
+//! leader. Results are uploaded before they are reported, so the leader has every object that a
+//! report names.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,8 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY: Duration = Duration::from_secs(2);
 
 /// The maximum size of one message, and of the output that is resent in a new session.
-const CHUNK: u64 = 64 << 10;
-const TAIL: u64 = 1 << 20;
+const MAX_CHUNK_BYTES: u64 = 64 << 10;
+const MAX_RESENT_BYTES: u64 = 1 << 20;
 
 /// The session ends if the leader accepts no report for this long.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
@@ -105,10 +106,10 @@ impl Reporter<'_> {
     /// Sends new log output.
     async fn output(&mut self, builds: &Builds, key: &BuildKey) -> Result<(), ReportError> {
         loop {
-            let (path, known) = (builds.log(key), self.offsets.get(key).copied());
+            let (path, sent_offset) = (builds.log(key), self.offsets.get(key).copied());
             let read = tokio::task::spawn_blocking(move || {
-                let offset = known.map_or_else(|| log::tail(&path, TAIL), Ok)?;
-                Ok((offset, log::read_chunk(&path, offset, CHUNK)?))
+                let offset = sent_offset.map_or_else(|| log::tail(&path, MAX_RESENT_BYTES), Ok)?;
+                Ok((offset, log::read_chunk(&path, offset, MAX_CHUNK_BYTES)?))
             });
             let read: std::io::Result<(u64, Vec<u8>)> =
                 read.await.unwrap_or_else(|error| Err(error.into()));
@@ -122,7 +123,7 @@ impl Reporter<'_> {
                 attempt: key.attempt,
                 offset,
                 data: data.into(),
-                first: known.is_none(),
+                first: sent_offset.is_none(),
             };
             self.send(Report::BuildOutput(output)).await?;
         }
@@ -135,7 +136,7 @@ impl Reporter<'_> {
         };
         let result = match &ended.end {
             Err(failure) => failed(failure.reason.clone(), failure.last_lines.clone()),
-            Ok(made) => match self.upload_all(made).await {
+            Ok(output) => match self.upload_all(output).await {
                 Ok(result) => result,
                 Err(error) if error.is_out_of_space() => failed(
                     format!("its result could not be stored: {error}"),
@@ -161,18 +162,18 @@ impl Reporter<'_> {
         })
     }
 
-    async fn upload_all(&self, made: &Output) -> Result<wire::BuildEnded, send::Error> {
+    async fn upload_all(&self, output: &Output) -> Result<wire::BuildEnded, send::Error> {
         let mut layers = Vec::new();
-        for layer in &made.layers {
+        for layer in &output.layers {
             layers.push(self.upload(layer).await?);
         }
-        let end = match &made.artefact {
+        let end = match &output.artefact {
             Some(artefact) => End::Artefact(self.upload(artefact).await?),
             None => End::OnlyImages(true),
         };
         Ok(wire::BuildEnded {
             end: Some(end),
-            images: made
+            images: output
                 .images
                 .iter()
                 .map(|image| image.encode().into())

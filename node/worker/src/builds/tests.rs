@@ -28,12 +28,12 @@ impl Node {
         }
     }
 
-    fn agent(&self) -> Builds {
+    fn start_agent(&self) -> Builds {
         let root = self.dir.path().join("builds");
         Builds::start(root, self.runtime.clone(), self.source.clone()).unwrap()
     }
 
-    fn unpacked(&self) -> usize {
+    fn unpack_count(&self) -> usize {
         self.source.0.load(Ordering::SeqCst)
     }
 }
@@ -56,10 +56,10 @@ fn artefact(ended: &Ended) -> &super::Packed {
     ended.end.as_ref().unwrap().artefact.as_ref().unwrap()
 }
 
-async fn ended(builds: &Builds, key: &BuildKey) -> Arc<Ended> {
+async fn wait_until_ended(builds: &Builds, key: &BuildKey) -> Arc<Ended> {
     let mut view = builds.view();
-    let over = view.wait_for(|view| matches!(view.get(key), Some(Stage::Ended(_))));
-    let view = tokio::time::timeout(Duration::from_secs(60), over).await;
+    let has_ended = view.wait_for(|view| matches!(view.get(key), Some(Stage::Ended(_))));
+    let view = tokio::time::timeout(Duration::from_secs(60), has_ended).await;
     match view.unwrap().unwrap().get(key) {
         Some(Stage::Ended(ended)) => ended.clone(),
         other => panic!("{other:?}"),
@@ -71,12 +71,12 @@ async fn commands_run_in_order_and_their_output_is_packed() {
     let mut digests = Vec::new();
     for _ in 0..2 {
         let node = Node::new();
-        let builds = node.agent();
+        let builds = node.start_agent();
         builds.apply(vec![order(1, &[("", "one"), ("web", "two")])]);
-        let ended = ended(&builds, &key(1)).await;
-        let made = artefact(&ended);
+        let ended = wait_until_ended(&builds, &key(1)).await;
+        let packed = artefact(&ended);
         let mut entries = Vec::new();
-        let mut tar = tar::Archive::new(fs::File::open(&made.file).unwrap());
+        let mut tar = tar::Archive::new(fs::File::open(&packed.file).unwrap());
         for entry in tar.entries().unwrap() {
             entries.push(entry.unwrap().path().unwrap().display().to_string());
         }
@@ -87,7 +87,7 @@ async fn commands_run_in_order_and_their_output_is_packed() {
         let steps = node.runtime.steps.lock().unwrap();
         assert_eq!(steps[0].env["APP"], "shop");
         assert_eq!(steps[0].env["BUILD"], key(1).build.as_str());
-        digests.push(made.object.digest.clone());
+        digests.push(packed.object.digest.clone());
     }
     assert_eq!(digests[0], digests[1]);
 }
@@ -95,9 +95,9 @@ async fn commands_run_in_order_and_their_output_is_packed() {
 #[tokio::test]
 async fn a_failed_command_ends_the_build() {
     let node = Node::new();
-    let builds = node.agent();
+    let builds = node.start_agent();
     builds.apply(vec![order(1, &[("", "one"), ("", "exit 3"), ("", "two")])]);
-    let ended = ended(&builds, &key(1)).await;
+    let ended = wait_until_ended(&builds, &key(1)).await;
     let failure = ended.end.as_ref().unwrap_err();
     assert_eq!(failure.reason, "build step of web exited with status 3");
     assert_eq!(failure.last_lines, ["no such header"]);
@@ -107,14 +107,14 @@ async fn a_failed_command_ends_the_build() {
 #[tokio::test]
 async fn a_restarted_agent_continues_the_build() {
     let node = Node::new();
-    let builds = node.agent();
+    let builds = node.start_agent();
     builds.apply(vec![order(1, &[("", "one")])]);
-    let first = ended(&builds, &key(1)).await;
+    let first = wait_until_ended(&builds, &key(1)).await;
     drop(builds);
-    let builds = node.agent();
+    let builds = node.start_agent();
     builds.apply(vec![order(1, &[("", "one")])]);
-    let second = ended(&builds, &key(1)).await;
-    assert_eq!(node.unpacked(), 1);
+    let second = wait_until_ended(&builds, &key(1)).await;
+    assert_eq!(node.unpack_count(), 1);
     let digest = |ended: &Ended| artefact(ended).object.digest.clone();
     assert_eq!(digest(&first), digest(&second));
 }
@@ -122,22 +122,26 @@ async fn a_restarted_agent_continues_the_build() {
 #[tokio::test]
 async fn an_untouched_source_is_unpacked_again() {
     let node = Node::new();
-    let left = node.dir.path().join("builds").join(key(1).to_string());
-    fs::create_dir_all(left.join("tree")).unwrap();
-    fs::write(left.join("tree/half"), "").unwrap();
-    let builds = node.agent();
+    let leftover = node.dir.path().join("builds").join(key(1).to_string());
+    fs::create_dir_all(leftover.join("tree")).unwrap();
+    fs::write(leftover.join("tree/half"), "").unwrap();
+    let builds = node.start_agent();
     builds.apply(vec![order(1, &[("", "one")])]);
-    ended(&builds, &key(1)).await.end.as_ref().unwrap();
-    assert!(!left.join("tree/half").exists());
+    wait_until_ended(&builds, &key(1))
+        .await
+        .end
+        .as_ref()
+        .unwrap();
+    assert!(!leftover.join("tree/half").exists());
 }
 
 #[tokio::test]
 async fn unlisted_builds_are_removed() {
     let node = Node::new();
-    let builds = node.agent();
+    let builds = node.start_agent();
     let root = node.dir.path().join("builds");
-    let left = root.join(key(9).to_string());
-    fs::create_dir_all(&left).unwrap();
+    let leftover = root.join(key(9).to_string());
+    fs::create_dir_all(&leftover).unwrap();
     node.runtime.started.lock().unwrap().insert(key(8));
     builds.apply(vec![order(1, &[("", "hang")])]);
     let mut view = builds.view();
@@ -145,7 +149,11 @@ async fn unlisted_builds_are_removed() {
         .await
         .unwrap();
     builds.apply(vec![order(2, &[("", "one")])]);
-    ended(&builds, &key(2)).await.end.as_ref().unwrap();
+    wait_until_ended(&builds, &key(2))
+        .await
+        .end
+        .as_ref()
+        .unwrap();
     assert!(!builds.view().borrow().contains_key(&key(1)));
     assert_eq!(fs::read_dir(&root).unwrap().count(), 1);
     let started = node.runtime.started.lock().unwrap().clone();
@@ -155,10 +163,10 @@ async fn unlisted_builds_are_removed() {
 #[tokio::test]
 async fn an_invalid_order_is_reported_as_failed() {
     let node = Node::new();
-    let builds = node.agent();
+    let builds = node.start_agent();
     let order = Err("order has no source".to_owned());
     builds.apply(vec![AssignedBuild { key: key(1), order }]);
-    let ended = ended(&builds, &key(1)).await;
+    let ended = wait_until_ended(&builds, &key(1)).await;
     assert_eq!(
         ended.end.as_ref().unwrap_err().reason,
         "order has no source"
@@ -169,9 +177,13 @@ async fn an_invalid_order_is_reported_as_failed() {
 #[tokio::test]
 async fn a_step_with_an_unknown_status_restarts_the_build() {
     let node = Node::new();
-    let builds = node.agent();
+    let builds = node.start_agent();
     builds.apply(vec![order(1, &[("", "one"), ("", "vanish")])]);
-    ended(&builds, &key(1)).await.end.as_ref().unwrap();
-    assert_eq!(node.unpacked(), 2);
+    wait_until_ended(&builds, &key(1))
+        .await
+        .end
+        .as_ref()
+        .unwrap();
+    assert_eq!(node.unpack_count(), 2);
     assert_eq!(node.runtime.steps.lock().unwrap().len(), 4);
 }

@@ -1,5 +1,6 @@
-//! The input of a session process. Settings and variables are passed in its environment, which the
-//! supervisor does not write to disk.
+//! The input of a session process (`fleetd session`), which runs one `fleet exec` command or job.
+//! Settings and variables are passed in its environment, which the supervisor does not write to
+//! disk.
 
 use std::{
     env,
@@ -25,7 +26,7 @@ pub(super) struct Config {
     pub(super) id: ProcessId,
     pub(super) kind: Kind,
     pub(super) terminal: Option<TerminalSize>,
-    /// Its id is that of the frontend or job.
+    /// The command to run. Its id is that of the frontend or job.
     pub(super) command: ProcessSpec,
 }
 
@@ -33,12 +34,12 @@ pub(super) struct Config {
 pub(super) enum Kind {
     Exec {
         tool: bool,
-        /// The directory of the frontend's keeper.
+        /// The directory of the `fleetd keep` process that runs the frontend's container.
         container: Option<PathBuf>,
     },
     Job {
         attached: bool,
-        /// The command is the keeper of a container.
+        /// The command is `fleetd keep`, which runs the job's container.
         keeper: bool,
     },
 }
@@ -72,7 +73,7 @@ impl Config {
         }
     }
 
-    /// `fleetd session ID PROGRAM [ARGUMENT]...`
+    /// Returns the spec of the process `fleetd session ID PROGRAM [ARGUMENT]...`.
     pub(super) fn to_process(&self, fleetd: &Path) -> ProcessSpec {
         let command = self.command.clone();
         let settings = Settings {
@@ -93,7 +94,7 @@ impl Config {
         process.env = app
             .map(|(name, value)| (format!("{APP_PREFIX}{name}"), value))
             .chain([(SETTINGS_VARIABLE.into(), settings)])
-            // For finding the OCI runtime.
+            // The session process needs `PATH` to find the OCI runtime.
             .chain(env::var("PATH").map(|path| ("PATH".into(), path)))
             .collect();
         process

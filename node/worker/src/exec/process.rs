@@ -1,4 +1,7 @@
 //! `fleetd session`: starts one command, serves its clients, and ends with its status.
+//!
+//! A session is a `fleet exec` command or a job. A keeper is the `fleetd keep` process that runs a
+//! container, and a tool is a built-in command such as `sftp`.
 
 use std::{
     fmt::Display,
@@ -56,7 +59,9 @@ fn run() -> anyhow::Result<ExitStatus> {
     );
     let (directory, listener) =
         listen(&path).with_context(|| format!("cannot create a socket in {}", path.display()))?;
-    // A tool changes nothing before it gets input, and jobs are recorded in the worker's ledger.
+    // Sync the directory, so that the command cannot run twice. A tool needs no sync because it
+    // changes nothing before it gets input, and a job is already recorded in the worker's state
+    // file.
     if let (Kind::Exec { tool: false, .. }, Some(parent)) = (&config.kind, path.parent()) {
         File::open(parent)
             .and_then(|parent| parent.sync_all())
@@ -112,7 +117,7 @@ fn start(config: &Config, directory: &File) -> Result<Command, StartError> {
         Some(size) => stdio = open_terminal(size, &mut spec, &mut streams)?,
         None => {}
     }
-    let join = Some(&*config.data_dir);
+    let cgroup_data_dir = Some(&*config.data_dir);
     let pid = match &config.kind {
         Kind::Job { .. } => {
             spec.env
@@ -124,11 +129,11 @@ fn start(config: &Config, directory: &File) -> Result<Command, StartError> {
             container,
         } => {
             let run = || tool(&spec, container.as_deref()).unwrap_or_else(|e| fail(e, 125));
-            child::start(&spec, join, stdio, Some(&run))?
+            child::start(&spec, cgroup_data_dir, stdio, Some(&run))?
         }
         Kind::Exec { container, .. } => match container {
             Some(keeper) => start_in_container(config, keeper, console.as_ref(), stdio)?,
-            None => child::start(&spec, join, stdio, None)?,
+            None => child::start(&spec, cgroup_data_dir, stdio, None)?,
         },
     };
     if let Some(listener) = console_listener
@@ -147,7 +152,8 @@ fn report(config: &Config, error: &StartError) -> Result<Command, StartError> {
     Ok(Command::new(pid, streams)?)
 }
 
-/// Returns the standard streams of a plain process, and lets it open its terminal by name.
+/// Opens a terminal for a process without a container, and returns its standard streams. The
+/// sandbox is extended so that the process can open the terminal by name.
 fn open_terminal(
     size: TerminalSize,
     spec: &mut ProcessSpec,
@@ -162,8 +168,9 @@ fn open_terminal(
     Ok([pty.slave.try_clone()?, pty.slave.try_clone()?, pty.slave])
 }
 
-/// A child calls the OCI runtime and exits, and this process inherits the command. If the child
-/// fails, it takes the command's place.
+/// Starts the command in a container and returns its pid. A child calls the OCI runtime and exits,
+/// and this process inherits the command as a subreaper. If the child fails, its own pid is
+/// returned.
 fn start_in_container(
     config: &Config,
     keeper: &Path,
@@ -190,7 +197,8 @@ fn start_in_container(
     }
 }
 
-/// Runs a built-in tool, in a child that already has the rights of a plain frontend.
+/// Runs a built-in tool. The caller is a child process that already has the frontend's user and
+/// sandbox.
 fn tool(spec: &ProcessSpec, keeper: Option<&Path>) -> anyhow::Result<u8> {
     let mut env = spec.env.clone();
     if let Some(keeper) = keeper {

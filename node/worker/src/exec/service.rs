@@ -1,4 +1,5 @@
-//! Relays between a control node and the socket of a session process.
+//! Relays messages between a control node and the socket of a session process, which runs a `fleet
+//! exec` command or a job.
 
 use std::{io, sync::Arc};
 
@@ -82,7 +83,8 @@ async fn forward(
     }
 }
 
-/// Ends on any error. The client then reconnects, and learns whether the session still exists.
+/// Returns the messages from the socket. The stream ends on any error; the client then reconnects
+/// and learns whether the session still exists.
 fn responses(socket: OwnedReadHalf) -> Responses {
     stream::unfold(
         (socket, BytesMut::new()),

@@ -82,7 +82,7 @@ impl Executor for NodeExecutor {
         if assignment.image.is_none() {
             self.artefacts.provide(&assignment.artefact).await?;
         }
-        // All run to completion, because an unpacking thread cannot be cancelled.
+        // Wait for all layers even if one fails, because an unpacking thread cannot be cancelled.
         let layers = assignment.layers().map(|layer| self.layers.provide(layer));
         futures::future::join_all(layers)
             .await
@@ -130,7 +130,7 @@ impl Executor for NodeExecutor {
         grace: Duration,
         pre_stop: Option<Launch>,
     ) -> Result<ProcessExit, String> {
-        let began = Instant::now();
+        let stop_start = Instant::now();
         if let Some(launch) = pre_stop {
             // The frontend is stopped even if the hook fails.
             let problem = match tokio::time::timeout(grace, self.run_step(launch)).await {
@@ -142,9 +142,13 @@ impl Executor for NodeExecutor {
                 tracing::warn!(frontend = %id, "{}: {problem}", Step::PreStop);
             }
         }
-        let left = grace.saturating_sub(began.elapsed());
-        match self.runtime.stop(id, left.max(MIN_GRACE.min(grace))).await {
-            // It has no process, so it is stopped.
+        let remaining_grace = grace.saturating_sub(stop_start.elapsed());
+        match self
+            .runtime
+            .stop(id, remaining_grace.max(MIN_GRACE.min(grace)))
+            .await
+        {
+            // A frontend without a process counts as stopped.
             Err(RuntimeError::Unknown(_)) => Ok(ProcessExit::default()),
             result => result.map_err(|error| chain(&error)),
         }
@@ -172,7 +176,7 @@ impl Executor for NodeExecutor {
     }
 
     fn port_is_free(&self, port: u16) -> bool {
-        // Most applications bind all addresses.
+        // Test the wildcard address, because most applications bind it.
         TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok()
     }
 }

@@ -1,4 +1,5 @@
-//! Labels the output of a frontend or job with its environment, for the supervisor.
+//! Writes the labels that tell the supervisor in which environment's log to store the output of a
+//! frontend or job.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,8 @@ use crate::ledger::Ledger;
 use crate::runtime::process_id;
 use fleet_model::assignment::Assignment;
 
-/// Not fatal if it fails: the output then goes to text files, which the next agent imports.
+/// Writes the labels of one frontend. If this fails, its output goes to text files, which the next
+/// agent imports.
 pub(crate) fn label(logs_dir: &Path, assignment: &Assignment) {
     let source = Source {
         process: assignment.id.0,
@@ -39,11 +41,12 @@ pub(crate) async fn adopt(
     ledger: &Ledger,
     supervisor: &fleet_supervisor::Client,
 ) -> Result<(), fleet_supervisor::Error> {
-    // The reconciler reports an unreadable ledger.
+    // Errors are ignored here, because the reconciler reports an unreadable state file.
     for frontend in ledger.read().ok().flatten().unwrap_or_default().frontends {
         label(&logs_dir, &frontend.assignment);
     }
-    // The supervisor has one thread, so after this reply it no longer writes their text files.
+    // The supervisor has one thread, so once it has answered this ping it no longer writes to the
+    // text files of these frontends.
     if supervisor.ping().await?.version.starts_with("0.1.") {
         tracing::warn!(
             "logs are not stored while the supervisor of version 0.1.0 runs; \

@@ -59,7 +59,7 @@ impl Health {
     /// Records the result of one check.
     pub(crate) fn observe(&mut self, result: Result<(), String>, check: &HealthCheck) {
         let (failures, recoveries) = match check.kind {
-            // As in Docker.
+            // A HEALTHCHECK command uses the same thresholds as in Docker.
             CheckKind::Command => (check.retries, 1),
             _ => (FAILURES, RECOVERIES),
         };
@@ -113,7 +113,7 @@ mod tests {
 
     /// Applies a sequence of checks (`+` passed, `-` failed) and returns the verdict after each as
     /// `s`, `h` or `u`.
-    fn play(from: Verdict, checks: &str) -> String {
+    fn verdicts_after(from: Verdict, checks: &str) -> String {
         let mut health = Health::resumed(from);
         let step = |check| {
             health.observe(
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn verdicts_follow_the_table() {
+    fn consecutive_results_change_the_verdict() {
         let cases = [
             (Verdict::Starting, "+", "h"),
             (Verdict::Starting, "----+", "ssssh"),
@@ -146,12 +146,12 @@ mod tests {
             (Verdict::Healthy, "+-+-+-+-", "hhhhhhhh"),
         ];
         for (from, checks, expected) in cases {
-            assert_eq!(play(from, checks), expected, "{from:?} {checks}");
+            assert_eq!(verdicts_after(from, checks), expected, "{from:?} {checks}");
         }
     }
 
     #[test]
-    fn a_healthcheck_counts_as_in_docker() {
+    fn a_command_check_uses_the_thresholds_of_docker() {
         let check = HealthCheck {
             retries: 1,
             ..testing::health(CheckKind::Command, "")

@@ -73,8 +73,9 @@ mod tests {
     use super::*;
     use crate::assignment::testing::check;
 
-    /// Applies a sequence of checks (`+` passed, `-` failed) and returns the result after each.
-    fn play(success: u32, failure: u32, checks: &str) -> String {
+    /// Applies a sequence of checks (`+` passed, `-` failed) and returns the state after each: `.`
+    /// for pending, `p` for passed and `f` for failed.
+    fn thresholds_after(success: u32, failure: u32, checks: &str) -> String {
         let check = RepeatedCheck {
             success,
             failure,
@@ -105,7 +106,7 @@ mod tests {
             (1, 1, "-", "f"),
         ];
         for (success, failure, checks, expected) in cases {
-            let found = play(success, failure, checks);
+            let found = thresholds_after(success, failure, checks);
             assert!(found.starts_with(expected), "{checks}: {found}");
         }
     }

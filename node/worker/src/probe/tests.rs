@@ -97,7 +97,7 @@ async fn the_request_goes_to_the_frontend() {
 }
 
 #[tokio::test]
-async fn the_host_of_the_service_is_sent_and_shown() {
+async fn the_host_header_is_sent_and_appears_in_the_error() {
     let (address, received) = serve(b"HTTP/1.1 400 Bad Request\r\n\r\n", false).await;
     let result = probe(&http("/"), &address, "shop.example").await;
     assert_eq!(
@@ -109,7 +109,7 @@ async fn the_host_of_the_service_is_sent_and_shown() {
 
 #[tokio::test]
 async fn an_endless_body_is_not_read() {
-    // More than the limit is announced, little of it comes, and the connection stays open.
+    // The response announces a huge body, sends three bytes of it and keeps the connection open.
     let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 1073741824\r\n\r\nabc";
     let (address, _received) = serve(answer, true).await;
     probe(&http("/"), &address, "").await.unwrap();

@@ -30,7 +30,7 @@ pub(crate) enum Next {
     Until(Instant),
     /// Wait for the next event.
     Idle,
-    /// Remove the frontend from the state and the ledger.
+    /// Remove the frontend from the state, in memory and on disk.
     Forget,
 }
 
@@ -45,9 +45,10 @@ pub(crate) enum ProbeKind {
 /// Why a running frontend was stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StopReason {
-    /// Control requested the stop.
+    /// The control plane requested the stop.
     Requested,
-    /// It failed, usually by not becoming healthy in time. The text has the last check result.
+    /// The frontend failed, usually by not becoming healthy in time. The text has the last check
+    /// result.
     Failed(String),
 }
 

@@ -5,7 +5,7 @@ use fleet_supervisor::ProcessExit;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct End {
-    /// It was stopped on purpose and does not count as failed.
+    /// The frontend was stopped on purpose and does not count as failed.
     pub(crate) requested: bool,
     pub(crate) reason: String,
     pub(crate) exit: Option<Exit>,
@@ -27,8 +27,8 @@ impl End {
         }
     }
 
-    /// Returns the end of a frontend that control did not stop. A singleton whose lease expired counts
-    /// as stopped, not as a failure of the release.
+    /// Returns the end of a frontend that the control plane did not stop. A singleton whose lease
+    /// expired counts as stopped, not as a failure of the release.
     pub(crate) fn unrequested(exit: ProcessExit) -> Self {
         Self {
             requested: exit.lease_expired,
@@ -36,7 +36,8 @@ impl End {
         }
     }
 
-    /// Returns the end of an interrupted frontend that control then stopped.
+    /// Returns the end of a frontend that went down with its node and that the control plane then
+    /// stopped.
     pub(crate) fn interrupted() -> Self {
         Self::stopped("ended with its node", None)
     }
@@ -47,8 +48,8 @@ impl End {
 
     /// Explains the likely cause when a process in the node's network could not bind a port.
     pub(super) fn with_port_hint(mut self, assignment: &Assignment) -> Self {
-        let unbound = self.exit.as_ref().is_some_and(failed_to_bind);
-        if unbound && assignment.wants_port && assignment.container_port().is_none() {
+        let bind_failed = self.exit.as_ref().is_some_and(failed_to_bind);
+        if bind_failed && assignment.wants_port && assignment.container_port().is_none() {
             self.reason
                 .push_str(" (it could not open its port: make it listen on $PORT)");
         }

@@ -24,7 +24,8 @@ const COLLECT_EVERY: Duration = Duration::from_secs(60);
 
 impl<H: Executor> EventLoop<H> {
     /// Assigns a port that is not used by another frontend or process. The port is chosen before
-    /// the ledger is written, so that the next agent knows the port of an adopted frontend.
+    /// the ledger (the worker's state file) is written, so that a restarted agent knows the port of
+    /// a running frontend.
     pub(super) fn choose_port(&mut self, id: FrontendId) {
         let frontend = self.state.frontend(id);
         let without_port =
@@ -156,10 +157,11 @@ impl<H: Executor> EventLoop<H> {
         }
     }
 
-    /// Fails new frontends, checks running ones and reports both, so that control replaces them.
+    /// Fails new frontends, checks running ones and reports both, so that the control plane can
+    /// replace the failed ones.
     ///
-    /// After a restart, the outdated ledger may start a frontend that was reported as ended. The next
-    /// order stops it, and a singleton does not start before that order.
+    /// After a restart, the outdated ledger may start a frontend that was reported as ended. The
+    /// next order from the leader stops it, and a singleton does not start before that order.
     pub(super) fn continue_on_full_disk(&mut self, reason: &str) {
         for (id, action) in std::mem::take(&mut self.pending) {
             match action {
@@ -199,14 +201,14 @@ impl<H: Executor> EventLoop<H> {
         Some(self.launch(frontend, Some(step))).filter(|launch| launch.command().is_some())
     }
 
-    fn spawn<F>(&mut self, id: FrontendId, act: impl FnOnce(Arc<H>) -> F)
+    fn spawn<F>(&mut self, id: FrontendId, call: impl FnOnce(Arc<H>) -> F)
     where
         F: Future<Output = Outcome> + Send + 'static,
     {
-        let outcomes = self.outcomes_in.clone();
-        let act = act(self.executor.clone());
+        let outcomes = self.outcome_sender.clone();
+        let call = call(self.executor.clone());
         self.tasks.spawn(async move {
-            let outcome = act.await;
+            let outcome = call.await;
             if let Outcome::StopFailed { reason }
             | Outcome::FetchFailed {
                 reason,
@@ -222,9 +224,9 @@ impl<H: Executor> EventLoop<H> {
         });
     }
 
-    /// Removes unused artefacts, at most once per interval. It is called for each order, and
-    /// control sends one each second. Without an order, the state may not include everything that
-    /// runs.
+    /// Removes unused artefacts, at most once per interval. It is called for each order, and the
+    /// leader sends one each second. It is not called on a timer, because before the first order
+    /// the state may not include everything that runs.
     pub(super) fn collect(&mut self) {
         let now = Instant::now();
         if now < self.collect_at {

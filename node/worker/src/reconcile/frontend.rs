@@ -18,7 +18,7 @@ use crate::{probe::Verdict, runtime::Found};
 #[derive(Clone, Debug)]
 pub(crate) struct Frontend {
     pub(crate) assignment: Assignment,
-    /// Moves forward only.
+    /// The desired state. It only changes from `Run` to `Stop` to `Gone`.
     wanted: Wanted,
     stage: Stage,
     /// Chosen at the start and reserved until the frontend has ended.
@@ -27,13 +27,14 @@ pub(crate) struct Frontend {
     since_unix_ms: u64,
     /// When its process was started, or 0.
     started_unix_ms: u64,
-    /// The log index of the last order that mentioned it.
+    /// The Raft log index of the last order from the leader that mentioned this frontend.
     based_on_index: u64,
 }
 
 impl Frontend {
     pub(crate) fn accept(assignment: Assignment, index: u64, now: Now) -> Self {
-        // Control allows a start only after this worker has reported the job, so its record is lost.
+        // The leader sets `may_start` only after this worker has reported the job. If such a job is
+        // new here, the worker has lost its record, and the job may already have run.
         let stage = if assignment.job.is_some_and(|job| job.may_start) {
             let reason = "may have run, but its worker has lost the record of it";
             Stage::Ended(End::failed(reason.to_owned(), None))
@@ -77,8 +78,8 @@ impl Frontend {
         frontend
     }
 
-    /// Handles a frontend whose process exists but is not in the ledger. Its port is unknown, so it
-    /// cannot be checked or reached, and its id cannot be started again.
+    /// Handles a frontend whose process exists but is not in the worker's state file. Its port is
+    /// unknown, so it cannot be checked or reached, and its id cannot be started again.
     pub(crate) fn found_unrecorded(self, found: Found, now: Now) -> Self {
         let reason = "runs, but the ledger of this worker was lost and with it the port".to_owned();
         let stage = match found {
@@ -137,7 +138,8 @@ impl Frontend {
         self.change(now, |stage, _| begin(stage, action));
     }
 
-    /// Ends the wait for control after a node failure, because control has sent an assignment.
+    /// Lets a frontend that went down with its node restart now, because the leader has confirmed
+    /// its assignment.
     pub(crate) fn confirm_assignment(&mut self, now: Now) {
         if let Stage::Interrupted { due } = &mut self.stage {
             *due = (*due).min(now.instant);

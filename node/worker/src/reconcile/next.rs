@@ -14,12 +14,12 @@ use super::{
 pub(crate) enum Wanted {
     Run,
     Stop,
-    /// Control has removed the frontend, so its files are removed too.
+    /// The control plane has removed the frontend, so its files are removed too.
     Gone,
 }
 
-/// Returns whether a singleton must wait for the lease. Without a valid lease, a replacement may be
-/// running on another node.
+/// Returns whether a singleton (a frontend that must never run twice) has to wait for the node's
+/// lease. Without a valid lease, a replacement may be running on another node.
 pub(crate) fn waits_for_lease(
     wanted: Wanted,
     stage: &Stage,

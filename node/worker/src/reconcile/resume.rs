@@ -1,4 +1,5 @@
-//! Restores frontends after a restart of the agent, from the ledger and the runtime's inventory.
+//! Restores frontends after a restart of the agent, from the ledger (the worker's state file) and
+//! the runtime's list of processes.
 //!
 //! Nothing is started or stopped here. A running frontend is adopted, and one that ended with the
 //! node is marked to be started again.
@@ -82,23 +83,24 @@ fn stage(
             exit,
         });
     }
-    // Whether the whole node went down. A singleton may have been replaced since, so only control
-    // restarts it.
-    let down = match &found {
+    // Whether the whole node went down. A singleton may have been replaced since, so only the
+    // control plane restarts it.
+    let node_was_down = match &found {
         Some(Found::Exited(exit)) => exit.is_unobserved() || !same_boot,
         Some(Found::OnlyStep { unobserved }) => *unobserved || !same_boot,
         Some(Found::Running { .. }) => false,
         None => !same_boot,
     };
-    let starting_again = down && (requested.init || requested.start) && phase != Phase::Stopping;
+    let was_interrupted =
+        node_was_down && (requested.init || requested.start) && phase != Phase::Stopping;
     // A job may have run even if the runtime has no record of it.
-    if starting_again && assignment.job.is_some() {
+    if was_interrupted && assignment.job.is_some() {
         return Stage::Ended(match found {
             Some(Found::Exited(exit)) if !exit.is_unobserved() => End::unrequested(exit),
             _ => End::failed("ended when its node went down".to_owned(), None),
         });
     }
-    if starting_again && !assignment.singleton {
+    if was_interrupted && !assignment.singleton {
         return Stage::Interrupted {
             due: now.instant + WAIT_FOR_CONTROL,
         };
@@ -162,7 +164,8 @@ fn running(
     ))
 }
 
-/// Repeats a stop that the previous agent began, because control may not request it again.
+/// Repeats a stop that the previous agent began, because the control plane may not request it
+/// again.
 fn stopping(pid: Option<u32>, reason: &str, now: Now) -> Stage {
     let stop_reason = match reason {
         "" => StopReason::Requested,

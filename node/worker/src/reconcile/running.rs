@@ -26,7 +26,7 @@ pub(crate) struct Running {
     pub(crate) probe: ProbeState,
     /// When health checks began.
     pub(crate) checks_since: Instant,
-    /// `None` once it has passed.
+    /// The state of the startup check. `None` once it has passed.
     pub(crate) startup: Option<Repeated>,
     pub(crate) liveness: Option<Repeated>,
     /// The postStart hook has not been started yet.
@@ -147,7 +147,7 @@ impl Running {
                 self.health.observe(result, &assignment.health);
                 self.probe = match self.health.next_after(&assignment.health) {
                     Some(pause) => ProbeState::DueAt(
-                        now.instant + self.shortened(pause, assignment, now.instant),
+                        now.instant + self.shorten_pause(pause, assignment, now.instant),
                     ),
                     None => ProbeState::Finished,
                 };
@@ -158,8 +158,9 @@ impl Running {
         self
     }
 
-    /// A container is still being created at its first check, so the next ones follow sooner.
-    fn shortened(&self, pause: Duration, assignment: &Assignment, now: Instant) -> Duration {
+    /// Shortens the pause between the checks of a starting container, which is usually still being
+    /// created at its first check.
+    fn shorten_pause(&self, pause: Duration, assignment: &Assignment, now: Instant) -> Duration {
         match assignment.image.is_some() && self.health.verdict() == Verdict::Starting {
             true => pause.min(Duration::from_millis(50) + (now - self.checks_since) / 8),
             false => pause,

@@ -1,9 +1,9 @@
 //! The stages of a frontend and all transitions that outcomes cause.
 //!
 //! A frontend passes through its stages once. No transition leads from `Ended` to a process, so a
-//! frontend cannot start twice; control assigns a new one instead. The exception is `Interrupted`:
-//! the node went down, no process is left, and the frontend starts from the beginning. Outcomes
-//! that arrive late are ignored.
+//! frontend cannot start twice; the control plane assigns a new one instead. The exception is
+//! `Interrupted`: the node went down, no process is left, and the frontend starts from the
+//! beginning. Outcomes that arrive late are ignored.
 
 use std::time::Duration;
 
@@ -21,10 +21,10 @@ use crate::launch::Step;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Stage {
-    /// The assignment is in the ledger, and no work has started.
+    /// The assignment is recorded, and no work has started.
     Accepted,
-    /// It was running when the node went down. It is restarted in place at `due`, unless control
-    /// stops it first.
+    /// The frontend was running when the node went down. It is restarted in place at `due`, unless
+    /// the control plane stops it first.
     Interrupted {
         due: Instant,
     },
@@ -122,8 +122,8 @@ pub(crate) enum Outcome {
 /// The delay before a failed stop, reset or cleanup is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// How long a restarted worker waits for control before it restarts interrupted frontends. This is
-/// longer than it takes to find an available leader.
+/// How long a restarted worker waits for the control plane before it restarts interrupted
+/// frontends. This is longer than it takes to find an available leader.
 pub(crate) const WAIT_FOR_CONTROL: Duration = Duration::from_secs(3);
 
 /// Longest pause between two attempts to fetch.
@@ -159,7 +159,7 @@ impl Stage {
                     retry_at,
                 }
             }
-            (Stage::Initialising { .. }, Outcome::InitEnded(ended)) => initialised(ended),
+            (Stage::Initialising { .. }, Outcome::InitEnded(ended)) => stage_after_init(ended),
             (Stage::Initialising { .. }, Outcome::StartFailed { reason, exit }) => {
                 Stage::Ended(End::failed(reason, exit))
             }
@@ -288,7 +288,7 @@ impl Stage {
     }
 }
 
-fn initialised(ended: Result<ProcessExit, String>) -> Stage {
+fn stage_after_init(ended: Result<ProcessExit, String>) -> Stage {
     match ended {
         Ok(exit) if exit.lease_expired => Stage::Ended(End::unrequested(exit)),
         Ok(exit) => match exit.problem() {
@@ -302,7 +302,7 @@ fn initialised(ended: Result<ProcessExit, String>) -> Stage {
     }
 }
 
-/// 1, 2, 4 ... 30 seconds.
+/// Returns the pause before the next fetch: 1, 2, 4 ... 30 seconds.
 fn fetch_pause(attempt: u32) -> Duration {
     Duration::from_secs(1 << attempt.min(5)).min(FETCH_RETRY_MAX)
 }

@@ -1,5 +1,6 @@
-//! The state of the worker. It is pure: it takes orders, outcomes and the time, and returns
-//! actions, which the event loop executes after it has written the state to the ledger.
+//! The state of the worker. It is pure: it takes the leader's orders, the outcomes of actions and
+//! the time, and returns actions. The event loop executes these after it has written the state to
+//! the ledger, the worker's state file.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,7 +44,7 @@ pub(crate) struct WorkerState {
     /// Unrecorded frontends that the first full order did not list.
     orphans: Vec<FrontendId>,
     statuses: BTreeMap<FrontendId, Arc<FrontendStatus>>,
-    /// The end of the singleton lease. `None` until control confirms this node.
+    /// The end of the lease that lets singletons run. `None` until the leader confirms this node.
     lease: Option<Instant>,
     dirty: bool,
 }
@@ -198,7 +199,7 @@ impl WorkerState {
                 (Stage::Starting { .. } | Stage::Initialising { .. }, _) => {}
                 (_, Some(Found::Running { .. })) => {}
                 (_, Some(Found::Exited(exit))) => ended.push((*id, exit.clone())),
-                // Its step still has to be stopped.
+                // An init step or a hook of the frontend still has to be stopped.
                 (Stage::Stopping { .. }, Some(Found::OnlyStep { .. })) => {}
                 (stage, Some(Found::OnlyStep { .. }) | None) => {
                     let since = stage.known_since();
@@ -250,10 +251,11 @@ impl WorkerState {
 
     /// Returns the artefacts and layers of frontends that are running or may still start.
     pub(crate) fn artefacts_in_use(&self) -> BTreeSet<Digest> {
-        let kept = self.frontends.values().filter(|frontend| {
+        let active = self.frontends.values().filter(|frontend| {
             frontend.wanted() == Wanted::Run || frontend.stage().may_have_process()
         });
-        kept.map(|frontend| &frontend.assignment)
+        active
+            .map(|frontend| &frontend.assignment)
             .flat_map(|assignment| assignment.layers().chain([&assignment.artefact]))
             .map(|artefact| artefact.digest.clone())
             .collect()

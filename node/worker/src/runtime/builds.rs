@@ -1,4 +1,5 @@
-//! Runs build steps as plain processes. The second step of a build has the id `b-babcdefghij-1.1`.
+//! Runs build steps as sandboxed processes without a container. For example, the second step of the
+//! first attempt at a build has the process id `b-babcdefghij-1.1`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +28,7 @@ const CPU_WEIGHT: u32 = Limits::CPU_WEIGHT / 4;
 
 /// The variables of the agent, in upper or lower case, that a builder needs to find programs and
 /// registries.
-const INHERITED: [&str; 8] = [
+const INHERITED_VARIABLES: [&str; 8] = [
     "PATH",
     "HOME",
     "DOCKER_HOST",
@@ -108,7 +109,7 @@ impl BuildRuntime for Runtime {
         let argv = [&self.fleetd, Path::new(BUILD_IMAGE), job];
         let argv = argv.map(|word| word.to_string_lossy().into_owned());
         let mut process = ProcessSpec::new(build_step_id(key, number), argv.into());
-        let names = INHERITED
+        let names = INHERITED_VARIABLES
             .iter()
             .flat_map(|name| [(*name).to_owned(), name.to_ascii_lowercase()]);
         process.env = names

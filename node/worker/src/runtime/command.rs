@@ -20,7 +20,8 @@ const SHELL_WORDS: &[&str] = &[
     "unset", "until", "wait", "while", "{",
 ];
 
-/// Returns the arguments of a plain process. With `literal`, `${NAME}` in words is not replaced.
+/// Returns the arguments of a process without a container. With `literal`, `${NAME}` in words is
+/// not replaced.
 pub(super) fn argv(
     command: &Run,
     literal: bool,
@@ -72,8 +73,8 @@ pub(super) fn words(
     argv(&Run::Argv(words), false, environment)
 }
 
-/// Rewrites `$NAME` to `${NAME}`. Only for numbers: other values could become code in a
-/// quoted `sh -c` script.
+/// Rewrites `$NAME` to `${NAME}`, so that it is replaced. Use it only for variables with numeric
+/// values: other values could become code in a quoted `sh -c` script.
 fn brace(line: &str, name: &str) -> String {
     let (bare, braced) = (format!("${name}"), format!("${{{name}}}"));
     let mut parts = line.split(&bare);
@@ -96,8 +97,8 @@ pub(super) fn empty() -> RuntimeError {
 /// builtin. A quoted operator gives a false negative, which only omits the `exec`.
 fn is_simple(line: &str) -> bool {
     let first = line.split_whitespace().next().unwrap_or_default();
-    let joined = line.contains([';', '&', '|', '\n', '(', ')', '`', '#']);
-    !joined && !first.contains(['=', '<', '>']) && !SHELL_WORDS.contains(&first)
+    let has_operator = line.contains([';', '&', '|', '\n', '(', ')', '`', '#']);
+    !has_operator && !first.contains(['=', '<', '>']) && !SHELL_WORDS.contains(&first)
 }
 
 /// Whether the command passes the assigned port on, so that it needs no port redirect.

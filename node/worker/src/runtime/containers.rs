@@ -1,7 +1,9 @@
-//! Frontends from images. The process that the supervisor runs is the container's keeper.
+//! Runs frontends from images. For each container, the supervisor runs a keeper: a `fleetd keep`
+//! process that creates the container and waits for it.
 //!
-//! `worker/containers/<frontend id>` has a directory for each of its keepers. Only root can enter
-//! it. Its group is the first id of the frontend's range, which is how the next agent learns the range.
+//! `worker/containers/<frontend id>` has a directory for each keeper of the frontend, and only root
+//! can enter it. Its group id is the first id of the frontend's user id range, so that a restarted
+//! agent can recover the range.
 
 use std::{
     collections::BTreeMap,

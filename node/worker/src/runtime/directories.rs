@@ -50,9 +50,9 @@ impl Directories {
         Ok(private)
     }
 
-    /// Like [`make`](Self::make), in `parent`. fleetd keeps `parent`, because its owner could
-    /// replace a directory with a link, and the next call would then change the owner of the link's
-    /// target.
+    /// Like [`make`](Self::make), in `parent`. fleetd remains the owner of `parent`. Otherwise the
+    /// user could replace a directory with a link, and the next call would change the owner of the
+    /// link's target.
     pub(super) fn make_in(
         &self,
         parent: &Path,
@@ -105,12 +105,12 @@ impl Directories {
         for dir in dirs {
             let found = fs::metadata(dir).map_err(failed("inspect", dir))?;
             let mode = found.mode();
-            let enters = match (found.uid() == user.uid, found.gid() == user.gid) {
+            let execute_bit = match (found.uid() == user.uid, found.gid() == user.gid) {
                 (true, _) => mode & 0o100,
                 (_, true) => mode & 0o010,
                 _ => mode & 0o001,
             };
-            if enters != 0 {
+            if execute_bit != 0 {
                 continue;
             }
             if !dir.starts_with(&self.data_dir) {
@@ -130,7 +130,7 @@ impl Directories {
     }
 }
 
-/// Asynchronous, because a frontend may have written any number of files.
+/// Removes a directory tree. Asynchronous, because a frontend may have written any number of files.
 pub(super) async fn remove_tree(dir: &Path) -> Result<(), RuntimeError> {
     match tokio::fs::remove_dir_all(dir).await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -141,11 +141,11 @@ pub(super) async fn remove_tree(dir: &Path) -> Result<(), RuntimeError> {
 }
 
 pub(super) fn make_dir(dir: &Path) -> Result<(), RuntimeError> {
-    let made = fs::DirBuilder::new()
+    let result = fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(dir);
-    made.map_err(failed("create directory", dir))
+    result.map_err(failed("create directory", dir))
 }
 
 /// Makes fleetd the owner of a directory and lets others only traverse it. Earlier versions gave it
@@ -160,7 +160,7 @@ fn reclaim(dir: &Path) -> Result<(), RuntimeError> {
 
 /// Returns whether any process on the machine runs as `uid`.
 pub(super) fn is_uid_in_use(uid: u32) -> io::Result<bool> {
-    let runs = |entry: fs::DirEntry| {
+    let runs_as_uid = |entry: fs::DirEntry| {
         let name = entry.file_name();
         let is_process = name
             .as_encoded_bytes()
@@ -168,7 +168,7 @@ pub(super) fn is_uid_in_use(uid: u32) -> io::Result<bool> {
             .is_some_and(u8::is_ascii_digit);
         is_process && entry.metadata().is_ok_and(|metadata| metadata.uid() == uid)
     };
-    Ok(fs::read_dir("/proc")?.flatten().any(runs))
+    Ok(fs::read_dir("/proc")?.flatten().any(runs_as_uid))
 }
 
 /// Removes the entries of `dir` that `uid` owns. Tolerates concurrent changes.
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parent_stays_with_fleetd_and_a_link_is_rejected() {
+    fn fleetd_owns_the_parent_and_a_symlink_is_rejected() {
         let outside = tempfile::tempdir().unwrap();
         fs::set_permissions(outside.path(), fs::Permissions::from_mode(0o711)).unwrap();
         let owner = fs::metadata(outside.path()).unwrap();
@@ -272,15 +272,21 @@ mod tests {
         let private = make().unwrap();
         let parent = private.data.parent().unwrap();
         for dir in [&private.data, &private.tmp] {
-            let given = fs::metadata(dir).unwrap();
-            assert_eq!((given.uid(), given.mode() & 0o777), (user.uid, 0o700));
+            let dir_metadata = fs::metadata(dir).unwrap();
+            assert_eq!(
+                (dir_metadata.uid(), dir_metadata.mode() & 0o777),
+                (user.uid, 0o700)
+            );
         }
-        // The state that an earlier version left.
+        // Earlier versions made the frontend's user the owner of the parent.
         std::os::unix::fs::chown(parent, Some(user.uid), Some(user.gid)).unwrap();
         fs::set_permissions(parent, fs::Permissions::from_mode(0o777)).unwrap();
         make().unwrap();
-        let kept = fs::metadata(parent).unwrap();
-        assert_eq!((kept.uid(), kept.mode() & 0o777), (owner.uid(), 0o711));
+        let parent_metadata = fs::metadata(parent).unwrap();
+        assert_eq!(
+            (parent_metadata.uid(), parent_metadata.mode() & 0o777),
+            (owner.uid(), 0o711)
+        );
 
         let elsewhere = outside.path().join("elsewhere");
         fs::create_dir(&elsewhere).unwrap();
@@ -298,12 +304,12 @@ mod tests {
         fs::write(shared.join("file"), "").unwrap();
         std::os::unix::fs::symlink(dir.path(), shared.join("link")).unwrap();
         let uid = fs::metadata(&shared).unwrap().uid();
-        assert!(is_uid_in_use(uid).unwrap(), "this test");
+        assert!(is_uid_in_use(uid).unwrap(), "this test runs as the uid");
         assert!(!is_uid_in_use(uid + 77_777).unwrap());
-        let left = || fs::read_dir(&shared).unwrap().count();
+        let entry_count = || fs::read_dir(&shared).unwrap().count();
         remove_owned(&shared, uid + 1).unwrap();
-        assert_eq!(left(), 3);
+        assert_eq!(entry_count(), 3);
         remove_owned(&shared, uid).unwrap();
-        assert_eq!(left(), 0);
+        assert_eq!(entry_count(), 0);
     }
 }

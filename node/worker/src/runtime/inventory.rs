@@ -1,4 +1,4 @@
-//! Lists the supervisor's processes when each is either running or has a known exit.
+//! Lists the supervisor's processes, after waiting until each one either runs or has a known exit.
 
 use std::time::Duration;
 
@@ -7,15 +7,16 @@ use tokio::time::{Instant, sleep};
 use fleet_supervisor::{Phase, ProcessInfo};
 
 /// Longer than the supervisor waits for the status of an adopted process.
-const CLEARED_WITHIN: Duration = Duration::from_secs(6);
+const CLEARING_TIMEOUT: Duration = Duration::from_secs(6);
 const POLL: Duration = Duration::from_millis(50);
 
-/// While the supervisor clears the tree of an exited process, that process has neither a pid nor an
-/// exit. Reporting it then would lose its exit status, so this waits for a limited time.
+/// While the supervisor kills the remaining descendants of an exited process (`Phase::Clearing`),
+/// that process has neither a pid nor an exit. Reporting it then would lose its exit status, so
+/// this function waits for a limited time.
 pub(super) async fn list(
     supervisor: &fleet_supervisor::Client,
 ) -> Result<Vec<ProcessInfo>, fleet_supervisor::Error> {
-    let deadline = Instant::now() + CLEARED_WITHIN;
+    let deadline = Instant::now() + CLEARING_TIMEOUT;
     loop {
         let list = supervisor.list().await?;
         let clearing = list.iter().any(|process| process.phase == Phase::Clearing);

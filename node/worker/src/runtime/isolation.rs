@@ -1,4 +1,5 @@
-//! The sandbox and the uid of a plain process.
+//! The sandbox and the uid of a plain process: a frontend or build step that runs without a
+//! container.
 
 use std::{collections::BTreeMap, ops::Range, path::Path};
 
@@ -34,7 +35,7 @@ const WRITE: &[&str] = &[
 ];
 
 /// Returns a sandbox with every restriction that the supervisor offers.
-pub(super) fn sandbox(code: &Path, own: &PrivateDirs, port: Option<u16>) -> Sandbox {
+pub(super) fn sandbox(code: &Path, private_dirs: &PrivateDirs, port: Option<u16>) -> Sandbox {
     let paths = |paths: &[&str]| paths.iter().map(Into::into).collect::<Vec<_>>();
     let mut landlock = Landlock {
         read: paths(READ),
@@ -43,7 +44,9 @@ pub(super) fn sandbox(code: &Path, own: &PrivateDirs, port: Option<u16>) -> Sand
         bind_tcp: port.into_iter().collect(),
     };
     landlock.execute.push(code.to_owned());
-    landlock.write.extend([own.data.clone(), own.tmp.clone()]);
+    landlock
+        .write
+        .extend([private_dirs.data.clone(), private_dirs.tmp.clone()]);
     Sandbox {
         no_new_privs: true,
         seccomp: true,
@@ -119,7 +122,7 @@ impl Uids {
     }
 
     /// Returns the uid of `owner` if it is in the managed range.
-    pub(super) fn of(&self, owner: &Owner) -> Option<u32> {
+    pub(super) fn get(&self, owner: &Owner) -> Option<u32> {
         let uid = self.taken.get(owner).copied();
         uid.filter(|uid| self.range.contains(uid))
     }
@@ -146,8 +149,8 @@ mod tests {
         uids.release(&frontend(4));
         assert_eq!(take(&mut uids, 5), Some(700_002));
         assert_eq!(Uids::new(5..5).take(&frontend(1)), None);
-        assert_eq!(uids.of(&frontend(9)), Some(700_000));
+        assert_eq!(uids.get(&frontend(9)), Some(700_000));
         uids.keep(frontend(8), 0);
-        assert_eq!(uids.of(&frontend(8)), None, "outside the range");
+        assert_eq!(uids.get(&frontend(8)), None, "outside the range");
     }
 }

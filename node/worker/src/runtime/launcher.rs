@@ -1,4 +1,4 @@
-//! Starts many frontends and steps at once within the limits of the supervisor.
+//! Starts frontends, init steps, hooks and build steps without overloading the supervisor.
 
 use std::sync::Arc;
 
@@ -32,7 +32,8 @@ impl Launcher {
         self.start_once(spec).await
     }
 
-    /// An id is used once, so a process with this id and another spec is the result of an earlier call.
+    /// Starts a process. Ids are never reused, so if the id already exists with another spec, that
+    /// process comes from an earlier call and is returned.
     async fn start_once(&self, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
         let id = spec.id.clone();
         match self.supervisor.start(spec).await {
@@ -47,9 +48,10 @@ impl Launcher {
     /// Starts a process, unless it was started before, and waits until it has ended.
     pub(super) async fn run(&self, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
         loop {
-            // Before the start, so that the exit cannot be missed.
+            // Subscribe before the start, so that the exit cannot be missed.
             let mut exits = self.subscribe().await?;
-            // Not queued: a step can be stopped at any time, and the stop must not overtake its start.
+            // Bypass the semaphore: a step can be stopped at any time, and the stop must not
+            // overtake its start.
             let process = self.start_once(spec.clone()).await?;
             if !process.is_alive() {
                 return Ok(process);
@@ -74,7 +76,7 @@ impl Launcher {
         *exits = Some(sender.downgrade());
         tokio::spawn(async move {
             while let Some(event) = events.recv().await {
-                // Ends when no step is waiting; the next one subscribes again.
+                // The task ends when no step is waiting. The next step subscribes again.
                 if event.kind == EventKind::Exited && sender.send(Arc::new(event.process)).is_err()
                 {
                     return;

@@ -5,8 +5,8 @@ use fleet_model::assignment::Limits;
 /// The limit on open files: enough for ten thousand connections and their upstreams.
 const OPEN_FILES: u32 = 65_536;
 
-/// Default limit for the processes and threads of a tree, as for a pod in OpenShift. It keeps a fork bomb from
-/// exhausting the machine.
+/// The default limit on the processes and threads of a frontend, as for a pod in OpenShift. It
+/// keeps a fork bomb from exhausting the machine.
 const PIDS: u32 = 4096;
 
 pub(super) fn with_defaults(limits: Limits, cpu_weight: Option<u32>) -> Limits {

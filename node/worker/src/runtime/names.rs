@@ -1,4 +1,5 @@
-//! The process ids of frontends, their steps and build steps: `f-17`, `f-17.init`, `b-babcdefghij-1.0`.
+//! The supervisor's process ids for frontends (`f-17`), their init steps and hooks (`f-17.init`)
+//! and build steps (`b-babcdefghij-1.0`).
 
 use fleet_model::ids::FrontendId;
 use fleet_supervisor::ProcessId;
@@ -6,7 +7,7 @@ use fleet_supervisor::ProcessId;
 use crate::{build_runtime::BuildKey, launch::Step};
 
 pub(crate) fn process_id(id: FrontendId) -> ProcessId {
-    named(&format!("f-{id}"))
+    parse_id(&format!("f-{id}"))
 }
 
 pub(super) fn step_id(id: FrontendId, step: Step) -> ProcessId {
@@ -15,7 +16,7 @@ pub(super) fn step_id(id: FrontendId, step: Step) -> ProcessId {
         Step::PostStart => "post-start",
         Step::PreStop => "pre-stop",
     };
-    named(&format!("f-{id}.{step}"))
+    parse_id(&format!("f-{id}.{step}"))
 }
 
 /// Returns the ids of all steps of a frontend, followed by that of its main process.
@@ -25,7 +26,7 @@ pub(super) fn all(id: FrontendId) -> impl Iterator<Item = ProcessId> {
 }
 
 pub(super) fn build_step_id(key: &BuildKey, number: usize) -> ProcessId {
-    named(&format!("b-{key}.{number}"))
+    parse_id(&format!("b-{key}.{number}"))
 }
 
 /// Returns the build that a process is a step of.
@@ -34,7 +35,7 @@ pub(super) fn build_key(id: &ProcessId) -> Option<BuildKey> {
     BuildKey::parse(key)
 }
 
-fn named(name: &str) -> ProcessId {
+fn parse_id(name: &str) -> ProcessId {
     // All callers pass only letters, digits, dashes and a dot.
     ProcessId::parse(name).unwrap_or_else(|error| unreachable!("{error}"))
 }
@@ -69,7 +70,7 @@ mod tests {
                 "{name}"
             );
         }
-        assert_eq!(owner(&named("ingress-3")), None);
+        assert_eq!(owner(&parse_id("ingress-3")), None);
     }
 
     #[test]

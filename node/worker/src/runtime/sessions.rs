@@ -1,4 +1,4 @@
-//! Finds or starts the session process for a client.
+//! Finds or starts the session process that runs a client's `fleet exec` command or job.
 
 use fleet_model::ids::FrontendId;
 use fleet_proto::v1::{SessionOpen, session_open::Mode};
@@ -13,7 +13,8 @@ use crate::{
 
 impl Runtime {
     /// Connects to the session that `open` names, and starts it first if `open` requests that.
-    /// `frontend` is `None` if it is not running. The caller then sends `open` itself.
+    /// `frontend` is `None` if the frontend is not running. The caller must send `open` on the
+    /// returned socket.
     pub async fn open_session(
         &self,
         id: FrontendId,

@@ -19,7 +19,7 @@ async fn a_tool_has_the_view_and_the_rights_of_its_container() {
         });
         let frontend = Frontend(&node.runtime, &spec);
         frontend.launch().await;
-        node.printed(spec.assignment.id, "ready").await;
+        node.wait_for_output(spec.assignment.id, "ready").await;
         frontend
             .check(tool(&["pack", "group"]), 0, "web:x:33")
             .await;
@@ -30,7 +30,7 @@ async fn a_tool_has_the_view_and_the_rights_of_its_container() {
         frontend
             .check(tool(&["pack", "/private"]), code, text)
             .await;
-        // The second would exist if the tool were in the container's pid namespace.
+        // `/proc/self/exe` would exist if the tool were in the container's pid namespace.
         for path in [node.data_dir.to_str().unwrap(), "/proc/self/exe"] {
             frontend
                 .check(tool(&["pack", path]), 1, "No such file")
@@ -63,8 +63,8 @@ async fn a_tool_loads_no_library_of_the_image() {
         until netstat -ltn | grep -q 8000; do sleep 0.05; done; echo ready; exec sleep 600";
     let spec = node.spec(main, |c| c.layers.push(layer));
     let keeper = node.launch(spec.clone()).await.pid.unwrap();
-    node.printed(spec.assignment.id, "ready").await;
-    // In lower case, the tool would not call the resolver.
+    node.wait_for_output(spec.assignment.id, "ready").await;
+    // The name is in upper case, because the tool does not call the resolver for `localhost`.
     let connect = tool(&["connect", "LOCALHOST", "8000"]);
     let mut proxy = Frontend(&node.runtime, &spec).start(connect).await;
     proxy.write("echo\n", false).await;

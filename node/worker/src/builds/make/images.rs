@@ -25,8 +25,8 @@ pub(super) async fn make<W: BuildRuntime, S: Source>(
     order: &BuildOrder,
     key: &BuildKey,
     number: usize,
-    made: &mut Output,
-    mut copy: BuildLog,
+    output: &mut Output,
+    mut build_log: BuildLog,
 ) -> Result<BuildLog, AttemptError> {
     let image = &order.images[number];
     let services = image.services.join(", ");
@@ -52,7 +52,7 @@ pub(super) async fn make<W: BuildRuntime, S: Source>(
             (format!("building {}", dockerfile.file), source)
         }
     };
-    let new_layers = made
+    let new_layers = output
         .layers
         .iter()
         .map(|layer| layer.object.digest.to_string());
@@ -68,7 +68,8 @@ pub(super) async fn make<W: BuildRuntime, S: Source>(
         cache: shared.root.with_file_name(BUILDER_CACHE),
         output: work.join("output"),
     };
-    copy.heading(&format!("{services}: {action}"))
+    build_log
+        .heading(&format!("{services}: {action}"))
         .map_err(log_failed)?;
     let name = format!("making the image of {services}");
     let io_failed =
@@ -76,14 +77,19 @@ pub(super) async fn make<W: BuildRuntime, S: Source>(
     let file = work.join("job.json");
     write_job(&job, &file).map_err(io_failed)?;
     let process = shared.runtime.make_image(key, number, &file, limits());
-    let (copy, exit) = run(shared, key, number, &name, process, copy).await?;
+    let (build_log, exit) = run(shared, key, number, &name, process, build_log).await?;
     fs::remove_file(&file).map_err(io_failed)?;
     let reason = match fleet_builder::result(&job.output).map_err(io_failed)? {
-        Some(Ok(built)) => return add(made, built).map(|()| copy).map_err(io_failed),
+        Some(Ok(built)) => {
+            return add_image(output, built)
+                .map(|()| build_log)
+                .map_err(io_failed);
+        }
         Some(Err(reason)) if !exit.out_of_memory => format!("{services}: {reason}"),
         Some(Err(_)) | None => format!("{name} {exit}"),
     };
-    // The error of a pull is complete; that of a RUN instruction is in its output.
+    // The error message of a pull is sufficient. If a RUN instruction fails, the cause is in its
+    // output.
     let last_lines = match job.source {
         JobSource::Registry { .. } => Vec::new(),
         JobSource::Dockerfile(_) => exit.output,
@@ -100,7 +106,8 @@ fn registry(access: RegistryAccess) -> Registry {
     }
 }
 
-/// Compilers and bundlers in Dockerfiles often need more than a build step gets.
+/// Returns the limits of an image build. Compilers and bundlers in Dockerfiles often need more
+/// memory than a build step gets.
 fn limits() -> Limits {
     Limits {
         memory_bytes: LIMITS.memory_bytes.max(Some(usage::memory_bytes() / 2)),
@@ -120,13 +127,13 @@ fn write_job(job: &Job, file: &Path) -> io::Result<()> {
     fs::rename(new, file)
 }
 
-fn add(made: &mut Output, built: Built) -> io::Result<()> {
+fn add_image(output: &mut Output, built: Built) -> io::Result<()> {
     let image = fleet_images::image_from_config(&built.config, built.pinned);
-    made.images.push(image.map_err(io::Error::other)?);
+    output.images.push(image.map_err(io::Error::other)?);
     for (digest, file) in built.new_layers {
         let size = file.metadata()?.len();
         let object = Object { digest, size };
-        made.layers.push(Packed { object, file });
+        output.layers.push(Packed { object, file });
     }
     Ok(())
 }

@@ -43,7 +43,7 @@ pub(crate) struct Machine {
     pub(crate) running: Mutex<BTreeMap<FrontendId, u32>>,
     pub(crate) ended: Mutex<BTreeMap<FrontendId, ProcessExit>>,
     pub(crate) starts: Mutex<Vec<(FrontendId, Option<u16>)>>,
-    pub(crate) sick: Mutex<BTreeSet<FrontendId>>,
+    pub(crate) unhealthy: Mutex<BTreeSet<FrontendId>>,
     pub(crate) taken_ports: Mutex<BTreeSet<u16>>,
     pub(crate) ledger_at_start: Mutex<Vec<bool>>,
     pub(crate) ledger: Mutex<Option<Ledger>>,
@@ -141,15 +141,15 @@ impl Executor for FakeExecutor {
     }
 
     async fn start(&self, launch: Launch) -> Started {
-        // Every start must already be recorded in the ledger.
+        // Every start must already be recorded in the ledger, the worker's state file.
         let ledger = self.0.ledger.lock().unwrap().clone();
         if let Some(stored) = ledger.and_then(|ledger| ledger.read().unwrap()) {
-            let marked = stored.frontends.iter().any(|entry| {
+            let is_recorded = stored.frontends.iter().any(|entry| {
                 entry.start_requested
                     && entry.assignment.id == launch.assignment.id
                     && entry.port == launch.port
             });
-            self.0.ledger_at_start.lock().unwrap().push(marked);
+            self.0.ledger_at_start.lock().unwrap().push(is_recorded);
         }
         if self.0.lost_starts.borrow().is_some() {
             let lost = |lost: &mut Option<usize>| *lost = lost.map(|lost| lost + 1);
@@ -193,12 +193,12 @@ impl Executor for FakeExecutor {
         _: &str,
     ) -> Result<(), String> {
         let starts = self.0.starts.lock().unwrap();
-        let sick = self.0.sick.lock().unwrap();
+        let unhealthy = self.0.unhealthy.lock().unwrap();
         let checked = starts
             .iter()
             .find(|(_, port)| port.is_some_and(|port| address.ends_with(&format!(":{port}"))));
         match checked {
-            Some((id, _)) if sick.contains(id) => Err("answered with status 500".to_owned()),
+            Some((id, _)) if unhealthy.contains(id) => Err("answered with status 500".to_owned()),
             _ => Ok(()),
         }
     }
@@ -325,8 +325,12 @@ pub(crate) fn entry(assignment: Assignment, phase: Phase) -> LedgerFrontend {
 }
 
 /// Waits until a frontend is reported in `phase`.
-pub(crate) async fn reach(reconciler: &Reconciler, id: u64, phase: Phase) -> Arc<FrontendStatus> {
-    until(reconciler, |statuses| {
+pub(crate) async fn wait_for_phase(
+    reconciler: &Reconciler,
+    id: u64,
+    phase: Phase,
+) -> Arc<FrontendStatus> {
+    wait_until(reconciler, |statuses| {
         let status = statuses.get(&FrontendId(id))?;
         (status.phase == phase).then(|| status.clone())
     })
@@ -334,14 +338,14 @@ pub(crate) async fn reach(reconciler: &Reconciler, id: u64, phase: Phase) -> Arc
 }
 
 /// Waits until a frontend is no longer reported.
-pub(crate) async fn vanish(reconciler: &Reconciler, id: u64) {
-    until(reconciler, |statuses| {
+pub(crate) async fn wait_until_removed(reconciler: &Reconciler, id: u64) {
+    wait_until(reconciler, |statuses| {
         (!statuses.contains_key(&FrontendId(id))).then_some(())
     })
     .await;
 }
 
-async fn until<T>(
+async fn wait_until<T>(
     reconciler: &Reconciler,
     pick: impl Fn(&BTreeMap<FrontendId, Arc<FrontendStatus>>) -> Option<T>,
 ) -> T {

@@ -6,7 +6,7 @@ use fleet_model::{
     ids::FrontendId,
 };
 
-use super::fake::{Node, entry, full, reach, run};
+use super::fake::{Node, entry, full, run, wait_for_phase};
 use crate::{
     ledger::LedgerFrontend,
     reconcile::{resume::resume, stage::Stage},
@@ -23,7 +23,7 @@ fn job(may_start: bool) -> Assignment {
     }
 }
 
-fn starts(node: &Node) -> usize {
+fn start_count(node: &Node) -> usize {
     let starts = node.machine.starts.lock().unwrap();
     starts.iter().filter(|(id, _)| *id == FrontendId(1)).count()
 }
@@ -33,26 +33,26 @@ async fn a_job_waits_for_permission() {
     let node = Node::new();
     let reconciler = node.start().await;
     reconciler.apply(full(1, vec![job(false)])).await.unwrap();
-    reach(&reconciler, 1, Phase::Starting).await;
-    // A frontend that is assigned later overtakes it.
+    wait_for_phase(&reconciler, 1, Phase::Starting).await;
+    // A frontend that is assigned later becomes healthy while the job still waits.
     reconciler
         .apply(full(2, vec![job(false), run(2)]))
         .await
         .unwrap();
-    reach(&reconciler, 2, Phase::Healthy).await;
-    assert_eq!(starts(&node), 0);
+    wait_for_phase(&reconciler, 2, Phase::Healthy).await;
+    assert_eq!(start_count(&node), 0);
     reconciler.apply(full(3, vec![job(true)])).await.unwrap();
-    reach(&reconciler, 1, Phase::Healthy).await;
-    assert_eq!(starts(&node), 1);
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
+    assert_eq!(start_count(&node), 1);
 }
 
 #[tokio::test]
-async fn a_job_that_is_missing_from_the_ledger_does_not_start() {
+async fn a_job_that_is_missing_from_the_state_file_does_not_start() {
     let node = Node::new();
     let reconciler = node.start().await;
     reconciler.apply(full(1, vec![job(true)])).await.unwrap();
-    reach(&reconciler, 1, Phase::Failed).await;
-    assert_eq!(starts(&node), 0);
+    wait_for_phase(&reconciler, 1, Phase::Failed).await;
+    assert_eq!(start_count(&node), 0);
 }
 
 #[tokio::test]

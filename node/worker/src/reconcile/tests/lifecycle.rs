@@ -1,4 +1,6 @@
-//! Tests the event loop from the first order to the removal of a frontend.
+//! Tests the event loop from the first order to the removal of a frontend. An order is a message
+//! from the leader, its fence is the leader's Raft term and index, and the ledger is the worker's
+//! state file.
 
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ use fleet_model::{
 };
 use fleet_supervisor::ProcessExit;
 
-use super::fake::{Node, exit, full, order, reach, run, vanish};
+use super::fake::{Node, exit, full, order, run, wait_for_phase, wait_until_removed};
 use crate::{
     order::{Change, Fence, Item},
     reconcile::{ApplyError, StaleOrder},
@@ -20,7 +22,7 @@ async fn a_frontend_becomes_healthy_stops_and_is_forgotten() {
     let node = Node::new();
     let reconciler = node.start().await;
     reconciler.apply(full(10, vec![run(5)])).await.unwrap();
-    let healthy = reach(&reconciler, 5, Phase::Healthy).await;
+    let healthy = wait_for_phase(&reconciler, 5, Phase::Healthy).await;
     assert_eq!(
         healthy.address, "127.0.0.1:20001",
         "the search starts at offset 5 modulo 4"
@@ -37,7 +39,7 @@ async fn a_frontend_becomes_healthy_stops_and_is_forgotten() {
         removals: Vec::new(),
     };
     reconciler.apply(order(3, 11, delta)).await.unwrap();
-    let stopped = reach(&reconciler, 5, Phase::Stopped).await;
+    let stopped = wait_for_phase(&reconciler, 5, Phase::Stopped).await;
     assert_eq!(
         (stopped.pid, stopped.exit.clone()),
         (None, Some(exit(0).into()))
@@ -48,13 +50,13 @@ async fn a_frontend_becomes_healthy_stops_and_is_forgotten() {
         removals: vec![FrontendId(5)],
     };
     reconciler.apply(order(3, 12, removal)).await.unwrap();
-    vanish(&reconciler, 5).await;
+    wait_until_removed(&reconciler, 5).await;
     assert!(node.machine.inventory().is_empty());
     assert_eq!(node.machine.starts.lock().unwrap().len(), 1);
     assert_eq!(
         *node.machine.ledger_at_start.lock().unwrap(),
         [true],
-        "ledger before start"
+        "the start must be in the ledger before it is executed"
     );
 }
 
@@ -66,10 +68,10 @@ async fn a_full_order_removes_unlisted_frontends() {
         .apply(full(10, vec![run(1), run(2)]))
         .await
         .unwrap();
-    reach(&reconciler, 1, Phase::Healthy).await;
-    reach(&reconciler, 2, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     reconciler.apply(full(11, vec![run(2)])).await.unwrap();
-    vanish(&reconciler, 1).await;
+    wait_until_removed(&reconciler, 1).await;
     let left: Vec<_> = node.machine.inventory().into_keys().collect();
     assert_eq!(left, [FrontendId(2)]);
 }
@@ -79,7 +81,7 @@ async fn a_lower_fence_is_refused_also_after_a_restart() {
     let node = Node::new();
     let reconciler = node.start().await;
     reconciler.apply(full(10, vec![run(1)])).await.unwrap();
-    reach(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     let applied = Fence { term: 3, index: 10 };
     // An older index, and a newer index of an older term, as a paused leader would send.
     for (term, index) in [(3, 9), (2, 50)] {
@@ -113,7 +115,7 @@ async fn an_exit_is_reported_with_status_and_last_lines_and_not_repeated() {
     let node = Node::new();
     let reconciler = node.start().await;
     reconciler.apply(full(10, vec![run(1)])).await.unwrap();
-    reach(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     let oom = ProcessExit {
         signal: Some(9),
         code: None,
@@ -121,13 +123,15 @@ async fn an_exit_is_reported_with_status_and_last_lines_and_not_repeated() {
         ..exit(0)
     };
     node.machine.die(FrontendId(1), oom.clone()).await;
-    let failed = reach(&reconciler, 1, Phase::Failed).await;
+    let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
     assert_eq!(failed.exit, Some(oom.into()));
     assert_eq!(failed.reason, "ran out of its memory limit");
     // Repeating the assignment does not restart it. Control assigns a new frontend instead.
     reconciler.apply(full(11, vec![run(1)])).await.unwrap();
     assert_eq!(
-        reach(&reconciler, 1, Phase::Failed).await.based_on_index,
+        wait_for_phase(&reconciler, 1, Phase::Failed)
+            .await
+            .based_on_index,
         11
     );
     assert_eq!(node.machine.starts.lock().unwrap().len(), 1);
@@ -138,27 +142,30 @@ async fn three_failed_checks_mark_a_frontend_unhealthy_without_stopping_it() {
     let node = Node::new();
     let reconciler = node.start().await;
     reconciler.apply(full(10, vec![run(1)])).await.unwrap();
-    reach(&reconciler, 1, Phase::Healthy).await;
-    node.machine.sick.lock().unwrap().insert(FrontendId(1));
-    let unhealthy = reach(&reconciler, 1, Phase::Unhealthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
+    node.machine.unhealthy.lock().unwrap().insert(FrontendId(1));
+    let unhealthy = wait_for_phase(&reconciler, 1, Phase::Unhealthy).await;
     assert_eq!(unhealthy.reason, "answered with status 500");
     assert_eq!(unhealthy.pid, Some(1001));
-    node.machine.sick.lock().unwrap().clear();
-    assert_eq!(reach(&reconciler, 1, Phase::Healthy).await.reason, "");
+    node.machine.unhealthy.lock().unwrap().clear();
+    assert_eq!(
+        wait_for_phase(&reconciler, 1, Phase::Healthy).await.reason,
+        ""
+    );
 }
 
 #[tokio::test]
 async fn a_frontend_that_never_becomes_healthy_is_stopped_and_fails() {
     let node = Node::new();
     let reconciler = node.start().await;
-    node.machine.sick.lock().unwrap().insert(FrontendId(1));
+    node.machine.unhealthy.lock().unwrap().insert(FrontendId(1));
     let mut short_deadline = run(1);
     short_deadline.health.start_deadline = Duration::from_millis(300);
     reconciler
         .apply(full(10, vec![short_deadline]))
         .await
         .unwrap();
-    let failed = reach(&reconciler, 1, Phase::Failed).await;
+    let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
     let expected = "did not answer GET /health within 0.3 s of its start: answered with status 500";
     assert_eq!(failed.reason, expected);
     assert!(node.machine.running.lock().unwrap().is_empty());
@@ -175,10 +182,15 @@ async fn ports_are_unique_and_exhaustion_is_reported() {
         .unwrap();
     let mut ports = std::collections::BTreeSet::new();
     for id in 1..=3 {
-        ports.insert(reach(&reconciler, id, Phase::Healthy).await.address.clone());
+        ports.insert(
+            wait_for_phase(&reconciler, id, Phase::Healthy)
+                .await
+                .address
+                .clone(),
+        );
     }
     assert_eq!(ports.len(), 3, "{ports:?}");
-    let failed = reach(&reconciler, 4, Phase::Failed).await;
+    let failed = wait_for_phase(&reconciler, 4, Phase::Failed).await;
     assert_eq!(
         failed.reason,
         "no port in 20000-20003 is free on this node; widen its setting frontend_ports"
@@ -199,11 +211,11 @@ async fn an_invalid_assignment_is_reported_as_failed() {
         .await
         .unwrap();
     assert_eq!(
-        reach(&reconciler, 9, Phase::Failed).await.reason,
+        wait_for_phase(&reconciler, 9, Phase::Failed).await.reason,
         "no command"
     );
     reconciler.apply(full(11, Vec::new())).await.unwrap();
-    vanish(&reconciler, 9).await;
+    wait_until_removed(&reconciler, 9).await;
 }
 
 #[tokio::test]
@@ -214,8 +226,8 @@ async fn frontends_are_stopped_while_the_ledger_cannot_be_written() {
         .apply(full(10, vec![run(1), run(2)]))
         .await
         .unwrap();
-    reach(&reconciler, 1, Phase::Healthy).await;
-    reach(&reconciler, 2, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     // A directory at the path makes the rename fail.
     let path = node.ledger().path().to_owned();
     std::fs::remove_file(&path).unwrap();
@@ -226,22 +238,22 @@ async fn frontends_are_stopped_while_the_ledger_cannot_be_written() {
         ..run(1)
     };
     let orders = full(11, vec![stop, run(2), run(3)]);
-    soon(reconciler.apply(orders)).await.unwrap();
-    let runs = |id| {
+    with_timeout(reconciler.apply(orders)).await.unwrap();
+    let is_running = |id| {
         let running = node.machine.running.lock().unwrap();
         running.contains_key(&FrontendId(id))
     };
-    soon(async {
-        while runs(1) {
+    with_timeout(async {
+        while is_running(1) {
             tokio::task::yield_now().await;
         }
     })
     .await;
     // The next order is accepted too, and nothing is started.
-    soon(reconciler.apply(order(3, 12, Change::None)))
+    with_timeout(reconciler.apply(order(3, 12, Change::None)))
         .await
         .unwrap();
-    assert!(runs(2) && !runs(3));
+    assert!(is_running(2) && !is_running(3));
     assert_eq!(
         reconciler.view().borrow().applied.index,
         10,
@@ -249,8 +261,8 @@ async fn frontends_are_stopped_while_the_ledger_cannot_be_written() {
     );
 
     std::fs::remove_dir(&path).unwrap();
-    reach(&reconciler, 1, Phase::Stopped).await;
-    reach(&reconciler, 3, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Stopped).await;
+    wait_for_phase(&reconciler, 3, Phase::Healthy).await;
 }
 
 #[tokio::test]
@@ -260,11 +272,11 @@ async fn artefacts_are_collected_after_the_first_order() {
     let reconciler = node.start().await;
     assert_eq!(*collected.borrow_and_update(), 0);
     reconciler.apply(full(10, vec![run(1)])).await.unwrap();
-    soon(collected.changed()).await.unwrap();
+    with_timeout(collected.changed()).await.unwrap();
 }
 
-async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(60), what)
+async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(60), future)
         .await
         .expect("never happened")
 }

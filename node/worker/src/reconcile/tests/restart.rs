@@ -1,4 +1,7 @@
 //! A restarted agent adopts running frontends and starts nothing twice.
+//!
+//! The ledger is the worker's state file, and an order is a message from the leader. A singleton is
+//! a frontend that must never run twice, and needs a lease from the leader.
 
 use fleet_local::clock::BootTime;
 use fleet_model::{
@@ -10,7 +13,7 @@ use fleet_model::{
 };
 use fleet_supervisor::ProcessExit;
 
-use super::fake::{Node, entry, exit, full, reach, run, vanish};
+use super::fake::{Node, entry, exit, full, run, wait_for_phase, wait_until_removed};
 use crate::{
     reconcile::{
         resume::resume,
@@ -27,8 +30,8 @@ async fn a_new_agent_adopts_running_frontends() {
         .apply(full(10, vec![run(1), run(2)]))
         .await
         .unwrap();
-    let before = reach(&reconciler, 1, Phase::Healthy).await;
-    reach(&reconciler, 2, Phase::Healthy).await;
+    let before = wait_for_phase(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     drop(reconciler);
     // One frontend exits while the agent is down.
     node.machine.running.lock().unwrap().remove(&FrontendId(2));
@@ -45,14 +48,14 @@ async fn a_new_agent_adopts_running_frontends() {
         (2, 10),
         "published before the first order"
     );
-    // This needs no order, because control may be down.
-    let after = reach(&reconciler, 1, Phase::Healthy).await;
+    // Adoption needs no order, because the control plane may be down.
+    let after = wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     assert_eq!((after.pid, &after.address), (before.pid, &before.address));
     assert_eq!(
         after.since_unix_ms, before.since_unix_ms,
         "it was healthy all along"
     );
-    let failed = reach(&reconciler, 2, Phase::Failed).await;
+    let failed = wait_for_phase(&reconciler, 2, Phase::Failed).await;
     assert_eq!(
         (failed.reason.as_str(), failed.exit.clone()),
         ("exited with status 3", Some(exit(3).into()))
@@ -75,18 +78,18 @@ async fn after_a_power_cut_all_but_singletons_start_again_without_control() {
     let orders = full(10, vec![run(1), singleton(2)]);
     reconciler.apply(orders).await.unwrap();
     reconciler.confirm(in_a_minute());
-    let before = reach(&reconciler, 1, Phase::Healthy).await;
-    reach(&reconciler, 2, Phase::Healthy).await;
+    let before = wait_for_phase(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     drop(reconciler);
     node.machine.running.lock().unwrap().clear();
     node.boot_id = "boot-2".to_owned();
 
     let reconciler = node.start().await;
-    let ended = reach(&reconciler, 2, Phase::Failed).await;
+    let ended = wait_for_phase(&reconciler, 2, Phase::Failed).await;
     assert_eq!(ended.reason, "ended when the machine was restarted");
-    let waits = reach(&reconciler, 1, Phase::Starting).await;
-    assert_eq!(waits.reason, "its node was down");
-    let after = reach(&reconciler, 1, Phase::Healthy).await;
+    let waiting_status = wait_for_phase(&reconciler, 1, Phase::Starting).await;
+    assert_eq!(waiting_status.reason, "its node was down");
+    let after = wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     assert_eq!(after.address, before.address, "the address is unchanged");
     let starts = node.machine.starts.lock().unwrap().clone();
     let started: Vec<_> = starts.iter().map(|(id, _)| id.0).collect();
@@ -99,8 +102,8 @@ async fn after_a_power_cut_an_order_overrides_the_restart() {
     let reconciler = node.start().await;
     let orders = full(10, vec![run(1), run(2)]);
     reconciler.apply(orders).await.unwrap();
-    reach(&reconciler, 1, Phase::Healthy).await;
-    reach(&reconciler, 2, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     drop(reconciler);
     node.machine.running.lock().unwrap().clear();
     node.boot_id = "boot-2".to_owned();
@@ -113,9 +116,9 @@ async fn after_a_power_cut_an_order_overrides_the_restart() {
     };
     let orders = full(20, vec![replaced, run(2)]);
     reconciler.apply(orders).await.unwrap();
-    let stopped = reach(&reconciler, 1, Phase::Stopped).await;
+    let stopped = wait_for_phase(&reconciler, 1, Phase::Stopped).await;
     assert_eq!(stopped.reason, "ended with its node");
-    reach(&reconciler, 2, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     let starts = node.machine.starts.lock().unwrap().clone();
     let started: Vec<_> = starts.iter().map(|(id, _)| id.0).collect();
     assert_eq!(started, [1, 2, 2]);
@@ -127,8 +130,8 @@ async fn an_unobserved_exit_restarts_a_frontend_and_a_crash_does_not() {
     let reconciler = node.start().await;
     let orders = full(10, vec![run(1), run(2)]);
     reconciler.apply(orders).await.unwrap();
-    reach(&reconciler, 1, Phase::Healthy).await;
-    reach(&reconciler, 2, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     drop(reconciler);
     node.machine.running.lock().unwrap().clear();
     let ends = [
@@ -137,8 +140,8 @@ async fn an_unobserved_exit_restarts_a_frontend_and_a_crash_does_not() {
     ];
     node.machine.ended.lock().unwrap().extend(ends);
     let reconciler = node.start().await;
-    reach(&reconciler, 2, Phase::Failed).await;
-    reach(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 2, Phase::Failed).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     assert_eq!(node.machine.starts.lock().unwrap().len(), 3);
 }
 
@@ -160,8 +163,8 @@ async fn a_pending_start_is_repeated_by_the_next_agent() {
 
     machine.lost_starts.send_replace(None);
     let reconciler = node.start().await;
-    reach(&reconciler, 1, Phase::Healthy).await;
-    reach(&reconciler, 2, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     assert_eq!(machine.starts.lock().unwrap().len(), 2);
 }
 
@@ -196,7 +199,7 @@ async fn a_process_without_an_assignment_is_stopped() {
         "not before the first order"
     );
     reconciler.apply(full(10, vec![run(1)])).await.unwrap();
-    reach(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     let left: Vec<_> = node.machine.inventory().into_keys().collect();
     assert_eq!(left, [FrontendId(1)]);
 }
@@ -206,7 +209,7 @@ async fn a_damaged_ledger_fails_frontends_but_not_the_worker() {
     let node = Node::new();
     let reconciler = node.start().await;
     reconciler.apply(full(10, vec![run(1)])).await.unwrap();
-    reach(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     drop(reconciler);
     let path = node.ledger().path().to_owned();
     let mut bytes = std::fs::read(&path).unwrap();
@@ -218,19 +221,19 @@ async fn a_damaged_ledger_fails_frontends_but_not_the_worker() {
         .apply(full(11, vec![run(1), run(2)]))
         .await
         .unwrap();
-    let failed = reach(&reconciler, 1, Phase::Failed).await;
+    let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
     assert!(
         failed.reason.contains("ledger of this worker was lost"),
         "{}",
         failed.reason
     );
-    reach(&reconciler, 2, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     let starts = node.machine.starts.lock().unwrap().clone();
     let started: Vec<_> = starts.iter().map(|(id, _)| id.0).collect();
     assert_eq!(started, [1, 2]);
     assert!(path.with_extension("damaged").exists());
     reconciler.apply(full(12, vec![run(2)])).await.unwrap();
-    vanish(&reconciler, 1).await;
+    wait_until_removed(&reconciler, 1).await;
 }
 
 fn singleton(id: u64) -> Assignment {
@@ -250,10 +253,13 @@ async fn a_singleton_waits_until_control_confirms_this_node() {
     let reconciler = node.start().await;
     let orders = full(10, vec![singleton(1), run(2)]);
     reconciler.apply(orders).await.unwrap();
-    reach(&reconciler, 2, Phase::Healthy).await;
-    let waits = reach(&reconciler, 1, Phase::Starting).await;
+    wait_for_phase(&reconciler, 2, Phase::Healthy).await;
+    let waiting_status = wait_for_phase(&reconciler, 1, Phase::Starting).await;
     assert_eq!(
-        (waits.pid, node.machine.starts.lock().unwrap().len()),
+        (
+            waiting_status.pid,
+            node.machine.starts.lock().unwrap().len()
+        ),
         (None, 1)
     );
     // An expired lease, as from a heartbeat that was sent before a long suspend.
@@ -267,7 +273,7 @@ async fn a_singleton_waits_until_control_confirms_this_node() {
     assert_eq!(node.machine.starts.lock().unwrap().len(), 1);
     let until = in_a_minute();
     reconciler.confirm(until);
-    reach(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     assert_eq!(
         *node.machine.lease.borrow(),
         until,
@@ -284,14 +290,14 @@ async fn a_singleton_whose_lease_expired_is_stopped_and_not_restarted() {
         .await
         .unwrap();
     reconciler.confirm(in_a_minute());
-    reach(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     let ended = ProcessExit {
         signal: Some(15),
         lease_expired: true,
         ..ProcessExit::default()
     };
     node.machine.die(FrontendId(1), ended).await;
-    let stopped = reach(&reconciler, 1, Phase::Stopped).await;
+    let stopped = wait_for_phase(&reconciler, 1, Phase::Stopped).await;
     assert_eq!(
         stopped.reason,
         "no control node confirmed this worker for 10 s"

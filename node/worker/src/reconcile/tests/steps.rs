@@ -10,7 +10,7 @@ use fleet_model::{
     manifest::Run,
 };
 
-use super::fake::{Node, exit, full, reach, run, vanish};
+use super::fake::{Node, exit, full, run, wait_for_phase, wait_until_removed};
 use crate::{
     assignment::testing::{assignment, check},
     launch::Step,
@@ -24,13 +24,13 @@ use crate::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn line(text: &str) -> Option<Run> {
+fn shell_command(text: &str) -> Option<Run> {
     Some(Run::Shell(text.to_owned()))
 }
 
 fn with_init(id: u64) -> Assignment {
     Assignment {
-        init_step: line("./migrate"),
+        init_step: shell_command("./migrate"),
         ..run(id)
     }
 }
@@ -43,7 +43,7 @@ async fn the_init_step_succeeds_before_the_command_starts() {
         .apply(full(10, vec![with_init(1)]))
         .await
         .unwrap();
-    let healthy = reach(&reconciler, 1, Phase::Healthy).await;
+    let healthy = wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     let steps = node.machine.steps.lock().unwrap().clone();
     let (step, launch) = &steps[0];
     assert_eq!(*step, Step::Init);
@@ -62,7 +62,7 @@ async fn a_failed_init_step_fails_the_frontend_with_its_output() {
         .apply(full(10, vec![with_init(1)]))
         .await
         .unwrap();
-    let failed = reach(&reconciler, 1, Phase::Failed).await;
+    let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
     assert_eq!(failed.reason, "init step exited with status 3");
     assert_eq!(failed.exit, Some(exit(3).into()));
     assert!(node.machine.starts.lock().unwrap().is_empty());
@@ -89,9 +89,9 @@ async fn a_running_init_step_is_adopted_and_can_be_stopped() {
         .apply(full(11, vec![with_init(1)]))
         .await
         .unwrap();
-    vanish(&reconciler, 2).await;
+    wait_until_removed(&reconciler, 2).await;
     node.machine.finish_step(Step::Init, exit(0));
-    reach(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     let starts = node.machine.starts.lock().unwrap().clone();
     assert_eq!(starts.len(), 1, "{starts:?}");
 }
@@ -101,20 +101,20 @@ async fn post_start_runs_once_and_its_failure_ends_the_frontend() {
     let node = Node::new();
     let reconciler = node.start().await;
     let wanted = Assignment {
-        post_start: line("./register"),
-        pre_stop: line("./deregister"),
+        post_start: shell_command("./register"),
+        pre_stop: shell_command("./deregister"),
         ..run(1)
     };
     reconciler
         .apply(full(10, vec![wanted.clone()]))
         .await
         .unwrap();
-    reach(&reconciler, 1, Phase::Healthy).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     node.machine
         .step_started(Step::PostStart, FrontendId(1))
         .await;
     reconciler.apply(full(11, Vec::new())).await.unwrap();
-    vanish(&reconciler, 1).await;
+    wait_until_removed(&reconciler, 1).await;
     let steps = node.machine.steps.lock().unwrap().clone();
     let names: Vec<_> = steps.iter().map(|(step, _)| *step).collect();
     assert_eq!(names, [Step::PostStart, Step::PreStop]);
@@ -125,7 +125,7 @@ async fn post_start_runs_once_and_its_failure_ends_the_frontend() {
         ..wanted
     };
     reconciler.apply(full(12, vec![second])).await.unwrap();
-    let failed = reach(&reconciler, 2, Phase::Failed).await;
+    let failed = wait_for_phase(&reconciler, 2, Phase::Failed).await;
     assert_eq!(failed.reason, "postStart exited with status 4");
 }
 
@@ -138,22 +138,22 @@ async fn a_failed_liveness_check_stops_the_frontend() {
         ..run(1)
     };
     reconciler.apply(full(10, vec![wanted])).await.unwrap();
-    reach(&reconciler, 1, Phase::Healthy).await;
-    node.machine.sick.lock().unwrap().insert(FrontendId(1));
-    let failed = reach(&reconciler, 1, Phase::Failed).await;
+    wait_for_phase(&reconciler, 1, Phase::Healthy).await;
+    node.machine.unhealthy.lock().unwrap().insert(FrontendId(1));
+    let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
     let expected =
         "is no longer alive: GET /alive failed 3 times in a row: answered with status 500";
     assert_eq!(failed.reason, expected);
 }
 
 /// A frontend that has just started, with a simulated clock.
-struct Started {
+struct StartedFrontend {
     assignment: Assignment,
     stage: Stage,
     now: Now,
 }
 
-impl Started {
+impl StartedFrontend {
     fn new(assignment: Assignment) -> Self {
         let now = clock::now();
         let stage = Stage::Running(Running::begin(7, &assignment, now));
@@ -189,7 +189,7 @@ fn other_checks_wait_for_the_startup_check() {
         failure: 200,
         ..check("/started")
     };
-    let mut frontend = Started::new(Assignment {
+    let mut frontend = StartedFrontend::new(Assignment {
         startup: Some(slow),
         liveness: Some(RepeatedCheck {
             grace: 3 * SECOND,
@@ -204,15 +204,15 @@ fn other_checks_wait_for_the_startup_check() {
     }
     assert_eq!(frontend.now.instant - started, 2 * SECOND + 99 * SECOND);
     frontend.complete_check(ProbeKind::Startup, true);
-    let up = frontend.now.instant;
+    let startup_passed_at = frontend.now.instant;
     frontend.complete_check(ProbeKind::Health, true);
     frontend.complete_check(ProbeKind::Liveness, true);
-    assert_eq!(frontend.now.instant - up, 3 * SECOND);
+    assert_eq!(frontend.now.instant - startup_passed_at, 3 * SECOND);
 }
 
 #[test]
 fn a_failed_startup_check_stops_the_frontend() {
-    let mut frontend = Started::new(Assignment {
+    let mut frontend = StartedFrontend::new(Assignment {
         startup: Some(check("/started")),
         ..assignment(1)
     });

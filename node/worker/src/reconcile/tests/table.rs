@@ -34,7 +34,7 @@ fn stopping(attempt: StopAttempt) -> Stage {
 }
 
 #[test]
-fn one_step_follows_from_each_stage() {
+fn next_returns_the_expected_action_for_each_stage() {
     use Wanted::{Gone, Run, Stop};
     let now = clock::now();
     let assignment = assignment(1);
@@ -45,22 +45,22 @@ fn one_step_follows_from_each_stage() {
         reason: "x".into(),
         retry_at: at,
     };
-    let never = || Next::Do(Action::End(End::never_started()));
+    let end_unstarted = || Next::Do(Action::End(End::never_started()));
     let stop = || Next::Do(Action::Stop(StopReason::Requested));
     let in_flight = ProbeState::InFlight;
     let due = ProbeState::DueAt(now.instant);
     let deadline = now.instant + assignment.health.start_deadline;
     let rows = [
         (Run, Stage::Accepted, Next::Do(Action::Fetch)),
-        (Stop, Stage::Accepted, never()),
-        (Gone, Stage::Accepted, never()),
+        (Stop, Stage::Accepted, end_unstarted()),
+        (Gone, Stage::Accepted, end_unstarted()),
         (Run, Stage::Fetching { attempt: 0 }, Next::Idle),
-        (Stop, Stage::Fetching { attempt: 0 }, never()),
+        (Stop, Stage::Fetching { attempt: 0 }, end_unstarted()),
         (Run, failed(now.instant), Next::Do(Action::Fetch)),
         (Run, failed(soon), Next::Until(soon)),
-        (Gone, failed(soon), never()),
+        (Gone, failed(soon), end_unstarted()),
         (Run, Stage::Fetched, Next::Do(Action::Start)),
-        (Stop, Stage::Fetched, never()),
+        (Stop, Stage::Fetched, end_unstarted()),
         (
             Run,
             Stage::Initialising { in_flight: false },
@@ -70,7 +70,7 @@ fn one_step_follows_from_each_stage() {
         (Stop, Stage::Initialising { in_flight: true }, stop()),
         (Gone, Stage::Initialising { in_flight: false }, stop()),
         (Run, Stage::Initialised, Next::Do(Action::Start)),
-        (Stop, Stage::Initialised, never()),
+        (Stop, Stage::Initialised, end_unstarted()),
         (Run, Stage::Starting { exited: None }, Next::Idle),
         (Stop, Stage::Starting { exited: None }, Next::Idle),
         (
@@ -214,8 +214,8 @@ fn pauses_between_fetches_grow_to_half_a_minute() {
 fn an_exit_during_a_call_takes_effect_after_the_call() {
     let now = clock::now();
     let assignment = assignment(1);
-    let seen = || Outcome::Exited(super::fake::exit(3));
-    let starting = Stage::Starting { exited: None }.after(seen(), &assignment, now);
+    let exit_outcome = || Outcome::Exited(super::fake::exit(3));
+    let starting = Stage::Starting { exited: None }.after(exit_outcome(), &assignment, now);
     assert_eq!(
         next(Wanted::Gone, &starting, &assignment, now.instant),
         Next::Idle
@@ -231,7 +231,7 @@ fn an_exit_during_a_call_takes_effect_after_the_call() {
         reason: String::new(),
         exit: Some(super::fake::exit(3).into()),
     });
-    let stopping = stopping(StopAttempt::InFlight).after(seen(), &assignment, now);
+    let stopping = stopping(StopAttempt::InFlight).after(exit_outcome(), &assignment, now);
     assert_eq!(
         next(Wanted::Gone, &stopping, &assignment, now.instant),
         Next::Idle

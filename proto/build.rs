@@ -8,6 +8,7 @@ use prost::Message as _;
 const WITH_SECRETS: &[&str] = &[
     ".fleet.v1.GetGitResponse",
     ".fleet.internal.WebhookRequest",
+    ".fleet.internal.BuildOrders",
     ".fleet.v1.AddRegistryRequest",
     ".fleet.internal.LogForwarder",
     ".fleet.v1.LogCollector",

@@ -1,4 +1,4 @@
-//! Push to deploy: the branches of an app and the environments that track them (docs/git.md).
+//! Push to deploy: the branches of an app and the environments that track them (docs/deploying.md).
 //!
 //! Nothing here refers to a node or a time, so restores and clock steps need not adjust it.
 

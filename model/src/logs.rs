@@ -1,4 +1,4 @@
-//! Log settings of an environment (docs/logs.md).
+//! Log settings of an environment (docs/deploying.md).
 
 use std::{ops::RangeInclusive, sync::Arc};
 

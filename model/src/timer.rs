@@ -1,4 +1,4 @@
-//! Timers: commands of the active release that run on a schedule (docs/timers.md).
+//! Timers: commands of the active release that run on a schedule (docs/deploying.md).
 //!
 //! One log entry both advances the [cursor](TimerState::cursor) of a timer and creates its jobs, so
 //! a scheduled time runs once regardless of leader changes.

@@ -1,8 +1,8 @@
-//! Messages with open keys in them: whatever prints them, or what they are part of, prints no key.
+//! `Debug` for the messages that contain keys or passwords, so that logs never show these.
 
 use std::fmt;
 
-use crate::internal::{LogForwarder, ServedCertificate, TicketKey, WebhookRequest};
+use crate::internal::{BuildOrders, LogForwarder, ServedCertificate, TicketKey, WebhookRequest};
 use crate::v1::{AddCertificateRequest, AddRegistryRequest, GetGitResponse, LogCollector};
 
 /// Implements `Debug` with one field that is not secret.
@@ -26,6 +26,13 @@ debug_only!(LogForwarder.protocol);
 debug_only!(ServedCertificate.name);
 debug_only!(TicketKey.id);
 debug_only!(WebhookRequest.app);
+
+/// The encoded orders contain registry passwords and build secrets.
+impl fmt::Debug for BuildOrders {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "BuildOrders({} builds)", self.builds.len())
+    }
+}
 
 #[cfg(test)]
 mod tests {

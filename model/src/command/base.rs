@@ -1,5 +1,5 @@
 //! What the next release of an environment is based on: the active release plus the changes that
-//! were not promoted yet (docs/rollout.md).
+//! were not promoted yet (docs/deploying.md).
 //!
 //! This base is stored as `Environment::variables` and the build of `Environment::newest`. At
 //! format level 1 (the behaviour of fleet 0.1.0) it is always the release that was created last, so

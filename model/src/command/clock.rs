@@ -1,4 +1,4 @@
-//! Steps of cluster time, and what they do to each stored time (docs/clocks.md).
+//! Steps of cluster time, and what they do to each stored time (docs/operating.md).
 //!
 //! Times that are only displayed, such as those of events, stay as they were recorded.
 

@@ -1,4 +1,4 @@
-//! How cluster time follows the leader's wall clock (docs/clocks.md).
+//! How cluster time follows the leader's wall clock (docs/operating.md).
 //!
 //! Cluster time is the time of log entries and plans. It advances with the monotonic clock, and is
 //! stepped only as decided here.

@@ -221,7 +221,7 @@ fn a_report_outlives_an_earlier_stream_and_expires() {
 
 #[test]
 fn every_kind_is_documented() {
-    let manual = include_str!("../../../docs/monitoring.md");
+    let manual = include_str!("../../../docs/operating.md");
     for (_, name) in ProblemKind::NAMES {
         assert!(manual.contains(&format!("`{name}`")), "{name}");
     }

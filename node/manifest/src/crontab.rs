@@ -1,4 +1,4 @@
-//! Turns `.crontab-admin` and `.crontab-fe` into timers (docs/timers.md).
+//! Turns `.crontab-admin` and `.crontab-fe` into timers (docs/deploying.md).
 
 use std::collections::BTreeMap;
 

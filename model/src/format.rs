@@ -5,6 +5,7 @@
 //! (docs/compatibility.md).
 
 mod rules;
+pub(crate) mod v1_messages;
 
 use std::fmt;
 

@@ -26,7 +26,7 @@ fleet_wire::text_value!(Network, |network| network.to_string(), |text| text
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NetworkError {
     #[error("{0:?} is not an address or a network, as 192.0.2.7 or 10.0.0.0/8")]
-    Form(String),
+    Malformed(String),
     #[error("{text:?} has bits beyond its prefix; that network is {network}")]
     HostBits { text: String, network: Network },
 }
@@ -40,7 +40,7 @@ impl Network {
         text.parse().map_err(|error| {
             let code = Code::InvalidValue;
             match error {
-                NetworkError::Form(_) => Rejection::new(code, error.to_string()),
+                NetworkError::Malformed(_) => Rejection::new(code, error.to_string()),
                 NetworkError::HostBits { text, network } => {
                     Rejection::new(code, format!("{text:?} has bits beyond its prefix"))
                         .hint(format!("that network is {network}"))
@@ -87,7 +87,7 @@ impl FromStr for Network {
     type Err = NetworkError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let form = || NetworkError::Form(text.to_owned());
+        let form = || NetworkError::Malformed(text.to_owned());
         let (address, bits) = match text.split_once('/') {
             None => (text, None),
             Some((address, bits)) => (address, Some(bits)),
@@ -211,7 +211,7 @@ mod tests {
         ] {
             assert_eq!(
                 bad.parse::<Network>(),
-                Err(NetworkError::Form(bad.to_owned()))
+                Err(NetworkError::Malformed(bad.to_owned()))
             );
             assert_eq!(
                 Network::parse_argument(bad).unwrap_err().code,

@@ -16,9 +16,9 @@ pub struct ClusterKey([u8; 32]);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
     #[error("not a cluster key: 64 hexadecimal digits expected")]
-    Form,
+    Malformed,
     #[error("sealed with another cluster key, for another purpose, or damaged")]
-    Closed,
+    Undecryptable,
 }
 
 impl ClusterKey {
@@ -32,11 +32,11 @@ impl ClusterKey {
         let text = text.trim();
         let mut key = [0; 32];
         if text.len() != 64 || !text.is_ascii() {
-            return Err(SealError::Form);
+            return Err(SealError::Malformed);
         }
         for (at, byte) in key.iter_mut().enumerate() {
-            let digits = text.get(at * 2..at * 2 + 2).ok_or(SealError::Form)?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| SealError::Form)?;
+            let digits = text.get(at * 2..at * 2 + 2).ok_or(SealError::Malformed)?;
+            *byte = u8::from_str_radix(digits, 16).map_err(|_| SealError::Malformed)?;
         }
         Ok(Self(key))
     }
@@ -68,15 +68,20 @@ impl ClusterKey {
     /// # Errors
     /// If it was not sealed with this key for this purpose.
     pub fn open(&self, purpose: &str, sealed: &[u8]) -> Result<Vec<u8>, SealError> {
-        let rest = sealed.strip_prefix(&[VERSION]).ok_or(SealError::Closed)?;
-        let (nonce, text) = rest.split_at_checked(NONCE_LEN).ok_or(SealError::Closed)?;
-        let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| SealError::Closed)?;
+        let rest = sealed
+            .strip_prefix(&[VERSION])
+            .ok_or(SealError::Undecryptable)?;
+        let (nonce, text) = rest
+            .split_at_checked(NONCE_LEN)
+            .ok_or(SealError::Undecryptable)?;
+        let nonce =
+            Nonce::try_assume_unique_for_key(nonce).map_err(|_| SealError::Undecryptable)?;
         let mut text = text.to_vec();
-        let key = self.key().ok_or(SealError::Closed)?;
+        let key = self.key().ok_or(SealError::Undecryptable)?;
         let plain = key.open_in_place(nonce, Aad::from(purpose), &mut text);
         plain
             .map(|plain| plain.to_vec())
-            .map_err(|_| SealError::Closed)
+            .map_err(|_| SealError::Undecryptable)
     }
 
     /// Derives a secret that is the same on all control nodes and reveals nothing about this key.
@@ -97,7 +102,7 @@ impl ClusterKey {
 
 impl fmt::Debug for ClusterKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Seal(…)")
+        f.write_str("ClusterKey(…)")
     }
 }
 
@@ -111,15 +116,15 @@ mod tests {
         let sealed = seal.seal("a", b"plain");
         assert!(!sealed.windows(5).any(|window| window == b"plain"));
         assert_eq!(seal.open("a", &sealed).as_deref(), Ok(&b"plain"[..]));
-        assert_eq!(seal.open("b", &sealed), Err(SealError::Closed));
+        assert_eq!(seal.open("b", &sealed), Err(SealError::Undecryptable));
         assert_eq!(
             ClusterKey::generate().open("a", &sealed),
-            Err(SealError::Closed)
+            Err(SealError::Undecryptable)
         );
         for at in 0..sealed.len() {
             let mut other = sealed.clone();
             other[at] ^= 1;
-            assert_eq!(seal.open("a", &other), Err(SealError::Closed));
+            assert_eq!(seal.open("a", &other), Err(SealError::Undecryptable));
             assert!(seal.open("a", &sealed[..at]).is_err());
         }
         let again = ClusterKey::parse(&seal.reveal());
@@ -141,7 +146,7 @@ mod tests {
     #[test]
     fn invalid_text_is_refused() {
         for text in ["", "00", &"g".repeat(64), &"é".repeat(32)] {
-            assert_eq!(ClusterKey::parse(text).err(), Some(SealError::Form));
+            assert_eq!(ClusterKey::parse(text).err(), Some(SealError::Malformed));
         }
     }
 }

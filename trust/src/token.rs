@@ -27,7 +27,7 @@ pub struct JoinToken {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     #[error("this is not a join token: it must start with fj1.")]
-    Form,
+    Malformed,
     #[error("a character of this join token is wrong or missing")]
     Damaged,
 }
@@ -84,7 +84,7 @@ impl FromStr for JoinToken {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = text.trim();
         if !text.starts_with("fj1.") {
-            return Err(TokenError::Form);
+            return Err(TokenError::Malformed);
         }
         let parts: Vec<&str> = text.split('.').collect();
         let &[_, roles, authority, id, secret, _] = parts.as_slice() else {
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(text.parse::<JoinToken>().unwrap(), token);
         assert_eq!(format!(" {text}\n").parse::<JoinToken>().unwrap(), token);
         assert!(!format!("{token:?}").contains(&base32::encode(&token.secret)));
-        assert_eq!("secret".parse::<JoinToken>(), Err(TokenError::Form));
+        assert_eq!("secret".parse::<JoinToken>(), Err(TokenError::Malformed));
     }
 
     proptest! {

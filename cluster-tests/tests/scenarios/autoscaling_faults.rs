@@ -128,7 +128,7 @@ async fn wait_for_missing_reports(api: &Api) -> Result<v1::ScaledService> {
         let mut signals = state.signals.iter();
         let incomplete = signals.any(|signal| signal.heard < signal.expected);
         ensure!(
-            incomplete && state.next.contains("heard of lately"),
+            incomplete && state.next.contains("have reported recently"),
             "{}: {:?}",
             state.next,
             state.signals

@@ -155,7 +155,7 @@ async fn assign_to_environment(
         .cli
         .refused(
             REFUSED,
-            &["there is a certificate shop", "--replace"],
+            &["certificate shop already exists", "--replace"],
             &add_again,
         )
         .await?;

@@ -95,13 +95,13 @@ fn create(state: &mut State, name: &Arc<str>, actor: &Arc<str>) -> Result<Detail
     if state.whitelists.contains_key(name) {
         return Err(Rejection::new(
             Code::AlreadyExists,
-            format!("there is a whitelist {name}"),
+            format!("whitelist {name} already exists"),
         ));
     }
     if state.whitelists.len() >= MAX_WHITELISTS {
         return Err(Rejection::new(
             Code::LimitReached,
-            format!("there are {MAX_WHITELISTS} whitelists"),
+            format!("the limit of {MAX_WHITELISTS} whitelists is reached"),
         )
         .hint("destroy some: fleet whitelist list, fleet whitelist destroy NAME"));
     }
@@ -125,10 +125,10 @@ fn destroy(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Re
         .collect();
     if let Some(first) = state.environments_with_whitelist(name).next() {
         let hint = format!(
-            "give it another: fleet env whitelist {} WHITELIST -a {}",
+            "assign another whitelist: fleet env whitelist {} WHITELIST -a {}",
             first.name, first.app
         );
-        let message = format!("whitelist {name} is that of {}", users.join(", "));
+        let message = format!("whitelist {name} is used by {}", users.join(", "));
         return Err(Rejection::new(Code::InUse, message).hint(hint));
     }
     state.whitelists.remove(name);
@@ -147,7 +147,7 @@ fn allow(
     if whitelist.rules.contains(&network) {
         return Err(Rejection::new(
             Code::AlreadyExists,
-            format!("whitelist {name} allows {network} already"),
+            format!("whitelist {name} already allows {network}"),
         ));
     }
     if whitelist.rules.len() >= MAX_RULES {
@@ -156,7 +156,8 @@ fn allow(
             format!("whitelist {name} has {MAX_RULES} rules"),
         )
         .hint(format!(
-            "revoke some, or join them to larger networks: fleet whitelist describe {name}"
+            "revoke some, or merge them into larger networks: fleet whitelist \
+             describe {name}"
         )));
     }
     whitelist.rules.insert(network);
@@ -183,7 +184,7 @@ fn revoke(
         );
         return Err(
             match whitelist.rules.iter().find(|rule| rule.covers(&network)) {
-                Some(rule) => rejection.hint(format!("its rule {rule} allows that, and more")),
+                Some(rule) => rejection.hint(format!("the wider rule {rule} allows that network")),
                 None => rejection.hint(format!("see its rules: fleet whitelist describe {name}")),
             },
         );
@@ -207,7 +208,7 @@ fn writable_whitelist<'a>(
         Some(whitelist) if !whitelist.read_only => Ok(whitelist),
         _ => Err(
             Rejection::new(Code::InvalidName, format!("whitelist {name} is read-only"))
-                .hint("make one of your own: fleet whitelist create NAME"),
+                .hint("create another one: fleet whitelist create NAME"),
         ),
     }
 }
@@ -288,7 +289,7 @@ fn apply_limit_change(before: Limit, change: LimitChange) -> Result<Limit, Rejec
     if rate.is_some_and(|rate| rate.per_second > 0 && rate.burst == 0) {
         return Err(Rejection::new(
             Code::InvalidValue,
-            "a rate that never lets one through is none: the burst must be at least 1",
+            "the burst of a rate limit must be at least 1",
         ));
     }
     Ok(Limit {

@@ -34,7 +34,7 @@ pub(super) fn advance(
         Advance::Switch => {
             let incoming = rollout.incoming_key();
             if !incoming.is_some_and(|incoming| warm_up::of(state, &incoming).is_warm()) {
-                return Err(Rejection::stale("the warmth of the release"));
+                return Err(Rejection::stale("the health of the release"));
             }
             switch(state, key)?;
         }

@@ -26,7 +26,7 @@ pub(super) fn create(state: &mut State, name: &str, actor: &Arc<str>) -> Result<
     if state.apps.contains_key(&name) {
         return Err(Rejection::new(
             Code::AlreadyExists,
-            format!("app {name} exists already"),
+            format!("app {name} already exists"),
         ));
     }
     let default_environment = EnvironmentName::parse(DEFAULT_ENVIRONMENT).map_err(invalid)?;

@@ -47,6 +47,7 @@ impl State {
             drop(before);
         }
         self.prepend_events(earlier_events);
+        let answer = answer.map_err(|rejection| self.stored_rejection(rejection));
         if let Some(request) = request {
             self.remember(request, fingerprint, &answer);
         }

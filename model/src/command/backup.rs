@@ -63,7 +63,7 @@ fn check(schedule: &Schedule) -> Result<(), Rejection> {
         Err(Rejection::new(Code::InvalidValue, message).hint(hint.to_owned()))
     };
     if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&schedule.every) {
-        let text = format!("a backup every {} is out of bounds", schedule.every);
+        let text = format!("the backup interval {} is out of range", schedule.every);
         return invalid(text, "between 60s and 8784h");
     }
     if !(1..=MAX_KEPT).contains(&schedule.keep) {
@@ -73,7 +73,7 @@ fn check(schedule: &Schedule) -> Result<(), Rejection> {
     if let Some(directory) = &schedule.directory
         && (!directory.starts_with('/') || directory.len() > MAX_PATH_BYTES)
     {
-        let text = format!("{directory:?} is no absolute path");
+        let text = format!("{directory:?} is not an absolute path");
         return invalid(text, "--dir /mnt/backups: the same on every control node");
     }
     Ok(())

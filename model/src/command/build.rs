@@ -372,8 +372,9 @@ fn check_name(name: &str) -> Result<(), Rejection> {
     if valid {
         return Ok(());
     }
-    Err(
-        Rejection::new(Code::InvalidName, format!("{name:?} cannot name a release"))
-            .hint("lowercase letters, digits and dashes, 40 at most, as in 8ef9d2f"),
+    Err(Rejection::new(
+        Code::InvalidName,
+        format!("{name:?} is not a valid release name"),
     )
+    .hint("lowercase letters, digits and dashes, 40 at most, as in 8ef9d2f"))
 }

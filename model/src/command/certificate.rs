@@ -150,16 +150,14 @@ pub(super) fn check_can_add(
     if exists && !replace {
         return Err(Rejection::new(
             Code::AlreadyExists,
-            format!("there is a certificate {name}"),
+            format!("certificate {name} already exists"),
         )
-        .hint(format!(
-            "put this one in its place: fleet cert add {name} {flags}"
-        )));
+        .hint(format!("to replace it: fleet cert add {name} {flags}")));
     }
     if !exists && state.certificates.len() >= MAX_CERTIFICATES {
         return Err(Rejection::new(
             Code::LimitReached,
-            format!("there are {MAX_CERTIFICATES} certificates"),
+            format!("the limit of {MAX_CERTIFICATES} certificates is reached"),
         )
         .hint("remove some: fleet cert list, fleet cert remove NAME"));
     }
@@ -207,7 +205,7 @@ pub(super) fn check_content(state: &State, issued: &Issued, force: bool) -> Resu
     if issued.size() > MAX_CHAIN_BYTES {
         let (size, max) = (issued.size(), MAX_CHAIN_BYTES);
         return Err(invalid(format!(
-            "the certificate and its chain have {size} bytes, allowed are {max}"
+            "the certificate and its chain have {size} bytes; the limit is {max}"
         )));
     }
     if issued.chain.is_empty() || issued.names.is_empty() {
@@ -243,7 +241,7 @@ pub(super) fn check_content(state: &State, issued: &Issued, force: bool) -> Resu
     match problem {
         None => Ok(()),
         Some((block, what)) => {
-            Err(invalid(format!("the {block} block {what}")).hint("take it all the same: --force"))
+            Err(invalid(format!("the {block} block {what}")).hint("to add it anyway: --force"))
         }
     }
 }
@@ -295,7 +293,7 @@ fn remove(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rej
     if let Some(first) = state.served_by(name).next() {
         let key = &first.key;
         let hint = format!(
-            "give it another: fleet env cert {} {SELF_SIGNED} -a {}",
+            "assign another certificate: fleet env cert {} {SELF_SIGNED} -a {}",
             key.name, key.app
         );
         return Err(Rejection::new(
@@ -349,7 +347,7 @@ fn self_signed(
 fn ticket(state: &mut State, sealed: Arc<[u8]>, assumed: u64) -> Result<Detail, Rejection> {
     let newest = state.tls.tickets.keys.last().map_or(0, |key| key.id);
     if newest != assumed {
-        return Err(Rejection::stale("the keys of tickets"));
+        return Err(Rejection::stale("the session ticket keys"));
     }
     let key = TicketKey {
         id: state.index,

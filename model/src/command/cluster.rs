@@ -81,14 +81,14 @@ pub(super) fn set_moves(
     if per_minute > MAX_MOVES_PER_MINUTE {
         return Err(Rejection::new(
             Code::InvalidValue,
-            format!("{per_minute} moves a minute are too many: {MAX_MOVES_PER_MINUTE} at most"),
+            format!("{per_minute} moves per minute exceed the limit of {MAX_MOVES_PER_MINUTE}"),
         )
-        .hint("0 switches moving off"));
+        .hint("0 turns rebalancing off"));
     }
     state.balance.per_minute = per_minute;
     let message = match per_minute {
-        0 => "frontends do not move to spread better".to_owned(),
-        moves => format!("at most {moves} frontends a minute move to spread better"),
+        0 => "rebalancing is turned off".to_owned(),
+        moves => format!("rebalancing moves at most {moves} frontends per minute"),
     };
     let name = state.cluster.name.clone();
     state.record(Kind::Cluster, actor, None, name, message);

@@ -22,19 +22,20 @@ pub(super) fn refuse_if_taken(
             .iter()
             .find(|(_, earlier)| earlier == domain);
         if let Some((first, _)) = duplicate.filter(|(first, _)| first != service) {
-            let message = format!("domain {domain} is that of service {first} and of {service}");
+            let message =
+                format!("domain {domain} is used by both service {first} and service {service}");
             return Err(Rejection::new(Code::InvalidValue, message)
                 .hint("give it to one of them in the manifest"));
         }
         if state.is_under_cluster_domain(domain) {
             let cluster_domain = &state.cluster.domain;
             let message = format!(
-                "domain {domain} of service {service} is {cluster_domain} or lies below it, where fleet \
-                 itself gives the names"
+                "domain {domain} of service {service} is in {cluster_domain}, where \
+                 fleet assigns the host names"
             );
             let hint = format!(
-                "leave it out, for each service has a name there already, or choose one outside \
-                 {cluster_domain}"
+                "remove it, because each service already has a host name there, or \
+                 choose one outside {cluster_domain}"
             );
             return Err(Rejection::new(Code::InvalidValue, message).hint(hint));
         }

@@ -48,7 +48,7 @@ pub(super) fn create(
     if state.environments.contains_key(&key) {
         return Err(Rejection::new(
             Code::AlreadyExists,
-            format!("environment {name} of {app} exists already"),
+            format!("environment {name} of {app} already exists"),
         ));
     }
     new_environment(state, key.clone());

@@ -177,7 +177,7 @@ pub(super) fn relocate(
     state.balance.not_before = state.now.plus(interval);
     let node = state.nodes.get(&frontend.node).map(|node| &*node.name);
     let message = format!(
-        "{} moves from {}, to spread {} better",
+        "{} moves from {} to rebalance {}",
         frontend.name(),
         node.unwrap_or_default(),
         frontend.service

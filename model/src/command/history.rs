@@ -8,6 +8,7 @@ use crate::{
     State,
     command::{Code, Outcome, Rejection},
     event::{Event, KEPT, Kind},
+    format::v1_messages,
     ids::{AppName, EnvironmentKey, RequestId},
     state::{CachedResponse, MAX_CACHED_RESPONSES, RequestFingerprint},
 };
@@ -74,7 +75,7 @@ impl State {
             environment: environment.cloned(),
             app: None,
             subject: subject.into(),
-            message: message.into(),
+            message: self.stored_message(message.into()),
         };
         self.events.insert(self.next_event, event);
         self.next_event += 1;
@@ -95,6 +96,23 @@ impl State {
             && let Some(event) = self.events.get_mut(&sequence)
         {
             event.app = Some(app.clone());
+        }
+    }
+
+    /// Returns a message in the wording of the cluster's format level.
+    fn stored_message(&self, message: String) -> String {
+        match self.is_v2() {
+            true => message,
+            false => v1_messages::translate(&message),
+        }
+    }
+
+    /// Returns a rejection in the wording of the cluster's format level.
+    pub(super) fn stored_rejection(&self, rejection: Rejection) -> Rejection {
+        Rejection {
+            message: self.stored_message(rejection.message),
+            hint: rejection.hint.map(|hint| self.stored_message(hint)),
+            ..rejection
         }
     }
 

@@ -54,7 +54,7 @@ pub(super) fn register(
         return Err(Rejection::new(
             Code::AlreadyExists,
             format!(
-                "a node named {:?} is already here, with id {}",
+                "a node named {:?} already exists, with id {}",
                 existing.name, existing.id
             ),
         )
@@ -68,7 +68,7 @@ pub(super) fn register(
         return Err(Rejection::new(
             Code::AlreadyExists,
             format!(
-                "node {} already answers at {}",
+                "node {} already has the address {}",
                 existing.name, existing.address
             ),
         )
@@ -126,7 +126,7 @@ fn validate(requested: &Registration) -> Result<(), Rejection> {
     };
     Err(Rejection::new(
         Code::InvalidName,
-        format!("{text:?} is no {what} of a node"),
+        format!("{text:?} is not a valid {what} for a node"),
     )
     .hint(format!("start it with one: fleetd {flag}")))
 }
@@ -170,11 +170,14 @@ pub(super) fn mark(
     let message = match (to, quarantine.filter(|until| *until > now)) {
         (Lease::New, _) => format!("node {name} is new"),
         (Lease::Ready, Some(until)) if from == Lease::Lost => format!(
-            "node {name} is ready; it was lost again and again, and gets nothing new for {}",
+            "node {name} is ready; it was lost repeatedly, and gets no new \
+             frontends for {}",
             until.since(now)
         ),
         (Lease::Ready, _) => format!("node {name} is ready"),
-        (Lease::Suspect, _) => format!("node {name} is silent; nothing moves yet"),
+        (Lease::Suspect, _) => {
+            format!("node {name} is not responding; its frontends are not replaced yet")
+        }
         (Lease::Lost, _) => format!("node {name} is lost; its frontends are replaced elsewhere"),
     };
     state.record(Kind::Node, &system_actor(), None, name, message);

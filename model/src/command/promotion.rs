@@ -75,7 +75,7 @@ fn resolve_release(
                 Code::UnknownRelease,
                 format!("environment {} of {} has no release", key.name, key.app),
             )
-            .hint(format!("make one: fleet build -a {}", key.app))
+            .hint(format!("create a release: fleet build -a {}", key.app))
         }),
         Some("active" | "previous") => {
             reference::release(state, environment, requested.unwrap_or_default())

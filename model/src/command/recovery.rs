@@ -165,9 +165,10 @@ pub(super) fn recover(
         None,
         state.cluster.id.clone(),
         format!(
-            "quorum lost for good: the cluster goes on with node {name} alone; removed: {}",
+            "the cluster was recovered from node {name} after losing its \
+             quorum; removed: {}",
             if names.is_empty() {
-                "nobody".to_owned()
+                "none".to_owned()
             } else {
                 names.join(", ")
             }
@@ -213,7 +214,7 @@ fn refuse_if_begun(state: &State, log_epoch: u64) -> Result<(), Rejection> {
         ));
     }
     if log_epoch <= state.cluster.log_epoch {
-        return Err(Rejection::stale("the generation of the log"));
+        return Err(Rejection::stale("the log epoch"));
     }
     Ok(())
 }

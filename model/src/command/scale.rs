@@ -152,8 +152,8 @@ fn new_scaling(scale: &Scale, before: Scaling, bounds: Limits) -> Result<Scaling
     if scale.min == Some(0) && limits.max > 0 {
         return refuse(
             format!("the minimum of {service} must be at least 1 while its maximum is not 0"),
-            "scaling to zero needs requests to be held until a frontend runs, which comes later; \
-             to switch it off: fleet scale SERVICE --count 0 --min 0 --max 0",
+            "autoscaling to zero is not supported; to turn the service off: fleet scale \
+             SERVICE --count 0 --min 0 --max 0",
         );
     }
     if let Some(count) = scale.count
@@ -169,7 +169,7 @@ fn new_scaling(scale: &Scale, before: Scaling, bounds: Limits) -> Result<Scaling
     }
     if scaling.cpu_millicores == Some(0) || scaling.memory_bytes.is_some_and(|m| m < MIN_MEMORY) {
         return refuse(
-            format!("a frontend of {service} cannot run with so little"),
+            format!("the CPU or memory of {service} is too low"),
             "at least 1 thousandth of a core and 4 MB",
         );
     }
@@ -177,7 +177,7 @@ fn new_scaling(scale: &Scale, before: Scaling, bounds: Limits) -> Result<Scaling
 }
 
 fn event_message(service: &ServiceName, scale: &Scale) -> String {
-    let mut message = format!("{service} scaled by hand:");
+    let mut message = format!("{service} scaled manually:");
     let counts = [
         ("count", scale.count),
         ("min", scale.min),

@@ -127,8 +127,8 @@ fn apply(
             if down >= up || up > MAX_PERCENT {
                 return refuse(
                     format!(
-                        "thresholds {down} % and {up} % do not keep apart: the first must be below \
-                         the second, and that at most {MAX_PERCENT} %"
+                        "thresholds {down} % and {up} % are invalid: the first must be \
+                         below the second, and the second at most {MAX_PERCENT} %"
                     ),
                     "thresholds ENV DOWN UP",
                 );
@@ -148,8 +148,8 @@ fn apply(
             if less == 0 || more == 0 || more > MAX_PERCENT {
                 return refuse(
                     format!(
-                        "rates of {less} frontends and {more} % do nothing: the first must be at \
-                         least 1, the second 1 to {MAX_PERCENT}"
+                        "rates of {less} frontends and {more} % are invalid: the first \
+                         must be at least 1, the second 1 to {MAX_PERCENT}"
                     ),
                     "rates ENV REMOVE ADD",
                 );
@@ -249,7 +249,7 @@ fn retarget(
             "choose the other policy instead: {}",
             usage_hint("policy ENV step")
         );
-        let message = "there would be no target left for a count to follow";
+        let message = "this would remove the last autoscaling target";
         return Err(Rejection::new(Code::InvalidValue, message).hint(hint));
     }
     *target = next;

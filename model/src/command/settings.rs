@@ -80,9 +80,10 @@ pub(super) fn limits(
 ) -> Result<Detail, Rejection> {
     let Limits { min, max } = limits;
     if min == 0 {
-        return Err(Rejection::new(Code::InvalidValue, "the minimum must be at least 1").hint(
-            "scaling to zero needs requests to be held until a frontend runs, which comes later",
-        ));
+        return Err(
+            Rejection::new(Code::InvalidValue, "the minimum must be at least 1")
+                .hint("autoscaling to zero is not supported"),
+        );
     }
     if min > max || max > MAX_FRONTENDS {
         return Err(Rejection::new(
@@ -246,7 +247,7 @@ pub(super) fn desired(
         actor,
         Some(key),
         name.clone(),
-        format!("count of {name} set to {count} by hand"),
+        format!("count of {name} set to {count} manually"),
     );
     Ok(Detail::Loaded {
         release: loaded_key.release,
@@ -272,11 +273,11 @@ fn guard(
     if guard > MAX_GUARD {
         return Err(Rejection::new(
             Code::InvalidValue,
-            format!("a guard of {guard} is longer than {MAX_GUARD}"),
+            format!("a guard period of {guard} is longer than {MAX_GUARD}"),
         ));
     }
     change(state, key, |settings| settings.guard = guard)?;
-    let message = format!("promoted releases are watched for {guard}");
+    let message = format!("new releases are checked for {guard} after a deploy");
     record(state, key, message, actor);
     Ok(Detail::Done)
 }

@@ -172,7 +172,7 @@ fn init(state: &mut State, authority: NewAuthority, operator: Digest) -> Result<
     if !state.trust.authorities.is_empty() {
         return Err(Rejection::new(
             Code::AlreadyInitialised,
-            "this cluster has an authority",
+            "this cluster already has a certificate authority",
         ));
     }
     add_authority(state, authority);
@@ -206,20 +206,20 @@ fn create_token(
         return invalid(format!("a join token has 1 to {MAX_TOKEN_USES} uses"));
     }
     if requested.ttl.0 == 0 || requested.ttl > MAX_TOKEN_TTL {
-        return invalid("a join token lives at most 168h".to_owned());
+        return invalid("a join token is valid for at most 168h".to_owned());
     }
     forget_old_tokens(state);
     if state.trust.tokens.len() >= MAX_TOKENS {
         return Err(Rejection::new(
             Code::LimitReached,
-            format!("there are {MAX_TOKENS} join tokens"),
+            format!("the limit of {MAX_TOKENS} join tokens is reached"),
         )
         .hint("revoke some: fleet node token list, fleet node token revoke ID"));
     }
     if state.trust.tokens.contains_key(&requested.id) {
         return Err(Rejection::new(
             Code::AlreadyExists,
-            format!("there is a join token {}", requested.id),
+            format!("join token {} already exists", requested.id),
         ));
     }
     let roles: Vec<_> = requested.roles.iter().map(|role| role.as_str()).collect();
@@ -372,7 +372,7 @@ fn rotate(
     if state.trust.rotation.is_some() {
         return Err(Rejection::new(
             Code::RolloutInProgress,
-            "the authority is being replaced already",
+            "the certificate authority is already being replaced",
         )
         .hint("see how far it is: fleet cluster status"));
     }
@@ -381,7 +381,7 @@ fn rotate(
         stage: Stage::Dual,
         since: state.now,
     });
-    let message = "a new authority: nodes learn to believe it";
+    let message = "a new certificate authority was created and is distributed to the nodes";
     state.record(Kind::Cluster, actor, None, "authority", message);
     Ok(Detail::Done)
 }
@@ -398,14 +398,14 @@ fn advance(state: &mut State, from: Stage) -> Result<Detail, Rejection> {
                 stage: Stage::Reissue,
                 since: state.now,
             });
-            "the new authority signs: nodes get new certificates"
+            "the new certificate authority issues new node certificates"
         }
         Stage::Reissue => {
             state.trust.rotation = None;
             if let Some((number, newest)) = state.trust.authorities.get_max().cloned() {
                 state.trust.authorities = OrdMap::unit(number, newest);
             }
-            "the authority is replaced: the old one is believed no more"
+            "the certificate authority is replaced; the old one is no longer trusted"
         }
     };
     state.record(Kind::Cluster, &system_actor(), None, "authority", message);

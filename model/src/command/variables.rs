@@ -258,7 +258,7 @@ fn check(change: &VariableChange) -> Result<(), Rejection> {
         if value.contains('\0') {
             return Err(Rejection::new(
                 Code::InvalidValue,
-                format!("the value of {name} holds a NUL byte, which no process can be given"),
+                format!("the value of {name} contains a NUL byte"),
             ));
         }
         if value.len() > MAX_VALUE_BYTES {
@@ -295,9 +295,9 @@ fn name_problem(name: &str) -> Option<&'static str> {
         Some("is too long")
     } else if name.starts_with("LD_") {
         // The dynamic loader evaluates these before the app starts.
-        Some("belongs to the dynamic loader")
+        Some("is reserved for the dynamic loader")
     } else if SYSTEM_VARIABLES.contains(&name) {
-        Some("is given by fleet itself")
+        Some("is set by fleet")
     } else {
         None
     }

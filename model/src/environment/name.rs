@@ -12,9 +12,9 @@ pub fn check_name(app: &AppName, name: &EnvironmentName) -> Result<(), Rejection
     let text = name.as_str();
     let hex = text.len() >= 7 && text.bytes().all(|b| b.is_ascii_hexdigit());
     let problem = if reserved(text) {
-        "is a word of the command language"
+        "is a reserved word"
     } else if hex {
-        "reads as the name of a commit"
+        "looks like a commit id"
     } else {
         return Ok(());
     };

@@ -65,7 +65,7 @@ pub fn cluster_domain(typed: &str) -> Result<String, Requirement> {
 pub fn network(text: &str) -> Result<(), Requirement> {
     match text.parse::<Network>() {
         Ok(_) => Ok(()),
-        Err(NetworkError::Form(_)) => {
+        Err(NetworkError::Malformed(_)) => {
             Err("must be an address or a network, as 192.0.2.7 or 10.0.0.0/8")
         }
         Err(NetworkError::HostBits { .. }) => {

@@ -126,7 +126,8 @@ fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), Strin
     // An empty whitelist would allow all clients.
     if restricted && service.whitelist.is_empty() {
         return Err(format!(
-            "whitelist {template:?} names no network with the variables of this release"
+            "whitelist {template:?} contains no network with the variables of \
+             this release"
         ));
     }
     let image = service.image.as_mut().into_iter();
@@ -192,7 +193,7 @@ fn list(
 }
 
 fn invalid(key: &str, template: &str, requirement: Requirement) -> String {
-    format!("with the variables of this release, {key} {template:?} is of no use: it {requirement}")
+    format!("with the variables of this release, {key} {template:?} is invalid: it {requirement}")
 }
 
 #[cfg(test)]

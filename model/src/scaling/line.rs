@@ -21,7 +21,7 @@ impl fmt::Display for Decision {
             Cause::Held(hold) => write!(f, "held at {}: {hold}", self.to)?,
             Cause::Bounded => write!(
                 f,
-                "{} -> {}: it was outside of its bounds",
+                "{} -> {}: the count was outside its bounds",
                 self.from, self.to
             )?,
             Cause::Grew | Cause::Shrank => write!(f, "{} -> {}", self.from, self.to)?,
@@ -35,7 +35,7 @@ impl fmt::Display for Decision {
         // The text of `MissingFrontendReports` already includes the number of missing reports.
         let included = matches!(self.cause, Cause::Held(Hold::MissingFrontendReports { .. }));
         if self.unreported > 0 && !included {
-            write!(f, ", {} of them unheard", self.unreported)?;
+            write!(f, ", {} without a report", self.unreported)?;
         }
         write!(f, ", bounds {} to {}", self.bounds.min, self.bounds.max)
     }
@@ -77,44 +77,42 @@ impl Decision {
 impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Steady => f.write_str("the load asks for nothing else"),
-            Self::AtMaximum => f.write_str("the load asks for more than the maximum"),
+            Self::Steady => f.write_str("the load needs no change"),
+            Self::AtMaximum => f.write_str("the load needs more than the maximum"),
             Self::Grace { remaining } => {
-                write!(f, "the last change was not long ago, wait {remaining} more")
+                write!(
+                    f,
+                    "the grace period after the last change ends in {remaining}"
+                )
             }
-            Self::Rollout => {
-                f.write_str("fewer would do, and none leaves while a rollout is under way")
-            }
+            Self::Rollout => f.write_str("scaling down waits for the rollout to end"),
             Self::Warm { remaining } => {
                 write!(
                     f,
-                    "fewer would do, and the release is kept warm for {remaining} more"
+                    "scaling down waits {remaining}, to allow a fast rollback"
                 )
             }
             Self::Filling { remaining } => {
-                write!(
-                    f,
-                    "the windows are not filled yet, that takes {remaining} more"
-                )
+                write!(f, "collecting samples for another {remaining}")
             }
             Self::MissingFrontendReports { reported, expected } => {
                 write!(
                     f,
-                    "only {reported} of {expected} frontends were heard of lately"
+                    "only {reported} of {expected} frontends have reported recently"
                 )
             }
             Self::MissingIngressReports { reported, expected } => {
                 write!(
                     f,
-                    "only {reported} of {expected} ingresses were heard of lately"
+                    "only {reported} of {expected} ingresses have reported recently"
                 )
             }
             Self::Gap { remaining } => write!(
                 f,
-                "samples are missing in the window, it is whole again in {remaining}"
+                "samples are missing; the window is complete again in {remaining}"
             ),
-            Self::NothingReady => f.write_str("no frontend is ready that could be measured"),
-            Self::NoTarget => f.write_str("there is no target that could be measured"),
+            Self::NothingReady => f.write_str("no frontend is ready to be measured"),
+            Self::NoTarget => f.write_str("no target can be measured"),
         }
     }
 }

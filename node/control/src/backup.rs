@@ -65,16 +65,13 @@ pub enum BackupError {
     Frame(framed::Error),
     #[error("the backup cannot be read or written")]
     Io(#[from] io::Error),
-    #[error("the state in the backup cannot be understood")]
+    #[error("the state in the backup cannot be decoded")]
     State(#[source] DecodeError),
-    #[error(
-        "the state in the backup has the hash {found}, and its header says {expected}: it is not \
-         the state that was backed up"
-    )]
+    #[error("the state in the backup has the hash {found}, but its header has {expected}")]
     Hash { expected: String, found: String },
-    #[error("the header of the backup says index {header}, its state is of {state}")]
+    #[error("the header of the backup has index {header}, but its state has index {state}")]
     Index { header: u64, state: u64 },
-    #[error("artefact {digest} is not where it should be; try again, or without artefacts")]
+    #[error("artefact {digest} is missing; try again, or back up without artefacts")]
     Missing { digest: Digest },
     #[error("an artefact of the backup is damaged")]
     Artefact(#[from] fleet_blobs::store::Error),

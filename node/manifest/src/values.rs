@@ -293,7 +293,7 @@ fn variable_problem(name: &str) -> Option<&'static str> {
         )
     } else if name.starts_with("LD_") {
         // The dynamic loader reads these variables before the app starts.
-        Some("belongs to the dynamic loader")
+        Some("is reserved for the dynamic loader")
     } else {
         None
     }

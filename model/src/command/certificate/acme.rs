@@ -124,13 +124,13 @@ fn validate(new: &NewManaged) -> Result<(), Rejection> {
     let directory = &*new.directory;
     if !directory.starts_with("https://") || directory.len() > MAX_FIELD_BYTES {
         return invalid(format!(
-            "the directory {directory:?} is no address of the form https://HOST/PATH"
+            "the directory {directory:?} is not a URL of the form https://HOST/PATH"
         ));
     }
     if let Some(email) = new.email.as_deref().filter(|email| !email.is_empty()) {
         let malformed = |c: char| c.is_whitespace() || c.is_control() || c == ',';
         if !email.contains('@') || email.contains(malformed) || email.len() > 254 {
-            return invalid(format!("{email:?} is no address of a mailbox"));
+            return invalid(format!("{email:?} is not an email address"));
         }
     }
     if new.domains.len() > MAX_NAMES {
@@ -142,7 +142,8 @@ fn validate(new: &NewManaged) -> Result<(), Rejection> {
     let size: usize = new.roots.iter().flatten().map(|root| root.len()).sum();
     if size > MAX_ROOTS_BYTES {
         return invalid(format!(
-            "the directory's authorities have {size} bytes, allowed are {MAX_ROOTS_BYTES}"
+            "the root certificates of the directory have {size} bytes; the limit is \
+             {MAX_ROOTS_BYTES}"
         ));
     }
     Ok(())
@@ -152,9 +153,12 @@ fn check_domain(domain: &str) -> Result<(), Rejection> {
     if domain.starts_with("*.") {
         return Err(Rejection::new(
             Code::InvalidValue,
-            format!("{domain} is a wildcard, which an authority gives by the name service alone"),
+            format!(
+                "{domain} is a wildcard, which needs a DNS challenge; fleet does not \
+             support those"
+            ),
         )
-        .hint("name each host, or bring a certificate: fleet cert add NAME"));
+        .hint("list each host, or upload a certificate: fleet cert add NAME"));
     }
     check::domain(domain).map_err(|requirement| {
         Rejection::new(Code::InvalidValue, format!("{domain:?} {requirement}"))
@@ -226,7 +230,7 @@ fn place(state: &mut State, name: &str, id: u64, new: NewPlaced) -> Result<Detai
     if malformed || challenges.len() > MAX_NAMES || url.len() > MAX_FIELD_BYTES {
         return Err(Rejection::new(
             Code::InvalidValue,
-            "the authority asks for what was not ordered",
+            "the ACME server sent a challenge for a host that was not ordered",
         ));
     }
     order.placed = Some(AcceptedOrder {
@@ -258,7 +262,7 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
     if let Some(missing) = order.names.iter().find(|host| !issued.covers(host)) {
         return Err(Rejection::new(
             Code::InvalidValue,
-            format!("the authority gave a certificate that is not for {missing}"),
+            format!("the ACME server issued a certificate that does not cover {missing}"),
         ));
     }
     let now = state.now;

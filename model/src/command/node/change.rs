@@ -88,8 +88,8 @@ pub(in crate::command) fn change(
         NodeChange::Leave => leave(state, &node)?,
         NodeChange::Unreachable(silent) => set_unreachable(state, &node, silent)?,
         NodeChange::Duplicate { boot } => format!(
-            "another machine (boot {boot}) speaks with the identity of node {} and is refused: its \
-             disk is a copy; wipe it and let it join: fleet node leave --force, then fleet node join",
+            "another machine (boot {boot}) uses the identity of node {} and is refused, \
+             because its disk is a copy; on that machine, run: fleet node leave --force, then fleet node join",
             node.name
         ),
     };
@@ -129,10 +129,10 @@ fn drain(state: &mut State, node: &Node, deadline: Option<Millis>) -> String {
     });
     let name = &node.name;
     let limit = deadline.map_or_else(String::new, |deadline| {
-        format!("; what is left after {deadline} is sent away")
+        format!("; remaining frontends are stopped after {deadline}")
     });
     match state.frontends_on(node.id).count() + state.jobs.active_on(node.id).count() {
-        0 => format!("node {name} is drained: nothing runs there, and nothing will"),
+        0 => format!("node {name} is drained: it has no frontends and gets no new ones"),
         _ => format!("node {name} is being drained{limit}"),
     }
 }
@@ -159,7 +159,7 @@ fn set_vote(state: &mut State, node: &Node, vote: Vote) -> Result<Option<String>
     if !node.has(Role::Control) {
         return Err(Rejection::new(
             Code::Unsupported,
-            format!("node {name} has not the role control, and only control nodes vote"),
+            format!("node {name} does not have the role control, and only control nodes vote"),
         )
         .hint("join it again with --role control"));
     }
@@ -172,7 +172,7 @@ fn set_vote(state: &mut State, node: &Node, vote: Vote) -> Result<Option<String>
     if vote == Vote::Never && others_that_may_vote(state, node) == 0 {
         return Err(Rejection::new(
             Code::InUse,
-            format!("no control node but {name} may vote, and a cluster needs one that does"),
+            format!("{name} is the only control node that may vote, and a cluster needs a voter"),
         )
         .hint("join another control node, or promote one: fleet node promote NODE"));
     }
@@ -181,9 +181,9 @@ fn set_vote(state: &mut State, node: &Node, vote: Vote) -> Result<Option<String>
     }
     edit(state, node.id, |node| node.vote = vote);
     Ok(Some(match vote {
-        Vote::Automatic => format!("node {name} votes as the cluster finds best"),
-        Vote::Always => format!("node {name} shall vote before others"),
-        Vote::Never => format!("node {name} shall not vote any more; it goes on learning"),
+        Vote::Automatic => format!("the cluster now decides whether node {name} votes"),
+        Vote::Always => format!("node {name} is now a preferred voter"),
+        Vote::Never => format!("node {name} is now a non-voting member"),
     }))
 }
 
@@ -206,9 +206,9 @@ fn label(
     {
         return Err(Rejection::new(
             Code::InvalidValue,
-            format!("{invalid:?} is no part of a label"),
+            format!("{invalid:?} is not a valid label key or value"),
         )
-        .hint("1 to 63 printable characters without blanks, as zone=a"));
+        .hint("use 1 to 63 printable characters without spaces, as in zone=a"));
     }
     let mut labels = node.labels.clone();
     labels.retain(|key, _| !unset.contains(key));
@@ -216,7 +216,7 @@ fn label(
     if labels.len() > MAX_LABELS {
         return Err(Rejection::new(
             Code::LimitReached,
-            format!("{} labels are too many: {MAX_LABELS} at most", labels.len()),
+            format!("{} labels exceed the limit of {MAX_LABELS}", labels.len()),
         ));
     }
     if labels == node.labels {
@@ -224,8 +224,8 @@ fn label(
     }
     let words: Vec<String> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
     let message = match words.is_empty() {
-        true => format!("node {} carries no labels", node.name),
-        false => format!("node {} carries {}", node.name, words.join(" ")),
+        true => format!("node {} now has no labels", node.name),
+        false => format!("node {} now has the labels {}", node.name, words.join(" ")),
     };
     edit(state, node.id, |node| node.labels = labels);
     Ok(Some(message))
@@ -237,14 +237,14 @@ fn leave(state: &mut State, node: &Node) -> Result<String, Rejection> {
     if node.has(Role::Control) && state.nodes_with(Role::Control).filter(others).count() == 0 {
         return Err(Rejection::new(
             Code::InUse,
-            format!("node {name} is the last control node; with it the cluster would end"),
+            format!("node {name} is the last control node; removing it would delete the cluster"),
         )
-        .hint("to end the cluster, wipe it all the same: fleet node leave --force"));
+        .hint("to delete the cluster: fleet node leave --force"));
     }
     if node.has(Role::Control) && others_that_may_vote(state, node) == 0 {
         return Err(Rejection::new(
             Code::InUse,
-            format!("no control node but {name} may vote, and a cluster needs one that does"),
+            format!("{name} is the only control node that may vote, and a cluster needs a voter"),
         )
         .hint("promote another first: fleet node promote NODE"));
     }
@@ -258,14 +258,16 @@ fn leave(state: &mut State, node: &Node) -> Result<String, Rejection> {
 fn set_unreachable(state: &mut State, node: &Node, silent: bool) -> Result<String, Rejection> {
     let name = &node.name;
     if node.unreachable_since.is_some() == silent {
-        return Err(Rejection::stale(format_args!("the silence of node {name}")));
+        return Err(Rejection::stale(format_args!(
+            "the reachability of node {name}"
+        )));
     }
     let now = state.now;
     edit(state, node.id, |node| {
         node.unreachable_since = silent.then_some(now)
     });
     if !silent {
-        return Ok(format!("the control process of node {name} is heard again"));
+        return Ok(format!("the control process of node {name} responds again"));
     }
     // The membership change is logged separately. This event only suggests a remedy.
     let can_take_over_vote = |other: &&Node| {
@@ -279,13 +281,13 @@ fn set_unreachable(state: &mut State, node: &Node, silent: bool) -> Result<Strin
         .filter(can_take_over_vote)
         .count()
     {
-        0 => "no other control node is heard".to_owned(),
-        _ => "a control node that waits takes its vote; without one it keeps it: \
-              join another, or remove it for good"
+        0 => "no other control node responds".to_owned(),
+        _ => "a non-voting control node takes over its vote; if there is none, join another \
+         or remove this node"
             .to_owned(),
     };
     Ok(format!(
-        "the control process of node {name} has been silent for {}; {help}",
+        "the control process of node {name} has not responded for {}; {help}",
         crate::node::UNREACHABLE_AFTER
     ))
 }
@@ -329,7 +331,8 @@ fn refuse_if_in_use(state: &State, node: &Node, force: bool) -> Result<(), Rejec
     );
     Err(match node.lease {
         Lease::Suspect => rejection.hint(format!(
-            "it is silent and may come back; sure that it does not: fleet node remove {name} --force"
+            "it is not responding but may return; if it will not: fleet node remove \
+             {name} --force"
         )),
         _ => rejection.hint(format!("move them first: fleet node drain {name} --wait")),
     })
@@ -360,7 +363,8 @@ fn refuse_if_it_may_vote_alone(state: &State, node: &Node, force: bool) -> Resul
         format!("node {name} may be the only one that votes"),
     )
     .hint(format!(
-        "on that node, to hand its vote over: fleet node leave; if it is gone for good: {removal_hint}"
+        "to transfer its vote, run on that node: fleet node leave; if it is permanently \
+         lost: {removal_hint}"
     )))
 }
 

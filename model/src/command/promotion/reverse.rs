@@ -135,10 +135,10 @@ pub(in crate::command) fn cancel(
         Phase::Guarding { .. } if rollout.outgoing.is_none() => {
             return Err(Rejection::new(
                 Code::RolloutInProgress,
-                format!("the traffic of {} has switched already", key.name),
+                format!("the traffic of {} has already switched", key.name),
             )
             .hint(format!(
-                "take it off: fleet env {} deactivate -a {}",
+                "to take it offline: fleet env {} deactivate -a {}",
                 key.name, key.app
             )));
         }
@@ -149,7 +149,7 @@ pub(in crate::command) fn cancel(
             return Err(Rejection::new(
                 Code::RolloutInProgress,
                 format!(
-                    "the promotion in {} is being reversed already: {reason}",
+                    "the promotion in {} is already being rolled back: {reason}",
                     key.name
                 ),
             )
@@ -158,7 +158,7 @@ pub(in crate::command) fn cancel(
         _ => {
             return Err(Rejection::new(
                 Code::RolloutInProgress,
-                format!("the traffic of {} has switched already", key.name),
+                format!("the traffic of {} has already switched", key.name),
             )
             .hint(format!(
                 "go back: fleet env {} activate previous -a {}",

@@ -19,7 +19,7 @@ pub(crate) enum InvalidTarget {
     #[error("its target does not match its Host header")]
     HostMismatch,
     #[error("its target is not a path")]
-    Form,
+    Malformed,
     #[error("its method is not supported")]
     Method,
     #[error("it has more than {MAX_HEADERS} headers")]
@@ -58,7 +58,7 @@ impl RequestTarget {
             Some(path) => PathAndQuery::try_from(format!("/{}", path.as_str())).ok(),
             None => Some(PathAndQuery::from_static("/")),
         };
-        let path = path.ok_or(InvalidTarget::Form)?;
+        let path = path.ok_or(InvalidTarget::Malformed)?;
         Ok(Self {
             host,
             authority,
@@ -84,7 +84,7 @@ fn authority<B>(request: &Request<B>, scheme: &str) -> Result<HeaderValue, Inval
         return header.cloned().ok_or(InvalidTarget::NoHost);
     };
     if request.version() < Version::HTTP_2 && request.uri().scheme_str() != Some(scheme) {
-        return Err(InvalidTarget::Form);
+        return Err(InvalidTarget::Malformed);
     }
     if header.is_some_and(|header| !same_authority(header, target, request.uri().scheme_str())) {
         return Err(InvalidTarget::HostMismatch);
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn host_and_path_are_extracted_or_rejected() {
-        use InvalidTarget::{Form, HostMismatch, MultipleHosts, NoHost};
+        use InvalidTarget::{HostMismatch, Malformed, MultipleHosts, NoHost};
         // Method, target, `Host` headers, and the expected host and path.
         type Case = (
             &'static str,
@@ -163,12 +163,12 @@ mod tests {
                 &["me@www.test"],
                 Err(InvalidHost::Character.into()),
             ),
-            ("GET", "https://www.test/", &["www.test"], Err(Form)),
+            ("GET", "https://www.test/", &["www.test"], Err(Malformed)),
             ("GET", "/", &[], Err(NoHost)),
             ("GET", "/", &["a", "a"], Err(MultipleHosts)),
             ("GET", "/", &["a b"], Err(InvalidHost::Character.into())),
             ("OPTIONS", "*", &["a"], Ok(("a", "*"))),
-            ("GET", "*", &["a"], Err(Form)),
+            ("GET", "*", &["a"], Err(Malformed)),
             ("CONNECT", "a:80", &["a:80"], Err(InvalidTarget::Method)),
             ("TRACE", "/", &["a"], Err(InvalidTarget::Method)),
         ];

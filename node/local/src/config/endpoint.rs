@@ -14,7 +14,7 @@ pub struct Endpoint {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EndpointError {
     #[error("{0:?} is not of the form host:port")]
-    Form(String),
+    Malformed(String),
     #[error("the port of {0:?} is not a number from 1 to 65535")]
     Port(String),
     #[error("{0:?} is a wildcard address, which other nodes cannot connect to")]
@@ -49,7 +49,7 @@ impl FromStr for Endpoint {
     type Err = EndpointError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let form = || EndpointError::Form(text.to_owned());
+        let form = || EndpointError::Malformed(text.to_owned());
         let (host, port) = text.rsplit_once(':').ok_or_else(form)?;
         let bracketed = host.starts_with('[') && host.ends_with(']');
         let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');

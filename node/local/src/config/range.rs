@@ -13,7 +13,7 @@ pub struct Range {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RangeError {
     #[error("{0:?} is not of the form first-last")]
-    Form(String),
+    Malformed(String),
     #[error("{0:?} is empty: its first number is greater than its last")]
     Empty(String),
 }
@@ -53,7 +53,7 @@ impl FromStr for Range {
     type Err = RangeError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let form = || RangeError::Form(text.to_owned());
+        let form = || RangeError::Malformed(text.to_owned());
         let (first, last) = text.split_once('-').ok_or_else(form)?;
         let first: u32 = first.trim().parse().map_err(|_| form())?;
         let last: u32 = last.trim().parse().map_err(|_| form())?;

@@ -21,7 +21,7 @@ pub enum FilesError {
     #[error("could not write {path}")]
     Write { path: PathBuf, source: io::Error },
     #[error("{path} does not contain {what}")]
-    Form { path: PathBuf, what: &'static str },
+    Malformed { path: PathBuf, what: &'static str },
     #[error("{path} does not contain a cluster key")]
     ClusterKey { path: PathBuf, source: SealError },
 }
@@ -56,7 +56,7 @@ struct CertifiedFile {
 impl CertificateWithKey {
     pub fn read(paths: &Paths) -> Result<Self, FilesError> {
         let path = paths.certificate();
-        let format_error = || FilesError::Form {
+        let format_error = || FilesError::Malformed {
             path: path.clone(),
             what: "a certificate with its key",
         };
@@ -107,7 +107,7 @@ impl InitialAuthority {
     /// Returns the certificate and the sealed key, or `None` if no cluster is being created.
     pub fn read(paths: &Paths) -> Result<Option<(CertificateDer<'static>, Vec<u8>)>, FilesError> {
         let path = paths.initial_authority();
-        let format_error = || FilesError::Form {
+        let format_error = || FilesError::Malformed {
             path: path.clone(),
             what: "an authority",
         };
@@ -144,7 +144,7 @@ pub fn write_authorities(
 
 pub(super) fn read_authorities(paths: &Paths) -> Result<Vec<CertificateDer<'static>>, FilesError> {
     let path = paths.authorities();
-    certificates_from_pem(&read(&path)?).map_err(|_| FilesError::Form {
+    certificates_from_pem(&read(&path)?).map_err(|_| FilesError::Malformed {
         path,
         what: "certificates",
     })
@@ -189,7 +189,7 @@ pub(super) fn read_or_create_key(path: PathBuf, paths: &Paths) -> Result<NodeKey
             write(&path, &key_to_pem(&key), paths)?;
             Ok(key)
         }
-        text => key_from_pem(&text?).ok_or(FilesError::Form {
+        text => key_from_pem(&text?).ok_or(FilesError::Malformed {
             path,
             what: "a key",
         }),

@@ -192,7 +192,8 @@ pub(super) fn remove_owned(dir: &Path, uid: u32) -> io::Result<()> {
 
 /// Makes `user` the owner of a whole tree. No process may modify the tree meanwhile.
 pub(super) fn chown_tree(tree: &Path, user: User) -> Result<(), RuntimeError> {
-    std::os::unix::fs::lchown(tree, Some(user.uid), Some(user.gid)).map_err(failed("change the owner of", tree))?;
+    std::os::unix::fs::lchown(tree, Some(user.uid), Some(user.gid))
+        .map_err(failed("change the owner of", tree))?;
     let metadata = fs::symlink_metadata(tree).map_err(failed("inspect", tree))?;
     if metadata.is_dir() {
         for entry in fs::read_dir(tree).map_err(failed("read directory", tree))? {

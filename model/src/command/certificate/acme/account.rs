@@ -18,7 +18,7 @@ pub(super) fn upsert(state: &mut State, new: &NewManaged) -> Result<(), Rejectio
     if before.is_none() && state.accounts.len() >= MAX_ACCOUNTS {
         return Err(Rejection::new(
             Code::LimitReached,
-            format!("there are accounts with {MAX_ACCOUNTS} authorities"),
+            format!("the limit of {MAX_ACCOUNTS} ACME accounts is reached"),
         )
         .hint("use one of those: fleet cert list"));
     }

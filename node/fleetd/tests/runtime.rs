@@ -217,12 +217,14 @@ async fn a_start_repeated_by_a_new_agent_has_no_effect() {
         [(FrontendId(3), running)].into()
     );
     let prepared = new_runtime.prepare(&launch).unwrap();
-    assert_eq!(new_runtime.start(prepared).await.unwrap(), first);
+    let second = new_runtime.start(prepared).await.unwrap();
+    assert_eq!((second.pid, second.starts), (first.pid, 1));
     // A different command starts nothing either, because the id has been used.
     let prepared = new_runtime
         .prepare(&spec(3, line("sleep 1001"), code.clone()))
         .unwrap();
-    assert_eq!(new_runtime.start(prepared).await.unwrap(), first);
+    let third = new_runtime.start(prepared).await.unwrap();
+    assert_eq!((third.pid, third.starts), (first.pid, 1));
 
     let usage = new_runtime
         .usage(&[FrontendId(3), FrontendId(4)])

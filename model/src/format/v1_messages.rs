@@ -37,12 +37,11 @@ fn translate_nested(message: &str, depth: u32) -> String {
 
 /// Returns the values of the placeholders, if `message` matches `template`.
 fn values<'a>(template: &str, message: &'a str) -> Option<Vec<&'a str>> {
-    let mut literals = template.split("{}");
-    let mut rest = message.strip_prefix(literals.next()?)?;
-    let Some(last) = literals.next_back() else {
-        return rest.is_empty().then(Vec::new);
+    let Some((head, last)) = template.rsplit_once("{}") else {
+        return (template == message).then(Vec::new);
     };
-    rest = rest.strip_suffix(last)?;
+    let mut literals = head.split("{}");
+    let mut rest = message.strip_prefix(literals.next()?)?.strip_suffix(last)?;
     let mut values = Vec::new();
     for literal in literals {
         let (value, after) = rest.split_once(literal)?;

@@ -276,15 +276,15 @@ mod tests {
         let cases = [
             (
                 ("UP", "/secret"),
-                r#"health.path "/${UP}" is of no use: it must begin with one /"#,
+                r#"health.path "/${UP}" is invalid: it must begin with one /"#,
             ),
             (
                 ("HOSTS", "secret"),
-                r#"domain "${HOSTS}" is of no use: it must be a host name"#,
+                r#"domain "${HOSTS}" is invalid: it must be a host name"#,
             ),
             (
                 ("NETWORK", "secret"),
-                r#"whitelist "${NETWORK}" is of no use: it must be an address"#,
+                r#"whitelist "${NETWORK}" is invalid: it must be an address"#,
             ),
             // An empty whitelist would allow all clients.
             (

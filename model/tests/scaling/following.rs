@@ -160,7 +160,7 @@ fn missing_agent_reports_prevent_scaling_down_until_they_resume() {
     assert!(
         last_decision
             .line()
-            .contains("frontends were heard of lately")
+            .contains("frontends have reported recently")
     );
     cluster.muted_agents.clear();
     let elapsed = cluster.run_until(300, |cluster| cluster.count() == 2);
@@ -197,7 +197,9 @@ fn missing_agent_reports_do_not_prevent_scaling_up() {
     assert_eq!(cluster.count(), 6, "{:#?}", cluster.lines());
     let lines = cluster.lines();
     assert!(
-        lines.iter().any(|line| line.contains(" of them unheard, ")),
+        lines
+            .iter()
+            .any(|line| line.contains(" without a report, ")),
         "{lines:#?}"
     );
 }
@@ -385,7 +387,7 @@ fn an_unchanged_count_is_explained() {
     assert!(
         after_election
             .next
-            .starts_with("no change (4 frontends): the windows are not filled yet"),
+            .starts_with("no change (4 frontends): collecting samples for another"),
         "{}",
         after_election.next
     );

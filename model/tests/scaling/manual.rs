@@ -76,7 +76,7 @@ fn new_limits_apply_immediately_and_cap_the_count() {
     assert_eq!(cluster.count(), 5);
     let last_line = cluster.lines().pop().unwrap();
     assert!(
-        last_line.starts_with("held at 5: the load asks for more than the maximum"),
+        last_line.starts_with("held at 5: the load needs more than the maximum"),
         "{last_line}"
     );
 }

@@ -260,7 +260,7 @@ fn extrapolation_at_most_doubles_the_reported_load() {
     assert_eq!(to, 7, "{line}");
     assert_eq!(
         line,
-        "4 -> 7: cpu 320 % over 20 s asks for ceil(320 / 50) = 7; 4 ready, 2 of them unheard, \
+        "4 -> 7: cpu 320 % over 20 s asks for ceil(320 / 50) = 7; 4 ready, 2 without a report, \
          bounds 1 to 100"
     );
     assert_eq!(new_count(3, 4).0, 7);

@@ -136,7 +136,7 @@ mod tests {
         let free = || handshakes.permits.available_permits();
         while free() > MAX_CONCURRENT - MAX_PER_BUCKET {
             assert!(tokio::time::Instant::now() < deadline, "{} free", free());
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            tokio::task::yield_now().await;
         }
         assert_eq!(
             handshakes.bucket([192, 0, 2, 1].into()).available_permits(),

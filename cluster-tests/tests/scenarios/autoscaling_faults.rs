@@ -102,7 +102,7 @@ async fn missing_reports_never_lower_the_count() -> Result<()> {
                 state_during_gap.next, state.next
             );
             // If a stall caused an election, the new leader has not filled its windows yet.
-            let reasons = ["missing in the window", "the windows are not filled yet"];
+            let reasons = ["samples are missing", "collecting samples"];
             ensure!(
                 reasons.iter().any(|reason| state.next.contains(reason)),
                 "{}",

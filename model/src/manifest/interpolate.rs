@@ -289,7 +289,7 @@ mod tests {
             // An empty whitelist would allow all clients.
             (
                 ("NETWORK", ""),
-                r#"whitelist "${NETWORK}" names no network with the variables of this release"#,
+                r#"whitelist "${NETWORK}" contains no network with the variables of this release"#,
             ),
         ];
         for ((name, value), expected) in cases {

@@ -68,7 +68,8 @@ fn build() -> Result<PathBuf> {
     profile_dir()
 }
 
-/// The test runs from `<target>/debug/deps/<name>`, the demo from `<target>/debug/<name>`.
+/// Returns `<target>/debug`. Test programs are in its subdirectory `deps`, and the demo program is
+/// directly in it.
 fn profile_dir() -> Result<PathBuf> {
     let current_exe = std::env::current_exe().context("finding the running program")?;
     let dir = current_exe

@@ -130,12 +130,12 @@ impl Cli {
 
     /// Repeats a command until it reports that the cluster is unreachable.
     pub async fn wait_until_unreachable(&self, arguments: &[&str]) -> Result<Output> {
-        let refused = async || self.refused(UNREACHABLE, &[], arguments).await;
+        let refused = async || self.expect_failure(UNREACHABLE, &[], arguments).await;
         wait::until("the cluster to be unreachable", refused).await
     }
 
     /// Runs a command that must exit with `code` and print every text in `expected_messages` on standard error.
-    pub async fn refused(
+    pub async fn expect_failure(
         &self,
         code: i32,
         expected_messages: &[&str],

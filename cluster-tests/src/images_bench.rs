@@ -40,7 +40,7 @@ pub async fn measure(filter: &str, mut print: impl FnMut(&str)) -> Result<()> {
     Ok(())
 }
 
-/// Adds a node with the label `role=run`, for `nodeSelectorLabels`.
+/// Adds a node with the label `role=run`, so that a manifest can place a service on it.
 async fn add_second_node(cluster: &mut Cluster) -> Result<()> {
     cluster.join_one().await?;
     cluster.ready().await?;

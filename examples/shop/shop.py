@@ -190,7 +190,7 @@ class Shop:
         if path == "/health":
             return self.health()
         if self.broken:
-            return 500, b"fails, as FAIL asks\n"
+            return 500, b"fails because FAIL is set\n"
         if path == "/":
             return 200, WELCOME
         if path == "/version":
@@ -254,7 +254,7 @@ class Shop:
             loop.add_signal_handler(number, terminated.set)
         await wait_for(terminated, SLOW_START)
         if FAIL == "never-listen":
-            log("is not going to listen, as FAIL asks")
+            log("is not going to listen because FAIL is set")
             await terminated.wait()
         if terminated.is_set():
             return
@@ -304,12 +304,12 @@ async def wait_for(event, seconds):
 
 
 def crash():
-    log("crashes, as FAIL asks")
+    log("crashes because FAIL is set")
     os._exit(70)
 
 
 def leak():
-    log("takes 256 MiB, as FAIL asks")
+    log("takes 256 MiB because FAIL is set")
     leak.memory = b"x" * (256 << 20)
 
 
@@ -321,7 +321,7 @@ def main():
     if FAIL not in FAIL_MODES:
         sys.exit(f"FAIL must be one of {', '.join(FAIL_MODES[1:])}")
     if FAIL == "exit":
-        sys.exit("exits at once, as FAIL asks")
+        sys.exit("exits at once because FAIL is set")
     asyncio.run(Shop().run())
 
 

@@ -122,7 +122,7 @@ fn build(state: &State, id: &BuildId) -> Progress {
         Some((build, BuildStatus::Running)) => Progress::Pending {
             phase: "copying",
             done: build.copies() as u32,
-            total: copies::wanted(state) as u32,
+            total: copies::required_replicas(state) as u32,
         },
     }
 }

@@ -38,7 +38,7 @@ async fn whitelist_changes_apply_once_they_are_acknowledged() -> Result<()> {
 async fn create_and_assign(cli: &Cli) -> Result<()> {
     cli.ok(&["whitelist", "create", "office"]).await?;
     let refused = ["whitelist", "allow", "office", "127.0.0.1/8"];
-    cli.refused(2, &["bits beyond its prefix", LOOPBACK], &refused)
+    cli.expect_failure(2, &["bits beyond its prefix", LOOPBACK], &refused)
         .await?;
     cli.ok(&["whitelist", "allow", "office", LOOPBACK]).await?;
     cli.ok(&["whitelist", "allow", "office", "2001:db8::7"])
@@ -59,7 +59,8 @@ async fn create_and_assign(cli: &Cli) -> Result<()> {
         "{description}"
     );
     let destroy_command = ["whitelist", "destroy", "office"];
-    cli.refused(3, &["shop/prod"], &destroy_command).await?;
+    cli.expect_failure(3, &["shop/prod"], &destroy_command)
+        .await?;
     Ok(())
 }
 

@@ -22,9 +22,9 @@ async fn a_release_that_cannot_run_fails_with_its_last_output() -> Result<()> {
     let load = app::traffic(cluster.ingresses(), 60).start();
 
     for (fault, last_line) in [
-        ("exit", "exits at once, as FAIL asks"),
+        ("exit", "exits at once because FAIL is set"),
         ("unhealthy", "listens on"),
-        ("never-listen", "is not going to listen, as FAIL asks"),
+        ("never-listen", "is not going to listen because FAIL is set"),
     ] {
         shop.ok(&["env", "set", &format!("FAIL={fault}"), "-a", app::APP])
             .await?;
@@ -52,7 +52,7 @@ async fn a_release_that_cannot_run_fails_with_its_last_output() -> Result<()> {
                 "the exit status is missing: {reason:?}"
             );
         }
-        shop.refused(3, &[], &["env", "prod", "activate", &name, "-a", app::APP])
+        shop.expect_failure(3, &[], &["env", "prod", "activate", &name, "-a", app::APP])
             .await?;
         shop.ok(&["env", "prod", "unload", &name, "-a", app::APP, "--wait"])
             .await?;

@@ -24,7 +24,7 @@ const FAULTS: [(&[&str], &[&str]); 3] = [
         &["FAIL=never-listen"],
         &[
             "within 4 s of its start",
-            "is not going to listen, as FAIL asks",
+            "is not going to listen because FAIL is set",
         ],
     ),
     // If the sandbox restricts ports, the frontend cannot bind another port at all.
@@ -41,7 +41,7 @@ const LATE_FAULTS: [(&[&str], &[&str]); 3] = [
     (&["FAIL=flap"], &["unhealthy", "status 500"]),
     (
         &["FAIL=crash", "FAIL_AFTER_MS=3000"],
-        &["exited with status 70", "crashes, as FAIL asks"],
+        &["exited with status 70", "crashes because FAIL is set"],
     ),
     (
         &["FAIL=crash", "FAIL_AFTER_MS=13000"],
@@ -86,14 +86,14 @@ async fn each_fault_is_rolled_back_with_a_specific_error() -> Result<()> {
         "fleet env set SECRET_KEY=",
     ];
     let deploy_output = shop
-        .refused(3, &expected_messages, &["deploy", "-a", app::APP])
+        .expect_failure(3, &expected_messages, &["deploy", "-a", app::APP])
         .await?;
     ensure!(
         !deploy_output.stdout.contains("Uploading"),
         "{deploy_output}"
     );
     shop.ok(&["build", "-a", app::APP]).await?;
-    shop.refused(
+    shop.expect_failure(
         3,
         &expected_messages,
         &["releases", "promote", "-a", app::APP],

@@ -68,7 +68,7 @@ async fn the_output_of_a_build_command_is_served() -> Result<()> {
 
     // A failing command fails the build and leaves the served release unchanged.
     write("make.py", FAILING_SCRIPT)?;
-    let failed = cli.refused(1, &["exited with status 1", "no such header"], &["build"]);
+    let failed = cli.expect_failure(1, &["exited with status 1", "no such header"], &["build"]);
     let failed = failed.await?;
     ensure!(failed.stdout.contains("looking for a header"), "{failed}");
     let build_list = cli.ok(&["builds"]).await?;

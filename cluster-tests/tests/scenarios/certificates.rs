@@ -122,7 +122,7 @@ async fn invalid_certificates_are_refused(cluster: &Cluster, files: &Files) -> R
         let paths = files.write(certificate, chain, key)?;
         let refused = cluster
             .cli
-            .refused(USAGE, &[message], &paths.add_command("bad", &[]))
+            .expect_failure(USAGE, &[message], &paths.add_command("bad", &[]))
             .await?;
         let secret = key.lines().nth(1).unwrap_or_default();
         ensure!(
@@ -135,7 +135,7 @@ async fn invalid_certificates_are_refused(cluster: &Cluster, files: &Files) -> R
     let assign_command = ["env", "cert", "prod", "bad", "-a", "shop"];
     cluster
         .cli
-        .refused(4, &["there is no certificate \"bad\""], &assign_command)
+        .expect_failure(4, &["there is no certificate \"bad\""], &assign_command)
         .await?;
     // The daemons still work.
     let response = workload::get(cluster.nodes[0].http(), &host, app::VERSION_PAGE).await;
@@ -153,7 +153,7 @@ async fn assign_to_environment(
     let add_again = paths.add_command("shop", &[]);
     cluster
         .cli
-        .refused(
+        .expect_failure(
             REFUSED,
             &["certificate shop already exists", "--replace"],
             &add_again,
@@ -191,7 +191,7 @@ async fn assign_to_environment(
     let remove_command = ["cert", "remove", "shop"];
     cluster
         .cli
-        .refused(
+        .expect_failure(
             REFUSED,
             &["certificate shop serves shop/prod"],
             &remove_command,

@@ -8,15 +8,15 @@ use fleet_cluster_tests::cluster::Cluster;
 #[tokio::test(flavor = "multi_thread")]
 async fn one_activation_succeeds_and_the_other_is_refused() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::deploy(&cluster, "zero").await?;
-    let shop = cluster.cli.in_dir(&sources.repository.dir);
+    let mut shop = Shop::deploy(&cluster, "zero").await?;
+    let cli = cluster.cli.in_dir(&shop.repository.dir);
     let mut names = Vec::new();
     for label in ["one", "two"] {
-        names.push(sources.load_version(&shop, label).await?);
+        names.push(shop.load_version(&cli, label).await?);
     }
     // The new release must first start as many frontends as the active one has. With four, the
     // first rollout is still running when the second command arrives.
-    app::scale(&shop, 4).await?;
+    app::scale(&cli, 4).await?;
 
     // The commands use different nodes, so only the leader can order them.
     let (left, right) = (cluster.cli_to(&[0]), cluster.cli_to(&[1]));
@@ -45,14 +45,14 @@ async fn one_activation_succeeds_and_the_other_is_refused() -> Result<()> {
     };
     ensure!(winner.code == 0, "both failed: {first}\n{second}");
     ensure!(loser.code == 3, "expected exit code 3: {loser}");
-    let other = if active == "one" {
+    let winning_release = if active == "one" {
         &names[0]
     } else {
         &names[1]
     };
     ensure!(
-        loser.stderr.contains(other.as_str()),
-        "the winner {other} is not named: {loser}"
+        loser.stderr.contains(winning_release.as_str()),
+        "the winner {winning_release} is not named: {loser}"
     );
     for ingress in cluster.ingresses() {
         app::expect_version(ingress, active).await?;

@@ -53,7 +53,7 @@ async fn builds_are_deleted_with_their_releases() -> Result<()> {
 #[test]
 fn three_nodes_serve_while_disks_fill_and_are_freed() -> Result<()> {
     on_small_disks(3, async |cluster| {
-        let mut shop = Shop::deploy(&cluster, "one").await?;
+        let mut shop = Shop::deploy(cluster, "one").await?;
         cluster.cli.ok(&["apps", "create", "writes"]).await?;
         let load = app::traffic(cluster.ingresses(), 200).start();
         let mut writes = Writes::variables_of("writes");
@@ -104,7 +104,7 @@ async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
 fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
     on_small_disks(1, async |cluster| {
         let node = &cluster.nodes[0];
-        let mut shop = Shop::deploy(&cluster, "one").await?;
+        let mut shop = Shop::deploy(cluster, "one").await?;
         let cli = cluster.cli.in_dir(&shop.repository.dir);
         let stored = shop.version("two")?;
         app::create_release(&cli, &stored).await?;
@@ -119,9 +119,10 @@ fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
             "20 MiB must stay free",
             "node1",
         ];
-        cli.refused(3, &expected_messages, &["deploy"]).await?;
+        cli.expect_failure(3, &expected_messages, &["deploy"])
+            .await?;
         let load = ["env", "prod", "load", &stored, "--wait"];
-        cli.refused(1, &[DISK_FULL_MESSAGE, "must stay free"], &load)
+        cli.expect_failure(1, &[DISK_FULL_MESSAGE, "must stay free"], &load)
             .await?;
         wait_until_full_disk_is_shown(&cli, &["env", "describe", "prod"]).await?;
         wait_until_full_disk_is_shown(&cli, &["events"]).await?;
@@ -133,7 +134,8 @@ fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
         wait::until("a failure to write the ledger", async || {
             // The node can free a few pages meanwhile, so each attempt fills the disk again.
             append_until_full(&second_filler)?;
-            cli.refused(1, &[DISK_FULL_MESSAGE, "ledger"], &load).await
+            cli.expect_failure(1, &[DISK_FULL_MESSAGE, "ledger"], &load)
+                .await
         })
         .await?;
         drop(second_filler);

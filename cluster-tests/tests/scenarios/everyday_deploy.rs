@@ -28,8 +28,8 @@ async fn a_failure_leaves_no_trace_in_later_releases() -> Result<()> {
     let first = format!("{} ({first_name})", first.trim());
 
     let live = format!("release {first} is live in prod");
-    let expected_error = ["exits at once, as FAIL asks", &live];
-    cli.refused(1, &expected_error, &["env", "set", "FAIL=exit", "-p"])
+    let expected_error = ["exits at once because FAIL is set", &live];
+    cli.expect_failure(1, &expected_error, &["env", "set", "FAIL=exit", "-p"])
         .await?;
     cli.ok(&["env", "set", "A=1"]).await?;
     let variables = cli.ok(&["env"]).await?;
@@ -80,7 +80,7 @@ async fn a_failure_leaves_no_trace_in_later_releases() -> Result<()> {
             "no {words:?} in row {row}: {releases}"
         );
     }
-    cli.refused(
+    cli.expect_failure(
         3,
         &["could mean 4 releases"],
         &["releases", "info", &first_name],

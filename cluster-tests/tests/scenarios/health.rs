@@ -141,7 +141,7 @@ async fn wait_for_problem(
         problem["kind"] == kind && message.starts_with(&subject) && message.contains(text)
     };
     wait::until(&format!("{subject}{kind}"), async || {
-        let output = cli.refused(1, &["UNHEALTHY"], &CHECK).await?;
+        let output = cli.expect_failure(1, &["UNHEALTHY"], &CHECK).await?;
         let status: Value = serde_json::from_str(&output.stdout)?;
         let problems = status["problem_details"].as_array().context("no details")?;
         ensure!(problems.iter().any(expected), "{output}");

@@ -57,7 +57,7 @@ async fn one_off_commands_run_stop_and_report_their_status() -> Result<()> {
     assert_eq!(ids(cli, &["ps"]).await?, ["web-1", "web-3"]);
     let output = cli.ok(&["ps", "stop", "web-3", "--wait"]).await?;
     assert_eq!(output.stdout, "Stopping web-3... OK\n");
-    cli.refused(143, &["was stopped: requested by"], &["attach", "web-3"])
+    cli.expect_failure(143, &["was stopped: requested by"], &["attach", "web-3"])
         .await?;
     assert_eq!(
         ids(cli, &["ps", "--all"]).await?,
@@ -70,7 +70,7 @@ async fn one_off_commands_run_stop_and_report_their_status() -> Result<()> {
     let script = "x=$SERVICE; echo ${x} $COLOUR; cat; echo oops >&2; exit 42";
     let cli_with_stdin = cli.with_stdin(&app.dir.join("VERSION"));
     let output = cli_with_stdin
-        .refused(
+        .expect_failure(
             42,
             &["oops"],
             &["run", "task", script, "--release", &release],
@@ -91,7 +91,7 @@ async fn one_off_commands_run_stop_and_report_their_status() -> Result<()> {
         (4, "no process", "ps stop task-1"),
     ] {
         let words: Vec<_> = line.split(' ').collect();
-        cli.refused(code, &[message], &words).await?;
+        cli.expect_failure(code, &[message], &words).await?;
     }
     cli.ok(&["ps", "stop", "web-1", "--wait"]).await?;
     assert_eq!(app.running(1).await?[0].id, "web-8");

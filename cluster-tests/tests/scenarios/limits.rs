@@ -57,7 +57,7 @@ async fn the_largest_release_can_be_read_copied_and_run() -> Result<()> {
     cli.with_stdin(&file).ok(&["env", "set"]).await?;
     let longer = format!("V000={value}x");
     let expected_messages = ["512001 bytes", "512000", "fleet env unset"];
-    cli.refused(3, &expected_messages, &["env", "set", &longer])
+    cli.expect_failure(3, &expected_messages, &["env", "set", &longer])
         .await?;
     ensure!(cli.ok(&["env"]).await?.stdout.lines().eq(&lines));
 
@@ -87,7 +87,8 @@ async fn a_deploy_fails_with_the_remedy_when_user_ids_run_out() -> Result<()> {
     cluster.ready().await?;
     let cli = create_app(&cluster, "command: sleep 1000, scale: {count: 5}").await?;
     let expected_messages = ["all 2 user ids", "frontend_uids"];
-    cli.refused(1, &expected_messages, &["deploy"]).await?;
+    cli.expect_failure(1, &expected_messages, &["deploy"])
+        .await?;
     cluster.end()
 }
 

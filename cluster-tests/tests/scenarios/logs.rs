@@ -197,7 +197,7 @@ async fn logs_have_groups_are_forwarded_and_outlive_their_release() -> Result<()
         (2, "tcp://", "env logs prod --syslog udp://127.0.0.1"),
     ] {
         let words: Vec<_> = words.split(' ').chain(["--timeout", "60s"]).collect();
-        cli.refused(code, &[error], &words).await?;
+        cli.expect_failure(code, &[error], &words).await?;
     }
 
     forward(&mut cluster).await?;

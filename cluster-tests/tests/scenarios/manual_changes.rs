@@ -43,7 +43,7 @@ async fn no_request_fails() -> Result<()> {
         Ok(())
     })
     .await?;
-    shop.refused(
+    shop.expect_failure(
         4,
         &["did you mean"],
         &["scale", "wwv", "--count", "3", "-a", app::APP],

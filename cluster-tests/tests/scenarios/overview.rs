@@ -31,8 +31,9 @@ async fn any_node_shows_the_state_and_its_reasons() -> Result<()> {
     ensure!(cli.ok(&["events"]).await?.stdout.contains(USER));
     let top = cli.ok(&["top", "--count=2", "--interval=1ms"]).await?;
     ensure!(top.stdout.matches(USER).count() == 2, "{}", top.stdout);
-    cli.refused(4, &["nope"], &["why", "nope"]).await?;
-    cli.refused(4, &["nope"], &["status", "-e", "nope"]).await?;
+    cli.expect_failure(4, &["nope"], &["why", "nope"]).await?;
+    cli.expect_failure(4, &["nope"], &["status", "-e", "nope"])
+        .await?;
 
     explains_a_crash(&cluster, &cli).await?;
 

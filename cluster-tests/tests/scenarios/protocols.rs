@@ -84,7 +84,7 @@ async fn domains(cluster: &Cluster) -> Result<()> {
     let expected_messages =
         ["domain apples.test of service web belongs to environment prod of orchard"];
     let deploy_command = ["deploy", "-a", APP, "-e", "staging"];
-    cli.refused(3, &expected_messages, &deploy_command)
+    cli.expect_failure(3, &expected_messages, &deploy_command)
         .await
         .map(drop)
 }

@@ -32,7 +32,7 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
     let survivor = (cluster.leader().await? + 1) % 3;
     let refused = cluster
         .local(&cluster.nodes[survivor])
-        .refused(REFUSED, &["the quorum is not lost"], &RECOVER)
+        .expect_failure(REFUSED, &["the quorum is not lost"], &RECOVER)
         .await?;
     ensure!(refused.stderr.contains("3 of 3 voters"), "{refused}");
 

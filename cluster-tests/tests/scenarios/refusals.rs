@@ -15,20 +15,20 @@ async fn every_refusal_gives_advice() -> Result<()> {
     app::create_release(&shop, &idle).await?;
 
     // An unknown name: the error suggests the closest one.
-    shop.refused(NOT_FOUND, &["shop"], &["env", "list", "-a", "shp"])
+    shop.expect_failure(NOT_FOUND, &["shop"], &["env", "list", "-a", "shp"])
         .await?;
-    shop.refused(
+    shop.expect_failure(
         NOT_FOUND,
         &["prod"],
         &["env", "describe", "prdo", "-a", "shop"],
     )
     .await?;
-    shop.refused(NOT_FOUND, &["0123456"], &["env", "prod", "load", "0123456"])
+    shop.expect_failure(NOT_FOUND, &["0123456"], &["env", "prod", "load", "0123456"])
         .await?;
 
     // Activating a release that is not loaded: the error shows the command that loads it.
     let load = format!("env prod load {idle}");
-    shop.refused(
+    shop.expect_failure(
         REFUSED,
         &[&idle, &load],
         &["env", "prod", "activate", &idle],
@@ -36,7 +36,7 @@ async fn every_refusal_gives_advice() -> Result<()> {
     .await?;
 
     // Destroying the active release: the error does not suggest taking the app offline.
-    shop.refused(
+    shop.expect_failure(
         REFUSED,
         &[&active, "activate another release first"],
         &["release", "destroy", &active],
@@ -47,9 +47,9 @@ async fn every_refusal_gives_advice() -> Result<()> {
     // removes the protection.
     shop.ok(&["env", "prod", "protected", "ON"]).await?;
     let unprotect = "env protected prod OFF";
-    shop.refused(REFUSED, &[unprotect], &["env", "prod", "unload", &active])
+    shop.expect_failure(REFUSED, &[unprotect], &["env", "prod", "unload", &active])
         .await?;
-    shop.refused(REFUSED, &[unprotect], &["env", "prod", "deactivate"])
+    shop.expect_failure(REFUSED, &[unprotect], &["env", "prod", "deactivate"])
         .await?;
     shop.ok(&["env", "prod", "protected", "OFF"]).await?;
 
@@ -58,7 +58,7 @@ async fn every_refusal_gives_advice() -> Result<()> {
         .await?;
     app::load(&shop, &active).await?;
     let second = format!("{active}-2");
-    shop.refused(
+    shop.expect_failure(
         REFUSED,
         &[&active, &second],
         &["env", "prod", "activate", &active],
@@ -70,11 +70,12 @@ async fn every_refusal_gives_advice() -> Result<()> {
     let (one, two, prefix) = commits_with_common_prefix(&mut sources)?;
     app::create_release(&shop, &one).await?;
     app::create_release(&shop, &two).await?;
-    shop.refused(REFUSED, &[&one, &two], &["env", "prod", "load", &prefix])
+    shop.expect_failure(REFUSED, &[&one, &two], &["env", "prod", "load", &prefix])
         .await?;
 
     // A missing positional argument is an error. It does not select the default environment.
-    shop.refused(USAGE, &[], &["env", "load", &idle]).await?;
+    shop.expect_failure(USAGE, &[], &["env", "load", &idle])
+        .await?;
     cluster.end()
 }
 

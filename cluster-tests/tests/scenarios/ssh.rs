@@ -186,9 +186,9 @@ async fn keys(cluster: &Cluster) -> Result<()> {
     }
     let weak = SshClient::generate(cluster, "weak", "-t rsa -b 1024").await?;
     let add = ["key", "add", "weak"];
-    weak.cli.refused(2, &["2048 bits"], &add).await?;
+    weak.cli.expect_failure(2, &["2048 bits"], &add).await?;
     let private = weak.cli.with_stdin(&weak.dir.join("key"));
-    private.refused(2, &["private key"], &add).await?;
+    private.expect_failure(2, &["private key"], &add).await?;
 
     cluster.cli.ok(&["env", "create", "staging"]).await?;
     let options = ["--restrict-ssh", "--ssh-allow-environments", "staging"];

@@ -78,16 +78,16 @@ async fn timers_run_once_when_the_leader_is_killed_at_the_scheduled_time() -> Re
         manual.contains("complete") && manual.contains("run by"),
         "{manual}"
     );
-    cli.refused(
+    cli.expect_failure(
         1,
         &["fleet logs tasks-"],
         &["timers", "run", "report", "--wait"],
     )
     .await?;
-    cli.refused(4, &["did you mean"], &["timers", "run", "reports"])
+    cli.expect_failure(4, &["did you mean"], &["timers", "run", "reports"])
         .await?;
     cli.ok(&["timers", "run", "alone"]).await?;
-    cli.refused(3, &["Forbid"], &["timers", "run", "alone"])
+    cli.expect_failure(3, &["Forbid"], &["timers", "run", "alone"])
         .await?;
     cluster.wait_for_equal_states(3).await?;
     cluster.end()

@@ -200,7 +200,7 @@ async fn the_ca_is_rotated_while_the_cluster_runs() -> Result<()> {
     ensure!(new != old, "the CA did not change");
     cluster
         .cli
-        .refused(REFUSED, &["being replaced"], &["cluster", "ca", "rotate"])
+        .expect_failure(REFUSED, &["being replaced"], &["cluster", "ca", "rotate"])
         .await?;
     // A client that trusts both CAs works throughout.
     let both = cluster

@@ -181,7 +181,7 @@ pub(super) fn complete_all(state: &mut State) {
 
 /// Marks a build AVAILABLE once its step has ended and it has enough replicas.
 pub(super) fn complete(state: &mut State, id: &BuildId) {
-    let wanted = copies::wanted(state);
+    let wanted = copies::required_replicas(state);
     let (now, index) = (state.now, state.index);
     let Some(build) = state.builds.get_mut(id) else {
         return;

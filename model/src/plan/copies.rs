@@ -14,10 +14,11 @@ use crate::{
     time::Millis,
 };
 
-/// The time that the preferred nodes have to fetch a copy before all nodes do. A preferred node may
-/// have a full disk or hang undetected.
+/// How long only the nodes chosen by [`to_fetch`] fetch a missing copy. After that, every control
+/// node that lacks it does, because a chosen node may have a full disk or hang undetected.
 pub const FETCH_TIMEOUT: Millis = Millis::seconds(30);
 
+/// Reports the builds that have no step left to run as waiting for replication.
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     for build in state
         .builds
@@ -30,7 +31,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
             since: build.created,
             reason: Reason::Copies {
                 have: build.copies() as u32,
-                want: wanted(state) as u32,
+                want: required_replicas(state) as u32,
             },
         });
     }
@@ -38,7 +39,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
 
 /// Returns the number of replicas that a blob currently needs.
 #[must_use]
-pub fn wanted(state: &State) -> usize {
+pub fn required_replicas(state: &State) -> usize {
     COPIES.min(state.nodes_with(Role::Control).count()).max(1)
 }
 
@@ -46,7 +47,7 @@ pub fn wanted(state: &State) -> usize {
 /// compute the same order: by node id, starting at an offset derived from the digest.
 #[must_use]
 pub fn to_fetch(state: &State, node: NodeId) -> BTreeSet<Digest> {
-    let wanted = wanted(state);
+    let wanted = required_replicas(state);
     let is_next = |(digest, replicas): &(&Digest, &OrdSet<NodeId>)| {
         let shortfall = wanted.saturating_sub(replicas.len());
         let mut next = preferred_replicas(state, digest, replicas).take(shortfall);
@@ -71,14 +72,14 @@ impl MissingCopies {
         now: Time,
     ) -> BTreeSet<Digest> {
         let mut due = to_fetch(state, node);
-        let skipped: BTreeSet<_> = full_disks
+        let assigned_to_full_nodes: BTreeSet<_> = full_disks
             .iter()
             .flat_map(|full| to_fetch(state, *full))
             .collect();
         let before = std::mem::take(&mut self.0);
         for (digest, _) in missing_on(state, node) {
             let since = before.get(digest).map_or(now, |since| now.min(*since));
-            if now.since(since) >= FETCH_TIMEOUT || skipped.contains(digest) {
+            if now.since(since) >= FETCH_TIMEOUT || assigned_to_full_nodes.contains(digest) {
                 due.insert(digest.clone());
             }
             self.0.insert(digest.clone(), since);
@@ -110,7 +111,7 @@ pub fn only_on(state: &State, node: NodeId) -> impl Iterator<Item = &Build> {
 
 /// Returns the under-replicated blobs that `node` lacks, with their replicas.
 fn missing_on(state: &State, node: NodeId) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
-    let wanted = wanted(state);
+    let wanted = required_replicas(state);
     needed(state).filter(move |(_, replicas)| replicas.len() < wanted && !replicas.contains(&node))
 }
 
@@ -128,7 +129,10 @@ fn needed(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
 
 /// Returns the size and replicas of a blob, if a build refers to it.
 #[must_use]
-pub fn known<'a>(state: &'a State, digest: &Digest) -> Option<(u64, &'a OrdSet<NodeId>)> {
+pub fn size_and_replicas<'a>(
+    state: &'a State,
+    digest: &Digest,
+) -> Option<(u64, &'a OrdSet<NodeId>)> {
     let blobs = state.builds.values().flat_map(Build::blobs);
     blobs
         .filter(|(other, ..)| *other == digest)

@@ -349,8 +349,8 @@ fn layers_are_copied_once_and_kept_while_any_build_has_them() {
         app: app("shop"),
         reference: "aaaa111".to_owned(),
     });
-    let is_stored =
-        [10, 11, 12].map(|layer| copies::known(&shop.checked.state, &digest(layer)).is_some());
+    let is_stored = [10, 11, 12]
+        .map(|layer| copies::size_and_replicas(&shop.checked.state, &digest(layer)).is_some());
     assert_eq!(is_stored, [true, false, true]);
     shop.finish("cccc333", &[10, 11], &[]);
     let status = &shop.build("cccc333").status;

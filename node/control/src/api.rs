@@ -56,7 +56,7 @@ pub(crate) struct Api(pub(crate) Arc<Context>);
 type Reply<T> = Result<Response<T>, Status>;
 
 impl Api {
-    /// Commits the command of a mutation as the calling user.
+    /// Commits `command` through Raft on behalf of the calling user.
     async fn commit(&self, id: &RequestId, command: Command) -> Result<CommandOutcome, Status> {
         Ok(self.0.submit(id, &actor(), &command).await?)
     }
@@ -69,7 +69,11 @@ impl Api {
     }
 
     /// Reads the current state and resolves the named or default environment of a mutation.
-    async fn target(&self, app: &str, name: &str) -> Result<(State, EnvironmentKey), Status> {
+    async fn target_environment(
+        &self,
+        app: &str,
+        name: &str,
+    ) -> Result<(State, EnvironmentKey), Status> {
         let state = self.0.read(false).await?;
         let key = resolve::environment_or_default(&state, app, name)?;
         Ok((state, key))
@@ -132,7 +136,8 @@ fn instant(time: fleet_model::Time) -> v1::Instant {
     v1::Instant { unix_ms: time.0 }
 }
 
-/// Takes the message out of a request and records its fingerprint. tonic enforces the deadline.
+/// Takes the message out of a request. Also records its hash, which detects a request id that is
+/// reused for a different request.
 fn message<T: prost::Message>(request: Request<T>) -> T {
     super::fingerprint::record(request.get_ref());
     request.into_inner()

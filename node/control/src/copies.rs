@@ -85,7 +85,7 @@ pub(super) async fn fetch(
     state: &State,
     digest: &Digest,
 ) -> Result<(), CopyError> {
-    let known = copies::known(state, digest);
+    let known = copies::size_and_replicas(state, digest);
     let others = state
         .nodes_with(Role::Control)
         .filter(|node| node.id != context.id());

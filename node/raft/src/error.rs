@@ -28,7 +28,7 @@ pub enum OpenError {
     /// The log has lost entries or a vote that were durable. The store must be repaired before it
     /// is used.
     #[error(
-        "the log in {dir} ends at {last_index} in term {term}, but {durable_index} in term {durable_term} was durable"
+        "the log in {dir} has lost data: it ends at index {last_index} (term {term}), but index {durable_index} (term {durable_term}) was durable"
     )]
     LostTail {
         dir: PathBuf,
@@ -63,7 +63,7 @@ pub enum OpenError {
     /// The store is damaged, and so is its durable mark (the file that records the highest durable
     /// index and term). The node's last term is therefore unknown.
     #[error(
-        "{0}; it cannot be repaired without the durable mark: run `fleet node leave --force` and join again"
+        "{0}; it cannot be repaired, because the record of its last durable index is damaged too: run `fleet node leave --force` and join again"
     )]
     Unrepairable(Box<OpenError>),
     /// There is no state to recover from.
@@ -139,7 +139,7 @@ pub enum MembershipError {
     UnknownNode { id: u64 },
     /// The id is known at another address. Ids are never reused.
     #[error("node {id} is already a member at {address}")]
-    AddressTaken { id: u64, address: String },
+    IdInUse { id: u64, address: String },
     /// A learner has not caught up. As a voter it would slow down the quorum.
     #[error("node {id} lags {behind} entries behind")]
     Lagging {

@@ -132,7 +132,7 @@ impl Handle {
         match self.members().address(id) {
             Some(known) if known == address => return self.require_leader(),
             Some(known) => {
-                return Err(MembershipError::AddressTaken {
+                return Err(MembershipError::IdInUse {
                     id,
                     address: known.to_owned(),
                 });

@@ -189,7 +189,7 @@ pub enum Refusal {
     Invalid,
     /// No process or listener has that name.
     #[wire(2)]
-    Unknown,
+    NotFound,
     /// The name is in use with different settings, or the process is still running.
     #[wire(3)]
     Conflict,

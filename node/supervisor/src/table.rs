@@ -291,7 +291,7 @@ impl Table {
 }
 
 pub(super) fn unknown(id: &ProcessId) -> Refused {
-    refuse(Refusal::Unknown, format!("process {id} does not exist"))
+    refuse(Refusal::NotFound, format!("process {id} does not exist"))
 }
 
 /// Longer grace periods are capped, so that time arithmetic cannot overflow.

@@ -68,7 +68,7 @@ pub const UIDS: Range<u32> = 700_000..800_000;
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The capacity of the channels for exits.
-const UNREAD_EXITS: usize = 1024;
+const EXIT_CHANNEL_CAPACITY: usize = 1024;
 
 /// How often a hook checks whether its container has started.
 const CONTAINER_POLL: Duration = Duration::from_millis(50);
@@ -236,7 +236,7 @@ impl Runtime {
     /// [`inventory`](Self::inventory), and repeat both when the stream ends.
     pub async fn exits(&self) -> Result<mpsc::Receiver<(FrontendId, ProcessExit)>, RuntimeError> {
         let mut events = self.supervisor.events().await?;
-        let (sender, receiver) = mpsc::channel(UNREAD_EXITS);
+        let (sender, receiver) = mpsc::channel(EXIT_CHANNEL_CAPACITY);
         let (containers, sessions) = (self.containers.clone(), self.sessions.clone());
         tokio::spawn(async move {
             while let Some(event) = events.recv().await {
@@ -257,7 +257,7 @@ impl Runtime {
         let process = self.supervisor.stop(&process_id(id), grace).await;
         self.kill_steps(id).await?;
         match process {
-            Err(error) if error.refusal() == Some(Refusal::Unknown) => {
+            Err(error) if error.refusal() == Some(Refusal::NotFound) => {
                 Err(RuntimeError::Unknown(id))
             }
             process => self.exit_of(id, process?),
@@ -331,7 +331,7 @@ impl Runtime {
     async fn kill_steps(&self, id: FrontendId) -> Result<(), RuntimeError> {
         for step in Step::ALL {
             if let Err(error) = self.supervisor.kill(&step_id(id, step)).await
-                && error.refusal() != Some(Refusal::Unknown)
+                && error.refusal() != Some(Refusal::NotFound)
             {
                 return Err(error.into());
             }

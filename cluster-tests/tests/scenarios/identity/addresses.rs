@@ -70,7 +70,7 @@ async fn the_only_control_node_and_an_ingress_node_change_their_addresses() -> R
     cluster.leader().await?;
 
     let edge = cluster.local(&cluster.nodes[1]);
-    edge.refused(
+    edge.expect_failure(
         UNREACHABLE,
         &["no control node was found"],
         &["node", "reconnect", &old],

@@ -61,7 +61,7 @@ fn services_share_a_build_with_arguments_and_secrets() -> Result<()> {
         );
 
         app.append("Dockerfile", "RUN echo no $COLOUR paint && false\n")?;
-        let failed = app.cli.refused(1, &[], &["deploy"]).await?;
+        let failed = app.cli.expect_failure(1, &[], &["deploy"]).await?;
         ensure!(failed.stderr.contains("no green paint"), "{failed}");
         app.expect_page("Hello").await?;
         cluster.end()

@@ -41,7 +41,8 @@ async fn scenario(disk: &Path) -> Result<()> {
     app.deploy().await?;
     let (control, resources) = (node.process(Role::Control)?, Resources::measure(node)?);
     let load = app.load(20);
-    let expect_full = async |command: &[&str]| app.cli.refused(1, &["disk is full"], command).await;
+    let expect_full =
+        async |command: &[&str]| app.cli.expect_failure(1, &["disk is full"], command).await;
 
     app.write("index.html", "pulled")?;
     let reference = format!("{}/hello", registry.address());
@@ -65,7 +66,9 @@ async fn scenario(disk: &Path) -> Result<()> {
         &["release", "create", "--image", &reference][..],
         &["deploy"],
     ] {
-        app.cli.refused(3, &["disk is full"], command).await?;
+        app.cli
+            .expect_failure(3, &["disk is full"], command)
+            .await?;
     }
     app.cli.ok(&["apps", "create", "other"]).await?;
     drop(filler);

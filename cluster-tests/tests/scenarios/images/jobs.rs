@@ -23,10 +23,10 @@ fn a_job_runs_in_a_container_of_its_own() -> Result<()> {
         app.deploy().await?;
         let cli = app.cli.with_stdin(&app.dir.join("Dockerfile"));
         let script = "echo $(hostname) ${VIA} $(head -n 1); exit 7";
-        let output = cli.refused(7, &[], &["run", "task", script]).await?;
+        let output = cli.expect_failure(7, &[], &["run", "task", script]).await?;
         assert_eq!(output.stdout, "task-1 entrypoint FROM busybox\n");
         let output = cli
-            .refused(7, &[], &["run", "task", "--entrypoint=false", script])
+            .expect_failure(7, &[], &["run", "task", "--entrypoint=false", script])
             .await?;
         assert_eq!(output.stdout, "task-2 FROM busybox\n");
         cluster.end()

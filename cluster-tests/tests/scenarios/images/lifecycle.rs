@@ -34,7 +34,7 @@ fn broken_releases_are_rolled_back() -> Result<()> {
         for (variable, reasons) in faults {
             app.cli.ok(&["env", "set", variable]).await?;
             app.cli
-                .refused(1, reasons, &["releases", "promote"])
+                .expect_failure(1, reasons, &["releases", "promote"])
                 .await?;
             let frontends = app.running(1).await?;
             ensure!(

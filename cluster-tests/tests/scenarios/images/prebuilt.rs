@@ -21,7 +21,7 @@ fn an_image_is_pulled_once_and_pinned() -> Result<()> {
         app.replace("fleet.yml", "build: .", &format!("image: {reference}"))?;
 
         app.cli
-            .refused(1, &["fleet registries add"], &["deploy"])
+            .expect_failure(1, &["fleet registries add"], &["deploy"])
             .await?;
         let password = cluster.path().join("password");
         std::fs::write(&password, format!("{}\n", Registry::PASSWORD))?;

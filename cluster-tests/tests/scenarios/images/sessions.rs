@@ -35,7 +35,8 @@ fn exec_and_cp_share_the_container_and_a_job_has_its_own() -> Result<()> {
         // `fleet cp` needs no program in the image, so it still works without /bin.
         cli.ok(&["exec", "web", "--", "mv", "/bin", "/gone"])
             .await?;
-        cli.refused(127, &["not found"], &["exec", "web"]).await?;
+        cli.expect_failure(127, &["not found"], &["exec", "web"])
+            .await?;
         cli.ok(&["cp", &remote, &local]).await?;
         ensure!(fs::read_to_string(&*local)? == "one\none\n");
         cluster.end()

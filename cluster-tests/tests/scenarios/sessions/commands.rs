@@ -52,7 +52,7 @@ pub(super) async fn errors(cli: &Cli) -> Result<()> {
         (2, "at most 65536 bytes", ["www", &long]),
     ] {
         let arguments = [&["--timeout=170s", "exec"], &arguments[..]].concat();
-        cli.refused(code, &[message], &arguments).await?;
+        cli.expect_failure(code, &[message], &arguments).await?;
     }
     Ok(())
 }

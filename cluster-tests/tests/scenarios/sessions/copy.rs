@@ -55,7 +55,7 @@ pub(super) async fn both_directions(cluster: &Cluster, admin: &str) -> Result<()
         (2, "one local path", "x", "y"),
         (2, "one local path", "www:x", "admin:y"),
     ] {
-        cli.refused(
+        cli.expect_failure(
             code,
             &[message],
             &["--timeout=170s", "cp", source, destination],

@@ -85,7 +85,9 @@ impl Processes for Api {
 
     async fn run(&self, call: Request<v1::RunProcessRequest>) -> Reply<v1::RunProcessResponse> {
         let request = message(call);
-        let (_, key) = self.target(&request.app, &request.environment).await?;
+        let (_, key) = self
+            .target_environment(&request.app, &request.environment)
+            .await?;
         let command = Command::Job(Box::new(job::command(&key, &request)?));
         let id = request_id(&request.request_id)?;
         let outcome = self.commit(&id, command).await?;

@@ -59,7 +59,9 @@ impl Releases for Api {
     async fn promote(&self, call: Request<v1::PromoteRequest>) -> Reply<v1::PromoteResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (state, key) = self.target(&request.app, &request.environment).await?;
+        let (state, key) = self
+            .target_environment(&request.app, &request.environment)
+            .await?;
         let named = non_empty(request.release);
         if !request.force
             && let Some(rollout) = existing_promotion(&state, &key, named.as_deref())?
@@ -89,7 +91,9 @@ impl Releases for Api {
     async fn rollback(&self, call: Request<v1::RollbackRequest>) -> Reply<v1::RollbackResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self.target(&request.app, &request.environment).await?;
+        let (_, key) = self
+            .target_environment(&request.app, &request.environment)
+            .await?;
         let command = Command::Rollback {
             environment: key.clone(),
             reference: non_empty(request.release),
@@ -125,7 +129,9 @@ impl Releases for Api {
     ) -> Reply<v1::CreateFromResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self.target(&request.app, &request.environment).await?;
+        let (_, key) = self
+            .target_environment(&request.app, &request.environment)
+            .await?;
         let command = Command::CreateFrom {
             environment: key.clone(),
             build_from: request.build_from,

@@ -42,7 +42,9 @@ impl Services for Api {
 
     async fn scale(&self, call: Request<v1::ScaleRequest>) -> Reply<v1::ServicesResponse> {
         let request = message(call);
-        let (_, key) = self.target(&request.app, &request.environment).await?;
+        let (_, key) = self
+            .target_environment(&request.app, &request.environment)
+            .await?;
         let command = Command::Scale(Scale {
             environment: key.clone(),
             service: request.service,
@@ -58,7 +60,9 @@ impl Services for Api {
 
     async fn restart(&self, call: Request<v1::RestartRequest>) -> Reply<v1::ServicesResponse> {
         let request = message(call);
-        let (_, key) = self.target(&request.app, &request.environment).await?;
+        let (_, key) = self
+            .target_environment(&request.app, &request.environment)
+            .await?;
         let command = Command::Restart {
             environment: key.clone(),
             service: non_empty(request.service),

@@ -69,7 +69,9 @@ impl Variables for Api {
         call: Request<v1::SetVariablesRequest>,
     ) -> Reply<v1::ChangeVariablesResponse> {
         let request = message(call);
-        let (_, key) = self.target(&request.app, &request.environment).await?;
+        let (_, key) = self
+            .target_environment(&request.app, &request.environment)
+            .await?;
         let change = VariableChange {
             set: request
                 .variables
@@ -89,7 +91,9 @@ impl Variables for Api {
         call: Request<v1::UnsetVariablesRequest>,
     ) -> Reply<v1::ChangeVariablesResponse> {
         let request = message(call);
-        let (_, key) = self.target(&request.app, &request.environment).await?;
+        let (_, key) = self
+            .target_environment(&request.app, &request.environment)
+            .await?;
         let change = VariableChange {
             unset: names(&request.names),
             base: non_empty(request.release),
@@ -105,7 +109,9 @@ impl Variables for Api {
     ) -> Reply<v1::MaskVariablesResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self.target(&request.app, &request.environment).await?;
+        let (_, key) = self
+            .target_environment(&request.app, &request.environment)
+            .await?;
         let command = Command::SetMasked {
             environment: key.clone(),
             set: names(&request.mask),

@@ -206,24 +206,25 @@ async fn replacing_an_unready_replacement_stops_the_original() {
     supervisor.finish().await;
 }
 
-/// Replaces `old` with `never_ready`, and that with `last`. If `ready_timeout` is short, `last`
-/// becomes ready only after `never_ready` has timed out.
+/// Replaces `old` with `never_ready`, and that with `last`. If `ready_timeout` is less than
+/// `TIMEOUT`, `last` becomes ready only after `never_ready` has timed out.
 async fn replace_twice(
     supervisor: &Supervisor,
     old: ProcessInfo,
     [never_ready, last]: [&str; 2],
     ready_timeout: Duration,
 ) {
-    let fails_first = ready_timeout < TIMEOUT;
+    let waits_for_timeout = ready_timeout < TIMEOUT;
     let directory = tempfile::tempdir().unwrap();
-    let go = directory.path().join("go");
+    let start_file = directory.path().join("go");
     let mut hanging_spec = server(never_ready);
     hanging_spec.argv = ["/bin/sleep", "1000"].map(Into::into).to_vec();
     hanging_spec.ready_within = ready_timeout;
     let mut next = server(last);
-    let wait = "until [ -e \"$GO\" ]; do sleep 0.01; done; exec perl -e \"$SERVER\"";
+    let wait = "until [ -e \"$START_FILE\" ]; do sleep 0.01; done; exec perl -e \"$SERVER\"";
     next.argv = ["/bin/sh", "-c", wait].map(Into::into).to_vec();
-    next.env.insert("GO".into(), go.display().to_string());
+    next.env
+        .insert("START_FILE".into(), start_file.display().to_string());
     next.env.insert("SERVER".into(), SERVER.into());
 
     let first = supervisor.client.replace(&old.id, hanging_spec);
@@ -240,13 +241,13 @@ async fn replace_twice(
         }
         supervisor.client.replace(&id(never_ready), next).await
     };
-    let release = || std::fs::write(&go, "").unwrap();
-    if !fails_first {
-        release();
+    let let_last_start = || std::fs::write(&start_file, "").unwrap();
+    if !waits_for_timeout {
+        let_last_start();
     }
     let first = async {
         first.await.unwrap_err();
-        release();
+        let_last_start();
     };
     let ((), second) = tokio::join!(first, second);
     assert!(second.unwrap().ready);
@@ -256,6 +257,7 @@ async fn replace_twice(
 #[tokio::test]
 async fn a_replaced_process_has_a_longer_grace_period_than_a_stopped_one() {
     let mut supervisor = Supervisor::start().await;
+    // A replaced process receives SIGUSR1 instead of SIGTERM.
     let ignores_sigterm = |name| {
         let script = "trap '' TERM; trap 'echo retired' USR1; echo up; while :; do sleep 0.1; done";
         let mut spec = sh(name, script);
@@ -333,7 +335,7 @@ async fn a_listener_that_does_not_exist_or_cannot_be_bound_is_refused() {
         .start(server("ingress-1"))
         .await
         .unwrap_err();
-    assert_eq!(error.refusal(), Some(Refusal::Unknown), "{error}");
+    assert_eq!(error.refusal(), Some(Refusal::NotFound), "{error}");
     let taken = std::net::TcpListener::bind(any_port()).unwrap();
     let error = supervisor
         .client

@@ -50,7 +50,7 @@ async fn the_same_id_is_started_once_and_another_spec_is_refused() {
         .stop(&id("f-1"), Duration::ZERO)
         .await
         .unwrap_err();
-    assert_eq!(error.refusal(), Some(Refusal::Unknown));
+    assert_eq!(error.refusal(), Some(Refusal::NotFound));
     supervisor.finish().await;
 }
 

@@ -202,7 +202,7 @@ async fn leadership_is_transferred_and_members_are_removed() {
         .add_learner(next, "127.0.0.1:1")
         .await;
     assert!(
-        matches!(moved, Err(MembershipError::AddressTaken { .. })),
+        matches!(moved, Err(MembershipError::IdInUse { .. })),
         "{moved:?}"
     );
     cluster.stop().await;

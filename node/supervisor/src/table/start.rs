@@ -80,7 +80,7 @@ impl Table {
             .find(|name| self.listeners.get(name).is_none())
         {
             return Err(refuse(
-                Refusal::Unknown,
+                Refusal::NotFound,
                 format!("listener {name:?} does not exist"),
             ));
         }

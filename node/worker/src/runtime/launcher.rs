@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, Semaphore, broadcast};
 
-use super::UNREAD_EXITS;
+use super::EXIT_CHANNEL_CAPACITY;
 use fleet_supervisor::{Client, Error, EventKind, ProcessInfo, ProcessSpec, Refusal};
 
 /// The supervisor has one thread and handles calls in order. A long queue of starts would delay stops
@@ -14,7 +14,8 @@ const CONCURRENT_STARTS: usize = 16;
 pub(super) struct Launcher {
     supervisor: Client,
     starts: Semaphore,
-    /// Shared by all steps: each subscription is a connection, and the supervisor accepts only a few.
+    /// One subscription to process exits for all calls of `run`. Each subscription is a connection,
+    /// and the supervisor accepts only a few.
     exits: Mutex<Option<broadcast::WeakSender<Arc<ProcessInfo>>>>,
 }
 
@@ -32,8 +33,8 @@ impl Launcher {
         self.start_once(spec).await
     }
 
-    /// Starts a process. Ids are never reused, so if the id already exists with another spec, that
-    /// process comes from an earlier call and is returned.
+    /// Starts a process. An id always names the same frontend or step, so if it exists with another
+    /// spec, that process comes from an earlier call and is returned.
     async fn start_once(&self, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
         let id = spec.id.clone();
         match self.supervisor.start(spec).await {
@@ -45,7 +46,8 @@ impl Launcher {
         }
     }
 
-    /// Starts a process, unless it was started before, and waits until it has ended.
+    /// Runs a step, a process that runs to completion. Starts it, unless it was started before, and
+    /// waits until it has ended.
     pub(super) async fn run(&self, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
         loop {
             // Subscribe before the start, so that the exit cannot be missed.
@@ -57,7 +59,8 @@ impl Launcher {
                 return Ok(process);
             }
             while let Ok(ended) = exits.recv().await {
-                // A frontend that is started again repeats its steps under the same ids.
+                // A restarted frontend runs its steps again with the same ids, so also compare the
+                // start time.
                 if ended.id == process.id && ended.started_at == process.started_at {
                     return Ok(Arc::unwrap_or_clone(ended));
                 }
@@ -72,7 +75,7 @@ impl Launcher {
             return Ok(sender.subscribe());
         }
         let mut events = self.supervisor.events().await?;
-        let (sender, receiver) = broadcast::channel(UNREAD_EXITS);
+        let (sender, receiver) = broadcast::channel(EXIT_CHANNEL_CAPACITY);
         *exits = Some(sender.downgrade());
         tokio::spawn(async move {
             while let Some(event) = events.recv().await {

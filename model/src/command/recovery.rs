@@ -168,7 +168,7 @@ pub(super) fn recover(
             "the cluster was recovered from node {name} after losing its \
              quorum; removed: {}",
             if names.is_empty() {
-                "none".to_owned()
+                "no nodes".to_owned()
             } else {
                 names.join(", ")
             }

@@ -109,7 +109,7 @@ impl fmt::Display for Hold {
             }
             Self::Gap { remaining } => write!(
                 f,
-                "samples are missing; the window is complete again in {remaining}"
+                "samples are missing, and the window is complete again in {remaining}"
             ),
             Self::NothingReady => f.write_str("no frontend is ready to be measured"),
             Self::NoTarget => f.write_str("no target can be measured"),

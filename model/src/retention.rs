@@ -1,7 +1,8 @@
 //! Which builds are deleted.
 //!
-//! Deletion is an ordinary [`Command::DestroyBuild`](crate::Command::DestroyBuild), so all versions
-//! apply it in the same way, and `apply` refuses it if the build was loaded in the meantime.
+//! Deletion is an ordinary [`Command::DestroyBuild`](crate::Command::DestroyBuild), so nodes with
+//! different versions of fleet apply it in the same way. `apply` refuses it if an environment has
+//! started to run the build in the meantime.
 
 use std::{
     cmp::Reverse,
@@ -35,8 +36,8 @@ impl Retention {
         for build in state.builds.values() {
             apps.entry(&build.app).or_default().push(build);
         }
-        // A running build step does not upload the layers that the cluster had when it started, so
-        // no build with layers is deleted meanwhile.
+        // A build step skips the upload of layers that the cluster already has. So keep all builds
+        // with layers while a step runs, because it may depend on them.
         let step_running = state
             .builds
             .values()

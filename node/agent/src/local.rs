@@ -320,6 +320,7 @@ async fn processes(agent: &Agent) -> Vec<v1::LocalProcess> {
     let mut processes = vec![process("agent", std::process::id())];
     // Errors are ignored, because a partial status is still useful.
     if let Ok(supervisor) = agent.supervisor.ping().await {
+        // The API keeps "holder", the name of the supervisor in version 0.1.0.
         processes.push(process("holder", supervisor.pid));
     }
     let managed = agent.processes.list().await.unwrap_or_default();

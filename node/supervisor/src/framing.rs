@@ -12,7 +12,7 @@ use rustix::{
     net::SocketAddrUnix,
 };
 
-/// File name of the socket in the run directory.
+/// File name of the socket in the run directory. Version 0.1.0 called the supervisor "holder".
 pub(super) const SOCKET: &str = "holder.sock";
 
 /// The size of a packet. It is well below the smallest default send buffer of a unix socket.

@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn the_lease_survives_a_restart_but_not_a_reboot() {
         let dir = tempfile::tempdir().unwrap();
-        let open = |boot: &str| Lease::open(dir.path().join("tenure"), boot).unwrap();
+        let open = |boot: &str| Lease::open(dir.path().join("lease"), boot).unwrap();
         let now = BootTime::now();
         assert_eq!(
             open("one").state(now),
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn the_lease_is_renewed_even_if_it_cannot_be_written() {
         let dir = tempfile::tempdir().unwrap();
-        let mut lease = Lease::open(dir.path().join("missing/tenure"), "one").unwrap();
+        let mut lease = Lease::open(dir.path().join("missing/lease"), "one").unwrap();
         let now = BootTime::now();
         lease.renew(now.plus(Millis(60_000)), now).unwrap();
         assert_eq!(lease.state(now), LeaseState::Valid);

@@ -69,6 +69,7 @@ pub fn run(data_dir: &Path) -> Result<(), RunError> {
     ] {
         make_dir(&dir, 0o700)?;
     }
+    // File names keep "holder", the name of the supervisor in version 0.1.0.
     let Some(lock) = lock(&run_dir.join("holder.lock"))? else {
         tracing::info!("another supervisor serves this data directory");
         return Ok(());
@@ -129,6 +130,7 @@ impl EventLoop {
             fifos: run_dir.join("fifos"),
             processes: run_dir.join("processes"),
             listeners: run_dir.join("listeners"),
+            // The lease that allows singletons to run. The file keeps its name from version 0.1.0.
             lease: run_dir.join("tenure"),
         };
         let mut poll = Poll::new()?;

@@ -1,7 +1,7 @@
 //! Packs a directory tree into an archive.
 //!
-//! The output is reproducible: entries are sorted, have no owner, and share one date. This does not
-//! apply all checks of the walker, so the archive of an untrusted tree must be inspected
+//! The output is reproducible: entries are sorted, have no owner, and share one date. Packing does
+//! not check everything that `inspect` does, so the archive of an untrusted tree must be inspected
 //! afterwards.
 
 use std::{

@@ -124,7 +124,7 @@ async fn new_order(
         let order = NewOrder::new(identifiers).replaces(replaced);
         match client.account.new_order(&order).await {
             // The server may not know `replaces`, an earlier order may have named the certificate,
-            // or the account or all hosts may have changed. None of these must prevent a renewal.
+            // or the account or all hosts may have changed. These cases must not prevent a renewal.
             Err(error) if !is_temporary(&error) => {
                 tracing::debug!(%error, "ordering again without `replaces`");
             }

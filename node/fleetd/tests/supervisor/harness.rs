@@ -84,6 +84,7 @@ impl Drop for Supervisor {
                 );
             }
             let supervisor = || {
+                // File names keep "holder", the name of the supervisor in version 0.1.0.
                 fs::read_to_string(self.dir.path().join("run/holder.lock"))
                     .ok()?
                     .trim()

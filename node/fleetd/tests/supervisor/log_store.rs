@@ -104,6 +104,7 @@ async fn output_outlives_its_process_and_is_complete_after_a_shutdown() {
         b"migrated" => assert_eq!((line.source.step, line.stream), ("init", Stream::Err)),
         _ => assert_eq!((line.source.step, line.stream), ("", Stream::Out)),
     });
+    // File names keep "holder", the name of the supervisor in version 0.1.0.
     let log = fs::read_to_string(supervisor.dir.path().join("logs/holder.log")).unwrap();
     assert!(!log.contains("log writer exited"), "{log}");
 }

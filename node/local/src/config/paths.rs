@@ -165,6 +165,7 @@ impl Paths {
     }
 
     pub fn supervisor_lock(&self) -> PathBuf {
+        // File names keep "holder", the name of the supervisor in version 0.1.0.
         self.run().join("holder.lock")
     }
 }

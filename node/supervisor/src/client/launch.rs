@@ -57,6 +57,7 @@ impl Launch {
                 return Err(Error::LaunchTimedOut(START_TIMEOUT));
             }
             if let Some(status) = exit_status.filter(|status| !status.success()) {
+                // File names keep "holder", the name of the supervisor in version 0.1.0.
                 let path = self.data_dir.join("logs/holder.log");
                 let log = std::fs::read_to_string(&path).unwrap_or_default();
                 let message = format!(

@@ -1,4 +1,5 @@
-//! Presents the log of a finished build like the log of a worker.
+//! Serves the log of a finished build in the same format as the logs from worker nodes. A release
+//! is "loaded" while an environment runs frontends of it.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -24,8 +24,9 @@ const DIRTY: &str = "dirty";
 /// unused base images.
 const MAX_AGE: Duration = Duration::from_hours(30 * 24);
 const BUILDS_PER_PRUNE: u32 = 10;
-/// buildah syncs files in these directories many times in each step, also in a cached one.
-/// `overlay-containers` is left out: it can hold upper directories, which fail on an overlay.
+/// buildah calls fsync in these directories many times in each step, also in a cached one. So each
+/// is covered with a volatile overlayfs mount, where fsync does nothing. `overlay-containers` is
+/// left out: it can contain an overlayfs `upperdir`, which cannot itself be on overlayfs.
 const METADATA: [&str; 3] = ["run", "root/overlay-images", "root/overlay-layers"];
 
 pub(super) struct Storage<'a> {

@@ -56,14 +56,14 @@ impl Shop {
     }
 
     /// Commits a version and returns the short hash of the commit.
-    pub fn version(&mut self, label: &str) -> Result<String> {
+    pub fn commit_version(&mut self, label: &str) -> Result<String> {
         self.repository.write("VERSION", &format!("{label}\n"))?;
         self.repository.commit(&format!("Version {label}"))
     }
 
     /// Commits a version, then creates and loads its release. Returns the name of the release.
     pub async fn load_version(&mut self, cli: &Cli, label: &str) -> Result<String> {
-        let name = self.version(label)?;
+        let name = self.commit_version(label)?;
         let cli = cli.in_dir(&self.repository.dir);
         create_release(&cli, &name)
             .await

@@ -31,7 +31,7 @@ pub const DOMAIN: &str = "localhost";
 pub struct Cluster {
     pub nodes: Vec<Node>,
     pub cli: Cli,
-    pub keys: Credentials,
+    pub credentials: Credentials,
     /// The number of nodes that were ever started, so that names are not reused.
     started_nodes: usize,
     binaries: Binaries,
@@ -101,7 +101,7 @@ impl Cluster {
         for _ in 1..count {
             cluster.join_one().await?;
         }
-        cluster.ready().await?;
+        cluster.wait_until_ready().await?;
         Ok(cluster)
     }
 
@@ -133,7 +133,7 @@ impl Cluster {
             nodes: Vec::new(),
             started_nodes: 0,
             cli: Cli::new(&binaries.fleet, &home),
-            keys: Credentials::default(),
+            credentials: Credentials::default(),
             binaries,
             lan,
             settings: None,
@@ -146,7 +146,7 @@ impl Cluster {
     async fn start_unjoined_node(&mut self) -> Result<Node> {
         self.started_nodes += 1;
         let name = format!("node{}", self.started_nodes);
-        self.machine(&name).await
+        self.start_unjoined_named(&name).await
     }
 
     async fn create_first_node(&mut self, command: &[&str]) -> Result<Output> {
@@ -154,12 +154,12 @@ impl Cluster {
         self.nodes.push(node);
         let node = &self.nodes[0];
         let output = self
-            .local(node)
+            .cli_on(node)
             .ok(&[command, &["-o", "json"]].concat())
             .await?;
         let json: serde_json::Value = serde_json::from_str(&output.stdout)?;
         let field_of = |field: &str| json[field].as_str().unwrap_or_default().to_owned();
-        self.keys = Credentials {
+        self.credentials = Credentials {
             ca_fingerprint: field_of("ca_fingerprint"),
             operator_token: field_of("operator_token"),
         };
@@ -175,21 +175,21 @@ impl Cluster {
         // The agent tries only once, with a short timeout. Repeating the command resumes the same
         // join.
         let join = ["node", "join", &address, "--token", &token];
-        self.local(&node).retry(&join).await?;
+        self.cli_on(&node).retry(&join).await?;
         self.nodes.push(node);
         self.update_cli_addresses();
         Ok(())
     }
 
-    /// Adds a node from [`Cluster::machine`] with one role, using a token with `token_options`. Does not
-    /// add its address to the command line.
+    /// Adds a node from [`Cluster::start_unjoined_named`] with one role, using a token with
+    /// `token_options`. Does not add its address to the command line.
     pub async fn join_with_role(
         &mut self,
         node: Node,
         role: &str,
         token_options: &[&str],
     ) -> Result<()> {
-        let (cli, address) = (self.local(&node), self.nodes[0].api().to_string());
+        let (cli, address) = (self.cli_on(&node), self.nodes[0].api().to_string());
         self.nodes.push(node);
         let token = self.token(token_options).await?;
         let join = ["node", "join", &address, "--token", &token, "--role", role];
@@ -197,7 +197,7 @@ impl Cluster {
     }
 
     /// Starts a daemon that belongs to no cluster. The caller must end it or add it to `nodes`.
-    pub async fn machine(&self, name: &str) -> Result<Node> {
+    pub async fn start_unjoined_named(&self, name: &str) -> Result<Node> {
         let mut node = Node::prepare(
             &self.path,
             name,
@@ -260,7 +260,7 @@ impl Cluster {
 
     /// Simulates the permanent loss of a node: kills its processes and removes its address from the
     /// command line.
-    pub fn lose(&mut self, index: usize) -> Result<()> {
+    pub fn kill_permanently(&mut self, index: usize) -> Result<()> {
         self.nodes[index].end()?;
         self.nodes.remove(index);
         self.update_cli_addresses();
@@ -278,7 +278,7 @@ impl Cluster {
     }
 
     /// Returns a command line that runs on the machine of `node`.
-    pub fn local(&self, node: &Node) -> Cli {
+    pub fn cli_on(&self, node: &Node) -> Cli {
         self.cli
             .with_env("FLEET_SOCKET", &node.socket().to_string_lossy())
     }
@@ -289,8 +289,8 @@ impl Cluster {
         self.cli = self
             .cli
             .with_env("FLEET_ADDRESSES", &addresses.join(","))
-            .with_env("FLEET_CA_FINGERPRINT", &self.keys.ca_fingerprint)
-            .with_env("FLEET_TOKEN", &self.keys.operator_token);
+            .with_env("FLEET_CA_FINGERPRINT", &self.credentials.ca_fingerprint)
+            .with_env("FLEET_TOKEN", &self.credentials.operator_token);
     }
 
     /// Returns a command line that has the addresses of only these nodes.
@@ -304,7 +304,7 @@ impl Cluster {
 
     /// Returns a client of one node.
     pub fn api(&self, index: usize) -> Result<Api> {
-        Api::new(self.nodes[index].api(), &self.keys)
+        Api::new(self.nodes[index].api(), &self.credentials)
     }
 
     /// Returns a client of each node.

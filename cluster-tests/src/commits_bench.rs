@@ -64,7 +64,7 @@ pub async fn measure(etcd: &Path, filter: &str, mut print: impl FnMut(&str)) -> 
         for _ in 0..ROUNDS {
             let api = cluster.api((cluster.leader().await? + offset) % 3)?;
             fleet_result.push(run(&controls, calls, || set_limits(&api)).await?);
-            let address = etcd.addresses()[(etcd.ready().await? + offset) % 3];
+            let address = etcd.addresses()[(etcd.wait_until_ready().await? + offset) % 3];
             let channel = Endpoint::from_shared(format!("http://{address}"))?.connect_lazy();
             let put = || etcd::put_grpc(channel.clone(), random_id().into(), vec![0; 32]);
             etcd_result.push(run(&members, calls, put).await?);

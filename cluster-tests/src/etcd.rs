@@ -12,7 +12,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-use crate::ports::Block;
+use crate::ports::PortBlock;
 use crate::process::{self, Process};
 use crate::wait;
 
@@ -36,7 +36,7 @@ pub struct Etcd {
 #[derive(Debug)]
 struct Member {
     name: String,
-    ports: Block,
+    ports: PortBlock,
     arguments: Vec<String>,
     program: PathBuf,
     child: Option<Child>,
@@ -45,7 +45,9 @@ struct Member {
 impl Etcd {
     /// Starts three members below `root` and waits until they have a leader.
     pub async fn start(program: &Path, root: &Path, timers: Timers) -> Result<Etcd> {
-        let blocks: Vec<Block> = (0..3).map(|_| Block::reserve()).collect::<Result<_>>()?;
+        let blocks: Vec<PortBlock> = (0..3)
+            .map(|_| PortBlock::reserve())
+            .collect::<Result<_>>()?;
         let peers: Vec<String> = blocks
             .iter()
             .enumerate()
@@ -88,7 +90,7 @@ impl Etcd {
         for index in 0..3 {
             etcd.restart(index)?;
         }
-        etcd.ready().await?;
+        etcd.wait_until_ready().await?;
         Ok(etcd)
     }
 
@@ -133,7 +135,7 @@ impl Etcd {
     }
 
     /// Waits until all members follow the same leader, and returns its index.
-    pub async fn ready(&self) -> Result<usize> {
+    pub async fn wait_until_ready(&self) -> Result<usize> {
         wait::until("etcd to have a leader", async || {
             let mut leaders = Vec::new();
             for address in self.addresses() {

@@ -60,7 +60,7 @@ impl std::fmt::Display for FailoverTimes {
 
 /// Kills the leader's control process. Returns the failover time after the cluster has recovered.
 pub async fn fleet(cluster: &Cluster, trial: usize) -> Result<Duration> {
-    let leader = cluster.ready().await?;
+    let leader = cluster.wait_until_ready().await?;
     let apis = cluster.apis()?;
     let victim = cluster.nodes[leader].process(Role::Control)?;
     let began = Instant::now();
@@ -81,20 +81,20 @@ pub async fn fleet(cluster: &Cluster, trial: usize) -> Result<Duration> {
     };
     first_acknowledged(apis.len(), write).await?;
     let took = began.elapsed();
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     Ok(took)
 }
 
 /// Kills etcd's leader and restarts it. Returns the failover time after the cluster has recovered.
 pub async fn etcd(cluster: &mut Etcd) -> Result<Duration> {
-    let leader = cluster.ready().await?;
+    let leader = cluster.wait_until_ready().await?;
     let addresses = cluster.addresses();
     let began = Instant::now();
     cluster.kill(leader)?;
     first_acknowledged(addresses.len(), |index, _| etcd::put(addresses[index])).await?;
     let took = began.elapsed();
     cluster.restart(leader)?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     Ok(took)
 }
 

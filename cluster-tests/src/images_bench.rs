@@ -43,7 +43,7 @@ pub async fn measure(filter: &str, mut print: impl FnMut(&str)) -> Result<()> {
 /// Adds a node with the label `role=run`, so that a manifest can place a service on it.
 async fn add_second_node(cluster: &mut Cluster) -> Result<()> {
     cluster.join_one().await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     let label = ["node", "labels", "set", &cluster.nodes[1].name, "role=run"];
     cluster.cli.ok(&label).await.map(drop)
 }

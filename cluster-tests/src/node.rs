@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::binaries::Binaries;
 use crate::netns::LanHost;
-use crate::ports::Block;
+use crate::ports::PortBlock;
 use crate::process::{self, Process, Role};
 use crate::wait;
 
@@ -24,7 +24,7 @@ pub struct Node {
     pub name: String,
     /// The data directory. The harness finds the node's processes by this path.
     pub dir: PathBuf,
-    pub ports: Block,
+    pub ports: PortBlock,
     /// Initially the range of `ports`. A change takes effect at the next start.
     pub frontend_ports: RangeInclusive<u16>,
     pub frontend_uids: RangeInclusive<u32>,
@@ -53,7 +53,7 @@ impl Node {
     ) -> Result<Node> {
         let dir = root.join(name);
         std::fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
-        let ports = Block::reserve()?;
+        let ports = PortBlock::reserve()?;
         Ok(Node {
             name: name.to_owned(),
             log: root.join(format!("{name}.log")),

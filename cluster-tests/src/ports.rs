@@ -1,7 +1,7 @@
 //! Reserves ports for daemons that run at the same time as other daemons and tests.
 //!
 //! A daemon gets its ports before it starts and keeps them across restarts. Binding port 0 is not
-//! enough, because another process could take the port during a restart. A [`Block`] is a range
+//! enough, because another process could take the port during a restart. A [`PortBlock`] is a range
 //! that belongs to the process that locks its file. All blocks are below the range of ephemeral
 //! ports.
 
@@ -21,14 +21,14 @@ const FIXED: u16 = 10;
 
 /// 100 ports for one node, reserved until the value is dropped.
 #[derive(Debug)]
-pub struct Block {
+pub struct PortBlock {
     base: u16,
     _lock: File,
 }
 
-impl Block {
+impl PortBlock {
     /// Reserves the first block that is not locked and whose fixed ports are free.
-    pub fn reserve() -> Result<Block> {
+    pub fn reserve() -> Result<PortBlock> {
         let dir = lock_dir()?;
         // Concurrent test processes start their search at different blocks.
         let blocks = (LIMIT - FIRST) / BLOCK;
@@ -48,7 +48,7 @@ impl Block {
                 Err(TryLockError::Error(e)) => return Err(e).context("locking a port block"),
             }
             if (base..base + FIXED).all(is_free) {
-                return Ok(Block { base, _lock: lock });
+                return Ok(PortBlock { base, _lock: lock });
             }
         }
         bail!("all {blocks} port blocks between {FIRST} and {LIMIT} are in use")
@@ -116,8 +116,8 @@ mod tests {
 
     #[test]
     fn two_blocks_do_not_overlap() {
-        let one = Block::reserve().unwrap();
-        let two = Block::reserve().unwrap();
+        let one = PortBlock::reserve().unwrap();
+        let two = PortBlock::reserve().unwrap();
         assert_ne!(one.api(), two.api());
         assert!(!one.frontends().contains(two.frontends().start()));
         assert!(!one.frontends().contains(&one.http().port()));

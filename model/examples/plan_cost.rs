@@ -146,7 +146,7 @@ impl Cluster {
     fn observations(&self) -> Observations {
         let ingress = IngressObservation {
             last_seen: self.state.now,
-            applied: self.state.route_version,
+            applied_route_version: self.state.route_version,
             ..IngressObservation::default()
         };
         let nodes = || self.state.nodes.keys().copied();
@@ -186,7 +186,7 @@ impl Cluster {
             digest: digest.clone(),
             size: 1,
             manifest: Arc::new(manifest),
-            replica: NodeId(1),
+            stored_on: NodeId(1),
             environment: None,
             description: None,
             images: Vec::new(),

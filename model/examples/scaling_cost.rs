@@ -109,7 +109,7 @@ impl Cluster {
                 digest: expect_valid(digest),
                 size: 1,
                 manifest: Arc::new(manifest()),
-                replica: NodeId(1),
+                stored_on: NodeId(1),
                 environment: None,
                 description: None,
                 images: Vec::new(),
@@ -153,7 +153,7 @@ impl Cluster {
                 slot,
                 incarnation: 1,
                 node: self.nodes[id as usize % self.nodes.len()],
-                placed: Time(0),
+                placed_at: Time(0),
                 desired: Desired::Run,
                 desired_since: Time(0),
                 observed: Observed {
@@ -186,7 +186,7 @@ impl Cluster {
             });
         }
         for (node, usage) in usage_by_node {
-            self.signals.usage(&self.state, node, now, &usage);
+            self.signals.record_usage(&self.state, node, now, &usage);
         }
         let traffic: Vec<FrontendTraffic> = frontends
             .map(|id| FrontendTraffic {
@@ -199,13 +199,13 @@ impl Cluster {
             })
             .collect();
         self.signals
-            .traffic(&self.state, NodeId(1), 1, now, &traffic);
+            .record_traffic(&self.state, NodeId(1), 1, now, &traffic);
     }
 
     fn observations(&mut self, now: Time) -> Observations {
         let ingress = IngressObservation {
             last_seen: now,
-            applied: self.state.route_version,
+            applied_route_version: self.state.route_version,
             ..IngressObservation::default()
         };
         let nodes = || self.nodes.iter().copied();

@@ -72,8 +72,8 @@ pub struct RequestLimits {
     pub all: Limit,
     /// The limit per client address. IPv6 clients are grouped by /64, the prefix of one subscriber.
     #[wire(501, with = with::omit_default)]
-    pub address: Limit,
+    pub per_address: Limit,
     /// The maximum size of a request body, in bytes.
     #[wire(502, with = with::zero_is_none)]
-    pub body: Option<u64>,
+    pub max_body_bytes: Option<u64>,
 }

@@ -59,7 +59,8 @@ pub const MAX_RETRY_AFTER: Millis = Millis::seconds(7 * 86_400);
 /// operator sees the error.
 const PLACING_ATTEMPTS: u32 = 5;
 
-/// The longest backoff between two attempts at a step, and the longest wait of an order that is not placed.
+/// The longest backoff between two attempts at a step, and the longest wait of an order that is not
+/// placed.
 const MAX_STEP_BACKOFF: Millis = Millis::seconds(60);
 
 /// An ACME account, identified by the URL of its directory.
@@ -75,13 +76,13 @@ pub struct Account {
     pub roots: Vec<Arc<[u8]>>,
     /// The account URL and key, encrypted with the cluster key; `None` until it is registered.
     #[wire(4)]
-    pub sealed: Option<Arc<[u8]>>,
+    pub sealed_credentials: Option<Arc<[u8]>>,
     /// The log index of the last change of its settings.
     #[wire(5)]
     pub revision: u64,
     /// The start of the current rate limit window.
     #[wire(6)]
-    pub window: Time,
+    pub window_start: Time,
     #[wire(7)]
     pub orders_in_window: u32,
 }
@@ -105,7 +106,7 @@ pub struct Managed {
     pub failures: u32,
     /// The hosts whose last validation failed.
     #[wire(8)]
-    pub refused: BTreeSet<String>,
+    pub failed_hosts: BTreeSet<String>,
     /// The last error; empty after a success.
     #[wire(5)]
     pub problem: String,
@@ -206,8 +207,9 @@ impl Method {
 }
 
 impl Order {
-    /// How long to wait before the current step is repeated after `failures` temporary errors; `None` if the
-    /// order fails instead. A placed order may already be issued, so it is retried until its deadline.
+    /// How long to wait before the current step is repeated after `failures` temporary errors;
+    /// `None` if the order fails instead. A placed order may already be issued, so it is retried
+    /// until its deadline.
     #[must_use]
     pub fn retry_delay(&self, failures: u32, retry_after: Millis, now: Time) -> Option<Millis> {
         let backoff = Millis::seconds(2_u64.saturating_pow(failures.saturating_sub(1)));
@@ -249,7 +251,7 @@ impl Account {
     pub fn next_order_allowed_at(&self) -> Time {
         match self.orders_in_window < ORDERS_PER_WINDOW {
             true => Time::default(),
-            false => self.window.plus(WINDOW),
+            false => self.window_start.plus(WINDOW),
         }
     }
 }

@@ -274,10 +274,10 @@ pub struct RepeatedCheck {
     pub timeout: Duration,
     /// The number of consecutive successes that pass the check.
     #[wire(6)]
-    pub success: u32,
+    pub success_threshold: u32,
     /// The number of consecutive failures that fail the check.
     #[wire(7)]
-    pub failure: u32,
+    pub failure_threshold: u32,
 }
 
 /// The resource limits of a process tree. `None` means unlimited.

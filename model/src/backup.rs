@@ -30,7 +30,7 @@ pub struct Backups {
     pub last: Option<Attempt>,
     /// The retained backups, oldest first.
     #[wire(3)]
-    pub taken: Vec<BackupFile>,
+    pub retained: Vec<BackupFile>,
 }
 
 /// The interval and retention of backups.
@@ -82,7 +82,7 @@ impl Backups {
     /// Returns when the next backup is due; `None` without a schedule. The first is due
     /// immediately.
     #[must_use]
-    pub fn due(&self) -> Option<Time> {
+    pub fn next_backup_at(&self) -> Option<Time> {
         let schedule = self.schedule.as_ref()?;
         let Some(last) = &self.last else {
             return Some(Time::default());
@@ -137,16 +137,22 @@ mod tests {
                 node: NodeId(1),
                 failure: failed.then(|| "disk full".to_owned()),
             }),
-            taken: Vec::new(),
+            retained: Vec::new(),
         }
     }
 
     #[test]
     fn the_first_backup_is_due_immediately_and_a_failed_one_is_retried() {
-        assert_eq!(Backups::default().due(), None);
-        assert_eq!(backups(None).due(), Some(Time(0)));
-        assert_eq!(backups(Some((5, false))).due(), Some(Time(3_600_005)));
-        assert_eq!(backups(Some((5, true))).due(), Some(Time(600_005)));
+        assert_eq!(Backups::default().next_backup_at(), None);
+        assert_eq!(backups(None).next_backup_at(), Some(Time(0)));
+        assert_eq!(
+            backups(Some((5, false))).next_backup_at(),
+            Some(Time(3_600_005))
+        );
+        assert_eq!(
+            backups(Some((5, true))).next_backup_at(),
+            Some(Time(600_005))
+        );
     }
 
     #[test]

@@ -131,7 +131,7 @@ impl Build {
     #[must_use]
     pub fn needs(&self, capability: &str) -> bool {
         self.pending_images()
-            .any(|image| image.source.needs() == capability)
+            .any(|image| image.source.required_capability() == capability)
     }
 
     #[must_use]

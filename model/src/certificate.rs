@@ -40,7 +40,7 @@ pub struct Certificate {
     pub issued: Option<Arc<Issued>>,
     /// The last of [`WARNING_DAYS`] that was recorded for the current content.
     #[wire(403)]
-    pub warned: Option<u32>,
+    pub last_warning_days: Option<u32>,
     /// `Some` if it is obtained through ACME.
     #[wire(420)]
     pub managed: Option<Arc<Managed>>,
@@ -115,7 +115,7 @@ pub const TICKET_PERIOD: Millis = Millis::seconds(12 * 3_600);
 impl Tickets {
     /// Returns when the next key is due. The first two are due immediately.
     #[must_use]
-    pub fn due(&self) -> Time {
+    pub fn next_rotation_at(&self) -> Time {
         match self.keys.as_slice() {
             [.., newest] if self.keys.len() >= 2 => newest.created.plus(TICKET_PERIOD),
             _ => Time::default(),
@@ -133,7 +133,7 @@ impl Tickets {
 impl Issued {
     /// Returns the earliest expiry in the chain.
     #[must_use]
-    pub fn ends(&self) -> Time {
+    pub fn earliest_expiry(&self) -> Time {
         let chain = self.chain_expires.unwrap_or(self.expires);
         self.expires.min(chain)
     }
@@ -141,8 +141,8 @@ impl Issued {
     /// Whether the last ninth of its lifetime has begun (10 days of 90).
     #[must_use]
     pub fn expires_soon(&self, now: Time) -> bool {
-        let lifetime = self.ends().since(self.begins);
-        self.ends().since(now).0 <= lifetime.0 / 9
+        let lifetime = self.earliest_expiry().since(self.begins);
+        self.earliest_expiry().since(now).0 <= lifetime.0 / 9
     }
 
     /// Whether it is valid for `host`. A `*` matches one label.
@@ -168,16 +168,18 @@ impl Certificate {
     /// unless it was already recorded.
     #[must_use]
     pub fn warning(&self, now: Time) -> Option<u32> {
-        let ends = self.issued.as_ref()?.ends();
+        let ends = self.issued.as_ref()?.earliest_expiry();
         let reached = |days: &&u32| ends <= now.plus(days_to_millis(**days));
         let due = *WARNING_DAYS.iter().rev().find(reached)?;
-        self.warned.is_none_or(|warned| due < warned).then_some(due)
+        self.last_warning_days
+            .is_none_or(|warned| due < warned)
+            .then_some(due)
     }
 
     /// Returns when the next warning will be due.
     #[must_use]
     pub fn next_warning(&self, now: Time) -> Option<Time> {
-        let ends = self.issued.as_ref()?.ends();
+        let ends = self.issued.as_ref()?.earliest_expiry();
         WARNING_DAYS
             .iter()
             .map(|days| Time(ends.0.saturating_sub(days_to_millis(*days).0)))
@@ -217,14 +219,14 @@ mod tests {
         }
     }
 
-    fn certificate(ends_on_day: u64, warned: Option<u32>) -> Certificate {
+    fn certificate(ends_on_day: u64, last_warning_days: Option<u32>) -> Certificate {
         Certificate {
             name: "shop".into(),
             created: Time(0),
             uploaded: Time(0),
             route_version: 1,
             issued: Some(Arc::new(issued(&[], ends_on_day * DAY.0, None))),
-            warned,
+            last_warning_days,
             managed: None,
         }
     }
@@ -245,9 +247,9 @@ mod tests {
 
     #[test]
     fn a_chain_expires_with_its_earliest_certificate() {
-        assert_eq!(issued(&[], 9, None).ends(), Time(9));
-        assert_eq!(issued(&[], 9, Some(7)).ends(), Time(7));
-        assert_eq!(issued(&[], 9, Some(70)).ends(), Time(9));
+        assert_eq!(issued(&[], 9, None).earliest_expiry(), Time(9));
+        assert_eq!(issued(&[], 9, Some(7)).earliest_expiry(), Time(7));
+        assert_eq!(issued(&[], 9, Some(70)).earliest_expiry(), Time(9));
     }
 
     #[test]
@@ -282,15 +284,24 @@ mod tests {
             keys: ids.iter().copied().map(key).collect(),
         };
         let current_id = |ids: &[u64]| tickets(ids).current().map(|key| key.id);
-        assert_eq!((current_id(&[]), tickets(&[]).due()), (None, Time(0)));
-        assert_eq!((current_id(&[1]), tickets(&[1]).due()), (Some(1), Time(0)));
+        assert_eq!(
+            (current_id(&[]), tickets(&[]).next_rotation_at()),
+            (None, Time(0))
+        );
+        assert_eq!(
+            (current_id(&[1]), tickets(&[1]).next_rotation_at()),
+            (Some(1), Time(0))
+        );
         let rotation_time = |id: u64| Time(id * 1000).plus(TICKET_PERIOD);
         assert_eq!(
-            (current_id(&[1, 2]), tickets(&[1, 2]).due()),
+            (current_id(&[1, 2]), tickets(&[1, 2]).next_rotation_at()),
             (Some(1), rotation_time(2))
         );
         assert_eq!(
-            (current_id(&[1, 2, 3]), tickets(&[1, 2, 3]).due()),
+            (
+                current_id(&[1, 2, 3]),
+                tickets(&[1, 2, 3]).next_rotation_at()
+            ),
             (Some(2), rotation_time(3))
         );
     }

@@ -176,15 +176,15 @@ fn whitelists_are_consistent(state: &State, problems: &mut Vec<String>) {
 /// route version.
 fn acme_is_consistent(state: &State, problems: &mut Vec<String>) {
     let orders = state.orders().count();
-    if orders > MAX_CONCURRENT_ORDERS || state.accounts.len() > MAX_ACCOUNTS {
-        let accounts = state.accounts.len();
+    if orders > MAX_CONCURRENT_ORDERS || state.acme_accounts.len() > MAX_ACCOUNTS {
+        let accounts = state.acme_accounts.len();
         problems.push(format!(
             "{orders} orders are in progress, {accounts} accounts"
         ));
     }
-    for (certificate, managed) in state.managed() {
+    for (certificate, managed) in state.acme_certificates() {
         let name = &certificate.name;
-        if !state.accounts.contains_key(&managed.directory) || **name == *SELF_SIGNED {
+        if !state.acme_accounts.contains_key(&managed.directory) || **name == *SELF_SIGNED {
             problems.push(format!("certificate {name} has no valid ACME account"));
         }
         let order = managed.order.as_ref();
@@ -198,7 +198,7 @@ fn acme_is_consistent(state: &State, problems: &mut Vec<String>) {
     let exceeds_limit = |account: &&Account| account.orders_in_window > ORDERS_PER_WINDOW;
     problems.extend(
         state
-            .accounts
+            .acme_accounts
             .values()
             .filter(exceeds_limit)
             .map(|account| {
@@ -405,10 +405,13 @@ fn memory_is_bounded(state: &State, problems: &mut Vec<String>) {
     if state.events.len() > crate::event::KEPT {
         problems.push(format!("{} events are kept", state.events.len()));
     }
-    if state.requests.len() > crate::state::MAX_CACHED_RESPONSES
-        || state.requests.len() != state.request_order.len()
+    if state.cached_responses.len() > crate::state::MAX_CACHED_RESPONSES
+        || state.cached_responses.len() != state.request_order.len()
     {
-        problems.push(format!("{} responses are cached", state.requests.len()));
+        problems.push(format!(
+            "{} responses are cached",
+            state.cached_responses.len()
+        ));
     }
     let histories = state.loaded.values().flat_map(|loaded| &loaded.scaling);
     let long =

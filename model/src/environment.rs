@@ -44,12 +44,12 @@ pub struct Environment {
     pub variables: Variables,
     /// The release that provides the build of the next release, unless that has a new build.
     #[wire(7)]
-    pub newest: Option<ReleaseId>,
+    pub newest_release: Option<ReleaseId>,
     #[wire(8)]
     pub settings: Settings,
     /// The variables whose values are hidden on a terminal. This affects display only.
     #[wire(11)]
-    pub masked: OrdSet<Arc<str>>,
+    pub masked_variables: OrdSet<Arc<str>>,
     /// The environment is removed once all its releases are unloaded.
     #[wire(9)]
     pub destroying: bool,
@@ -93,7 +93,7 @@ pub struct Settings {
     #[wire(6)]
     pub limits: Limits,
     #[wire(flatten)]
-    pub requests: RequestLimits,
+    pub request_limits: RequestLimits,
     #[wire(7)]
     pub tracked_branches: Vec<String>,
     /// How long requests in flight may delay the stop of a frontend.
@@ -152,7 +152,7 @@ impl Settings {
             protected: false,
             maintenance: false,
             limits: Limits { min: 2, max },
-            requests: RequestLimits::default(),
+            request_limits: RequestLimits::default(),
             tracked_branches: Vec::new(),
             drain: DEFAULT_DRAIN,
             guard: DEFAULT_GUARD,

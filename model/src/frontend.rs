@@ -32,7 +32,7 @@ pub struct Frontend {
     #[wire(6)]
     pub node: NodeId,
     #[wire(7)]
-    pub placed: Time,
+    pub placed_at: Time,
     #[wire(8)]
     pub desired: Desired,
     #[wire(9)]

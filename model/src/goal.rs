@@ -144,7 +144,7 @@ fn loaded(state: &State, key: &LoadedKey) -> Progress {
         LoadedStatus::Unloading => Progress::Failed("the release is being unloaded".to_owned()),
         _ => Progress::Reached(format!(
             "release {} is {}",
-            state.label(&key.release),
+            state.release_label(&key.release),
             loaded.status.as_str()
         )),
     }
@@ -159,7 +159,7 @@ fn superseded(state: &State, later: &Rollout, release: Option<&ReleaseId>) -> Pr
         None => Progress::Reached("a later rollout followed it".to_owned()),
         Some(id) => Progress::Failed(format!(
             "release {} is not active: a later rollout has replaced it",
-            state.label(id)
+            state.release_label(id)
         )),
     }
 }
@@ -186,7 +186,7 @@ fn stopping(state: &State, rollout: &Rollout, waiting: &[Waiting]) -> Option<Pro
 
 fn rollout(state: &State, rollout: &Rollout) -> Progress {
     let incoming = rollout.incoming_key();
-    let name = rollout.incoming.as_ref().map(|id| state.label(id));
+    let name = rollout.incoming.as_ref().map(|id| state.release_label(id));
     match &rollout.phase {
         Phase::Warming => {
             let progress = incoming.map(|key| warm_up::of(state, &key));
@@ -255,7 +255,7 @@ fn count(state: &State, key: &LoadedKey) -> Progress {
     if progress.is_warm() && live == wanted {
         return Progress::Reached(format!(
             "{wanted} frontends of {} are healthy",
-            state.label(&key.release)
+            state.release_label(&key.release)
         ));
     }
     Progress::Pending {

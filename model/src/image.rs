@@ -17,10 +17,10 @@ use crate::{
 };
 
 /// The capability of a worker that can pull and run images.
-pub const CONTAINERS: &str = "containers";
+pub const CONTAINERS_CAPABILITY: &str = "containers";
 
 /// The capability of a worker that can build a Dockerfile.
-pub const BUILDER: &str = "image builder";
+pub const BUILDER_CAPABILITY: &str = "image builder";
 
 /// One image of a build. Services with the same source share it.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -104,17 +104,17 @@ impl Image {
 
     #[must_use]
     pub fn runs_on(&self, node: &Node) -> bool {
-        node.supports(CONTAINERS) && self.matches_architecture(node)
+        node.supports(CONTAINERS_CAPABILITY) && self.matches_architecture(node)
     }
 }
 
 impl ImageSource {
     /// The capability that a worker needs to make the image.
     #[must_use]
-    pub fn needs(&self) -> &'static str {
+    pub fn required_capability(&self) -> &'static str {
         match self {
-            Self::Dockerfile(_) => BUILDER,
-            Self::Registry { .. } | Self::Upload { .. } => CONTAINERS,
+            Self::Dockerfile(_) => BUILDER_CAPABILITY,
+            Self::Registry { .. } | Self::Upload { .. } => CONTAINERS_CAPABILITY,
         }
     }
 }
@@ -132,7 +132,7 @@ impl fmt::Display for ImageSource {
 impl BuildImage {
     /// Returns the services that use it, for display: `web`, `web (init)`.
     #[must_use]
-    pub fn users(&self) -> Vec<String> {
+    pub fn service_labels(&self) -> Vec<String> {
         let services = self.services.iter().map(ToString::to_string);
         let init_steps = self.init_steps.iter().map(|name| format!("{name} (init)"));
         services.chain(init_steps).collect()

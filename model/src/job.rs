@@ -1,7 +1,8 @@
 //! Jobs: processes that run one command of a release to its end (docs/deploying.md).
 //!
 //! A job starts at most once. Its worker first fetches the code and reports that it is ready, and
-//! starts the process only after that report is committed. Until then the job can move to another node.
+//! starts the process only after that report is committed. Until then the job can move to another
+//! node.
 
 mod lifecycle;
 
@@ -19,7 +20,7 @@ use crate::{
 };
 
 /// The capability of workers that can run jobs. Older workers would treat a job as a frontend.
-pub const JOBS: &str = "jobs";
+pub const JOBS_CAPABILITY: &str = "jobs";
 
 /// Limits on jobs that have not ended.
 pub const MAX_ACTIVE_PER_ENVIRONMENT: usize = 200;
@@ -47,7 +48,8 @@ pub struct JobSpec {
     pub environment: EnvironmentKey,
     #[wire(2)]
     pub service: ServiceName,
-    /// A shell line runs like the command of a service. For a list, see [`JobOptions::expand`].
+    /// A shell line runs like the command of a service. For a list, see
+    /// [`JobOptions::expand_variables`].
     #[wire(3)]
     pub command: Run,
     #[wire(flatten)]
@@ -111,7 +113,7 @@ pub struct JobOptions {
     pub timeout: Option<Millis>,
     /// `${NAME}` in the words of the command is replaced, as for a service.
     #[wire(14)]
-    pub expand: bool,
+    pub expand_variables: bool,
     /// ENTRYPOINT of the image does not precede the command.
     #[wire(12)]
     pub skip_entrypoint: bool,
@@ -145,7 +147,7 @@ pub struct Job {
     pub pid: Option<u32>,
     /// Why it is being stopped.
     #[wire(10)]
-    pub stopping: Option<String>,
+    pub stop_reason: Option<String>,
     #[wire(11)]
     pub end: Option<End>,
     /// Log index of the last change.

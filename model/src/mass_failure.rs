@@ -67,7 +67,7 @@ impl MassFailure {
 
 /// Returns the placement times within the last [`PLACEMENT_INTERVAL`].
 pub(crate) fn recent(state: &State, now: Time) -> impl Iterator<Item = Time> {
-    let placed = state.frontends.values().map(|frontend| frontend.placed);
+    let placed = state.frontends.values().map(|frontend| frontend.placed_at);
     placed.filter(move |placed| now.since(*placed) < PLACEMENT_INTERVAL)
 }
 

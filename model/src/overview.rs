@@ -105,7 +105,7 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
         {
             problems.push(format!(
                 "release {} failed: {reason}",
-                state.label(&key.release)
+                state.release_label(&key.release)
             ));
         }
         let frontends = state.frontends_of(key);

@@ -73,12 +73,12 @@ pub struct Observations {
 pub struct IngressObservation {
     pub last_seen: Time,
     /// The route version that it uses.
-    pub applied: u64,
+    pub applied_route_version: u64,
     /// The frontends to which it has requests in flight.
-    pub busy: BTreeSet<FrontendId>,
+    pub busy_frontends: BTreeSet<FrontendId>,
     /// For each environment with requests in flight from an older route version: the oldest such
     /// version.
-    pub outdated: BTreeMap<EnvironmentKey, u64>,
+    pub oldest_in_flight_versions: BTreeMap<EnvironmentKey, u64>,
 }
 
 /// The commands to commit, the reasons for waiting, and the latest time of the next run.

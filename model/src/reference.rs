@@ -118,7 +118,7 @@ pub fn loaded(
 }
 
 /// Returns an unambiguous reference to a loaded release, for commands in hints.
-pub(crate) fn exact<'a>(state: &State, loaded: &'a Loaded) -> &'a str {
+pub(crate) fn unambiguous_reference<'a>(state: &State, loaded: &'a Loaded) -> &'a str {
     match state.is_v2() {
         true => loaded.release.as_str(),
         false => &loaded.name,
@@ -170,12 +170,12 @@ pub fn loadable<'a>(
         return Ok(Loadable::Release(id));
     }
     let build = build(state, &environment.key.app, reference)?;
-    available(build)?;
+    check_available(build)?;
     Ok(Loadable::Build(build))
 }
 
 /// Rejects a build that has failed or is not complete.
-pub fn available(build: &Build) -> Result<(), Rejection> {
+pub fn check_available(build: &Build) -> Result<(), Rejection> {
     match &build.status {
         BuildStatus::Complete => Ok(()),
         BuildStatus::Running => Err(Rejection::new(
@@ -251,9 +251,13 @@ fn only_release_of(
         ))),
         [newest, others @ ..] if others.is_empty() || !state.is_v2() => Ok(newest.id.clone()),
         several => {
-            let list = several
-                .iter()
-                .map(|release| format!("\n{}: {}", state.label(&release.id), release.description));
+            let list = several.iter().map(|release| {
+                format!(
+                    "\n{}: {}",
+                    state.release_label(&release.id),
+                    release.description
+                )
+            });
             let message = format!(
                 "{reference:?} could mean {} releases in {}:{}",
                 several.len(),

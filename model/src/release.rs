@@ -43,7 +43,7 @@ pub struct Release {
     /// When it last became active and stayed healthy. Only such a release is a default rollback
     /// target.
     #[wire(7)]
-    pub served: Option<Time>,
+    pub known_good_at: Option<Time>,
     /// When it last became active. This and the following fields are empty at format level 1.
     #[wire(8)]
     pub activated: Option<Time>,

@@ -57,7 +57,7 @@ pub enum Strategy {
     Switch {
         /// The counts of the incoming release before the warm-up.
         #[wire(1)]
-        before: OrdMap<ServiceName, u32>,
+        counts_before: OrdMap<ServiceName, u32>,
     },
     /// A rolling update, during which both releases serve (`promote`).
     #[wire(11)]
@@ -76,7 +76,9 @@ mod strategy_or_switch {
 
     pub(super) fn read(fields: &Fields<'_>) -> Result<Strategy> {
         let before = OrdMap::new();
-        Ok(Strategy::find(fields)?.unwrap_or(Strategy::Switch { before }))
+        Ok(Strategy::find(fields)?.unwrap_or(Strategy::Switch {
+            counts_before: before,
+        }))
     }
 }
 
@@ -237,7 +239,7 @@ impl Rollout {
 
     /// Whether it is in progress and not being rolled back.
     #[must_use]
-    pub fn advances(&self) -> bool {
+    pub fn is_advancing(&self) -> bool {
         !self.phase.has_ended() && !matches!(self.phase, Phase::Reverting { .. })
     }
 

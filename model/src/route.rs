@@ -20,7 +20,7 @@ pub struct EnvironmentRoutes {
     pub maintenance: bool,
     /// The allowed client networks; `None` allows all.
     pub allowed_networks: Option<Vec<Network>>,
-    pub requests: RequestLimits,
+    pub request_limits: RequestLimits,
     /// The name of the certificate for its hosts.
     pub certificate: String,
     /// Whether HTTP is redirected to HTTPS.
@@ -82,7 +82,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
         environment: key.clone(),
         maintenance: environment.settings.maintenance,
         allowed_networks: state.allowed_networks(environment),
-        requests: environment.settings.requests,
+        request_limits: environment.settings.request_limits,
         certificate: state.certificate_of(environment).to_owned(),
         redirect: state.redirects(environment),
         hosts: BTreeMap::new(),
@@ -135,7 +135,8 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                 let host = endpoint(state, environment, name);
                 let own = service.domains.iter().cloned();
                 for host in own.chain([format!("*.{host}"), host]) {
-                    // A host that the incoming release gives to another service moves with the switch.
+                    // A host that the incoming release gives to another service moves with the
+                    // switch.
                     if active || !routes.hosts.contains_key(&host) {
                         routes.hosts.insert(host, environment_target.clone());
                     }
@@ -226,8 +227,8 @@ pub fn endpoint(state: &State, environment: &Environment, service: &ServiceName)
     format!("{service}.{}", suffix(state, &environment.key))
 }
 
-/// The host that clients of a service most likely use: its first domain that is no wildcard, else its
-/// endpoint.
+/// The host that clients of a service most likely use: its first domain that is no wildcard, else
+/// its endpoint.
 #[must_use]
 pub fn public_host(
     state: &State,

@@ -78,14 +78,14 @@ pub struct State {
     pub whitelists: OrdMap<Arc<str>, Whitelist>,
     pub certificates: OrdMap<Arc<str>, Certificate>,
     /// ACME accounts, by directory URL.
-    pub accounts: OrdMap<Arc<str>, Account>,
+    pub acme_accounts: OrdMap<Arc<str>, Account>,
     /// SSH keys, by fingerprint.
     pub ssh_keys: OrdMap<String, SshKey>,
     /// Image registries, by server.
     pub registries: OrdMap<String, Registry>,
     pub events: OrdMap<u64, Event>,
     /// The cached responses to requests, so that a retry takes effect once.
-    pub requests: OrdMap<RequestId, Arc<CachedResponse>>,
+    pub cached_responses: OrdMap<RequestId, Arc<CachedResponse>>,
     /// The keys of `requests` by log index, for evicting the oldest.
     pub request_order: OrdMap<u64, RequestId>,
     /// The route version in which each environment's routes last changed. A removed environment
@@ -158,7 +158,8 @@ pub struct CachedResponse {
 
 /// A hash of an API request. It distinguishes a retry from another request with the same id.
 ///
-/// Commands cannot be compared instead: they contain random keys and resolved defaults, which differ between attempts.
+/// Commands cannot be compared instead: they contain random keys and resolved defaults, which
+/// differ between attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestFingerprint(pub u64);
 
@@ -196,7 +197,7 @@ impl State {
             uploaded: Time::default(),
             route_version: 0,
             issued: None,
-            warned: None,
+            last_warning_days: None,
             managed: None,
         };
         state.certificates.insert(SELF_SIGNED.into(), self_signed);
@@ -280,7 +281,7 @@ impl State {
 
     /// Returns the number of frontends of a loaded release, in any state.
     #[must_use]
-    pub fn count_of(&self, loaded: &LoadedKey) -> u32 {
+    pub fn frontend_count(&self, loaded: &LoadedKey) -> u32 {
         let ids = self.by_loaded.get(loaded);
         u32::try_from(ids.map_or(0, OrdSet::len)).unwrap_or(u32::MAX)
     }

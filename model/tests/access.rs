@@ -156,8 +156,8 @@ fn limits_change_one_by_one_and_have_bounds() {
     let limit = |all: LimitChange, address: LimitChange| Change::Limit {
         environment: environment("shop/prod"),
         all,
-        address,
-        body: None,
+        per_address: address,
+        max_body_bytes: None,
     };
     let unchanged = LimitChange::default();
     let rate = |per_second, burst| LimitChange {
@@ -170,7 +170,7 @@ fn limits_change_one_by_one_and_have_bounds() {
     };
     let limits_of = |checked: &Checked| {
         let routes = route::environment(&checked.state, &environment("shop/prod"));
-        routes.unwrap().requests
+        routes.unwrap().request_limits
     };
     change(&mut checked, limit(in_flight(7), rate(5, 20))).unwrap();
     change(&mut checked, limit(rate(50, 50), unchanged)).unwrap();
@@ -182,14 +182,14 @@ fn limits_change_one_by_one_and_have_bounds() {
                 burst: 50,
             }),
         },
-        address: Limit {
+        per_address: Limit {
             in_flight: None,
             rate: Some(Rate {
                 per_second: 5,
                 burst: 20,
             }),
         },
-        body: None,
+        max_body_bytes: None,
     };
     assert_eq!(limits_of(&checked), expected);
     for bad in [
@@ -218,15 +218,15 @@ fn the_body_size_has_a_separate_limit() {
     let key = environment("shop/prod");
     let limits_of = |checked: &Checked| {
         let routes = route::environment(&checked.state, &key);
-        routes.unwrap().requests.body
+        routes.unwrap().request_limits.max_body_bytes
     };
     // `None` keeps the limit, and 0 removes it.
     for (body, after) in [(Some(9), Some(9)), (None, Some(9)), (Some(0), None)] {
         let limit = Change::Limit {
             environment: key.clone(),
             all: LimitChange::default(),
-            address: LimitChange::default(),
-            body,
+            per_address: LimitChange::default(),
+            max_body_bytes: body,
         };
         change(&mut checked, limit).unwrap();
         assert_eq!(limits_of(&checked), after, "{body:?}");

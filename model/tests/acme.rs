@@ -74,7 +74,7 @@ fn a_silent_ingress_is_not_waited_for() {
     fixture.place("shop");
     let mut observations = fixture.observations();
     let responding = observations.ingresses.get_mut(&NodeId(1)).unwrap();
-    responding.get_mut(&1).unwrap().applied = fixture.checked.state.route_version;
+    responding.get_mut(&1).unwrap().applied_route_version = fixture.checked.state.route_version;
     observations.ingresses.remove(&NodeId(2));
     for ingress in observations
         .ingresses
@@ -224,7 +224,7 @@ fn a_host_that_fails_validation_does_not_block_the_others() {
     fixture.complete("shop", 90);
     let managed = fixture.checked.state.certificates["shop"].managed.clone();
     let managed = managed.unwrap();
-    assert_eq!((managed.failures, managed.refused.len()), (0, 0));
+    assert_eq!((managed.failures, managed.failed_hosts.len()), (0, 0));
     assert!(fixture.due("shop").since(fixture.now) >= Millis(60 * DAY));
 }
 
@@ -412,7 +412,7 @@ fn invalid_acme_settings_are_rejected() {
         let rejection = fixture.change(AcmeChange::Manage(new)).unwrap_err();
         assert!(rejection.message.starts_with(message), "{rejection}");
     }
-    assert!(fixture.checked.state.accounts.is_empty());
+    assert!(fixture.checked.state.acme_accounts.is_empty());
 }
 
 #[test]
@@ -455,7 +455,7 @@ fn a_clock_that_was_ahead_delays_neither_renewal_nor_warnings() {
     let warn = CertificateChange::Warn {
         name: "shop".into(),
         days: 1,
-        assumed: fixture.checked.state.certificates["shop"].route_version,
+        expected_route_version: fixture.checked.state.certificates["shop"].route_version,
     };
     for command in [
         Command::Certificate(Box::new(warn)),
@@ -464,5 +464,8 @@ fn a_clock_that_was_ahead_delays_neither_renewal_nor_warnings() {
         fixture.checked.commit(fixture.now, command).unwrap();
     }
     assert!((60..64).contains(&(fixture.due("shop").since(true_time).0 / DAY)));
-    assert_eq!(fixture.checked.state.certificates["shop"].warned, None);
+    assert_eq!(
+        fixture.checked.state.certificates["shop"].last_warning_days,
+        None
+    );
 }

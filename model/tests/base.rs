@@ -275,7 +275,10 @@ fn a_git_name_of_several_releases_is_refused_unless_only_one_is_loaded() {
     shop.begin(None);
     shop.succeed();
     let state = &shop.0.checked.state;
-    assert_eq!(state.label(&second), format!("{second} (aaaa111-2)"));
+    assert_eq!(
+        state.release_label(&second),
+        format!("{second} (aaaa111-2)")
+    );
     let found = reference::release(state, &state.environments[&prod()], "aaaa111-2");
     assert_eq!(found, Ok(second));
 }

@@ -30,7 +30,7 @@ pub fn source(name: &str, number: u64) -> Command {
         digest: digest(number),
         size: 10,
         manifest: manifest(&[("job", service.clone()), ("web", service)]),
-        replica: NodeId(1),
+        stored_on: NodeId(1),
         environment: Some(environment("shop/prod").name),
         description: None,
         images: Vec::new(),
@@ -100,7 +100,7 @@ impl Shop {
             build: self.build(name).id.clone(),
             node: node.unwrap(),
             attempt,
-            replica: NodeId(1),
+            stored_on: NodeId(1),
             log: Some((digest(70), 7)),
             end,
             images: Vec::new(),
@@ -269,7 +269,7 @@ fn two_plans_do_not_give_one_worker_two_steps() {
     shop.commit(source("bbbb222", 2));
     let assign = |build: &Build| Command::AssignBuild {
         build: build.id.clone(),
-        assumed: build.revision,
+        expected_revision: build.revision,
         node: NodeId(1),
     };
     let (first, second) = (assign(shop.build("aaaa111")), assign(shop.build("bbbb222")));
@@ -278,7 +278,7 @@ fn two_plans_do_not_give_one_worker_two_steps() {
     assert_eq!(rejection.code, Code::Stale);
     let unknown = Command::FailBuild {
         build: BuildId::from_index(9_999),
-        assumed: 1,
+        expected_revision: 1,
         reason: String::new(),
     };
     assert!(shop.checked.commit(shop.now, unknown).is_err());

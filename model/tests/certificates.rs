@@ -236,15 +236,18 @@ fn each_expiry_warning_is_recorded_once() {
     again.replace = true;
     change(&mut checked, 190, Change::Add(again)).unwrap();
     checked.settle(&Observations::default(), Time(190 * DAY));
-    assert_eq!(checked.state.certificates["shop"].warned, Some(7));
+    assert_eq!(
+        checked.state.certificates["shop"].last_warning_days,
+        Some(7)
+    );
 }
 
 #[test]
 fn ticket_keys_rotate_and_the_oldest_is_removed() {
     let mut checked = cluster();
-    let ticket = |byte: u8, assumed| Change::Ticket {
+    let ticket = |byte: u8, expected_version| Change::Ticket {
         sealed: [byte].into(),
-        assumed,
+        expected_newest_key_id: expected_version,
     };
     let mut newest = 0;
     for byte in 1..=4 {
@@ -260,7 +263,10 @@ fn ticket_keys_rotate_and_the_oldest_is_removed() {
         (bytes.as_slice(), tickets.current().unwrap().sealed[0]),
         (&[2, 3, 4][..], 3)
     );
-    assert_eq!(tickets.due(), Time(100 * DAY).plus(TICKET_PERIOD));
+    assert_eq!(
+        tickets.next_rotation_at(),
+        Time(100 * DAY).plus(TICKET_PERIOD)
+    );
 }
 
 #[test]
@@ -268,16 +274,16 @@ fn the_self_signed_certificate_matches_the_domain_and_is_renewed() {
     let mut checked = cluster();
     let due = |checked: &Checked, day: u64| checked.state.self_signed_due(Time(day * DAY));
     assert!(due(&checked, 100));
-    let self_signed = |domain: &str, assumed| Change::SelfSigned {
+    let self_signed = |domain: &str, expected_version| Change::SelfSigned {
         domain: domain.to_owned(),
         issued: Issued {
             names: vec![domain.to_owned(), format!("*.{domain}")],
             ..issued(100, 400, None)
         },
-        assumed,
+        expected_route_version: expected_version,
     };
-    for (domain, assumed) in [("other.test", 0), ("shop.test", 7)] {
-        let stale = change(&mut checked, 100, self_signed(domain, assumed)).unwrap_err();
+    for (domain, expected_version) in [("other.test", 0), ("shop.test", 7)] {
+        let stale = change(&mut checked, 100, self_signed(domain, expected_version)).unwrap_err();
         assert_eq!(stale.code, Code::Stale);
     }
     change(&mut checked, 100, self_signed("shop.test", 0)).unwrap();

@@ -8,7 +8,7 @@ use fleet_model::{
     format::FormatLevel,
     frontend::Phase,
     node::{Lease, Role},
-    plan::clock::{Adjustment, TOLERANCE, adjustment, follow, needs_level_2},
+    plan::clock::{Adjustment, TOLERANCE, adjustment, follower_time, needs_level_2},
     time::Millis,
 };
 
@@ -148,7 +148,15 @@ fn a_step_back_does_not_delay_backups() {
     };
     fleet.commit(record.clone());
     step(&mut fleet, -30 * DAY);
-    let due_in = |fleet: &Fleet| fleet.checked.state.backups.due().unwrap().since(fleet.now);
+    let due_in = |fleet: &Fleet| {
+        fleet
+            .checked
+            .state
+            .backups
+            .next_backup_at()
+            .unwrap()
+            .since(fleet.now)
+    };
     assert_eq!(due_in(&fleet), HOUR);
     // A backup that began before the step ends after it.
     fleet.advance(1);
@@ -189,6 +197,6 @@ fn the_leader_follows_the_log_first_and_then_its_wall_clock() {
 fn a_follower_uses_its_wall_clock_only_if_it_agrees_with_the_log() {
     let stamp = Time(50_000);
     for (wall, expected) in [(50_020, 50_020), (90_000, 50_000), (10_000, 50_000)] {
-        assert_eq!(follow(stamp, Some(Time(wall))), Time(expected));
+        assert_eq!(follower_time(stamp, Some(Time(wall))), Time(expected));
     }
 }

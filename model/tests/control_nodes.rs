@@ -93,7 +93,7 @@ fn the_only_voter_transfers_its_vote_and_leaves() {
         leader: Some(first),
         voters: [first].into(),
         learners: [second].into(),
-        behind: [(first, 0), (second, 0)].into(),
+        entries_behind: [(first, 0), (second, 0)].into(),
         ..Membership::default()
     };
     let both = BTreeSet::from([first, second]);
@@ -122,7 +122,7 @@ fn voters_stay_while_a_departing_leader_has_no_successor() {
     let members = Membership {
         leader: Some(nodes[0]),
         voters: nodes.iter().copied().collect(),
-        behind: nodes.iter().map(|node| (*node, 5_000)).collect(),
+        entries_behind: nodes.iter().map(|node| (*node, 5_000)).collect(),
         ..Membership::default()
     };
     assert_eq!(membership::next(&checked.state, &members), None);

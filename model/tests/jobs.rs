@@ -23,7 +23,7 @@ fn cluster(nodes: u64) -> Fleet {
         let facts = Facts {
             cpu_millicores: 1000,
             capabilities: vec![Capability {
-                name: job::JOBS.into(),
+                name: job::JOBS_CAPABILITY.into(),
                 enforced: true,
                 detail: String::new(),
             }],

@@ -136,7 +136,7 @@ fn an_upload_of_the_same_content_brings_a_lost_build_back() {
     let Command::CreateBuild(mut again) = build_of("cccc333", 2) else {
         unreachable!();
     };
-    again.replica = NodeId(11);
+    again.stored_on = NodeId(11);
     checked
         .commit(Time(21), Command::CreateBuild(again))
         .unwrap();
@@ -261,9 +261,15 @@ fn backups_follow_their_schedule_and_retention() {
     for (at, node) in [(100, 1), (200, 1), (300, 1), (400, 3)] {
         checked.commit(Time(at), taken(at, node)).unwrap();
     }
-    let retained: Vec<_> = checked.state.backups.taken.iter().map(|t| t.at.0).collect();
+    let retained: Vec<_> = checked
+        .state
+        .backups
+        .retained
+        .iter()
+        .map(|t| t.at.0)
+        .collect();
     assert_eq!(retained, [200, 300, 400], "two backups are kept per node");
-    assert_eq!(checked.state.backups.due(), Some(Time(60_400)));
+    assert_eq!(checked.state.backups.next_backup_at(), Some(Time(60_400)));
     let late = checked.commit(Time(401), taken(400, 1)).unwrap_err();
     assert_eq!(
         late.code,
@@ -272,11 +278,11 @@ fn backups_follow_their_schedule_and_retention() {
     );
     checked.commit(Time(402), set(60, 2, None)).unwrap();
     assert_eq!(
-        checked.state.backups.due(),
+        checked.state.backups.next_backup_at(),
         Some(Time(0)),
         "a new schedule is due immediately"
     );
     let off = Command::SetBackupSchedule { schedule: None };
     checked.commit(Time(402), off).unwrap();
-    assert_eq!(checked.state.backups.due(), None);
+    assert_eq!(checked.state.backups.next_backup_at(), None);
 }

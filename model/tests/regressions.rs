@@ -145,8 +145,8 @@ fn a_new_leader_ends_a_drain_only_after_the_ingresses_have_reported() {
     let (mut checked, mut observations) = active();
     let status = |busy: bool, route_version, now| IngressObservation {
         last_seen: now,
-        applied: route_version,
-        outdated: busy
+        applied_route_version: route_version,
+        oldest_in_flight_versions: busy
             .then(|| (environment("shop/prod"), route_version - 1))
             .into_iter()
             .collect(),
@@ -184,7 +184,7 @@ fn a_new_leader_ends_a_drain_only_after_the_ingresses_have_reported() {
 #[test]
 fn a_load_result_is_rejected_unless_the_release_is_loading() {
     let (mut checked, _) = active();
-    let (loaded, assumed) = {
+    let (loaded, expected_revision) = {
         let (key, loaded) = checked.state.loaded.iter().next().unwrap();
         assert_eq!(loaded.status, LoadedStatus::Active);
         (key.clone(), loaded.revision)
@@ -197,7 +197,7 @@ fn a_load_result_is_rejected_unless_the_release_is_loading() {
     ] {
         let settle = Command::SettleLoaded {
             loaded: loaded.clone(),
-            assumed,
+            expected_revision,
             verdict,
         };
         assert!(checked.commit(Time(60), settle).is_err());
@@ -258,7 +258,7 @@ fn a_reactivated_release_is_not_its_own_predecessor() {
     let (mut checked, mut observations) = active();
     let ingress = IngressObservation {
         last_seen: Time(40),
-        applied: u64::MAX,
+        applied_route_version: u64::MAX,
         ..IngressObservation::default()
     };
     observations
@@ -288,7 +288,7 @@ fn a_step_of_another_rollout_is_rejected() {
     let advance = Command::AdvanceRollout {
         environment: current.environment,
         rollout: fleet_model::ids::RolloutId(current.id.0 - 1),
-        assumed: current.revision,
+        expected_revision: current.revision,
         step: Advance::Drained,
     };
     assert!(checked.commit(Time(50), advance).is_err());

@@ -28,7 +28,7 @@ fn healthy() -> (Checked, Observations, Frontend) {
         digest: digest(1),
         size: 10,
         manifest: manifest(&[("clock", singleton)]),
-        replica: NodeId(1),
+        stored_on: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),
@@ -69,7 +69,7 @@ fn healthy() -> (Checked, Observations, Frontend) {
 fn reports_of(nodes: &[u64], at: Time) -> Observations {
     let ingress = IngressObservation {
         last_seen: at,
-        applied: u64::MAX,
+        applied_route_version: u64::MAX,
         ..IngressObservation::default()
     };
     Observations {

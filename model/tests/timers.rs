@@ -24,7 +24,7 @@ pub fn timer(schedule: &str) -> Timer {
     Timer {
         schedule: Schedule::unchecked(schedule.to_owned()),
         command: Run::Shell("./tick".to_owned()),
-        expand: true,
+        expand_variables: true,
         service: service("web"),
         concurrency: Concurrency::Allow,
         parallelism: Parallelism::Count(1),

@@ -185,11 +185,15 @@ fn a_removed_node_is_rejected_but_one_that_is_not_known_yet_is_accepted() {
     change(&mut checked, 1000, token("a", &Role::ALL, 1, 500)).unwrap();
     let joined = change(&mut checked, 1000, join(2, "a", 7)).unwrap().index;
     let node = NodeId(joined);
-    assert!(checked.state.may_call(node));
+    assert!(checked.state.is_authorized_peer(node));
     checked.commit(Time(1000), removal(node)).unwrap();
-    assert!(!checked.state.may_call(node));
+    assert!(!checked.state.is_authorized_peer(node));
     assert!(!checked.state.trust.node_certificates.contains_key(&node));
-    assert!(checked.state.may_call(NodeId(checked.state.index + 1)));
+    assert!(
+        checked
+            .state
+            .is_authorized_peer(NodeId(checked.state.index + 1))
+    );
 }
 
 /// Three nodes with certificates from the first authority.

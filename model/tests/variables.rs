@@ -54,7 +54,7 @@ fn shop(level: FormatLevel, tenths: usize) -> Checked {
 fn the_limit_applies_to_the_resulting_release() {
     let mut shop = shop(FormatLevel::V2, 10);
     let full = shop.state.environments[&environment("shop/prod")]
-        .newest
+        .newest_release
         .clone();
     assert_eq!(apply(&mut shop, set("A", 1)), Err(Code::LimitReached));
     assert_eq!(

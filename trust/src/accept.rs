@@ -139,7 +139,9 @@ async fn handshake(
     anonymous: &Arc<AddressLimiter>,
 ) -> io::Result<TlsIo> {
     tcp.set_nodelay(true)?;
-    let stream = TlsAcceptor::from(credentials.server()).accept(tcp).await?;
+    let stream = TlsAcceptor::from(credentials.server_config())
+        .accept(tcp)
+        .await?;
     let (_, session) = stream.get_ref();
     let presented = session.peer_certificates().and_then(<[_]>::first);
     let peer = match presented {
@@ -368,7 +370,7 @@ mod tests {
 
         let _other = before_timeout(handshake(
             dial(OTHER_CLIENT_IP, address).await,
-            own.client(),
+            own.client_config(),
         ))
         .await;
         let taken = before_timeout(incoming.next()).await.unwrap().unwrap();
@@ -389,7 +391,7 @@ mod tests {
         let end = before_timeout(second.read(&mut [0])).await;
         assert!(!matches!(end, Ok(1..)), "{end:?}");
 
-        let _node = handshake(dial(CLIENT_IP, address).await, own.client()).await;
+        let _node = handshake(dial(CLIENT_IP, address).await, own.client_config()).await;
         let node = before_timeout(incoming.next()).await.unwrap().unwrap();
         assert!(node.caller.peer.is_some(), "nodes are not counted");
         drop(first);

@@ -14,7 +14,7 @@ use crate::{Fingerprint, NodeKey, NodeName, PublicKey};
 pub const LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 
 /// Certificates are backdated by this much, so that a peer with a slow clock accepts a new one.
-pub(crate) const BACKDATED: Duration = Duration::from_secs(3600);
+pub(crate) const BACKDATE_MARGIN: Duration = Duration::from_secs(3600);
 
 /// The lifetime of the authority. It is long, because the authority is replaced by rotation.
 const AUTHORITY_LIFETIME: Duration = Duration::from_secs(20 * 365 * 86_400);
@@ -54,7 +54,7 @@ impl Authority {
     pub fn generate(cluster: &str, now: SystemTime) -> Result<Self, AuthorityError> {
         let key = NodeKey::generate()?;
         let mut params = issuer(cluster);
-        set_validity(&mut params, now - BACKDATED, now + AUTHORITY_LIFETIME)?;
+        set_validity(&mut params, now - BACKDATE_MARGIN, now + AUTHORITY_LIFETIME)?;
         let certificate = params.self_signed(key.pair())?.der().clone();
         Ok(Self {
             cluster: cluster.to_owned(),
@@ -108,7 +108,7 @@ impl Authority {
             node: id,
             roles: roles.into_iter().map(Into::into).collect(),
         };
-        let (begins, expires) = (now - BACKDATED, now + LIFETIME);
+        let (begins, expires) = (now - BACKDATE_MARGIN, now + LIFETIME);
         let invalid = |_| AuthorityError::Name(name.uri());
         let mut params = CertificateParams::default();
         // A start date protects nothing here. It would only make the certificate unusable if this

@@ -78,13 +78,13 @@ impl Credentials {
 
     /// For calls to other nodes, with this node's certificate.
     #[must_use]
-    pub fn client(&self) -> Arc<ClientConfig> {
+    pub fn client_config(&self) -> Arc<ClientConfig> {
         self.client.clone()
     }
 
     /// For calls without this node's certificate, which also work after it has expired.
     #[must_use]
-    pub fn anonymous(&self) -> Arc<ClientConfig> {
+    pub fn anonymous_client_config(&self) -> Arc<ClientConfig> {
         self.anonymous.clone()
     }
 
@@ -96,7 +96,7 @@ impl Credentials {
 
     /// For incoming calls. A client certificate is optional.
     #[must_use]
-    pub fn server(&self) -> Arc<ServerConfig> {
+    pub fn server_config(&self) -> Arc<ServerConfig> {
         self.server.clone()
     }
 

@@ -67,7 +67,7 @@ impl std::fmt::Debug for NodeKey {
 impl PublicKey {
     /// Returns the key if `proof` is its signature of `request`.
     #[must_use]
-    pub fn proven(bytes: Vec<u8>, proof: &Proof, request: &str) -> Option<Self> {
+    pub fn from_proof(bytes: Vec<u8>, proof: &Proof, request: &str) -> Option<Self> {
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &bytes);
         key.verify(&message_to_sign(request), &proof.0).ok()?;
         Some(Self(bytes))
@@ -110,10 +110,10 @@ mod tests {
         let (key, other) = (NodeKey::generate().unwrap(), NodeKey::generate().unwrap());
         let proof = key.prove("join-1").unwrap();
         let bytes = |key: &NodeKey| key.public().as_bytes().to_vec();
-        assert!(PublicKey::proven(bytes(&key), &proof, "join-1").is_some());
-        assert!(PublicKey::proven(bytes(&key), &proof, "join-2").is_none());
-        assert!(PublicKey::proven(bytes(&other), &proof, "join-1").is_none());
-        assert!(PublicKey::proven(Vec::new(), &proof, "join-1").is_none());
+        assert!(PublicKey::from_proof(bytes(&key), &proof, "join-1").is_some());
+        assert!(PublicKey::from_proof(bytes(&key), &proof, "join-2").is_none());
+        assert!(PublicKey::from_proof(bytes(&other), &proof, "join-1").is_none());
+        assert!(PublicKey::from_proof(Vec::new(), &proof, "join-1").is_none());
         let again = NodeKey::from_pkcs8(&key.to_pkcs8()).unwrap();
         assert_eq!(again.public(), key.public());
     }

@@ -21,7 +21,7 @@ pub(crate) const CONTROL_HOST: &str = "control.fleet.internal";
 
 impl NodeName {
     #[must_use]
-    pub fn has(&self, role: &str) -> bool {
+    pub fn has_role(&self, role: &str) -> bool {
         self.roles.contains(role)
     }
 
@@ -59,7 +59,7 @@ impl NodeName {
 
     pub(crate) fn hosts(&self) -> Vec<String> {
         let mut hosts = vec![node_host(self.node)];
-        if self.has("control") {
+        if self.has_role("control") {
             hosts.push(CONTROL_HOST.to_owned());
         }
         hosts
@@ -81,7 +81,7 @@ mod tests {
         let uri = "fleet://c1/node/7?role=control+worker";
         let name = NodeName::parse(uri).unwrap();
         assert_eq!((name.node, name.uri().as_str()), (7, uri));
-        assert!(name.has("worker") && !name.has("ingress"));
+        assert!(name.has_role("worker") && !name.has_role("ingress"));
         for other in [
             "fleet://c1/node/07?role=control+worker",
             "fleet://c1/node/7?role=worker+control",

@@ -76,20 +76,22 @@ async fn nodes_of_one_authority_authenticate_each_other() {
     let server = || node(&authority, 1, &["control"], now, &[&authority]);
     let worker = node(&authority, 7, &["worker"], now, &[&authority]);
     for expected in [ExpectedPeer::Control, ExpectedPeer::Node(1)] {
-        let caller = call(server(), expected, worker.client()).await.unwrap();
+        let caller = call(server(), expected, worker.client_config())
+            .await
+            .unwrap();
         let peer = caller.peer.unwrap();
         assert_eq!(
             (peer.name.node, peer.authority),
             (7, authority.fingerprint())
         );
-        assert!(peer.name.has("worker") && !peer.name.has("control"));
+        assert!(peer.name.has_role("worker") && !peer.name.has_role("control"));
     }
 }
 
 #[tokio::test]
 async fn a_client_refuses_an_unexpected_node() {
     let (authority, now) = (new_authority(), SystemTime::now());
-    let client = node(&authority, 7, &["worker"], now, &[&authority]).client();
+    let client = node(&authority, 7, &["worker"], now, &[&authority]).client_config();
     let control = node(&authority, 1, &["control"], now, &[&authority]);
     let worker = node(&authority, 2, &["worker"], now, &[&authority]);
     for (server, expected) in [
@@ -106,13 +108,13 @@ async fn both_sides_refuse_another_authority() {
     let (ours, theirs, now) = (new_authority(), new_authority(), SystemTime::now());
     let server = || node(&ours, 1, &["control"], now, &[&ours]);
     let foreign = node(&theirs, 7, &["control"], now, &[&theirs]);
-    let error = call(server(), ExpectedPeer::Control, foreign.client())
+    let error = call(server(), ExpectedPeer::Control, foreign.client_config())
         .await
         .unwrap_err();
     assert!(error.contains("certificate"), "{error}");
     // The server also refuses a foreign client that trusts the server's authority.
     let foreign = node(&theirs, 7, &["control"], now, &[&theirs, &ours]);
-    let error = call(server(), ExpectedPeer::Control, foreign.client())
+    let error = call(server(), ExpectedPeer::Control, foreign.client_config())
         .await
         .unwrap_err();
     assert!(
@@ -135,9 +137,9 @@ async fn certificates_are_valid_until_they_expire() {
     ] {
         // A node can start with this certificate. Only its peers check the validity.
         let other = || node(&authority, 2, &["control"], signed, &[&authority]);
-        let as_client = call(good(), ExpectedPeer::Control, other().client()).await;
+        let as_client = call(good(), ExpectedPeer::Control, other().client_config()).await;
         assert_eq!(as_client.is_ok(), is_valid, "{as_client:?}");
-        let as_server = call(other(), ExpectedPeer::Control, good().client()).await;
+        let as_server = call(other(), ExpectedPeer::Control, good().client_config()).await;
         assert_eq!(as_server.is_ok(), is_valid, "{as_server:?}");
     }
 }
@@ -172,7 +174,7 @@ async fn nodes_connect_during_a_rotation_of_the_authority() {
     let (old, new, now) = (new_authority(), new_authority(), SystemTime::now());
     let server = node(&new, 1, &["control"], now, &[&old, &new]);
     let client = node(&old, 7, &["worker"], now, &[&old, &new]);
-    let caller = call(server, ExpectedPeer::Control, client.client())
+    let caller = call(server, ExpectedPeer::Control, client.client_config())
         .await
         .unwrap();
     assert_eq!(caller.peer.unwrap().authority, old.fingerprint());

@@ -90,7 +90,7 @@ async fn clients_of_a_node_use_only_tls_1_3() {
         }
     });
     let pinned = pinned(&[authority.fingerprint()]).unwrap();
-    for client in [credentials.client(), pinned] {
+    for client in [credentials.client_config(), pinned] {
         let tcp = TcpStream::connect(address).await.unwrap();
         let error = TlsConnector::from(client)
             .connect(host(), tcp)

@@ -9,7 +9,7 @@ use fleet_proto::v1::builds_client::BuildsClient;
 use super::promotion;
 use super::receipt::print_notices;
 use super::source::{self, BuildSource};
-use super::upload::Steps;
+use super::upload::StepOutput;
 use crate::args::{BuildArgs, DeployArgs};
 use crate::failure::{Failure, Result};
 use crate::progress;
@@ -58,7 +58,11 @@ async fn create(session: &mut Session, options: BuildArgs, purpose: Purpose) -> 
         deploy: purpose != Purpose::Build,
     };
     let verbose = purpose != Purpose::Deploy { verbose: false };
-    let steps = if verbose { Steps::Stdout } else { Steps::Task };
+    let steps = if verbose {
+        StepOutput::Stdout
+    } else {
+        StepOutput::Task
+    };
     if !verbose {
         session.console.begin_task("Building");
     }

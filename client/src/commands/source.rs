@@ -10,7 +10,7 @@ use fleet_proto::v1::{
     UploadedImage, build_options,
 };
 
-use super::upload::{self, Steps, blocking};
+use super::upload::{self, StepOutput, blocking};
 use crate::args::ImageOptions;
 use crate::connection::request_id;
 use crate::exit::Exit;
@@ -48,7 +48,7 @@ struct CheckedSource {
 pub(super) async fn upload(
     session: &mut Session,
     build: BuildSource,
-    steps: Steps,
+    steps: StepOutput,
 ) -> Result<UploadedSource> {
     let mut report = Report::default();
     steps.begin(session, "Packaging source... ")?;

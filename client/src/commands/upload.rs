@@ -21,7 +21,7 @@ const MIN_BYTES_FOR_BAR: u64 = 1_000_000;
 
 /// Where the steps of an upload are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Steps {
+pub(super) enum StepOutput {
     /// On standard output (`fleet build`).
     Stdout,
     /// On standard error, with sizes (`fleet release create`).
@@ -30,7 +30,7 @@ pub(super) enum Steps {
     Task,
 }
 
-impl Steps {
+impl StepOutput {
     fn line(self, session: &mut Session, text: &str) -> Result {
         match self {
             Self::Stderr if !session.console.is_json() => session.console.eprintln(text),
@@ -82,7 +82,7 @@ pub(super) async fn blocking<T: Send + 'static>(
 }
 
 /// Uploads the artefact unless the cluster has it.
-pub(super) async fn package(session: &mut Session, package: &Package, steps: Steps) -> Result {
+pub(super) async fn package(session: &mut Session, package: &Package, steps: StepOutput) -> Result {
     let artefact = Artefact {
         sha256: package.sha256.clone(),
         size: package.size,
@@ -97,7 +97,7 @@ pub(super) async fn layers(
     session: &mut Session,
     archive: &Arc<Archive>,
     missing: &[String],
-    steps: Steps,
+    steps: StepOutput,
 ) -> Result {
     let mut layers = archive.config().layers.clone();
     layers.sort();
@@ -138,12 +138,12 @@ async fn send(
     text: &str,
     artefact: &Artefact,
     file: &Path,
-    steps: Steps,
+    steps: StepOutput,
 ) -> Result<bool> {
     let connection = session.connection().await?;
     let sent_bytes = Arc::new(AtomicU64::new(0));
     let is_large = artefact.size >= MIN_BYTES_FOR_BAR;
-    let has_own_line = steps != Steps::Task && !session.console.is_json();
+    let has_own_line = steps != StepOutput::Task && !session.console.is_json();
     let bar = (is_large && has_own_line && session.console.stderr_is_terminal)
         .then(|| progress_bar(Some(artefact.size)).with_prefix(text.to_owned()));
     // Clearing a bar erases its whole line, so with a bar the message is printed after the upload.

@@ -55,7 +55,7 @@ impl Time {
     }
 
     /// Returns the duration as `7s`, `1m12s` or `2h3m`, or nothing unless both times are present.
-    pub(crate) fn until(self, end: Self) -> String {
+    pub(crate) fn duration_until(self, end: Self) -> String {
         let Some((start, end)) = self.0.zip(end.0) else {
             return String::new();
         };
@@ -95,12 +95,12 @@ mod tests {
 
     #[test]
     fn formats_durations() {
-        let after = |seconds: u64| at(5_000).until(at(5_000 + seconds * 1_000));
+        let after = |seconds: u64| at(5_000).duration_until(at(5_000 + seconds * 1_000));
         assert_eq!(after(7), "7s");
         assert_eq!(after(72), "1m12s");
         assert_eq!(after(7_390), "2h3m");
-        assert_eq!(at(5_000).until(at(4_000)), "0s");
-        assert_eq!(Time(None).until(at(4_000)), "");
+        assert_eq!(at(5_000).duration_until(at(4_000)), "0s");
+        assert_eq!(Time(None).duration_until(at(4_000)), "");
     }
 
     #[test]

@@ -159,7 +159,7 @@ impl BuildView {
     /// Returns the duration of a finished build.
     fn elapsed(&self) -> String {
         match self.state {
-            "complete" | "failed" => self.created.until(self.updated),
+            "complete" | "failed" => self.created.duration_until(self.updated),
             _ => String::new(),
         }
     }

@@ -68,7 +68,7 @@ impl From<&Process> for ProcessView {
                 created: Time(job.created),
                 ended: Time(job.ended),
                 exit_status: job.exit_status,
-                duration: Time(process.started).until(Time(job.ended)),
+                duration: Time(process.started).duration_until(Time(job.ended)),
             }),
         }
     }

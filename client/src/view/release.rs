@@ -64,7 +64,7 @@ impl ReleaseRow {
         match (start.0, end.0) {
             (None, _) => String::new(),
             (_, None) => format!("since {}", format(start)),
-            _ => format!("{} for {}", format(start), start.until(end)),
+            _ => format!("{} for {}", format(start), start.duration_until(end)),
         }
     }
 }

@@ -118,7 +118,7 @@ impl TimerRunList {
             .column("JOB", |run| &run.job)
             .column("STATUS", |run| &run.status)
             .column("EXIT", |run| super::or_empty(run.exit_status))
-            .column("DURATION", |run| run.started.until(run.ended))
+            .column("DURATION", |run| run.started.duration_until(run.ended))
             .column("NOTE", notes)
             .render()
     }

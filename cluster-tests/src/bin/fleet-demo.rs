@@ -139,7 +139,7 @@ async fn publish(
     cli.ok(&["apps", "create", app::APP]).await?;
     let mut names = Vec::new();
     for number in 1..=2 {
-        let name = shop.version(&number.to_string())?;
+        let name = shop.commit_version(&number.to_string())?;
         app::create_release(&cli, &name).await?;
         names.push(name);
     }
@@ -211,7 +211,7 @@ async fn kill_agent(
     let result = format!("{} other processes keep running, same pids", before.len());
     table.row(&format!("kill -9 the agent of {name}"), &result);
     cluster.nodes[index].start().await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     process_tracker::ensure_unchanged(&before, &cluster.processes(&SURVIVORS))
         .context("the agent did not adopt the same processes")?;
     table.row("start it again", "it adopted them, same pids");
@@ -245,7 +245,7 @@ async fn kill_leader(cluster: &Cluster, release: &str, table: &mut Table) -> Res
         &result,
     );
     faults::wait_for_replacement(node, &killed).await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     cluster.wait_for_equal_states(3).await?;
     table.row("wait for its restart", "equal state hashes on all nodes");
     Ok(())
@@ -259,7 +259,10 @@ async fn replace_ingress(
 ) -> Result<()> {
     let node = &cluster.nodes[index];
     let before = node.process(Role::Ingress)?;
-    cluster.local(node).ok(&["node", "replace-ingress"]).await?;
+    cluster
+        .cli_on(node)
+        .ok(&["node", "replace-ingress"])
+        .await?;
     faults::wait_for_exit(&before).await?;
     let after = node.process(Role::Ingress)?;
     load.wait_for_requests(RATE as usize).await?;
@@ -271,7 +274,7 @@ async fn replace_ingress(
 /// Replaces the active release with a third one in a rolling update. The update ends with a guard
 /// period, in which a failure would roll it back.
 async fn promote(cluster: &Cluster, shop: &mut Shop, idle: &str, table: &mut Table) -> Result<()> {
-    let name = shop.version("3")?;
+    let name = shop.commit_version("3")?;
     let cli = cluster.cli.in_dir(&shop.repository.dir);
     cli.ok(&["env", "prod", "unload", idle, "-a", app::APP, "--wait"])
         .await?;

@@ -12,7 +12,7 @@ use crate::wait;
 impl Cluster {
     /// Waits until every node is ready and the expected number of nodes vote: one, three or five.
     /// Returns the index of the leader.
-    pub async fn ready(&self) -> Result<usize> {
+    pub async fn wait_until_ready(&self) -> Result<usize> {
         wait::until_within(
             "all nodes to be ready, with enough voters",
             Duration::from_secs(90),

@@ -83,11 +83,11 @@ impl Project {
         self.cli
             .ok(&["scale", "web", "--count", &n, "--min", &n, "--max", &n])
             .await?;
-        self.running(count).await
+        self.wait_for_healthy(count).await
     }
 
     /// Waits until the app has exactly `count` frontends that have not ended, all of them healthy.
-    pub async fn running(&self, count: usize) -> Result<Vec<v1::Process>> {
+    pub async fn wait_for_healthy(&self, count: usize) -> Result<Vec<v1::Process>> {
         use v1::ProcessStatus::{Complete, Failed, Running};
         wait::until_within(
             &format!("{count} healthy frontends"),

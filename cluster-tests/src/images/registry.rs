@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::{DEADLINE, base_image};
 use crate::cluster::Cluster;
-use crate::ports::Block;
+use crate::ports::PortBlock;
 use crate::programs::{KillOnDrop, run};
 use crate::wait;
 
@@ -21,7 +21,7 @@ const PASSWORD_HASH: &str = "$2b$04$IZV8Ybvr0t6ARk3BUBTo7uxS1BFOaj2ZJh5SmXWYsIkE
 #[derive(Debug)]
 pub struct Registry {
     _process: KillOnDrop,
-    ports: Block,
+    ports: PortBlock,
     dir: TempDir,
 }
 
@@ -52,7 +52,7 @@ impl Registry {
     }
 
     async fn spawn(private: bool) -> Result<Registry> {
-        let (dir, ports) = (tempfile::tempdir()?, Block::reserve()?);
+        let (dir, ports) = (tempfile::tempdir()?, PortBlock::reserve()?);
         let mut config = json!({
             "version": "0.1",
             "http": {"addr": ports.http().to_string()},

@@ -56,7 +56,7 @@ pub(super) async fn measure(
         let finish = start_sample()?;
         let served = async { app.expect_page(&page).await.and_then(|()| finish()) };
         fleet_samples.push(tokio::try_join!(served, app.deploy())?.0);
-        app.running(1).await?;
+        app.wait_for_healthy(1).await?;
         let (sample, build) = baseline.deploy(app, &page).await?;
         baseline_samples.push(sample);
         builds.push(build.as_secs_f64());

@@ -33,7 +33,7 @@ async fn the_supervisor_stops_the_singleton() -> Result<()> {
     wait_until_moved(&cluster, &[0, 1, 2], "clock", 1, &clock.node).await?;
     frozen.thaw();
 
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     let replacement = wait_for_healthy(&cluster, "clock", 1, wait::DEFAULT_DEADLINE)
         .await?
         .remove(0);

@@ -28,7 +28,7 @@ async fn other_processes_keep_running_and_the_next_agent_adopts_them() -> Result
         process_tracker::ensure_unchanged(&before, &cluster.processes(&SURVIVORS))?;
 
         cluster.nodes[index].start().await?;
-        cluster.ready().await?;
+        cluster.wait_until_ready().await?;
         load.wait_for_requests(100).await?;
         process_tracker::ensure_unchanged(&before, &cluster.processes(&SURVIVORS))?;
     }

@@ -34,7 +34,7 @@ fn connect<'a>(command: &'a mut Command, cluster: &Cluster, ca: &Path) -> &'a mu
     command
         .arg(cluster.nodes[0].api().to_string())
         .arg(ca)
-        .env("FLEET_TOKEN", &cluster.keys.operator_token)
+        .env("FLEET_TOKEN", &cluster.credentials.operator_token)
         .env("no_proxy", "127.0.0.1")
 }
 

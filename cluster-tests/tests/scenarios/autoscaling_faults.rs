@@ -198,7 +198,7 @@ async fn kill_leader_during_scale_up() -> Result<()> {
     let expected_count = HIGH_RATE.div_ceil(RPS);
     wait_until_ready(&api, expected_count - 1).await?;
     faults::wait_for_replacement(&cluster.nodes[leader], &killed).await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
 
     let state = autoscaling_state(&api).await?;
     let history = load.stop().await?;

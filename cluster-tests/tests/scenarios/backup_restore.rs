@@ -37,7 +37,7 @@ async fn a_restore_has_the_same_state() -> Result<()> {
         "only {} releases",
         releases.len()
     );
-    let old_keys = cluster.keys.clone();
+    let old_keys = cluster.credentials.clone();
     let old_id = cluster.api(0)?.status().await?.cluster_id;
     cluster.end()?;
 
@@ -96,7 +96,7 @@ async fn check_restore_with_artefacts(
     restored.nodes[0].start().await?;
     restored.leader().await?;
     restored.join_one().await?;
-    restored.ready().await?;
+    restored.wait_until_ready().await?;
     restored.wait_for_equal_states(2).await?;
     restored.end()
 }

@@ -28,7 +28,7 @@ async fn a_release_that_cannot_run_fails_with_its_last_output() -> Result<()> {
     ] {
         shop.ok(&["env", "set", &format!("FAIL={fault}"), "-a", app::APP])
             .await?;
-        let name = sources.version(fault)?;
+        let name = sources.commit_version(fault)?;
         app::create_release(&shop, &name).await?;
         shop.ok(&["env", "prod", "load", &name, "-a", app::APP])
             .await?;

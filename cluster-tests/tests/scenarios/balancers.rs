@@ -76,7 +76,7 @@ async fn no_request_fails_during_deploys() -> Result<()> {
 }
 
 async fn deploy(cluster: &Cluster, shop: &mut Shop, label: &str) -> Result<()> {
-    shop.version(label)?;
+    shop.commit_version(label)?;
     let cli = cluster.cli.in_dir(&shop.repository.dir);
     for environment in ENVIRONMENTS {
         cli.ok(&["deploy", "-a", APP, "-e", environment]).await?;

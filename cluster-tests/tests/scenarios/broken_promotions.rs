@@ -69,7 +69,7 @@ async fn each_fault_is_rolled_back_with_a_specific_error() -> Result<()> {
     let failing_step =
         format!("{MANIFEST}    initContainer: {{command: 'echo no schema; exit 3'}}\n");
     sources.repository.write("fleet.yml", &failing_step)?;
-    sources.version("init")?;
+    sources.commit_version("init")?;
     shop.ok(&["env", "set", "FAIL=", "--replace", "-a", app::APP])
         .await?;
     shop.ok(&["build", "-a", app::APP]).await?;
@@ -80,7 +80,7 @@ async fn each_fault_is_rolled_back_with_a_specific_error() -> Result<()> {
     sources
         .repository
         .write("fleet.yml", &with_required_variable)?;
-    sources.version("variable")?;
+    sources.commit_version("variable")?;
     let expected_messages = [
         "needs variables that are not set: SECRET_KEY",
         "fleet env set SECRET_KEY=",
@@ -104,7 +104,7 @@ async fn each_fault_is_rolled_back_with_a_specific_error() -> Result<()> {
     load.stop_without_failures().await?;
 
     sources.repository.write("fleet.yml", MANIFEST)?;
-    sources.version("late")?;
+    sources.commit_version("late")?;
     shop.ok(&["build", "-a", app::APP]).await?;
     for (variables, expected) in LATE_FAULTS {
         let mut words = vec!["env", "set"];

@@ -128,7 +128,7 @@ async fn kill_agents_during_build(cluster: &mut Cluster, sources: &std::path::Pa
     ensure!(build_output.status.success(), "{stdout}");
     ensure!(stdout.matches("begun").count() == 1, "{stdout}");
     ensure!(stdout.matches("done").count() == 1, "{stdout}");
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     let release = id(&stdout, "Release: ")?;
     cli.ok(&["releases", "promote", &release]).await?;
     ensure!(

@@ -10,7 +10,8 @@ use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::{faults, wait};
 
-/// Sizes in RocksDB's write-ahead log. A header is a checksum (4 bytes), a length (2) and a type (1).
+/// Sizes in RocksDB's write-ahead log. A header is a checksum (4 bytes), a length (2) and a type
+/// (1).
 const BLOCK: usize = 32 * 1024;
 const HEADER: usize = 7;
 
@@ -87,7 +88,7 @@ async fn recover_reports_entries_that_every_node_lost() -> Result<()> {
         })
         .await?;
     }
-    let cli = cluster.local(&cluster.nodes[0]);
+    let cli = cluster.cli_on(&cluster.nodes[0]);
     let recover = ["cluster", "recover", "--from", "this-node", "--no-confirm"];
     let report = cli.json(&recover).await?;
     ensure!(

@@ -29,7 +29,7 @@ async fn builds_are_deleted_with_their_releases() -> Result<()> {
     let cli = cluster.cli.in_dir(&shop.repository.dir);
     cli.ok(&["apps", "create", APP]).await?;
     for version in 0..23 {
-        shop.version(&version.to_string())?;
+        shop.commit_version(&version.to_string())?;
         cli.ok(&["build"]).await?;
     }
     let objects = cluster.nodes[0].dir.join("blobs/objects");
@@ -91,7 +91,7 @@ async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
     }
     drop(fillers);
     let freed_at = Instant::now();
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     print_recovery("full disks", freed_at);
     app::go_live(&cluster.cli, shop, "three").await?;
     for process in survivors {
@@ -106,13 +106,13 @@ fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
         let node = &cluster.nodes[0];
         let mut shop = Shop::deploy(cluster, "one").await?;
         let cli = cluster.cli.in_dir(&shop.repository.dir);
-        let stored = shop.version("two")?;
+        let stored = shop.commit_version("two")?;
         app::create_release(&cli, &stored).await?;
-        check_usage(&cluster.local(node)).await?;
+        check_usage(&cluster.cli_on(node)).await?;
 
         // Fills the disk until less than the required 20 MiB is free.
         let filler = fill_until_ballast_is_released(node).await?;
-        shop.version("three")?;
+        shop.commit_version("three")?;
         let expected_messages = [
             DISK_FULL_MESSAGE,
             "of 200 MiB",
@@ -142,7 +142,7 @@ fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
 
         // The space of the deleted ballast file is enough to reopen the Raft log and to commit.
         faults::kill(node, Role::Control).await?;
-        cluster.ready().await?;
+        cluster.wait_until_ready().await?;
         cli.ok(&["env", "set", "A=1"]).await?;
 
         drop(filler);

@@ -23,7 +23,7 @@ async fn a_failure_leaves_no_trace_in_later_releases() -> Result<()> {
     let cli = cluster.cli.in_dir(&sources.repository.dir);
     cli.ok(&["apps", "create", app::APP]).await?;
     cli.ok(&["env", "guard", "prod", "4"]).await?;
-    let first_name = sources.version("one")?;
+    let first_name = sources.commit_version("one")?;
     let first = cli.ok(&["deploy", "--id"]).await?.stdout;
     let first = format!("{} ({first_name})", first.trim());
 
@@ -41,7 +41,7 @@ async fn a_failure_leaves_no_trace_in_later_releases() -> Result<()> {
     let mut terminal = Terminal::spawn(cli.command(&["env"])?, 24, 80)?;
     terminal.expect("# pending: A=1").await?;
 
-    let name = sources.version("two")?;
+    let name = sources.commit_version("two")?;
     let deploy_output = cli.ok(&["deploy"]).await?;
     let port = cluster.ingresses()[0].port();
     let lines: Vec<_> = deploy_output.stdout.lines().collect();
@@ -99,7 +99,7 @@ async fn activate_is_accepted_while_the_release_is_still_loading() -> Result<()>
     let mut sources = Shop::create(cluster.path())?;
     let old = app::go_live(&cluster.cli, &mut sources, "one").await?;
     let cli = cluster.cli.in_dir(&sources.repository.dir);
-    let new = sources.version("two")?;
+    let new = sources.commit_version("two")?;
     app::create_release(&cli, &new).await?;
     cli.ok(&["env", "set", "SLOW_START_MS=3000"]).await?;
     let loading = format!("Release {new} is now being loaded into environment prod\n");

@@ -43,7 +43,7 @@ async fn variables_and_headers_arrive() -> Result<()> {
     }
     let secret = environment
         .values()
-        .any(|value| value.contains(&cluster.keys.operator_token));
+        .any(|value| value.contains(&cluster.credentials.operator_token));
     ensure!(!secret, "a frontend has the operator's token");
 
     let headers = get_json(&cluster, "/headers").await?;

@@ -24,8 +24,8 @@ async fn a_push_through_any_node_is_deployed() -> Result<()> {
     }
     let (cluster, mut shop) = start(2).await?;
     let ada = SshClient::add(&cluster, "ada", &[]).await?;
-    let skipped_commit = shop.version("zero")?;
-    let one = shop.version("one")?;
+    let skipped_commit = shop.commit_version("zero")?;
+    let one = shop.commit_version("one")?;
     let output = ada.ok(&push(&ada, "ssh://shop@node0/ main 2>&1")).await?;
     ensure!(
         output.contains(&format!("remote: Building {one} (main)")),
@@ -46,7 +46,7 @@ async fn a_push_through_any_node_is_deployed() -> Result<()> {
 
     // This push goes to the second node, which has no Git history yet. Afterwards the first node
     // lacks the newest commit. Both must still refuse a push that is not a fast-forward.
-    let two = shop.version("two")?;
+    let two = shop.commit_version("two")?;
     ada.ok(&push(&ada, "git@node1:shop.git main")).await?;
     wait_for_version(&cluster, "two").await?;
     let push_old_commit = |url: &str| push(&ada, &format!("{url} {one}:refs/heads/main"));

@@ -33,7 +33,7 @@ async fn members_that_do_not_replicate_the_log_are_reported() -> Result<()> {
             ensure!(list.stdout.contains(text), "{list}");
         }
         let local = cluster
-            .local(&cluster.nodes[2])
+            .cli_on(&cluster.nodes[2])
             .ok(&["node", "status"])
             .await?;
         ensure!(local.stdout.contains(&error), "{local}");
@@ -72,7 +72,7 @@ async fn nodes_without_the_control_role_are_monitored() -> Result<()> {
     }
     let mut cluster = Cluster::start_with_clocks(1).await?;
     for role in ["worker", "ingress"] {
-        let node = cluster.machine(role).await?;
+        let node = cluster.start_unjoined_named(role).await?;
         cluster
             .join_with_role(node, role, &["--role", role])
             .await?;

@@ -18,7 +18,7 @@ async fn a_busy_machine_causes_no_election() -> Result<()> {
         Duration::from_secs(20)
     };
     let cluster = Cluster::start(3).await?;
-    let leader = cluster.ready().await?;
+    let leader = cluster.wait_until_ready().await?;
     let cores = std::thread::available_parallelism()?.get();
     let mut busy_loops: Vec<BusyLoop> = (0..2 * cores)
         .map(|_| BusyLoop::start())

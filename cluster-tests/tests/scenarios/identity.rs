@@ -100,7 +100,7 @@ async fn activate(cluster: &Cluster, (label, release): &(String, String)) -> Res
 /// Returns a field of `fleet node status`.
 async fn status(cluster: &Cluster, node: &Node, field: &str) -> Result<String> {
     let status = cluster
-        .local(node)
+        .cli_on(node)
         .retry(&["node", "status", "-o", "json"])
         .await?
         .json()?;

@@ -147,7 +147,10 @@ async fn check_replaced_ingress(cluster: &Cluster) -> Result<()> {
     let node = &cluster.nodes[0];
     let before = node.process(Role::Ingress)?;
     let lines_before = lines(node)?.len();
-    cluster.local(node).ok(&["node", "replace-ingress"]).await?;
+    cluster
+        .cli_on(node)
+        .ok(&["node", "replace-ingress"])
+        .await?;
     faults::wait_for_exit(&before).await?;
     send_and_count(node, 80).await?;
     wait::until("the lines of the new ingress", async || {

@@ -35,7 +35,10 @@ async fn no_request_fails() -> Result<()> {
         let mut socket = WebSocket::open(node.http(), &version_app::host(), "/").await?;
         expect_reply(&mut socket).await?;
         let (requested, before) = (Instant::now(), node.process(Role::Ingress)?);
-        cluster.local(node).ok(&["node", "replace-ingress"]).await?;
+        cluster
+            .cli_on(node)
+            .ok(&["node", "replace-ingress"])
+            .await?;
         let ingress_processes = process::with_role(&node.processes(), Role::Ingress);
         ensure!(
             ingress_processes

@@ -94,7 +94,7 @@ async fn one_off_commands_run_stop_and_report_their_status() -> Result<()> {
         cli.expect_failure(code, &[message], &words).await?;
     }
     cli.ok(&["ps", "stop", "web-1", "--wait"]).await?;
-    assert_eq!(app.running(1).await?[0].id, "web-8");
+    assert_eq!(app.wait_for_healthy(1).await?[0].id, "web-8");
     cancel_while_pending(cli, "web-9").await?;
     detach_and_attach(cli, "web-10").await?;
     cluster.end()

@@ -42,7 +42,7 @@ async fn the_activation_completes() -> Result<()> {
         "the ingress of the killed leader exited too"
     );
     faults::wait_for_replacement(&cluster.nodes[leader], &killed).await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     cluster.wait_for_equal_states(3).await?;
     load.stop_without_failures().await?;
     cluster.end()
@@ -61,7 +61,7 @@ async fn followers_detect_the_exit_without_a_timeout() -> Result<()> {
     let mut cluster = Cluster::start_configured(3, &settings).await?;
     let leader = cluster.leader().await?;
     let killed = std::time::Instant::now();
-    cluster.lose(leader)?;
+    cluster.kill_permanently(leader)?;
     cluster.cli.ok(&["apps", "create", "after"]).await?;
     eprintln!("written {:?} after the leader was killed", killed.elapsed());
     ensure!(

@@ -1,4 +1,5 @@
-//! One node at its limits: variables, user ids, large reports, and with `FLEET_LONG=1` 1,000 frontends.
+//! One node at its limits: variables, user ids, large reports, and with `FLEET_LONG=1` 1,000
+//! frontends.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -84,7 +85,7 @@ async fn a_deploy_fails_with_the_remedy_when_user_ids_run_out() -> Result<()> {
     node.frontend_uids = first..=first + 1;
     node.stop().await?;
     node.start().await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     let cli = create_app(&cluster, "command: sleep 1000, scale: {count: 5}").await?;
     let expected_messages = ["all 2 user ids", "frontend_uids"];
     cli.expect_failure(1, &expected_messages, &["deploy"])
@@ -156,7 +157,7 @@ async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
     node.frontend_uids = 1_900_002_000..=1_900_003_999;
     node.stop().await?;
     node.start().await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     let service = "command: busybox httpd -f -p $PORT, port: 8000, scale: {count: 1}";
     let cli = create_app(&cluster, service).await?;
     cli.ok(&["deploy"]).await?;
@@ -178,7 +179,7 @@ async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
     faults::kill(&cluster.nodes[0], Role::Agent).await?;
     faults::kill(&cluster.nodes[0], Role::Supervisor).await?;
     cluster.nodes[0].start().await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     let host = format!("web.prod.{APP}.{DOMAIN}");
     for _ in 0..COUNT {
         let response = workload::get(cluster.nodes[0].http(), &host, "/").await;

@@ -56,7 +56,7 @@ async fn nothing_is_left_behind() -> Result<()> {
     }
 
     cluster.nodes[0].start().await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     workload::wait_until_served(ingress, &app::host("www"), app::VERSION_PAGE).await?;
     cluster.end()
 }

@@ -27,7 +27,7 @@ async fn no_request_fails_while_every_node_is_replaced() -> Result<()> {
     let mut failures = Vec::new();
     for name in &old {
         cluster.join_one().await?;
-        cluster.ready().await?;
+        cluster.wait_until_ready().await?;
         replace(&mut cluster, name, &mut failures).await?;
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
@@ -36,7 +36,7 @@ async fn no_request_fails_while_every_node_is_replaced() -> Result<()> {
         now == ["node4", "node5", "node6"],
         "the remaining nodes are {now:?}"
     );
-    let leader = cluster.ready().await?;
+    let leader = cluster.wait_until_ready().await?;
     cluster.wait_for_equal_states(3).await?;
     let events = cluster.api(leader)?.events().await?;
     for name in &old {
@@ -105,14 +105,14 @@ async fn replace(cluster: &mut Cluster, name: &str, failures: &mut Vec<String>) 
     .await?;
     let node = &cluster.nodes[index];
     cluster
-        .local(node)
+        .cli_on(node)
         .ok(&["node", "leave", "--no-confirm"])
         .await
         .with_context(|| cluster.logs())?;
     load_on_other_nodes.wait_for_requests(200).await?;
     check(load_on_other_nodes, &format!("while {name} left"), failures).await?;
     cluster.retire(index).await?;
-    cluster.ready().await.map(drop)
+    cluster.wait_until_ready().await.map(drop)
 }
 
 /// Moves the frontend to a node by temporarily draining all other nodes.
@@ -169,7 +169,7 @@ async fn make_leader(cluster: &Cluster, index: usize) -> Result<()> {
         .await?;
         let undo = ["node", "demote", name, "--undo"];
         cluster.cli.ok(&undo).await?;
-        cluster.ready().await?;
+        cluster.wait_until_ready().await?;
         ensure!(
             cluster.leader().await? == index,
             "another node is the leader"

@@ -87,7 +87,7 @@ async fn apps_start_without_the_control_plane() -> Result<()> {
     );
 
     drop(port_blockers);
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     cluster.wait_for_equal_states(3).await?;
     load.wait_for_requests_within(300, Duration::from_secs(60))
         .await?;

@@ -122,7 +122,7 @@ async fn promote_and_kill(
             ensure!(rest.stdout.trim_end().ends_with("OK"), "{rest}");
         }
     }
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     let samples = sampler.stop().await?;
     let (healthy, total) = sampler::extremes(&samples)?;
     // The default deployment bounds are 50 % and 200 %.

@@ -31,7 +31,7 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
     }
     let survivor = (cluster.leader().await? + 1) % 3;
     let refused = cluster
-        .local(&cluster.nodes[survivor])
+        .cli_on(&cluster.nodes[survivor])
         .expect_failure(REFUSED, &["the quorum is not lost"], &RECOVER)
         .await?;
     ensure!(refused.stderr.contains("3 of 3 voters"), "{refused}");
@@ -47,7 +47,10 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
     let powered_off_at = std::time::Instant::now();
     let before = cluster.api(survivor)?.status().await?;
 
-    let report = cluster.local(&cluster.nodes[survivor]).ok(&RECOVER).await?;
+    let report = cluster
+        .cli_on(&cluster.nodes[survivor])
+        .ok(&RECOVER)
+        .await?;
     let report = report.json()?;
     // Recovery also applies entries that were not known to be committed. Here there are rarely any.
     let (last, applied) = (report["last_index"].as_u64(), before.applied_index);
@@ -94,11 +97,14 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
     let mut lost: Vec<usize> = (0..3).filter(|index| *index != survivor).collect();
     lost.reverse();
     for index in lost {
-        cluster.lose(index)?;
+        cluster.kill_permanently(index)?;
     }
     cluster.join_one().await?;
     cluster.join_one().await?;
-    cluster.ready().await.with_context(|| cluster.logs())?;
+    cluster
+        .wait_until_ready()
+        .await
+        .with_context(|| cluster.logs())?;
     for frontend in &frontends {
         ensure!(
             frontend.is_alive(),

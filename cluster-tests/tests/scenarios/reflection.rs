@@ -25,7 +25,7 @@ async fn a_client_needs_no_proto_files() -> Result<()> {
         .arg(script)
         .args([
             &cluster.nodes[0].api().to_string(),
-            &cluster.keys.operator_token,
+            &cluster.credentials.operator_token,
             &authorities,
             app::APP,
             &next,

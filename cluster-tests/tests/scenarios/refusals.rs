@@ -11,7 +11,7 @@ async fn every_refusal_gives_advice() -> Result<()> {
     let mut sources = Shop::create(cluster.path())?;
     let active = app::go_live(&cluster.cli, &mut sources, "one").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
-    let idle = sources.version("two")?;
+    let idle = sources.commit_version("two")?;
     app::create_release(&shop, &idle).await?;
 
     // An unknown name: the error suggests the closest one.
@@ -83,7 +83,7 @@ async fn every_refusal_gives_advice() -> Result<()> {
 fn commits_with_common_prefix(sources: &mut Shop) -> Result<(String, String, String)> {
     let mut seen: Vec<String> = Vec::new();
     loop {
-        let name = sources.version(&format!("try{}", seen.len()))?;
+        let name = sources.commit_version(&format!("try{}", seen.len()))?;
         if let Some(similar) = seen.iter().find(|other| other[..2] == name[..2]) {
             let length = name
                 .bytes()

@@ -20,7 +20,7 @@ async fn copied_and_removed_nodes_are_refused_with_advice() -> Result<()> {
         outcome
     })
     .await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
 
     let mut removed = cluster.nodes.remove(last);
     let outcome = check_removed_node_is_refused(&cluster, &mut removed).await;
@@ -54,7 +54,7 @@ async fn check_copy_is_refused(cluster: &Cluster, copy: &mut Node, original: usi
         Ok(())
     })
     .await?;
-    let status = cluster.local(original).ok(&["node", "status"]).await?;
+    let status = cluster.cli_on(original).ok(&["node", "status"]).await?;
     ensure!(!status.stdout.contains("refused"), "{status}");
     let nodes = cluster.api(0)?.nodes().await?;
     let address = original.api().to_string();
@@ -75,7 +75,7 @@ async fn check_removed_node_is_refused(cluster: &Cluster, node: &mut Node) -> Re
     node.start().await?;
     wait_for_refusal(cluster, node, "was removed from this cluster").await?;
 
-    let local_cli = cluster.local(node);
+    let local_cli = cluster.cli_on(node);
     local_cli
         .ok(&["node", "leave", "--force", "--no-confirm"])
         .await?;
@@ -97,7 +97,7 @@ async fn check_removed_node_is_refused(cluster: &Cluster, node: &mut Node) -> Re
 
 /// Waits until `node status` shows why the cluster refuses the node.
 async fn wait_for_refusal(cluster: &Cluster, node: &Node, reason: &str) -> Result<()> {
-    let local_cli = cluster.local(node);
+    let local_cli = cluster.cli_on(node);
     wait::until("the node to show the reason", async || {
         let status = local_cli.ok(&["node", "status"]).await?;
         let reported = status.stdout.lines().find(|line| line.contains("refused"));

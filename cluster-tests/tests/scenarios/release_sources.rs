@@ -11,7 +11,7 @@ use fleet_cluster_tests::cluster::Cluster;
 async fn commits_directories_and_archives_become_releases() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::create(cluster.path())?;
-    let commit = sources.version("one")?;
+    let commit = sources.commit_version("one")?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
     shop.ok(&["apps", "create", app::APP]).await?;
 

@@ -33,7 +33,7 @@ async fn a_repeated_request_takes_effect_once() -> Result<()> {
     let leader = cluster.leader().await?;
     let killed = faults::kill(&cluster.nodes[leader], Role::Control).await?;
     faults::wait_for_replacement(&cluster.nodes[leader], &killed).await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     let third = set_limits(&cluster, 2, &request).await?;
     ensure!(third.log_index == first.log_index, "{first:?} {third:?}");
     let description = cluster.api(0)?.environment(app::APP, "prod").await?;

@@ -91,7 +91,7 @@ async fn openssh_works_through_every_node() -> Result<()> {
 
 /// Adds an ingress node whose SSH port is initially occupied.
 async fn join_ingress(cluster: &mut Cluster) -> Result<()> {
-    let node = cluster.machine("edge").await?;
+    let node = cluster.start_unjoined_named("edge").await?;
     let _port_blocker = TcpListener::bind(node.ssh()).await?;
     cluster.join_with_role(node, "ingress", &[]).await
 }

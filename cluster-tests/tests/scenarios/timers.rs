@@ -42,7 +42,7 @@ async fn timers_run_once_when_the_leader_is_killed_at_the_scheduled_time() -> Re
         clocks::set(node, DAY)?;
     }
     faults::kill(&cluster.nodes[leader], Role::Control).await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     let expected = [
         ("crontab-admin-1", 0, "100% admin"),
         ("crontab-fe-1", 0, "fe 0"),

@@ -13,7 +13,10 @@ async fn release_and_rollback_print_the_classic_output() -> Result<()> {
     let mut sources = Shop::create(cluster.path())?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
     shop.ok(&["apps", "create", app::APP]).await?;
-    let (old, new) = (sources.version("one")?, sources.version("two")?);
+    let (old, new) = (
+        sources.commit_version("one")?,
+        sources.commit_version("two")?,
+    );
     for name in [&old, &new] {
         app::create_release(&shop, name).await?;
     }

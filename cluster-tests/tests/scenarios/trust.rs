@@ -20,10 +20,10 @@ const INVALID_TOKEN: &str = "the join token is wrong, expired, revoked or used u
 async fn a_token_admits_one_machine_and_a_certificate_identifies_one_node() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     for name in ["one", "two"] {
-        let machine = cluster.machine(name).await?;
+        let machine = cluster.start_unjoined_named(name).await?;
         cluster.nodes.push(machine);
     }
-    let machines = [1, 2].map(|index| cluster.local(&cluster.nodes[index]));
+    let machines = [1, 2].map(|index| cluster.cli_on(&cluster.nodes[index]));
     let address = cluster.nodes[0].api().to_string();
 
     damaged_tokens_are_detected(&cluster, &machines[0], &address).await?;
@@ -196,7 +196,7 @@ async fn the_ca_is_rotated_while_the_cluster_runs() -> Result<()> {
     let new = rotation["ca_fingerprint"]
         .as_str()
         .context("no fingerprint")?;
-    let old = cluster.keys.ca_fingerprint.clone();
+    let old = cluster.credentials.ca_fingerprint.clone();
     ensure!(new != old, "the CA did not change");
     cluster
         .cli

@@ -1,5 +1,6 @@
-//! Installing another `fleetd` and restarting the agent replaces every process except the frontends.
-//! `FLEET_RELEASED_BIN_DIR` holds the binaries of the last release; `./dev test` builds them.
+//! Installing another `fleetd` and restarting the agent replaces every process except the
+//! frontends. `FLEET_RELEASED_BIN_DIR` holds the binaries of the last release; `./dev test` builds
+//! them.
 //!
 //! The format level is the version of the replicated data that a cluster uses. The last release
 //! supports only level 1. The first command that needs level 2 raises it, which rules out a
@@ -53,7 +54,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
                 installed
                     .wait_until_running(&cluster.nodes[index], replaced)
                     .await?;
-                cluster.ready().await
+                cluster.wait_until_ready().await
             };
             tokio::select! {
                 ready = restart => drop(ready?),
@@ -63,7 +64,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
 
             // Both versions apply a build that the restarted node proposes.
             let cli = cluster.cli_to(&[index]).in_dir(&shop.repository.dir);
-            let commit = shop.version(&format!("{direction}-{index}"))?;
+            let commit = shop.commit_version(&format!("{direction}-{index}"))?;
             app::create_release(&cli, &commit).await?;
             if direction == "upgrade" && index == 0 {
                 expect_refusal(&cli, &ADD_REGISTRY, "supports only level 1").await?;
@@ -127,9 +128,9 @@ async fn the_released_version_is_refused_once_format_level_2_is_in_use() -> Resu
         cluster.nodes[0].api().to_string(),
         cluster.token(&[]).await?,
     );
-    let mut late_node = cluster.machine("late").await?;
+    let mut late_node = cluster.start_unjoined_named("late").await?;
     let join = ["node", "join", &address, "--token", &token];
-    let refused = expect_refusal(&cluster.local(&late_node), &join, "format level 2").await;
+    let refused = expect_refusal(&cluster.cli_on(&late_node), &join, "format level 2").await;
     late_node.stop().await.and(refused)?;
 
     restart_agent(&mut cluster.nodes[1]).await?;
@@ -171,7 +172,7 @@ async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
 
     restart_agent(node).await?;
     installed.wait_until_running(node, &DAEMONS).await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     load.wait_for_requests(100).await?;
     process_tracker::ensure_unchanged(&frontends, &cluster.frontends())?;
     load.stop_without_failures().await?;
@@ -224,7 +225,7 @@ async fn two_upgraded_nodes(installed: &InstalledDaemon) -> Result<Cluster> {
         restart_agent(node).await?;
         installed.wait_until_running(node, &DAEMONS).await?;
     }
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     Ok(cluster)
 }
 

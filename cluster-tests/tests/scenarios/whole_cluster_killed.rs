@@ -37,7 +37,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
     for index in 0..cluster.nodes.len() {
         cluster.nodes[index].start().await?;
     }
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     let variables = app::variables(&cluster.cli).await?;
     for (name, value) in acknowledged.iter().flatten() {
         ensure!(

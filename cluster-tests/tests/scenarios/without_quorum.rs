@@ -51,7 +51,7 @@ async fn the_data_plane_keeps_serving() -> Result<()> {
     cli.retry(&["env", "prod", "protected", "ON", "-a", app::APP])
         .await?;
     second_frozen.thaw();
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     cluster.wait_for_equal_states(3).await?;
     load.stop_without_failures().await?;
     cluster.end()

@@ -84,7 +84,7 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
     let lost_packets = fault.heal(lan).await?;
     let healed_at = Instant::now();
 
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     for process in &www {
         faults::wait_for_exit(process).await?;
     }
@@ -117,8 +117,8 @@ async fn wait_for_duration(
     load.wait_for_requests_within(requests, deadline).await
 }
 
-/// Waits until a service has `count` healthy frontends outside the node `excluded_node`, and returns that
-/// name.
+/// Waits until a service has `count` healthy frontends outside the node `excluded_node`, and
+/// returns that name.
 pub(crate) async fn wait_until_moved(
     cluster: &Cluster,
     nodes: &[usize],

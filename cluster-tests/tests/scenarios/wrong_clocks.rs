@@ -33,7 +33,8 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
         print_recovery(fault, corrected_at);
     }
 
-    // To its processes, a suspended machine resumes with a wall clock that is ahead of the monotonic one.
+    // To its processes, a suspended machine resumes with a wall clock that is ahead of the
+    // monotonic one.
     let leader = cluster.leader().await?;
     let frozen = faults::freeze(&cluster.nodes[leader], Role::Control)?;
     clocks::set(&cluster.nodes[leader], 480 * MINUTE)?;
@@ -53,7 +54,7 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
     set_clocks(&cluster, &mut writes, &[0; 3]).await?;
     print_recovery("leader with a clock ahead killed", killed_at);
 
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     app::go_live(&cluster.cli, &mut shop, "two").await?;
     load.wait_for_requests(100).await?;
     load.stop_without_failures().await?;

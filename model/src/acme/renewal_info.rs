@@ -1,4 +1,5 @@
-//! ACME renewal information (RFC 9773): the server suggests when to renew, for example before it revokes.
+//! ACME renewal information (RFC 9773): the server suggests when to renew, for example before it
+//! revokes.
 
 use fleet_wire::Wire;
 
@@ -24,7 +25,8 @@ const QUICK_RETRIES: u32 = 4;
 /// the past would cause a loop of orders.
 const MIN_AGE: Millis = Millis::seconds(3_600);
 
-/// The `suggestedWindow`. Like the validity of a certificate, it does not move when cluster time is corrected.
+/// The `suggestedWindow`. Like the validity of a certificate, it does not move when cluster time is
+/// corrected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct RenewalWindow {
     #[wire(1)]
@@ -38,8 +40,8 @@ impl RenewalWindow {
     /// window cannot let the certificate expire.
     pub(super) fn renewal(self, certificate: &Certificate, issued: &Issued) -> Time {
         let offset = jitter_within(&certificate.name, issued.begins, self.end.since(self.start));
-        let lifetime = issued.ends().since(issued.begins);
-        let latest = issued.ends().minus(Millis(lifetime.0 / 9));
+        let lifetime = issued.earliest_expiry().since(issued.begins);
+        let latest = issued.earliest_expiry().minus(Millis(lifetime.0 / 9));
         let earliest = certificate
             .uploaded
             .plus(MIN_AGE.min(Millis(lifetime.0 / 24)));
@@ -47,7 +49,8 @@ impl RenewalWindow {
     }
 }
 
-/// The time until the next query. `failures` counts temporary errors in a row; `retry_after` is zero if absent.
+/// The time until the next query. `failures` counts temporary errors in a row; `retry_after` is
+/// zero if absent.
 #[must_use]
 pub fn query_interval(failures: u32, retry_after: Millis) -> Millis {
     let interval = match failures {

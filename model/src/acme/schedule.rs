@@ -14,7 +14,7 @@ use crate::{
 /// its remaining time; otherwise it would be ordered again immediately.
 #[must_use]
 pub fn renewal(name: &str, issued: &Issued, stored: Time) -> Time {
-    let ends = issued.ends();
+    let ends = issued.earliest_expiry();
     let lifetime = ends.since(issued.begins);
     let two_thirds = Millis(lifetime.0 / 3 * 2);
     let jitter = jitter_within(name, issued.begins, Millis(lifetime.0 / 24));

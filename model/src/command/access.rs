@@ -52,10 +52,10 @@ pub enum Change {
         #[wire(2, with = with::or_default)]
         all: LimitChange,
         #[wire(3, with = with::or_default)]
-        address: LimitChange,
+        per_address: LimitChange,
         /// The maximum size of a request body in bytes; 0 removes the limit.
         #[wire(4)]
-        body: Option<u64>,
+        max_body_bytes: Option<u64>,
     },
 }
 
@@ -84,9 +84,14 @@ pub(super) fn change(
         Change::Limit {
             environment,
             all,
-            address,
-            body,
-        } => limit(state, &environment, (all, address, body), actor),
+            per_address,
+            max_body_bytes,
+        } => limit(
+            state,
+            &environment,
+            (all, per_address, max_body_bytes),
+            actor,
+        ),
     }
 }
 
@@ -255,18 +260,18 @@ fn limit(
     (all, address, body): (LimitChange, LimitChange, Option<u64>),
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let mut limits = reference::environment(state, key)?.settings.requests;
+    let mut limits = reference::environment(state, key)?.settings.request_limits;
     limits.all = apply_limit_change(limits.all, all)?;
-    limits.address = apply_limit_change(limits.address, address)?;
+    limits.per_address = apply_limit_change(limits.per_address, address)?;
     if let Some(bytes) = body {
-        limits.body = Some(bytes).filter(|bytes| *bytes > 0);
+        limits.max_body_bytes = Some(bytes).filter(|bytes| *bytes > 0);
     }
-    settings::change(state, key, |settings| settings.requests = limits)?;
+    settings::change(state, key, |settings| settings.request_limits = limits)?;
     state.reroute(key);
-    let parts = [("", limits.all), (" of each address", limits.address)]
+    let parts = [("", limits.all), (" of each address", limits.per_address)]
         .map(|(scope, limit)| format!("requests{scope} {}", describe_limit(limit)));
     let mut parts = parts.join(", ");
-    if let Some(bytes) = limits.body {
+    if let Some(bytes) = limits.max_body_bytes {
         parts += &format!(", bodies up to {bytes} bytes");
     }
     settings::record(state, key, parts, actor);

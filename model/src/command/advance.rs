@@ -13,19 +13,19 @@ use crate::{
     rollout::Phase,
 };
 
-/// Applies the next step of a rollout. `assumed` is the rollout's revision when the step was
-/// planned; if it has changed, the step is rejected as stale.
+/// Applies the next step of a rollout. `expected_revision` is the rollout's revision when the step
+/// was planned; if it has changed, the step is rejected as stale.
 pub(super) fn advance(
     state: &mut State,
     key: &EnvironmentKey,
     id: RolloutId,
-    assumed: u64,
+    expected_revision: u64,
     step: Advance,
 ) -> Result<Detail, Rejection> {
     let rollout = state
         .rollouts
         .get(key)
-        .filter(|rollout| rollout.id == id && rollout.revision == assumed)
+        .filter(|rollout| rollout.id == id && rollout.revision == expected_revision)
         .cloned()
         .ok_or_else(|| Rejection::stale(format_args!("the rollout of {key}")))?;
     let route_version = rollout.phase.route_version().unwrap_or_default();

@@ -169,14 +169,17 @@ pub(super) fn set_default_environment(
 }
 
 /// From the planner: removes a destroyed environment that is now empty, and its app if that is
-/// being deleted. `assumed` is the environment's revision when this was planned.
+/// being deleted. `expected_revision` is the environment's revision when this was planned.
 pub(super) fn remove_environment(
     state: &mut State,
     key: &EnvironmentKey,
-    assumed: u64,
+    expected_revision: u64,
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?;
-    if environment.revision != assumed || !environment.destroying || !state.is_removable(key) {
+    if environment.revision != expected_revision
+        || !environment.destroying
+        || !state.is_removable(key)
+    {
         return Err(Rejection::stale(format_args!("environment {key}")));
     }
     if state.is_deleting(&key.app) {

@@ -28,7 +28,11 @@ impl State {
     ) -> Result<Outcome, Rejection> {
         self.index = entry.index;
         self.now = self.now.max(entry.time);
-        if let Some(answered) = entry.request.as_ref().and_then(|id| self.requests.get(id)) {
+        if let Some(answered) = entry
+            .request
+            .as_ref()
+            .and_then(|id| self.cached_responses.get(id))
+        {
             return answered.repeat(fingerprint);
         }
         let request = entry.request.clone();
@@ -71,8 +75,8 @@ impl State {
                 node,
                 from,
                 to,
-                assumed,
-            } => node::mark(self, node, (from, to), assumed),
+                expected_revision,
+            } => node::mark(self, node, (from, to), expected_revision),
             Command::RecordFacts { node, facts } => node::record_facts(self, node, facts),
             Command::Trust(change) => trust::change(self, *change, actor),
             Command::Certificate(change) => certificate::change(self, *change, actor),
@@ -92,14 +96,14 @@ impl State {
             Command::RecordCopy { digest, node } => build::record_copy(self, &digest, node),
             Command::AssignBuild {
                 build,
-                assumed,
+                expected_revision,
                 node,
-            } => source::assign(self, &build, assumed, node),
+            } => source::assign(self, &build, expected_revision, node),
             Command::FailBuild {
                 build,
-                assumed,
+                expected_revision,
                 reason,
-            } => source::fail(self, &build, assumed, &reason),
+            } => source::fail(self, &build, expected_revision, &reason),
             Command::ReportBuild(report) => source::report(self, report),
             Command::DestroyBuild { app, reference } => {
                 build::destroy(self, &app, &reference, actor)
@@ -112,14 +116,14 @@ impl State {
             }
             Command::RemoveEnvironment {
                 environment,
-                assumed,
-            } => app::remove_environment(self, &environment, assumed),
+                expected_revision,
+            } => app::remove_environment(self, &environment, expected_revision),
             Command::Recount {
                 loaded,
-                assumed,
+                expected_revision,
                 service,
                 count,
-            } => load::recount(self, &loaded, assumed, &service, count),
+            } => load::recount(self, &loaded, expected_revision, &service, count),
             Command::SetLimits {
                 environment,
                 limits,
@@ -176,9 +180,9 @@ impl State {
             } => load::unload(self, &environment, &reference, actor),
             Command::SettleLoaded {
                 loaded,
-                assumed,
+                expected_revision,
                 verdict,
-            } => load::settle(self, &loaded, assumed, verdict),
+            } => load::settle(self, &loaded, expected_revision, verdict),
             Command::Activate {
                 environment,
                 reference,
@@ -188,12 +192,15 @@ impl State {
             Command::AdvanceRollout {
                 environment,
                 rollout,
-                assumed,
+                expected_revision,
                 step,
-            } => super::advance::advance(self, &environment, rollout, assumed, step),
+            } => super::advance::advance(self, &environment, rollout, expected_revision, step),
             Command::Job(command) => super::job::apply(self, *command, actor),
             Command::Place(placements) => frontend::place(self, placements),
-            Command::Move { frontend, assumed } => frontend::relocate(self, frontend, assumed),
+            Command::Move {
+                frontend,
+                expected_revision,
+            } => frontend::relocate(self, frontend, expected_revision),
             Command::SetClock { to } => Ok(clock::set(self, to)),
             Command::SetRebalanceRate { per_minute } => cluster::set_moves(self, per_minute, actor),
             Command::Step(steps) => frontend::step(self, steps),

@@ -110,7 +110,7 @@ pub(super) fn record(
             hash,
         } => {
             let message = format!("backup of index {index} taken on node {name}: {path}");
-            state.backups.taken.push(BackupFile {
+            state.backups.retained.push(BackupFile {
                 index,
                 at,
                 node,
@@ -138,7 +138,7 @@ fn trim(state: &mut State) {
         .schedule
         .as_ref()
         .map_or(MAX_KEPT, |schedule| schedule.keep);
-    let taken = &mut state.backups.taken;
+    let taken = &mut state.backups.retained;
     let mut count_per_node = std::collections::BTreeMap::<NodeId, u32>::new();
     let mut retained: Vec<BackupFile> = Vec::new();
     for backup in taken.drain(..).rev() {

@@ -1,9 +1,9 @@
 //! What the next release of an environment is based on: the active release plus the changes that
 //! were not promoted yet (docs/deploying.md).
 //!
-//! This base is stored as `Environment::variables` and the build of `Environment::newest`. At
-//! format level 1 (the behaviour of fleet 0.1.0) it is always the release that was created last, so
-//! nothing here has an effect.
+//! This base is stored as `Environment::variables` and the build of `Environment::newest_release`.
+//! At format level 1 (the behaviour of fleet 0.1.0) it is always the release that was created last,
+//! so nothing here has an effect.
 
 use crate::{
     State,
@@ -27,7 +27,7 @@ pub(super) fn activate(state: &mut State, incoming: &ReleaseId) {
         .and_then(|e| current_release(state, e).cloned());
     if let (Some(environment), Some(old)) = (environment, old.filter(|old| old.id != new.id)) {
         rebase(state, &environment, &old, &new);
-        let older = new.served.is_some() && new.id.index() < old.id.index();
+        let older = new.known_good_at.is_some() && new.id.index() < old.id.index();
         if older || new.rollback_of.is_some() && new.activated.is_none() {
             set_outcome(state, &old.id, Outcome::Reverted);
         }
@@ -71,7 +71,7 @@ fn rebase(state: &mut State, environment: &Environment, old: &Release, new: &Rel
     let is_ancestor = (old.id.index()..=newest.id.index()).contains(&new.id.index())
         && build_index(newest) >= build_index(new)
         && new.activated.is_none()
-        && new.served.is_none()
+        && new.known_good_at.is_none()
         && new.outcome.is_none()
         && new.rollback_of.is_none();
     if is_ancestor {
@@ -96,7 +96,10 @@ pub(super) fn discard(state: &mut State, id: &ReleaseId, outcome: Outcome) {
         return;
     };
     // Cancelling a switch back to a release that has served well does not mark that release as bad.
-    if outcome == Outcome::Failed || bad.served.is_none() || bad.deactivated == Some(state.now) {
+    if outcome == Outcome::Failed
+        || bad.known_good_at.is_none()
+        || bad.deactivated == Some(state.now)
+    {
         set_outcome(state, id, outcome);
     }
     let Some(environment) = state.environments.get(&bad.environment) else {
@@ -136,7 +139,7 @@ fn variables_before_build<'a>(state: &'a State, release: &Release) -> Option<&'a
         |r: &&Release| r.environment == release.environment && r.build == release.build;
     let first = state.releases.values().filter(has_same_build);
     let first = first.min_by_key(|r| r.id.index())?;
-    first.served.is_none().then_some(&first.variables)
+    first.known_good_at.is_none().then_some(&first.variables)
 }
 
 /// Discards all releases of a build that failed.
@@ -176,7 +179,8 @@ pub(super) fn discard_known_failures(state: &mut State) {
     }
 }
 
-/// Sets the base to the build of `build_source` with `variables`, and prefers a release that has both.
+/// Sets the base to the build of `build_source` with `variables`, and prefers a release that has
+/// both.
 fn set_base(state: &mut State, key: &EnvironmentKey, build_source: &Release, variables: Variables) {
     let has_both = |r: &&Release| r.build == build_source.build && r.variables == variables;
     let pending = || {
@@ -187,7 +191,7 @@ fn set_base(state: &mut State, key: &EnvironmentKey, build_source: &Release, var
     let newest = Some(build_source).filter(has_both).or_else(pending);
     let newest = newest.unwrap_or(build_source).id.clone();
     if let Some(environment) = state.environments.get_mut(key) {
-        environment.newest = Some(newest);
+        environment.newest_release = Some(newest);
         environment.variables = variables;
     }
 }
@@ -215,5 +219,5 @@ fn current_release<'a>(state: &'a State, environment: &Environment) -> Option<&'
 }
 
 fn newest<'a>(state: &'a State, environment: &Environment) -> Option<&'a Release> {
-    state.releases.get(environment.newest.as_ref()?)
+    state.releases.get(environment.newest_release.as_ref()?)
 }

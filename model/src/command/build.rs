@@ -38,7 +38,7 @@ pub struct NewBuild {
     pub manifest: Arc<Manifest>,
     /// The control node that received the upload.
     #[wire(7)]
-    pub replica: NodeId,
+    pub stored_on: NodeId,
     /// Creates a release in this environment, with its newest variables.
     #[wire(8)]
     pub environment: Option<EnvironmentName>,
@@ -62,8 +62,8 @@ pub(super) fn create(
     }
     check_name(&new.name)?;
     check_counts(&new.manifest)?;
-    if !state.nodes.contains_key(&new.replica) {
-        return Err(unknown_node(new.replica));
+    if !state.nodes.contains_key(&new.stored_on) {
+        return Err(unknown_node(new.stored_on));
     }
     let environment = match new.environment {
         None => None,
@@ -80,7 +80,7 @@ pub(super) fn create(
     let default_description = describe(&new.name, &new.message);
     let step = !new.manifest.source_steps().is_empty()
         || new.images.iter().any(|image| image.image.is_none());
-    let layers = layers_of(state, &new.images, &new.layers, new.replica)?;
+    let layers = layers_of(state, &new.images, &new.layers, new.stored_on)?;
     let build = Build {
         id: id.clone(),
         app: new.app,
@@ -92,7 +92,7 @@ pub(super) fn create(
         status: BuildStatus::Running,
         step: step.then(BuildStep::default),
         log: None,
-        replicas: imbl::OrdSet::unit(new.replica),
+        replicas: imbl::OrdSet::unit(new.stored_on),
         images: new.images,
         layers,
         builder: None,
@@ -105,9 +105,9 @@ pub(super) fn create(
     let digest = build.digest.clone();
     state.builds.insert(id.clone(), build);
     complete(state, &id);
-    revive(state, &digest, new.replica);
+    revive(state, &digest, new.stored_on);
     for (layer, _) in &new.layers {
-        add_copy(state, layer, new.replica);
+        add_copy(state, layer, new.stored_on);
     }
     let release = environment.map(|key| {
         let variables = state
@@ -288,7 +288,7 @@ pub(super) fn destroy(
     // is the base for the next change of variables.
     let newest_releases: Vec<_> = state
         .environments_of(app)
-        .filter_map(|e| e.newest.clone())
+        .filter_map(|e| e.newest_release.clone())
         .collect();
     let unloadable: Vec<_> = state
         .releases
@@ -331,7 +331,7 @@ fn refuse_if_loaded(state: &State, build: &Build) -> Result<(), Rejection> {
             "try again when its frontends have stopped".to_owned(),
         ),
         _ => {
-            let release = reference::exact(state, loaded);
+            let release = reference::unambiguous_reference(state, loaded);
             let unload = format!("fleet env {name} unload {release} -a {app}");
             ("loaded", format!("unload it first: {unload}"))
         }

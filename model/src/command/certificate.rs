@@ -50,7 +50,7 @@ pub enum Change {
         issued: Issued,
         /// The route version of the certificate that it replaces.
         #[wire(3)]
-        assumed: u64,
+        expected_route_version: u64,
     },
     /// From the leader: the next session ticket key.
     #[wire(4)]
@@ -59,7 +59,7 @@ pub enum Change {
         sealed: Arc<[u8]>,
         /// The id of the newest key, or 0 if there is none.
         #[wire(2)]
-        assumed: u64,
+        expected_newest_key_id: u64,
     },
     /// From the planner: a certificate expires soon.
     #[wire(5)]
@@ -70,7 +70,7 @@ pub enum Change {
         days: u32,
         /// The route version of the certificate that the plan assumed.
         #[wire(3)]
-        assumed: u64,
+        expected_route_version: u64,
     },
     #[wire(420)]
     Acme(AcmeChange),
@@ -104,14 +104,17 @@ pub(super) fn change(
         Change::SelfSigned {
             domain,
             issued,
-            assumed,
-        } => self_signed(state, &domain, issued, assumed),
-        Change::Ticket { sealed, assumed } => ticket(state, sealed, assumed),
+            expected_route_version,
+        } => self_signed(state, &domain, issued, expected_route_version),
+        Change::Ticket {
+            sealed,
+            expected_newest_key_id: expected_route_version,
+        } => ticket(state, sealed, expected_route_version),
         Change::Warn {
             name,
             days,
-            assumed,
-        } => warn(state, &name, days, assumed),
+            expected_route_version,
+        } => warn(state, &name, days, expected_route_version),
         Change::Acme(change) => acme::change(state, change, actor),
     }
 }
@@ -128,7 +131,7 @@ fn add(state: &mut State, new: NewCertificate, actor: &Arc<str>) -> Result<Detai
         true => "replaced",
         false => "added",
     };
-    let days = days_until(new.issued.ends(), state.now);
+    let days = days_until(new.issued.earliest_expiry(), state.now);
     let message = format!("certificate {name} {verb}: {}", describe_expiry(days));
     let is_first_content = has_no_content(state, &name);
     put(state, &name, new.issued);
@@ -173,7 +176,10 @@ pub(super) fn has_no_content(state: &State, name: &str) -> bool {
 /// Updates the routes of the environments that used the self-signed certificate until this one was
 /// issued.
 pub(super) fn reroute_users(state: &mut State, name: &str) {
-    let users: Vec<_> = state.served_by(name).map(|e| e.key.clone()).collect();
+    let users: Vec<_> = state
+        .environments_with_certificate(name)
+        .map(|e| e.key.clone())
+        .collect();
     for key in users {
         state.reroute(&key);
     }
@@ -271,7 +277,7 @@ pub(super) fn put(state: &mut State, name: &Arc<str>, issued: Issued) {
         uploaded: state.now,
         route_version: bump_route_version(state),
         issued: Some(Arc::new(issued)),
-        warned: None,
+        last_warning_days: None,
         managed: None,
     };
     state.certificates.insert(name.clone(), certificate);
@@ -289,8 +295,11 @@ fn remove(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rej
         return Err(self_signed_is_read_only("be removed"));
     }
     check_exists(state, name)?;
-    let users: Vec<String> = state.served_by(name).map(|e| e.key.to_string()).collect();
-    if let Some(first) = state.served_by(name).next() {
+    let users: Vec<String> = state
+        .environments_with_certificate(name)
+        .map(|e| e.key.to_string())
+        .collect();
+    if let Some(first) = state.environments_with_certificate(name).next() {
         let key = &first.key;
         let hint = format!(
             "assign another certificate: fleet env cert {} {SELF_SIGNED} -a {}",
@@ -333,20 +342,24 @@ fn self_signed(
     state: &mut State,
     domain: &str,
     issued: Issued,
-    assumed: u64,
+    expected_version: u64,
 ) -> Result<Detail, Rejection> {
     let before = state.certificates.get(SELF_SIGNED);
     let route_version = before.map_or(0, |before| before.route_version);
-    if route_version != assumed || state.cluster.domain != domain {
+    if route_version != expected_version || state.cluster.domain != domain {
         return Err(Rejection::stale("the cluster's own certificate"));
     }
     put(state, &SELF_SIGNED.into(), issued);
     Ok(Detail::Done)
 }
 
-fn ticket(state: &mut State, sealed: Arc<[u8]>, assumed: u64) -> Result<Detail, Rejection> {
+fn ticket(
+    state: &mut State,
+    sealed: Arc<[u8]>,
+    expected_newest_key_id: u64,
+) -> Result<Detail, Rejection> {
     let newest = state.tls.tickets.keys.last().map_or(0, |key| key.id);
-    if newest != assumed {
+    if newest != expected_newest_key_id {
         return Err(Rejection::stale("the session ticket keys"));
     }
     let key = TicketKey {
@@ -362,19 +375,29 @@ fn ticket(state: &mut State, sealed: Arc<[u8]>, assumed: u64) -> Result<Detail, 
     Ok(Detail::Done)
 }
 
-fn warn(state: &mut State, name: &str, days: u32, assumed: u64) -> Result<Detail, Rejection> {
+fn warn(
+    state: &mut State,
+    name: &str,
+    days: u32,
+    expected_version: u64,
+) -> Result<Detail, Rejection> {
     let stale = || Rejection::stale(format_args!("certificate {name}"));
     let certificate = state.certificates.get_mut(name).ok_or_else(stale)?;
-    let warned = certificate.warned.is_some_and(|warned| warned <= days);
+    let warned = certificate
+        .last_warning_days
+        .is_some_and(|warned| warned <= days);
     let Some(issued) = certificate.issued.clone() else {
         return Err(stale());
     };
-    if certificate.route_version != assumed || warned {
+    if certificate.route_version != expected_version || warned {
         return Err(stale());
     }
-    certificate.warned = Some(days);
-    let users: Vec<String> = state.served_by(name).map(|e| e.key.to_string()).collect();
-    let left = describe_expiry(days_until(issued.ends(), state.now));
+    certificate.last_warning_days = Some(days);
+    let users: Vec<String> = state
+        .environments_with_certificate(name)
+        .map(|e| e.key.to_string())
+        .collect();
+    let left = describe_expiry(days_until(issued.earliest_expiry(), state.now));
     let message = match users.is_empty() {
         true => format!("certificate {name}: {left}; it serves no environment"),
         false => format!("certificate {name}: {left}; it serves {}", users.join(", ")),
@@ -417,5 +440,5 @@ fn redirect(
 ) -> Result<Detail, Rejection> {
     settings::change(state, key, |settings| settings.redirect = on)?;
     state.reroute(key);
-    settings::switched(state, key, "redirection to HTTPS", on, actor)
+    settings::record_toggle(state, key, "redirection to HTTPS", on, actor)
 }

@@ -56,7 +56,7 @@ fn shift_timers(state: &mut State, shift: Shift) {
         shift.apply(&mut node.returned_at);
     });
     update(&mut state.frontends, |frontend| {
-        shift.apply([&mut frontend.placed, &mut frontend.desired_since]);
+        shift.apply([&mut frontend.placed_at, &mut frontend.desired_since]);
         shift.apply([&mut frontend.observed.since]);
     });
     for mut job in state.jobs.clone().active().cloned() {
@@ -75,8 +75,8 @@ fn shift_timers(state: &mut State, shift: Shift) {
     update(&mut state.builds, |build| {
         shift.apply(build.step.as_mut().map(|step| &mut step.since));
     });
-    update(&mut state.accounts, |account| {
-        shift.apply([&mut account.window]);
+    update(&mut state.acme_accounts, |account| {
+        shift.apply([&mut account.window_start]);
     });
     update(&mut state.certificates, |certificate| {
         if let Some(managed) = certificate.managed.as_mut().map(Arc::make_mut) {
@@ -95,7 +95,7 @@ fn shift_loaded(loaded: &mut Loaded, shift: Shift) {
     update(&mut loaded.scaling, |history| {
         shift.apply(&mut history.grew);
         shift.apply(&mut history.shrank);
-        shift.apply(&mut history.set);
+        shift.apply(&mut history.manually_set_at);
         shift.apply(
             history
                 .decisions
@@ -138,8 +138,9 @@ fn shift_schedules(state: &mut State, shift: Shift) {
         // Renewal is never scheduled before `uploaded`, so a future value would delay it.
         certificate.uploaded = certificate.uploaded.min(shift.to);
         // A premature expiry warning must not suppress the real one.
-        if let Some(warned) = certificate.warned.take() {
-            certificate.warned = certificate.warning(shift.to).map(|due| due.max(warned));
+        if let Some(warned) = certificate.last_warning_days.take() {
+            certificate.last_warning_days =
+                certificate.warning(shift.to).map(|due| due.max(warned));
         }
     });
 }
@@ -151,7 +152,7 @@ fn keep_order(state: &mut State) {
     times.extend(state.builds.values().map(|build| build.created));
     for release in state.releases.values() {
         times.insert(release.created);
-        times.extend(release.served);
+        times.extend(release.known_good_at);
     }
     let mut moved = BTreeMap::new();
     let mut next = state.now;
@@ -167,6 +168,6 @@ fn keep_order(state: &mut State) {
     });
     update(&mut state.releases, |release| {
         release.created = moved(release.created);
-        release.served = release.served.map(moved);
+        release.known_good_at = release.known_good_at.map(moved);
     });
 }

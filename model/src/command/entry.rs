@@ -101,7 +101,7 @@ pub enum Command {
         to: Lease,
         /// The node revision that the plan assumed.
         #[wire(80)]
-        assumed: u64,
+        expected_revision: u64,
     },
     /// From a worker, when it connects.
     #[wire(15)]
@@ -177,7 +177,7 @@ pub enum Command {
         #[wire(1)]
         build: BuildId,
         #[wire(2)]
-        assumed: u64,
+        expected_revision: u64,
         #[wire(3)]
         node: NodeId,
     },
@@ -187,7 +187,7 @@ pub enum Command {
         #[wire(1)]
         build: BuildId,
         #[wire(2)]
-        assumed: u64,
+        expected_revision: u64,
         #[wire(3)]
         reason: String,
     },
@@ -348,7 +348,7 @@ pub enum Command {
         #[wire(1)]
         loaded: LoadedKey,
         #[wire(2)]
-        assumed: u64,
+        expected_revision: u64,
         #[wire(flatten)]
         verdict: LoadResult,
     },
@@ -359,7 +359,7 @@ pub enum Command {
         #[wire(2)]
         rollout: RolloutId,
         #[wire(3)]
-        assumed: u64,
+        expected_revision: u64,
         #[wire(flatten)]
         step: Advance,
     },
@@ -368,7 +368,7 @@ pub enum Command {
         #[wire(1)]
         environment: EnvironmentKey,
         #[wire(2)]
-        assumed: u64,
+        expected_revision: u64,
     },
     /// Moves a frontend to rebalance its service.
     #[wire(161)]
@@ -376,7 +376,7 @@ pub enum Command {
         #[wire(1)]
         frontend: FrontendId,
         #[wire(2)]
-        assumed: u64,
+        expected_revision: u64,
     },
     /// Steps cluster time. Running timeouts keep their remaining time.
     #[wire(710)]
@@ -396,7 +396,7 @@ pub enum Command {
         #[wire(1)]
         loaded: LoadedKey,
         #[wire(2)]
-        assumed: u64,
+        expected_revision: u64,
         #[wire(3)]
         service: ServiceName,
         #[wire(4)]

@@ -82,9 +82,9 @@ pub(super) fn new_environment(state: &mut State, key: EnvironmentKey) {
         active: None,
         previous: Previous::Never,
         variables: imbl::OrdMap::new(),
-        newest: None,
+        newest_release: None,
         settings: Settings::initial(&key.name),
-        masked: imbl::OrdSet::new(),
+        masked_variables: imbl::OrdSet::new(),
         destroying: false,
         revision: state.index,
     };

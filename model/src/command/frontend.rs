@@ -28,7 +28,7 @@ pub struct Placement {
     pub node: NodeId,
     /// The revision of the loaded release that the plan assumed.
     #[wire(5)]
-    pub assumed: u64,
+    pub expected_revision: u64,
 }
 
 /// One step in the shutdown of a frontend.
@@ -38,7 +38,7 @@ pub struct Step {
     pub frontend: FrontendId,
     /// The revision of the frontend that the plan assumed.
     #[wire(2)]
-    pub assumed: u64,
+    pub expected_revision: u64,
     #[wire(flatten)]
     pub action: Action,
 }
@@ -115,14 +115,14 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
 fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
     let loaded: &Loaded = state.loaded.get(&placement.loaded)?;
     let wanted = loaded.desired.get(&placement.service).copied().unwrap_or(0);
-    let fresh = loaded.revision == placement.assumed && loaded.status.wants_frontends();
+    let fresh = loaded.revision == placement.expected_revision && loaded.status.wants_frontends();
     let in_range = (1..=wanted).contains(&placement.slot);
     let restarted = loaded.restarts.get(&placement.service);
     let being_replaced = |frontend: &Frontend| {
         let node = state.nodes.get(&frontend.node);
         node.is_none_or(|node| node.draining)
             || state.is_moving(frontend)
-            || restarted.is_some_and(|since| frontend.placed < *since)
+            || restarted.is_some_and(|since| frontend.placed_at < *since)
     };
     // The node may have been lost since the plan. It would not be marked as lost again, so the slot
     // would be blocked permanently.
@@ -148,7 +148,7 @@ fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
         slot: placement.slot,
         incarnation: slot.map_or(0, |slot| slot.incarnation) + 1,
         node: placement.node,
-        placed: state.now,
+        placed_at: state.now,
         desired: Desired::Run,
         desired_since: state.now,
         observed: Observed::assigned(state.now),
@@ -156,14 +156,17 @@ fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
     })
 }
 
-/// From the planner: starts to move a frontend for rebalancing. `assumed` is the frontend's
-/// revision when the move was planned.
+/// From the planner: starts to move a frontend for rebalancing. `expected_revision` is the
+/// frontend's revision when the move was planned.
 pub(super) fn relocate(
     state: &mut State,
     id: FrontendId,
-    assumed: u64,
+    expected_revision: u64,
 ) -> Result<Detail, Rejection> {
-    let current = state.frontends.get(&id).filter(|f| f.revision == assumed);
+    let current = state
+        .frontends
+        .get(&id)
+        .filter(|f| f.revision == expected_revision);
     let movable = |frontend: &&Frontend| {
         frontend.healthy() && !state.is_rolling(&frontend.loaded.environment)
     };
@@ -193,14 +196,14 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
     let mut withdrawn: Vec<FrontendId> = Vec::new();
     for Step {
         frontend,
-        assumed,
+        expected_revision,
         action,
     } in steps
     {
         let current = state
             .frontends
             .get(&frontend)
-            .filter(|f| f.revision == assumed)
+            .filter(|f| f.revision == expected_revision)
             .cloned();
         let Some(current) = current else {
             stale += 1;
@@ -298,7 +301,7 @@ pub(super) fn record(state: &mut State, frontend: &Frontend, message: String) {
 ///
 /// The desired state of a singleton is also set to `Stop`. Its worker has killed it by now, and it
 /// must never run again, because its replacement may start after this log entry.
-pub(super) fn lose(state: &mut State, id: FrontendId, node: &str) {
+pub(super) fn mark_lost(state: &mut State, id: FrontendId, node: &str) {
     let (now, index) = (state.now, state.index);
     let Some(frontend) = state
         .frontends

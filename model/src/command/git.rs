@@ -312,7 +312,7 @@ impl Edit<'_> {
             Err(error) => format!("cannot build branch {name}: {error:.MAX_ERROR$}"),
             Ok(commit) => format!("fetched branch {name} at {commit:.7}"),
         };
-        for key in self.state.tracking(self.app, name) {
+        for key in self.state.environments_tracking(self.app, name) {
             self.record_in(&key, message.clone());
         }
     }

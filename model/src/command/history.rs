@@ -46,14 +46,14 @@ impl State {
             result: response.clone(),
             fingerprint: fingerprint.filter(|_| self.is_v2()),
         };
-        self.requests.insert(request.clone(), cached.into());
+        self.cached_responses.insert(request.clone(), cached.into());
         self.request_order.insert(self.index, request);
         while self.request_order.len() > MAX_CACHED_RESPONSES {
             let Some((oldest, request)) = self.request_order.get_min().cloned() else {
                 break;
             };
             self.request_order.remove(&oldest);
-            self.requests.remove(&request);
+            self.cached_responses.remove(&request);
         }
     }
 

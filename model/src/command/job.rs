@@ -117,7 +117,7 @@ pub(super) fn create(
         node: None,
         started: None,
         pid: None,
-        stopping: None,
+        stop_reason: None,
         end: None,
         revision: state.index,
     };
@@ -171,7 +171,7 @@ fn stop_process(state: &mut State, id: FrontendId, actor: &Arc<str>) -> Result<D
         Some(frontend) if frontend.desired == Desired::Run => {
             let step = Step {
                 frontend: id,
-                assumed: frontend.revision,
+                expected_revision: frontend.revision,
                 action: Action::Withdraw { why },
             };
             frontend::step(state, vec![step])?;
@@ -184,10 +184,10 @@ fn stop_process(state: &mut State, id: FrontendId, actor: &Arc<str>) -> Result<D
 
 /// A job that has not started ends at once. Any other ends when its worker reports the exit.
 pub(super) fn stop(state: &mut State, id: FrontendId, reason: &str) {
-    let Some(mut job) = active(state, id).filter(|job| job.stopping.is_none()) else {
+    let Some(mut job) = active(state, id).filter(|job| job.stop_reason.is_none()) else {
         return;
     };
-    job.stopping = Some(reason.to_owned());
+    job.stop_reason = Some(reason.to_owned());
     match job.started {
         Some(_) => update(state, job),
         None => end(state, job, None, format!("was cancelled: {reason}")),
@@ -251,7 +251,7 @@ pub(super) fn observe(state: &mut State, mut job: Job, report: Report) {
         (Phase::Stopped, _) => {
             format!(
                 "was stopped: {}",
-                job.stopping.as_ref().unwrap_or(&report.reason)
+                job.stop_reason.as_ref().unwrap_or(&report.reason)
             )
         }
         (_, Some(exit)) if exit.code == Some(0) => String::new(),

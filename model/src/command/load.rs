@@ -1,7 +1,7 @@
 //! Loads and unloads releases.
 //!
-//! `assumed` is the revision on which the sender based a command. If it has changed, the command is
-//! rejected as stale.
+//! `expected_revision` is the revision on which the sender based a command. If it has changed, the
+//! command is rejected as stale.
 
 use std::sync::Arc;
 
@@ -104,7 +104,7 @@ fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded
         _ => Err(already_loaded.hint(format!(
             "activate it: fleet env {} activate {}",
             key.name,
-            reference::exact(state, loaded)
+            reference::unambiguous_reference(state, loaded)
         ))),
     }
 }
@@ -113,12 +113,15 @@ fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded
 pub(super) fn recount(
     state: &mut State,
     key: &LoadedKey,
-    assumed: u64,
+    expected_revision: u64,
     service: &ServiceName,
     count: u32,
 ) -> Result<Detail, Rejection> {
     let index = state.index;
-    let loaded = state.loaded.get_mut(key).filter(|l| l.revision == assumed);
+    let loaded = state
+        .loaded
+        .get_mut(key)
+        .filter(|l| l.revision == expected_revision);
     let current = loaded.and_then(|loaded| {
         loaded.revision = index;
         loaded.desired.get_mut(service)
@@ -199,13 +202,13 @@ pub(super) fn unload(
 pub(super) fn settle(
     state: &mut State,
     key: &LoadedKey,
-    assumed: u64,
+    expected_revision: u64,
     verdict: LoadResult,
 ) -> Result<Detail, Rejection> {
     let loaded = state
         .loaded
         .get(key)
-        .filter(|loaded| loaded.revision == assumed)
+        .filter(|loaded| loaded.revision == expected_revision)
         .ok_or_else(|| Rejection::stale(format_args!("release {}", key.release)))?;
     let (name, from) = (loaded.name.clone(), loaded.status.clone());
     let environment = &key.environment;

@@ -133,17 +133,17 @@ fn validate(requested: &Registration) -> Result<(), Rejection> {
 
 /// Changes a worker's lease. The frontends of a lost worker are marked as lost.
 ///
-/// A delayed command is rejected because the node's revision is no longer `assumed`: the worker may
-/// have become ready since, and have been allowed to keep its singletons running.
+/// A delayed command is rejected because the node's revision is no longer `expected_revision`: the
+/// worker may have become ready since, and have been allowed to keep its singletons running.
 pub(super) fn mark(
     state: &mut State,
     id: NodeId,
     (from, to): (Lease, Lease),
-    assumed: u64,
+    expected_revision: u64,
 ) -> Result<Detail, Rejection> {
     let (now, index) = (state.now, state.index);
     let node = find(state, id)?;
-    if node.lease != from || node.revision != assumed {
+    if node.lease != from || node.revision != expected_revision {
         return Err(Rejection::stale(format_args!(
             "the lease of node {}",
             node.name
@@ -163,7 +163,7 @@ pub(super) fn mark(
     if to == Lease::Lost {
         let ids: Vec<_> = state.frontends_on(id).map(|frontend| frontend.id).collect();
         for frontend in ids {
-            super::frontend::lose(state, frontend, &name);
+            super::frontend::mark_lost(state, frontend, &name);
         }
     }
     let quarantine = state.nodes.get(&id).and_then(Node::quarantined_until);

@@ -78,7 +78,7 @@ pub(super) fn prepare(
                 environment.key.app
             ))
         })?;
-    reference::available(build)?;
+    reference::check_available(build)?;
     let label = state.stored_label(id, id);
     let manifest = manifest_of(build, release, &label, state.format_level())?;
     Ok(Loaded {
@@ -133,7 +133,7 @@ fn manifest_of(
     if let Some(message) = build.manifest.unsupported() {
         return Err(Rejection::new(Code::Unsupported, message));
     }
-    let missing = build.manifest.missing(&release.variables);
+    let missing = build.manifest.missing_variables(&release.variables);
     if let Some(first) = missing.first() {
         let key = &release.environment;
         let names = missing.join(", ");

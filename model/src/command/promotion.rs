@@ -97,7 +97,7 @@ fn pending(state: &mut State, environment: &Environment, actor: &Arc<str>) -> Op
     }
     let build = state
         .releases
-        .get(environment.newest.as_ref()?)?
+        .get(environment.newest_release.as_ref()?)?
         .build
         .clone();
     let active = state.releases.get(environment.active.as_ref()?)?;
@@ -248,7 +248,7 @@ fn start(
 fn is_known_good(state: &State, release: &ReleaseId) -> bool {
     let source = state.releases.get(release);
     let source = source.and_then(|copy| state.releases.get(copy.rollback_of.as_ref()?));
-    source.is_some_and(|source| source.served.is_some() && source.outcome.is_none())
+    source.is_some_and(|source| source.known_good_at.is_some() && source.outcome.is_none())
 }
 
 /// Copies the times of the last scaling changes from the outgoing release, so that a promotion does
@@ -263,7 +263,7 @@ fn inherited_history(
             let own = scaling.entry(service.clone()).or_default();
             own.grew = own.grew.max(history.grew);
             own.shrank = own.shrank.max(history.shrank);
-            own.set = own.set.max(history.set);
+            own.manually_set_at = own.manually_set_at.max(history.manually_set_at);
         }
     }
     scaling

@@ -117,7 +117,7 @@ pub(super) fn restore(state: &mut State, restored: Restored) -> Result<Detail, R
     certificate::reset_after_restore(state);
     // The listed backups are on the nodes of the old cluster.
     state.backups.last = None;
-    state.backups.taken.clear();
+    state.backups.retained.clear();
     let all_nodes: BTreeSet<NodeId> = state.nodes.keys().copied().collect();
     super::job::cancel_pending(state);
     node::forget(state, &all_nodes);

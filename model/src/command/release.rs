@@ -48,7 +48,7 @@ fn insert(
         description,
         created: state.now,
         user: state.stored_user(actor),
-        served: None,
+        known_good_at: None,
         activated: None,
         deactivated: None,
         outcome: None,
@@ -63,7 +63,7 @@ fn set_base(state: &mut State, key: &EnvironmentKey, id: &ReleaseId) {
         (state.environments.get_mut(key), state.releases.get(id))
     {
         environment.variables = release.variables.clone();
-        environment.newest = Some(id.clone());
+        environment.newest_release = Some(id.clone());
         environment.updated = state.now;
         environment.revision = state.index;
     }
@@ -137,10 +137,10 @@ fn find_release(state: &State, id: &ReleaseId) -> Result<Release, Rejection> {
 }
 
 /// Records that a release became active and stayed healthy, which makes it a rollback target.
-pub(super) fn served(state: &mut State, release: Option<&ReleaseId>) {
+pub(super) fn mark_known_good(state: &mut State, release: Option<&ReleaseId>) {
     let now = state.now;
     if let Some(release) = release.and_then(|id| state.releases.get_mut(id)) {
-        release.served = Some(now);
+        release.known_good_at = Some(now);
     }
 }
 
@@ -149,7 +149,7 @@ pub(super) fn served(state: &mut State, release: Option<&ReleaseId>) {
 pub(super) fn delete_old(state: &mut State, key: &EnvironmentKey) {
     let (mut served, mut never_served) = (Vec::new(), Vec::new());
     for release in state.releases.values().filter(|r| r.environment == *key) {
-        match release.served {
+        match release.known_good_at {
             Some(at) => served.push((at, release.created, release.id.clone())),
             None => never_served.push((release.created, release.created, release.id.clone())),
         }
@@ -168,7 +168,7 @@ pub(super) fn delete_old(state: &mut State, key: &EnvironmentKey) {
 fn referenced(state: &State, key: &EnvironmentKey, release: &ReleaseId) -> bool {
     let by_environment = state.environments.get(key).is_some_and(|environment| {
         environment.active.as_ref() == Some(release)
-            || environment.newest.as_ref() == Some(release)
+            || environment.newest_release.as_ref() == Some(release)
             || environment.previous == Previous::Release(release.clone())
     });
     let loaded = state

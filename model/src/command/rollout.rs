@@ -85,7 +85,9 @@ pub(super) fn activate(
         key,
         Some(incoming.release.clone()),
         outgoing,
-        Strategy::Switch { before },
+        Strategy::Switch {
+            counts_before: before,
+        },
         actor,
     );
     let label = state.stored_label(&incoming.release, &name);
@@ -136,7 +138,10 @@ fn join_or_replace(
             complete(state, key, &earlier);
         }
         None => {
-            let reason = format!("replaced by the activation of {}", state.label(&release));
+            let reason = format!(
+                "replaced by the activation of {}",
+                state.release_label(&release)
+            );
             fail(state, key, &earlier, &reason, Outcome::Reverted)?;
         }
     }
@@ -168,7 +173,7 @@ fn refuse_unless_ready(
     let load = format!(
         "fleet env {} load {} -a {}",
         key.name,
-        reference::exact(state, loaded),
+        reference::unambiguous_reference(state, loaded),
         key.app
     );
     let describe = format!("fleet env describe {} -a {}", key.name, key.app);
@@ -263,7 +268,7 @@ pub(super) fn deactivate(
         None,
         Some(outgoing.release),
         Strategy::Switch {
-            before: imbl::OrdMap::new(),
+            counts_before: imbl::OrdMap::new(),
         },
         actor,
     );
@@ -341,7 +346,7 @@ pub(super) fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollou
             set_status(state, &outgoing, LoadedStatus::Running);
         }
     }
-    release::served(state, rollout.incoming.as_ref());
+    release::mark_known_good(state, rollout.incoming.as_ref());
     let message = match name {
         Some(name) => format!("release {name} is ACTIVE in {}", key.name),
         None => format!("no release is active in {}", key.name),
@@ -375,10 +380,10 @@ pub(super) fn fail(
             if !loading {
                 set_status(state, &incoming, LoadedStatus::Running);
             }
-            if let (Some(loaded), Strategy::Switch { before }) =
+            if let (Some(loaded), Strategy::Switch { counts_before }) =
                 (state.loaded.get_mut(&incoming), &rollout.strategy)
             {
-                loaded.desired = before.clone();
+                loaded.desired = counts_before.clone();
                 loaded.revision = state.index;
             }
         }

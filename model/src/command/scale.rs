@@ -81,7 +81,11 @@ pub(super) fn scale(
             *count = bounds.clamp(requested.unwrap_or(*count));
             loaded.revision = index;
             if requested.is_some() {
-                loaded.scaling.entry(service.clone()).or_default().set = Some(now);
+                loaded
+                    .scaling
+                    .entry(service.clone())
+                    .or_default()
+                    .manually_set_at = Some(now);
             }
         }
         // New resource limits take effect only in new processes.

@@ -56,16 +56,16 @@ pub(super) fn set(
     match setting {
         Setting::Protected(key, on) => {
             change(state, &key, |settings| settings.protected = on)?;
-            switched(state, &key, "protection", on, actor)
+            record_toggle(state, &key, "protection", on, actor)
         }
         Setting::Recycling(key, on) => {
             change(state, &key, |settings| settings.recycling = on)?;
-            switched(state, &key, "recycling", on, actor)
+            record_toggle(state, &key, "recycling", on, actor)
         }
         Setting::Maintenance(key, on) => {
             change(state, &key, |settings| settings.maintenance = on)?;
             state.reroute(&key);
-            switched(state, &key, "maintenance", on, actor)
+            record_toggle(state, &key, "maintenance", on, actor)
         }
         Setting::Guard(key, period) => guard(state, &key, period, actor),
         Setting::Drain(key, time) => drain(state, &key, time, actor),
@@ -236,7 +236,11 @@ pub(super) fn desired(
         .collect();
     for service in scaled {
         let bounds = loaded.bounds(&service, &settings);
-        loaded.scaling.entry(service.clone()).or_default().set = Some(now);
+        loaded
+            .scaling
+            .entry(service.clone())
+            .or_default()
+            .manually_set_at = Some(now);
         loaded.desired.insert(service, bounds.clamp(count));
     }
     loaded.updated = now;
@@ -305,7 +309,7 @@ fn drain(
 /// The same limit as for `drain` in a manifest.
 const MAX_DRAIN: Millis = Millis::seconds(3600);
 
-pub(super) fn switched(
+pub(super) fn record_toggle(
     state: &mut State,
     key: &EnvironmentKey,
     what: &str,

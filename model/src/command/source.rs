@@ -1,7 +1,7 @@
 //! Assigns build steps to workers and records their results.
 //!
-//! `assumed` is the revision on which the sender based a command. If it has changed, the command is
-//! rejected as stale.
+//! `expected_revision` is the revision on which the sender based a command. If it has changed, the
+//! command is rejected as stale.
 
 use fleet_wire::Wire;
 
@@ -11,7 +11,7 @@ use crate::{
     build::{Blob, Build, BuildStatus, BuildStep, STEP_ATTEMPTS, STEPS_PER_NODE},
     event::Kind,
     ids::{BuildId, Digest, NodeId},
-    image::{BUILDER, BuildImage, Image},
+    image::{BUILDER_CAPABILITY, BuildImage, Image},
     node::{Lease, Role},
 };
 
@@ -27,7 +27,7 @@ pub struct BuildReport {
     pub attempt: u32,
     /// The control node that stores the blobs in this report.
     #[wire(4)]
-    pub replica: NodeId,
+    pub stored_on: NodeId,
     /// The digest and size of the step's output; `None` if that is lost.
     #[wire(5)]
     pub log: Option<(Digest, u64)>,
@@ -68,11 +68,11 @@ pub enum Built {
 pub(super) fn assign(
     state: &mut State,
     id: &BuildId,
-    assumed: u64,
+    expected_revision: u64,
     node: NodeId,
 ) -> Result<Detail, Rejection> {
     let (build, step) = pending_step_of(state, id)?;
-    if build.revision != assumed {
+    if build.revision != expected_revision {
         return Err(stale(build));
     }
     let worker = state
@@ -95,7 +95,7 @@ pub(super) fn assign(
         build.name, worker.name
     );
     change(state, id, message, |build, now| {
-        build.builder = build.needs(BUILDER).then_some(node);
+        build.builder = build.needs(BUILDER_CAPABILITY).then_some(node);
         build.step = Some(BuildStep {
             node: Some(node),
             attempt,
@@ -108,11 +108,11 @@ pub(super) fn assign(
 pub(super) fn fail(
     state: &mut State,
     id: &BuildId,
-    assumed: u64,
+    expected_revision: u64,
     reason: &str,
 ) -> Result<Detail, Rejection> {
     let (build, _) = pending_step_of(state, id)?;
-    if build.revision != assumed {
+    if build.revision != expected_revision {
         return Err(stale(build));
     }
     let message = format!("build of {} failed: {reason}", build.name);
@@ -126,7 +126,7 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
         build: id,
         node,
         attempt,
-        replica,
+        stored_on,
         log,
         mut end,
         images,
@@ -136,12 +136,12 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
     if (step.node, step.attempt) != (Some(node), attempt) {
         return Err(stale(build));
     }
-    if !state.nodes.contains_key(&replica) {
-        return Err(unknown_node(replica));
+    if !state.nodes.contains_key(&stored_on) {
+        return Err(unknown_node(stored_on));
     }
     let mut images_and_layers = None;
     if !matches!(end, Built::Failed { .. }) {
-        match with_images(state, build, images, &layers, replica) {
+        match with_images(state, build, images, &layers, stored_on) {
             Ok(complete) => images_and_layers = Some(complete),
             Err(reason) => {
                 let output = Vec::new();
@@ -172,7 +172,7 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
         build.log = log.map(|(digest, size)| Blob {
             digest,
             size,
-            replicas: imbl::OrdSet::unit(replica),
+            replicas: imbl::OrdSet::unit(stored_on),
         });
         if let Some(images_and_layers) = images_and_layers {
             (build.images, build.layers) = images_and_layers;
@@ -183,13 +183,13 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
                 build.step = None;
                 build.digest = digest;
                 build.size = size;
-                build.replicas = imbl::OrdSet::unit(replica);
+                build.replicas = imbl::OrdSet::unit(stored_on);
             }
             Built::Failed { reason, output } => mark_failed(build, &with_output(reason, &output)),
         }
     });
     for (layer, _) in &layers {
-        builds::add_copy(state, layer, replica);
+        builds::add_copy(state, layer, stored_on);
     }
     builds::complete(state, &id);
     Ok(Detail::Done)

@@ -178,7 +178,7 @@ fn start(
             },
             options: JobOptions {
                 variables: timer.spec.variables.clone(),
-                expand: timer.spec.expand,
+                expand_variables: timer.spec.expand_variables,
                 singleton: timer.spec.concurrency != Concurrency::Allow,
                 node,
                 ..JobOptions::default()

@@ -118,7 +118,7 @@ impl Fork {
         check(change)?;
         let forked = match base {
             Some(base) => Some(reference::release(state, environment, base)?),
-            None => environment.newest.clone(),
+            None => environment.newest_release.clone(),
         };
         let named = forked.as_ref().filter(|_| base.is_some());
         let fork = named.and_then(|id| state.releases.get(id));
@@ -183,7 +183,7 @@ pub(super) fn mask(
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?;
     refuse_if_destroying(environment)?;
-    let mut masked = environment.masked.clone();
+    let mut masked = environment.masked_variables.clone();
     for name in set {
         if let Some(problem) = name_problem(name) {
             return Err(invalid_name(name, problem));
@@ -192,7 +192,7 @@ pub(super) fn mask(
     }
     for name in unset {
         if masked.remove(name).is_none() {
-            let existing = environment.masked.iter().map(|name| &**name);
+            let existing = environment.masked_variables.iter().map(|name| &**name);
             return Err(Rejection::unknown(
                 Code::UnknownVariable,
                 "masked variable",
@@ -209,7 +209,7 @@ pub(super) fn mask(
     }
     let index = state.index;
     if let Some(environment) = state.environments.get_mut(key) {
-        environment.masked = masked;
+        environment.masked_variables = masked;
         environment.revision = index;
     }
     Ok(Detail::Done)

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{BUILDER, BuildImage, CONTAINERS, Dockerfile, Image, ImageSource};
+use super::{
+    BUILDER_CAPABILITY, BuildImage, CONTAINERS_CAPABILITY, Dockerfile, Image, ImageSource,
+};
 use crate::{
     Rejection, State,
     build::BuildStatus,
@@ -315,7 +317,9 @@ impl Selector<'_> {
                 "remove `image` from a service, or omit --image",
             ));
         }
-        let builds = images.iter().any(|image| image.source.needs() == BUILDER);
+        let builds = images
+            .iter()
+            .any(|image| image.source.required_capability() == BUILDER_CAPABILITY);
         if !builds && !self.input.options.args.is_empty() {
             notices
                 .push("--build-args has no effect: no service is built from a Dockerfile".into());
@@ -347,15 +351,18 @@ fn check_workers(state: &State, images: &[BuildImage]) -> Vec<Rejection> {
         )))
     };
     let mut problems = Vec::new();
-    if images.iter().any(|image| image.source.needs() == BUILDER) {
+    if images
+        .iter()
+        .any(|image| image.source.required_capability() == BUILDER_CAPABILITY)
+    {
         problems.extend(missing_capability(
-            BUILDER,
+            BUILDER_CAPABILITY,
             "build a Dockerfile",
             "buildah runc catatonit nftables",
         ));
     }
     problems.extend(missing_capability(
-        CONTAINERS,
+        CONTAINERS_CAPABILITY,
         "run containers",
         "runc catatonit nftables",
     ));

@@ -39,7 +39,7 @@ impl Job {
     pub(crate) fn deadline(&self, state: &State) -> Option<(Time, Expiry)> {
         let mut deadlines = Vec::new();
         let node = self.node.and_then(|node| state.nodes.get(&node));
-        if self.stopping.is_none() {
+        if self.stop_reason.is_none() {
             if self.started.is_none() {
                 let reason = format!("did not start within {START_DEADLINE}");
                 deadlines.push((self.created.plus(START_DEADLINE), Expiry::Abandon(reason)));
@@ -86,7 +86,7 @@ impl Job {
             Some(_) => Status::Failed,
             None if self.started.is_none() => Status::Pending,
             None if node.is_some_and(|node| node.lease == Lease::Lost) => Status::Lost,
-            None if self.stopping.is_some() => Status::Stopping,
+            None if self.stop_reason.is_some() => Status::Stopping,
             None if self.pid.is_some() => Status::Running,
             None => Status::Starting,
         }

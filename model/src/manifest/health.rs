@@ -67,10 +67,10 @@ pub struct Timings {
     pub timeout: Millis,
     /// The number of consecutive successes needed to pass.
     #[wire(4)]
-    pub success: u32,
+    pub success_threshold: u32,
     /// The number of consecutive failures after which the frontend is stopped.
     #[wire(5)]
-    pub failure: u32,
+    pub failure_threshold: u32,
 }
 
 impl Default for Timings {
@@ -79,8 +79,8 @@ impl Default for Timings {
             grace: Millis::seconds(10),
             interval: Millis::seconds(5),
             timeout: Millis::seconds(5),
-            success: 1,
-            failure: 3,
+            success_threshold: 1,
+            failure_threshold: 3,
         }
     }
 }

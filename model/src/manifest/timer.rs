@@ -16,9 +16,10 @@ pub struct Timer {
     pub schedule: Schedule,
     #[wire(2)]
     pub command: Run,
-    /// Whether `${NAME}` in the words of the command is replaced. A crontab leaves that to its shell.
+    /// Whether `${NAME}` in the words of the command is replaced. A crontab leaves that to its
+    /// shell.
     #[wire(7)]
-    pub expand: bool,
+    pub expand_variables: bool,
     /// The service that provides the code, variables, limits and placement rules.
     #[wire(3)]
     pub service: ServiceName,

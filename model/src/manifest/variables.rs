@@ -12,7 +12,7 @@ use crate::{builtin::SYSTEM_VARIABLES, ids::ServiceName, release::Variables};
 impl Manifest {
     /// Returns the required variables that are not set, sorted. A release cannot run without them.
     #[must_use]
-    pub fn missing<'a>(&'a self, variables: &Variables) -> Vec<&'a str> {
+    pub fn missing_variables<'a>(&'a self, variables: &Variables) -> Vec<&'a str> {
         let required = self.services.values().flat_map(|service| {
             let declared = self.declared_for(service);
             declared
@@ -163,13 +163,16 @@ mod tests {
     fn a_variable_without_value_or_default_is_missing() {
         let manifest = manifest(&["A", "B=1", "PORT"], &["B", "*"], &["C", "A=2"]);
         // B has a default for job, but web declares it again without one.
-        assert_eq!(manifest.missing(&variables(&[])), ["A", "B", "C"]);
-        assert_eq!(manifest.missing(&variables(&[("B", ""), ("C", "")])), ["A"]);
+        assert_eq!(manifest.missing_variables(&variables(&[])), ["A", "B", "C"]);
+        assert_eq!(
+            manifest.missing_variables(&variables(&[("B", ""), ("C", "")])),
+            ["A"]
+        );
         let all = [("A", ""), ("B", ""), ("C", "")];
-        assert!(manifest.missing(&variables(&all)).is_empty());
+        assert!(manifest.missing_variables(&variables(&all)).is_empty());
         assert!(
             super::Manifest::default()
-                .missing(&variables(&[]))
+                .missing_variables(&variables(&[]))
                 .is_empty()
         );
     }

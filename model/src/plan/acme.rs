@@ -16,13 +16,13 @@ use crate::{
 };
 
 pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) {
-    if state.managed().next().is_none() {
+    if state.acme_certificates().next().is_none() {
         return;
     }
     let environments_by_certificate = environments_by_certificate(state);
     let mut due: Vec<(Time, &Certificate)> = Vec::new();
     let mut in_progress = 0;
-    for (certificate, managed) in state.managed() {
+    for (certificate, managed) in state.acme_certificates() {
         match &managed.order {
             Some(order) => {
                 in_progress += 1;
@@ -84,7 +84,7 @@ fn advance(
             problem,
             not_before: None,
             unknown_account: false,
-            refused: BTreeSet::new(),
+            failed_hosts: BTreeSet::new(),
         })));
         return;
     }

@@ -51,7 +51,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     if let Some(frontend) = next(state) {
         draft.commands.push(Command::Move {
             frontend: frontend.id,
-            assumed: frontend.revision,
+            expected_revision: frontend.revision,
         });
     }
 }

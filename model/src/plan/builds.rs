@@ -8,7 +8,7 @@ use crate::{
     build::{Build, BuildStep, STEP_ATTEMPTS, STEP_DEADLINE, STEPS_PER_NODE},
     command::Command,
     ids::NodeId,
-    image::{BUILDER, CONTAINERS},
+    image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
     node::{Lease, Node, Role},
     report::{NodeName, Reason, Refusal, Waiting},
 };
@@ -46,7 +46,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
                     *running.entry(node).or_default() += 1;
                     draft.commands.push(Command::AssignBuild {
                         build: build.id.clone(),
-                        assumed: build.revision,
+                        expected_revision: build.revision,
                         node,
                     });
                 }
@@ -92,7 +92,7 @@ fn choose(
         }
         let score = Score {
             disk_full: full_disks.contains(&node.id),
-            without_cache: build.needs(BUILDER) && cache != Some(node.id),
+            without_cache: build.needs(BUILDER_CAPABILITY) && cache != Some(node.id),
             frontends: state.frontends_on(node.id).count(),
             node: node.id,
         };
@@ -118,9 +118,9 @@ fn refusal_reason(
         Some("not ready")
     } else if node.draining {
         Some("being drained")
-    } else if build.needs(BUILDER) && !node.supports(BUILDER) {
+    } else if build.needs(BUILDER_CAPABILITY) && !node.supports(BUILDER_CAPABILITY) {
         Some("without a builder (install buildah)")
-    } else if build.needs(CONTAINERS) && !node.supports(CONTAINERS) {
+    } else if build.needs(CONTAINERS_CAPABILITY) && !node.supports(CONTAINERS_CAPABILITY) {
         Some("without a container runtime (install runc)")
     } else if running.get(&node.id).is_some_and(|n| *n >= STEPS_PER_NODE) {
         Some("running another build step")
@@ -156,7 +156,7 @@ fn name(state: &State, node: NodeId) -> String {
 fn fail(build: &Build, reason: String, draft: &mut Draft) {
     draft.commands.push(Command::FailBuild {
         build: build.id.clone(),
-        assumed: build.revision,
+        expected_revision: build.revision,
         reason,
     });
 }

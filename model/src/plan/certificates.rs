@@ -20,7 +20,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
             let warn = CertificateChange::Warn {
                 name: certificate.name.clone(),
                 days,
-                assumed: certificate.route_version,
+                expected_route_version: certificate.route_version,
             };
             draft.commands.push(Command::Certificate(Box::new(warn)));
         }

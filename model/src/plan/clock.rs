@@ -60,10 +60,10 @@ fn has_deadline(state: &State) -> bool {
         || state.builds.values().any(|b| b.pending_step().is_some())
 }
 
-/// The cluster time of a follower that has just applied an entry with the time `stamp`. A wall clock
-/// that agrees is preferred, so that replication delays do not add up from leader to leader.
+/// The cluster time of a follower that has just applied an entry with the time `stamp`. A wall
+/// clock that agrees is preferred, so that replication delays do not add up from leader to leader.
 #[must_use]
-pub fn follow(stamp: Time, wall: Option<Time>) -> Time {
+pub fn follower_time(stamp: Time, wall: Option<Time>) -> Time {
     let agrees = |wall: &Time| wall.distance(stamp) <= TOLERANCE;
     wall.filter(agrees).unwrap_or(stamp)
 }

@@ -86,7 +86,7 @@ impl<'a> Ingresses<'a> {
         let busy = |ingress: &Ingress| {
             ingress
                 .observation
-                .is_some_and(|observation| observation.busy.contains(&frontend))
+                .is_some_and(|observation| observation.busy_frontends.contains(&frontend))
         };
         self.live.iter().chain(&self.silent).any(busy)
     }
@@ -106,7 +106,7 @@ impl<'a> Ingresses<'a> {
         let oldest = |ingress: &Ingress| {
             ingress
                 .observation
-                .and_then(|observation| observation.outdated.get(environment))
+                .and_then(|observation| observation.oldest_in_flight_versions.get(environment))
                 .copied()
         };
         self.live
@@ -157,7 +157,7 @@ impl<'a> Ingresses<'a> {
 impl Ingress<'_> {
     fn applied(&self) -> u64 {
         self.observation
-            .map_or(0, |observation| observation.applied)
+            .map_or(0, |observation| observation.applied_route_version)
     }
 }
 

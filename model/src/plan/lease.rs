@@ -20,7 +20,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
                 node: node.id,
                 from: node.lease,
                 to,
-                assumed: node.revision,
+                expected_revision: node.revision,
             });
         }
         if let Some(until) = node.quarantined_until().filter(|until| *until > draft.now) {

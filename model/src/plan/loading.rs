@@ -25,7 +25,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
         if let Some(verdict) = verdict {
             draft.commands.push(Command::SettleLoaded {
                 loaded: key.clone(),
-                assumed: loaded.revision,
+                expected_revision: loaded.revision,
                 verdict,
             });
         }
@@ -34,7 +34,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
         if state.is_removable(&environment.key) {
             draft.commands.push(Command::RemoveEnvironment {
                 environment: environment.key.clone(),
-                assumed: environment.revision,
+                expected_revision: environment.revision,
             });
         }
     }

@@ -23,9 +23,9 @@ pub struct Membership {
     pub voters: BTreeSet<NodeId>,
     pub learners: BTreeSet<NodeId>,
     /// How many log entries each member is behind.
-    pub behind: BTreeMap<NodeId, u64>,
+    pub entries_behind: BTreeMap<NodeId, u64>,
     /// The time since each other member last responded, at most since this leader's election.
-    pub silent: BTreeMap<NodeId, Millis>,
+    pub silent_for: BTreeMap<NodeId, Millis>,
     /// The cluster is in joint consensus, which must end before another change begins.
     pub joint: bool,
 }
@@ -46,7 +46,7 @@ pub enum Change {
 }
 
 /// A learner at most this many entries behind can vote without delaying commits.
-pub const CAUGHT_UP: u64 = 100;
+pub const MAX_LEARNER_LAG: u64 = 100;
 
 /// A member that has not responded for this time does not become a voter or the leader.
 pub const RESPONSE_TIMEOUT: Millis = Millis::seconds(5);
@@ -98,7 +98,7 @@ pub fn next(state: &State, membership: &Membership) -> Option<Change> {
 #[must_use]
 pub fn reachability_changes(state: &State, membership: &Membership) -> Vec<Command> {
     let change_of = |node: &Node| {
-        let silence = membership.silent.get(&node.id)?;
+        let silence = membership.silent_for.get(&node.id)?;
         let unreachable = if node.unreachable_since.is_some() {
             *silence >= RESPONSE_TIMEOUT
         } else {
@@ -146,13 +146,17 @@ impl Membership {
     }
 
     fn responds(&self, id: NodeId) -> bool {
-        self.silent
+        self.silent_for
             .get(&id)
             .is_none_or(|silence| *silence < RESPONSE_TIMEOUT)
     }
 
     fn caught_up(&self, id: NodeId) -> bool {
-        self.responds(id) && self.behind.get(&id).is_some_and(|n| *n <= CAUGHT_UP)
+        self.responds(id)
+            && self
+                .entries_behind
+                .get(&id)
+                .is_some_and(|n| *n <= MAX_LEARNER_LAG)
     }
 }
 
@@ -242,7 +246,7 @@ pub fn best_successor(
             && state.nodes.get(id).is_some_and(stays)
     };
     let others = membership.voters.iter().copied().filter(is_suitable);
-    others.min_by_key(|id| (membership.behind.get(id).copied(), *id))
+    others.min_by_key(|id| (membership.entries_behind.get(id).copied(), *id))
 }
 
 #[cfg(test)]

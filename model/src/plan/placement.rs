@@ -16,7 +16,7 @@ use crate::{
     environment::Loaded,
     frontend::{Desired, Frontend},
     ids::{LoadedKey, NodeId, ServiceName},
-    image::{CONTAINERS, Image},
+    image::{CONTAINERS_CAPABILITY, Image},
     manifest::{Resources, Service},
     node::{Lease, Node, Role},
     report::Refusal,
@@ -95,7 +95,7 @@ const FILTERS: [Filter; 12] = [
         "do not match its node selector",
     ),
     (
-        |c| c.images.is_empty() || c.node.supports(CONTAINERS),
+        |c| c.images.is_empty() || c.node.supports(CONTAINERS_CAPABILITY),
         "cannot run containers",
     ),
     (
@@ -111,7 +111,8 @@ const FILTERS: [Filter; 12] = [
         // containers capability at all, not even as missing.
         |c| {
             let directory = c.service.and_then(|s| s.runtime.directory.as_deref());
-            directory.is_none_or(str::is_empty) || c.node.capability(CONTAINERS).is_some()
+            directory.is_none_or(str::is_empty)
+                || c.node.capability(CONTAINERS_CAPABILITY).is_some()
         },
         "need a newer fleetd to start it in a subdirectory",
     ),
@@ -128,7 +129,12 @@ pub(crate) fn agents(state: &State, loaded: &Loaded, service: &ServiceName) -> u
 
 /// Returns how many of `wanted` frontends a rollout waits for. It does not wait for agents on nodes
 /// that currently accept no frontends.
-pub(crate) fn awaited(state: &State, loaded: &Loaded, service: &ServiceName, wanted: u32) -> u32 {
+pub(crate) fn awaited_count(
+    state: &State,
+    loaded: &Loaded,
+    service: &ServiceName,
+    wanted: u32,
+) -> u32 {
     if !loaded
         .manifest
         .services

@@ -204,7 +204,9 @@ fn reverting(
 
 fn report_progress(state: &State, rollout: &Rollout, draft: &mut Draft) {
     let (healthy, wanted) = rolling::progress(state, rollout);
-    let left = rollout.outgoing_key().map_or(0, |key| state.count_of(&key));
+    let left = rollout
+        .outgoing_key()
+        .map_or(0, |key| state.frontend_count(&key));
     let reason = Reason::Rolling {
         healthy,
         wanted,

@@ -258,7 +258,7 @@ impl<'a> Side<'a> {
         let loaded = key.as_ref().and_then(|key| state.loaded.get(key));
         let base = |(name, target): (&ServiceName, &u32)| {
             let initial = target.saturating_sub(autoscaled.get(name).copied().unwrap_or(0));
-            let awaited = |loaded| placement::awaited(state, loaded, name, initial);
+            let awaited = |loaded| placement::awaited_count(state, loaded, name, initial);
             (name.clone(), loaded.map_or(initial, awaited))
         };
         let bases = target_counts.iter().map(base).collect();

@@ -43,7 +43,7 @@ pub(super) fn plan(
             draft.commands.push(Command::AdvanceRollout {
                 environment: rollout.environment.clone(),
                 rollout: rollout.id,
-                assumed: rollout.revision,
+                expected_revision: rollout.revision,
                 step,
             });
         }
@@ -148,5 +148,7 @@ fn draining(
 
 /// How many frontends of the outgoing release may still have requests in flight.
 fn leaving(state: &State, rollout: &Rollout) -> u32 {
-    rollout.outgoing_key().map_or(0, |key| state.count_of(&key))
+    rollout
+        .outgoing_key()
+        .map_or(0, |key| state.frontend_count(&key))
 }

@@ -26,7 +26,7 @@ pub(super) fn plan(
     }
     let mut evaluated = BTreeSet::new();
     let mut items = Vec::new();
-    for ((loaded, service), _) in observations.signals.due() {
+    for ((loaded, service), _) in observations.signals.services_to_evaluate() {
         let key = release_to_scale(state, loaded);
         // The two releases of a promotion share one count, so it is decided only once.
         let shared = state.is_rolling(&key.environment);

@@ -89,7 +89,7 @@ fn recount(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
         if loaded.desired.get(name) != Some(&count) {
             draft.commands.push(Command::Recount {
                 loaded: key.clone(),
-                assumed: loaded.revision,
+                expected_revision: loaded.revision,
                 service: name.clone(),
                 count,
             });
@@ -229,7 +229,7 @@ impl Reconciler<'_> {
         let node = self.state.nodes.get(&frontend.node);
         let restarted = self.loaded.restarts.get(service);
         node.is_some_and(|node| !node.draining)
-            && restarted.is_none_or(|since| frontend.placed >= *since)
+            && restarted.is_none_or(|since| frontend.placed_at >= *since)
     }
 }
 
@@ -385,7 +385,7 @@ fn place(
                 service: service.clone(),
                 slot: *slot,
                 node,
-                assumed: loaded.revision,
+                expected_revision: loaded.revision,
             }),
             Err(refusals) => {
                 draft.waiting.push(Waiting {
@@ -418,7 +418,7 @@ fn shut_down(frontend: &Frontend, why: &str, draft: &mut Draft) {
     };
     draft.step(Step {
         frontend: frontend.id,
-        assumed: frontend.revision,
+        expected_revision: frontend.revision,
         action,
     });
 }
@@ -426,7 +426,7 @@ fn shut_down(frontend: &Frontend, why: &str, draft: &mut Draft) {
 fn forget(frontend: &Frontend, draft: &mut Draft) {
     draft.step(Step {
         frontend: frontend.id,
-        assumed: frontend.revision,
+        expected_revision: frontend.revision,
         action: Action::Forget,
     });
 }

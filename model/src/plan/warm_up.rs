@@ -114,7 +114,7 @@ fn awaited<'a>(
     loaded
         .desired
         .iter()
-        .map(|(name, wanted)| (name, placement::awaited(state, loaded, name, *wanted)))
+        .map(|(name, wanted)| (name, placement::awaited_count(state, loaded, name, *wanted)))
 }
 
 fn healthy(state: &State, key: &LoadedKey, service: &ServiceName) -> u32 {

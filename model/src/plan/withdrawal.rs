@@ -150,7 +150,7 @@ fn drain_time(state: &State, frontend: &Frontend) -> Millis {
 fn step(frontend: &Frontend, action: Action) -> Step {
     Step {
         frontend: frontend.id,
-        assumed: frontend.revision,
+        expected_revision: frontend.revision,
         action,
     }
 }

@@ -186,7 +186,7 @@ pub struct ScalingHistory {
     pub shrank: Option<Time>,
     /// When a user last set the count.
     #[wire(3)]
-    pub set: Option<Time>,
+    pub manually_set_at: Option<Time>,
     /// The last decisions, oldest first.
     #[wire(4)]
     pub decisions: Vector<Decision>,
@@ -199,7 +199,7 @@ impl ScalingHistory {
     /// Returns the time of the last manual or automatic change.
     #[must_use]
     pub fn changed(&self) -> Option<Time> {
-        self.grew.max(self.shrank).max(self.set)
+        self.grew.max(self.shrank).max(self.manually_set_at)
     }
 
     #[must_use]

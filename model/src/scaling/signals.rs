@@ -151,7 +151,13 @@ impl Signals {
     }
 
     /// Records the report of an agent. Unknown frontends and those of other nodes are ignored.
-    pub fn usage(&mut self, state: &State, node: NodeId, at: Time, samples: &[FrontendUsage]) {
+    pub fn record_usage(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        at: Time,
+        samples: &[FrontendUsage],
+    ) {
         for sample in samples {
             self.record_sample(state, node, at, sample);
         }
@@ -220,7 +226,7 @@ impl Signals {
     }
 
     /// Records the report of an ingress process.
-    pub fn traffic(
+    pub fn record_traffic(
         &mut self,
         state: &State,
         node: NodeId,
@@ -370,7 +376,7 @@ impl Signals {
     }
 
     /// Returns the services to evaluate, in the order of their first sample.
-    pub fn due(&self) -> impl Iterator<Item = (&ServiceKey, &ServiceSignals)> {
+    pub fn services_to_evaluate(&self) -> impl Iterator<Item = (&ServiceKey, &ServiceSignals)> {
         self.due
             .iter()
             .filter_map(|number| self.services.get(number))

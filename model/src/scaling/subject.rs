@@ -205,7 +205,7 @@ fn gates(
         (until > now).then_some(Gate::RecentlyActivated { until })
     } else {
         let set = history
-            .set
+            .manually_set_at
             .map_or(loaded.since, |set| set.max(loaded.since));
         let until = set.plus(KEEP_WARM);
         (until > now).then_some(Gate::Warm { until })

@@ -12,14 +12,14 @@ use crate::{
 
 impl State {
     /// Returns the ACME certificates with their ACME state.
-    pub fn managed(&self) -> impl Iterator<Item = (&Certificate, &Managed)> {
+    pub fn acme_certificates(&self) -> impl Iterator<Item = (&Certificate, &Managed)> {
         let all = self.certificates.values();
         all.filter_map(|cert| cert.managed.as_deref().map(|managed| (cert, managed)))
     }
 
     /// Returns the orders in progress.
     pub fn orders(&self) -> impl Iterator<Item = (&Certificate, &Managed, &Order)> {
-        self.managed().filter_map(|(cert, managed)| {
+        self.acme_certificates().filter_map(|(cert, managed)| {
             managed.order.as_ref().map(|order| (cert, managed, order))
         })
     }
@@ -51,14 +51,14 @@ impl State {
     /// Returns the last error of a certificate, or a warning if its environments have more domains
     /// than fit. Empty if there is no problem.
     #[must_use]
-    pub fn problem_of(&self, certificate: &Certificate) -> String {
+    pub fn acme_problem(&self, certificate: &Certificate) -> String {
         let Some(managed) = certificate.managed.as_deref() else {
             return String::new();
         };
         if !managed.problem.is_empty() || !managed.domains.is_empty() {
             return managed.problem.clone();
         }
-        let domains = self.active_domains(self.served_by(&certificate.name));
+        let domains = self.active_domains(self.environments_with_certificate(&certificate.name));
         match domains.len().saturating_sub(MAX_NAMES) {
             0 => String::new(),
             more => format!(
@@ -92,8 +92,11 @@ impl State {
         let Some(managed) = certificate.managed.as_deref() else {
             return BTreeSet::new();
         };
-        let wanted = self.wanted_names(certificate, self.served_by(&certificate.name));
-        let valid = &wanted - &managed.refused;
+        let wanted = self.wanted_names(
+            certificate,
+            self.environments_with_certificate(&certificate.name),
+        );
+        let valid = &wanted - &managed.failed_hosts;
         if valid.is_empty() {
             return wanted;
         }
@@ -104,7 +107,7 @@ impl State {
         let renewal_due = managed.replace_at(certificate, issued) <= self.now;
         let blocks_others = renewal_due || !covers_all(&valid);
         let drops_covered_host = wanted
-            .intersection(&managed.refused)
+            .intersection(&managed.failed_hosts)
             .any(|host| issued.covers(host));
         match blocks_others && (!drops_covered_host || issued.expires_soon(self.now)) {
             true => valid,
@@ -116,7 +119,10 @@ impl State {
     /// order.
     #[must_use]
     pub fn order_due(&self, certificate: &Certificate) -> Option<Time> {
-        self.order_due_for(certificate, self.served_by(&certificate.name))
+        self.order_due_for(
+            certificate,
+            self.environments_with_certificate(&certificate.name),
+        )
     }
 
     /// Like [`Self::order_due`], for a caller that already has the certificate's environments.
@@ -133,7 +139,7 @@ impl State {
         if wanted.is_empty() {
             return None;
         }
-        let account = self.accounts.get(&managed.directory)?;
+        let account = self.acme_accounts.get(&managed.directory)?;
         let covered = |issued: &&Arc<Issued>| wanted.iter().all(|name| issued.covers(name));
         let needed = certificate
             .issued
@@ -151,7 +157,7 @@ impl State {
 
     /// Returns the progress of an ACME certificate; `None` for an uploaded one.
     #[must_use]
-    pub fn progress(&self, certificate: &Certificate) -> Option<Progress> {
+    pub fn acme_progress(&self, certificate: &Certificate) -> Option<Progress> {
         let managed = certificate.managed.as_deref()?;
         Some(match &managed.order {
             None => self
@@ -172,7 +178,7 @@ impl State {
     /// level 1 (that of fleet 0.1.0), because storing a window would raise the level and prevent a
     /// downgrade.
     pub fn needs_renewal_info(&self, now: Time) -> impl Iterator<Item = (&Certificate, &Managed)> {
-        self.managed().filter(move |(certificate, _)| {
+        self.acme_certificates().filter(move |(certificate, _)| {
             let issued = certificate.issued_by_acme();
             self.format_level() >= FormatLevel::V2
                 && issued.is_some_and(|issued| now < issued.expires)

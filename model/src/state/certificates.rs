@@ -60,7 +60,10 @@ impl State {
     }
 
     /// Returns the environments that are configured to use a certificate.
-    pub fn served_by<'a>(&'a self, certificate: &'a str) -> impl Iterator<Item = &'a Environment> {
+    pub fn environments_with_certificate<'a>(
+        &'a self,
+        certificate: &'a str,
+    ) -> impl Iterator<Item = &'a Environment> {
         self.environments
             .values()
             .filter(move |environment| environment.settings.certificate == certificate)

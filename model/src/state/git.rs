@@ -15,7 +15,7 @@ impl State {
 
     /// The environments that get a release of each commit of a branch.
     #[must_use]
-    pub fn tracking(&self, app: &AppName, branch: &BranchName) -> Vec<EnvironmentKey> {
+    pub fn environments_tracking(&self, app: &AppName, branch: &BranchName) -> Vec<EnvironmentKey> {
         let trackers = self.repository(app).trackers;
         self.environments_of(app)
             .filter(|environment| !environment.destroying)

@@ -15,7 +15,7 @@ impl State {
         };
         let id = Some(&release.id);
         let rollout = self.rollouts.get(&release.environment);
-        let incoming = rollout.is_some_and(|r| r.advances() && r.incoming.as_ref() == id);
+        let incoming = rollout.is_some_and(|r| r.is_advancing() && r.incoming.as_ref() == id);
         let next = self.next_release(environment).map(|next| &next.id) == id;
         match release.outcome {
             _ if environment.active.as_ref() == id => Status::Active,
@@ -32,7 +32,7 @@ impl State {
     /// The release that has the active release's content plus all pending changes, if one exists.
     #[must_use]
     pub fn next_release(&self, environment: &Environment) -> Option<&Release> {
-        let newest = self.releases.get(environment.newest.as_ref()?)?;
+        let newest = self.releases.get(environment.newest_release.as_ref()?)?;
         (newest.variables == environment.variables).then_some(newest)
     }
 
@@ -52,18 +52,18 @@ impl State {
 
     /// Both names of a release, as messages show them: `RBCDEFGHIJK (8ef9d2f)`.
     #[must_use]
-    pub fn label(&self, id: &ReleaseId) -> String {
+    pub fn release_label(&self, id: &ReleaseId) -> String {
         match self.release_name(id) {
             Some(name) => format!("{id} ({name})"),
             None => id.to_string(),
         }
     }
 
-    /// Returns [`State::label`] for text that `apply` stores. At format level 1 it returns the
-    /// argument `v1` instead, the name that fleet 0.1.0 stores.
+    /// Returns [`State::release_label`] for text that `apply` stores. At format level 1 it returns
+    /// the argument `v1` instead, the name that fleet 0.1.0 stores.
     pub(crate) fn stored_label(&self, id: &ReleaseId, v1: impl ToString) -> String {
         match self.is_v2() {
-            true => self.label(id),
+            true => self.release_label(id),
             false => v1.to_string(),
         }
     }

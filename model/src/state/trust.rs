@@ -11,7 +11,7 @@ impl State {
     /// Whether a certificate of this node is accepted. An id beyond the applied log index is
     /// accepted, so that a lagging replica does not reject a new node.
     #[must_use]
-    pub fn may_call(&self, node: NodeId) -> bool {
+    pub fn is_authorized_peer(&self, node: NodeId) -> bool {
         self.nodes.contains_key(&node) || node.0 > self.index
     }
 

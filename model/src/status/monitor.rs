@@ -26,7 +26,7 @@ const MAX_CLOCK_OFFSET: Millis = Millis::seconds(5);
 /// What a control node observes directly.
 #[derive(Clone, Debug)]
 pub struct View {
-    pub own: NodeId,
+    pub local_node: NodeId,
     pub leader: Option<NodeId>,
     /// The replication status of each member. Used on the leader only.
     pub followers: BTreeMap<NodeId, Follower>,
@@ -99,7 +99,7 @@ impl Monitor {
         let mut clocks: BTreeMap<_, _> = state.nodes.keys().filter_map(clock).collect();
         let mut sorted: Vec<i64> = clocks.values().copied().collect();
         sorted.sort_unstable();
-        let preferred = clocks.get(&view.leader.unwrap_or(view.own));
+        let preferred = clocks.get(&view.leader.unwrap_or(view.local_node));
         let median = [sorted.len().saturating_sub(1) / 2, sorted.len() / 2]
             .into_iter()
             .filter_map(|index| sorted.get(index).copied())
@@ -122,14 +122,15 @@ impl Monitor {
                 age: Millis(0),
             });
         }
-        let is_leader = view.leader == Some(view.own);
+        let is_leader = view.leader == Some(view.local_node);
         if !is_leader {
             self.progress = Progress::default();
         }
-        let isolated = |p: &Problem| (p.node, p.kind) == (Some(view.own), ProblemKind::NoQuorum);
+        let isolated =
+            |p: &Problem| (p.node, p.kind) == (Some(view.local_node), ProblemKind::NoQuorum);
         let leaderless = view.leader.is_none() || found.iter().any(isolated);
         for node in state.nodes.values().filter(|node| !node.leaving) {
-            let is_peer = node.has(Role::Control) && node.id != view.own;
+            let is_peer = node.has(Role::Control) && node.id != view.local_node;
             if is_peer && is_leader {
                 found.extend(self.replication(node, view, now));
             } else if is_peer && leaderless && self.report(node.id, Source::Control, now).is_none()
@@ -165,7 +166,7 @@ impl Monitor {
     fn replication(&mut self, node: &Node, view: &View, now: Millis) -> Option<Problem> {
         let follower = view.followers.get(&node.id).copied().unwrap_or_default();
         let (lag, age) = self.progress.check(node.id, follower, now)?;
-        let (matched, behind) = (follower.matched, follower.behind);
+        let (matched, behind) = (follower.matched, follower.entries_behind);
         let reason = match lag {
             Lag::Silent => self.why_silent(node, now),
             Lag::Stalled => format!("it responds, but stays at entry {matched}, {behind} behind"),

@@ -13,10 +13,10 @@ const MAX_LAG: u64 = 10_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Follower {
     /// Time since its last response; `None` if it has not responded to this leader.
-    pub silent: Option<Millis>,
+    pub silent_for: Option<Millis>,
     pub matched: u64,
     /// Entries that it lacks.
-    pub behind: u64,
+    pub entries_behind: u64,
 }
 
 /// Why a member does not follow.
@@ -40,17 +40,17 @@ impl Progress {
     ) -> Option<(Lag, Millis)> {
         let mut stalled = Millis(0);
         let previous = self.0.remove(&node);
-        if follower.behind > 0 {
+        if follower.entries_behind > 0 {
             let unchanged = previous.filter(|(matched, _)| *matched == follower.matched);
             let since = unchanged.map_or(now, |(_, since)| since);
             self.0.insert(node, (follower.matched, since));
             stalled = Millis(now.0.saturating_sub(since.0));
         }
-        match follower.silent {
+        match follower.silent_for {
             None => Some((Lag::Silent, Millis(0))),
             Some(silent) if silent >= GRACE => Some((Lag::Silent, silent)),
             _ if stalled >= GRACE => Some((Lag::Stalled, stalled)),
-            _ => (follower.behind > MAX_LAG).then_some((Lag::Slow, Millis(0))),
+            _ => (follower.entries_behind > MAX_LAG).then_some((Lag::Slow, Millis(0))),
         }
     }
 }

@@ -22,9 +22,9 @@ impl Cluster {
     fn new(count: u64) -> Self {
         let ids = || (1..=count).map(NodeId);
         let follower = Follower {
-            silent: Some(Millis(50)),
+            silent_for: Some(Millis(50)),
             matched: 7,
-            behind: 0,
+            entries_behind: 0,
         };
         let report = Report {
             clock: Time(EPOCH),
@@ -38,7 +38,7 @@ impl Cluster {
         Self {
             state,
             view: View {
-                own: NodeId(1),
+                local_node: NodeId(1),
                 leader: Some(NodeId(1)),
                 followers: ids().map(|id| (id, follower)).collect(),
                 ingresses: ids().collect(),
@@ -108,7 +108,7 @@ fn nodes_of_a_version_without_reports_are_no_problem() {
 #[test]
 fn a_silent_member_is_reported_with_reason_and_age() {
     let mut cluster = Cluster::new(3);
-    cluster.follower(3).silent = Some(Millis::seconds(40));
+    cluster.follower(3).silent_for = Some(Millis::seconds(40));
     cluster.only(1, 3, "does not respond to the leader at n3:7400");
     cluster.stop(3, Source::Control);
     cluster.only(1, 3, "its agent runs");
@@ -122,7 +122,7 @@ fn a_silent_member_is_reported_with_reason_and_age() {
 fn short_interruptions_do_not_add_up() {
     let mut cluster = Cluster::new(3);
     for silent in [None, Some(Millis(1)), None] {
-        cluster.follower(2).silent = silent;
+        cluster.follower(2).silent_for = silent;
         assert_eq!(cluster.run(4), []);
     }
     assert_eq!(cluster.kinds(2), [(2, NotFollowing)]);
@@ -132,7 +132,7 @@ fn short_interruptions_do_not_add_up() {
 fn a_member_that_responds_must_make_progress() {
     let mut cluster = Cluster::new(3);
     for (behind, expected) in [(50_000, vec![(2, NotFollowing)]), (30, vec![])] {
-        cluster.follower(2).behind = behind;
+        cluster.follower(2).entries_behind = behind;
         for _ in 0..10 {
             cluster.follower(2).matched += 1;
             cluster.run(1);
@@ -169,7 +169,7 @@ fn only_the_leader_reports_on_others_and_ages_survive_it() {
     cluster.view.leader = Some(NodeId(4));
     assert_eq!(cluster.run(2), []);
     cluster.view.leader = Some(NodeId(1));
-    cluster.follower(3).silent = None;
+    cluster.follower(3).silent_for = None;
     assert_eq!(cluster.only(1, 3, "respond").age, Millis::seconds(903));
 }
 

@@ -85,6 +85,6 @@ pub(crate) fn running<'a>(
 pub(crate) fn waits_for_replaced(state: &State, job: &Job) -> bool {
     let name = job.timer().filter(|_| job.spec.options.singleton);
     name.is_some_and(|name| {
-        running(state, &job.spec.environment, name).any(|other| other.stopping.is_some())
+        running(state, &job.spec.environment, name).any(|other| other.stop_reason.is_some())
     })
 }

@@ -47,7 +47,9 @@ fn an_account_respects_the_rate_limit_for_orders() {
         let state = &fixture.checked.state;
         let in_progress: Vec<_> = state.orders().map(|(c, _, _)| c.name.clone()).collect();
         if in_progress.is_empty() {
-            let due = state.managed().filter_map(|(c, _)| state.order_due(c));
+            let due = state
+                .acme_certificates()
+                .filter_map(|(c, _)| state.order_due(c));
             fixture.now = due.min().unwrap();
             continue;
         }
@@ -64,14 +66,14 @@ fn an_account_respects_the_rate_limit_for_orders() {
 fn an_unknown_account_is_registered_again() {
     let mut fixture = Fixture::new();
     fixture.request("shop", &["shop.test"]);
-    let register = |fixture: &mut Fixture, assumed| {
+    let register = |fixture: &mut Fixture, expected_revision| {
         fixture.change(AcmeChange::Register {
             directory: CA.into(),
             sealed: [9].into(),
-            assumed,
+            expected_revision,
         })
     };
-    let revision = fixture.checked.state.accounts[CA].revision;
+    let revision = fixture.checked.state.acme_accounts[CA].revision;
     register(&mut fixture, revision).unwrap();
     for stale in [revision, 0] {
         assert_eq!(register(&mut fixture, stale).unwrap_err().code, Code::Stale);
@@ -85,16 +87,24 @@ fn an_unknown_account_is_registered_again() {
             problem: "accountDoesNotExist".to_owned(),
             not_before: None,
             unknown_account: true,
-            refused: BTreeSet::new(),
+            failed_hosts: BTreeSet::new(),
         }))
         .unwrap();
-    assert!(fixture.checked.state.accounts[CA].sealed.is_none());
+    assert!(
+        fixture.checked.state.acme_accounts[CA]
+            .sealed_credentials
+            .is_none()
+    );
     register(&mut fixture, revision).unwrap();
     // A new host keeps the account.
     let mut changed = request("shop", &["other.test"]);
     changed.replace = true;
     fixture.change(AcmeChange::Manage(changed.clone())).unwrap();
-    assert!(fixture.checked.state.accounts[CA].sealed.is_some());
+    assert!(
+        fixture.checked.state.acme_accounts[CA]
+            .sealed_credentials
+            .is_some()
+    );
     // A new contact address needs a new account. Its orders restart without counting as failed.
     fixture.request("other", &["third.test"]);
     fixture.settle();
@@ -102,7 +112,11 @@ fn an_unknown_account_is_registered_again() {
     let before = fixture.order("other").unwrap().id;
     changed.email = Some("others@shop.test".to_owned());
     fixture.change(AcmeChange::Manage(changed)).unwrap();
-    assert!(fixture.checked.state.accounts[CA].sealed.is_none());
+    assert!(
+        fixture.checked.state.acme_accounts[CA]
+            .sealed_credentials
+            .is_none()
+    );
     assert_eq!(fixture.checked.state.challenge_responses().count(), 0);
     fixture.settle();
     assert!(fixture.order("other").unwrap().id > before);

@@ -60,10 +60,10 @@ impl Fixture {
             since: self.now,
             ..Observations::default()
         };
-        for (node, applied) in self.checked.state.nodes.keys().zip(self.applied) {
+        for (node, applied_route_version) in self.checked.state.nodes.keys().zip(self.applied) {
             let ingress = IngressObservation {
                 last_seen: self.now,
-                applied,
+                applied_route_version,
                 ..IngressObservation::default()
             };
             observations.workers.insert(*node, self.now);
@@ -91,7 +91,7 @@ impl Fixture {
 
     pub(super) fn progress(&self, name: &str) -> Progress {
         let state = &self.checked.state;
-        state.progress(&state.certificates[name]).unwrap()
+        state.acme_progress(&state.certificates[name]).unwrap()
     }
 
     pub(super) fn due(&self, name: &str) -> Time {
@@ -151,7 +151,7 @@ impl Fixture {
             problem: "dns: no such host".to_owned(),
             not_before,
             unknown_account: false,
-            refused: hosts.iter().map(ToString::to_string).collect(),
+            failed_hosts: hosts.iter().map(ToString::to_string).collect(),
         }))
         .unwrap();
     }

@@ -6,8 +6,8 @@ use fleet_model::{
     command::{RegistryChange, VariableChange},
     format::FormatLevel,
     image::{
-        self, BUILDER, BuildInput, BuildOptions, CONTAINERS, Image, ImageSource, Selection,
-        SourceTree,
+        self, BUILDER_CAPABILITY, BuildInput, BuildOptions, CONTAINERS_CAPABILITY, Image,
+        ImageSource, Selection, SourceTree,
     },
     node::{Capability, Facts},
     registry::{self, Login},
@@ -107,7 +107,7 @@ impl Shop {
     }
 }
 
-const ALL_CAPABILITIES: &[&str] = &[CONTAINERS, BUILDER];
+const ALL_CAPABILITIES: &[&str] = &[CONTAINERS_CAPABILITY, BUILDER_CAPABILITY];
 
 fn built(path: &str, file: &str) -> Service {
     let build = manifest::Build {
@@ -149,10 +149,13 @@ fn services_with_the_same_source_share_an_image() {
     let selection = Shop::with_capabilities([ALL_CAPABILITIES; 3])
         .select(&services, &["Dockerfile", "api/a", "docker/api"]);
     assert_eq!(problems(&selection), [""; 0]);
-    let images = selection
-        .images
-        .iter()
-        .map(|image_entry| format!("{}: {}", image_entry.source, image_entry.users().join(" ")));
+    let images = selection.images.iter().map(|image_entry| {
+        format!(
+            "{}: {}",
+            image_entry.source,
+            image_entry.service_labels().join(" ")
+        )
+    });
     assert_eq!(
         images.collect::<Vec<_>>(),
         ["docker/api: api", "postgres:16: db", "Dockerfile: job web"]
@@ -169,8 +172,8 @@ fn all_problems_are_reported_together() {
         ("e", Service::default()),
         ("f", built("web", "Dockerfile")),
     ];
-    let selection =
-        Shop::with_capabilities([&[CONTAINERS]; 3]).select(&services, &["web/Dockerfile"]);
+    let selection = Shop::with_capabilities([&[CONTAINERS_CAPABILITY]; 3])
+        .select(&services, &["web/Dockerfile"]);
     let expected = [
         "service a: the build directory nowhere is not in the source",
         "service b: build.path \"..\" leads out of the source",
@@ -320,7 +323,7 @@ fn arguments_take_variables_and_unset_ones_are_omitted() {
 
 #[test]
 fn a_build_goes_to_a_builder_and_prefers_the_one_with_the_cache() {
-    let mut shop = Shop::with_capabilities([&[], &[CONTAINERS], ALL_CAPABILITIES]);
+    let mut shop = Shop::with_capabilities([&[], &[CONTAINERS_CAPABILITY], ALL_CAPABILITIES]);
     shop.start("aaaa111", web());
     assert_eq!(shop.runs_on("aaaa111").0, Some(NodeId(3)));
     shop.finish("aaaa111", &[10], &[10]);

@@ -58,12 +58,12 @@ impl Checked {
 
     /// Returns a lease change that assumes the node's current revision.
     pub fn mark(&self, node: NodeId, from: Lease, to: Lease) -> Command {
-        let assumed = self.state.nodes.get(&node).map(|node| node.revision);
+        let expected_revision = self.state.nodes.get(&node).map(|node| node.revision);
         Command::MarkNode {
             node,
             from,
             to,
-            assumed: assumed.unwrap_or_default(),
+            expected_revision: expected_revision.unwrap_or_default(),
         }
     }
 
@@ -244,7 +244,7 @@ fn check_placement(before: &State, placed: &Frontend, context: &str) {
             && f.holds_slot()
             && !before.is_moving(f)
             && !before.nodes[&f.node].draining
-            && restarted.is_none_or(|since| f.placed >= *since)
+            && restarted.is_none_or(|since| f.placed_at >= *since)
     };
     let singleton = before
         .loaded
@@ -271,7 +271,7 @@ fn rejection_has_no_effect(before: &State, after: &State, context: &str) {
     let mut expected = before.clone();
     expected.index = after.index;
     expected.now = after.now;
-    expected.requests = after.requests.clone();
+    expected.cached_responses = after.cached_responses.clone();
     expected.request_order = after.request_order.clone();
     assert_eq!(
         *after, expected,

@@ -115,7 +115,7 @@ impl Fleet {
             digest: digest.clone(),
             size: 10,
             manifest,
-            replica: NodeId(1),
+            stored_on: NodeId(1),
             environment: None,
             description: None,
             images: Vec::new(),
@@ -209,7 +209,7 @@ impl Fleet {
             self.observations.workers.insert(*node, self.now);
             let ingress = IngressObservation {
                 last_seen: self.now,
-                applied: state.route_version,
+                applied_route_version: state.route_version,
                 ..IngressObservation::default()
             };
             self.observations

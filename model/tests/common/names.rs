@@ -89,7 +89,7 @@ pub fn build_of(name: &str, number: u64) -> Command {
         digest: digest(number),
         size: 10,
         manifest: manifest(&[("web", web())]),
-        replica: NodeId(1),
+        stored_on: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),

@@ -23,8 +23,8 @@ pub fn command() -> impl Strategy<Value = Command> {
             |(environment, all, address, body)| Change::Limit {
                 environment,
                 all,
-                address,
-                body,
+                per_address: address,
+                max_body_bytes: body,
             }
         ),
     ];

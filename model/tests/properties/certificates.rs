@@ -32,14 +32,14 @@ pub fn command() -> impl Strategy<Value = Command> {
         }),
         1 => (key(), any::<bool>())
             .prop_map(|(environment, on)| Change::Redirect { environment, on }),
-        1 => (issued(), 0..3_u64).prop_map(|(issued, assumed)| Change::SelfSigned {
+        1 => (issued(), 0..3_u64).prop_map(|(issued, expected_version)| Change::SelfSigned {
             domain: "localhost".to_owned(),
             issued,
-            assumed,
+            expected_route_version: expected_version,
         }),
-        1 => (0..3_u64).prop_map(|assumed| Change::Ticket {
+        1 => (0..3_u64).prop_map(|expected_version| Change::Ticket {
             sealed: [7].into(),
-            assumed,
+            expected_newest_key_id: expected_version,
         }),
         6 => acme().prop_map(Change::Acme),
     ];
@@ -83,7 +83,7 @@ fn acme() -> impl Strategy<Value = AcmeChange> {
                 problem: "ä".repeat(400),
                 not_before: None,
                 unknown_account,
-                refused: [host()].into(),
+                failed_hosts: [host()].into(),
             })
         }),
     ]

@@ -172,11 +172,11 @@ impl Run {
             }
             Move::Confirm(node) => {
                 let (node, now) = (self.node(node), self.now);
-                let applied = self.checked.state.route_version;
+                let applied_route_version = self.checked.state.route_version;
                 if let Some(node) = node {
                     let ingress = IngressObservation {
                         last_seen: now,
-                        applied,
+                        applied_route_version,
                         ..IngressObservation::default()
                     };
                     self.observations
@@ -298,7 +298,7 @@ impl Run {
             build,
             node: step.node.unwrap_or(NodeId(1)),
             attempt: step.attempt.saturating_sub(attempts_ago),
-            replica: NodeId(1),
+            stored_on: NodeId(1),
             log: Some((digest(7), 7)),
             end,
             images: Vec::new(),
@@ -328,11 +328,11 @@ impl Run {
             Command::AdvanceRollout {
                 environment: rollout.environment.clone(),
                 rollout: rollout.id,
-                assumed: rollout.revision,
+                expected_revision: rollout.revision,
                 step,
             }
         } else {
-            let Some((loaded, assumed, _)) = self.loaded(which) else {
+            let Some((loaded, expected_revision, _)) = self.loaded(which) else {
                 return;
             };
             let verdict = match planned {
@@ -344,7 +344,7 @@ impl Run {
             };
             Command::SettleLoaded {
                 loaded,
-                assumed,
+                expected_revision,
                 verdict,
             }
         };
@@ -371,7 +371,7 @@ fn build(name: &str, number: u64, two_services: bool) -> Command {
         digest: digest(number),
         size: 10,
         manifest: manifest(&services[..count]),
-        replica: NodeId(1),
+        stored_on: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),

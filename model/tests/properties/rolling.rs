@@ -188,7 +188,7 @@ impl World {
             self.observations.workers.insert(*node, self.now);
             let ingress = IngressObservation {
                 last_seen: self.now,
-                applied: state.route_version,
+                applied_route_version: state.route_version,
                 ..IngressObservation::default()
             };
             self.observations
@@ -293,7 +293,7 @@ fn build(name: &str, number: u64, count: u32, shape: Shape) -> Command {
         digest: digest(number),
         size: 1,
         manifest: manifest(&[("web", web)]),
-        replica: NodeId(1),
+        stored_on: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),

@@ -36,7 +36,7 @@ fn build_scaled(count: u32, min: u32, max: u32) -> Command {
         digest: digest(1),
         size: u64::MAX,
         manifest: manifest(&[("web", scaled)]),
-        replica: NodeId(1),
+        stored_on: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),

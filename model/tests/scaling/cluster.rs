@@ -105,7 +105,7 @@ impl Cluster {
             digest: digest(number),
             size: 10,
             manifest: manifest(&[("web", spec)]),
-            replica: NodeId(1),
+            stored_on: NodeId(1),
             environment: None,
             description: None,
             images: Vec::new(),
@@ -177,7 +177,7 @@ impl Cluster {
             .frontends
             .values()
             .filter_map(|frontend| {
-                let ready = frontend.placed.plus(self.start_up) <= self.now;
+                let ready = frontend.placed_at.plus(self.start_up) <= self.now;
                 let phase = match (frontend.desired, frontend.observed.phase) {
                     (Desired::Run, phase) if phase < Phase::Healthy && ready => Phase::Healthy,
                     (Desired::Stop, phase) if !phase.has_ended() => Phase::Stopped,
@@ -238,7 +238,7 @@ impl Cluster {
                 .collect();
             if !self.muted_agents.contains(&node) {
                 self.signals
-                    .usage(&self.checked.state, node, self.now, &usage);
+                    .record_usage(&self.checked.state, node, self.now, &usage);
             }
             // A request uses 10 ms of CPU, and each node gets an equal share. Requests that a
             // frontend cannot serve queue in the first ingress. Waiting clients send no more, so
@@ -260,7 +260,7 @@ impl Cluster {
                 .collect();
             if !self.muted_ingresses.contains(&node) {
                 self.signals
-                    .traffic(&self.checked.state, node, 1, self.now, &traffic);
+                    .record_traffic(&self.checked.state, node, 1, self.now, &traffic);
             }
         }
     }
@@ -268,7 +268,7 @@ impl Cluster {
     pub fn plan(&mut self) {
         let ingress = IngressObservation {
             last_seen: self.now,
-            applied: self.checked.state.route_version,
+            applied_route_version: self.checked.state.route_version,
             ..IngressObservation::default()
         };
         let nodes = || (1..=self.nodes).map(NodeId);

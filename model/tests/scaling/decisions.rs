@@ -55,7 +55,11 @@ impl Input {
     }
 
     fn since_change(&self) -> Option<Millis> {
-        let times = [self.history.grew, self.history.shrank, self.history.set];
+        let times = [
+            self.history.grew,
+            self.history.shrank,
+            self.history.manually_set_at,
+        ];
         let last = times.into_iter().flatten().max()?;
         Some(self.now.since(last))
     }
@@ -168,10 +172,10 @@ fn input() -> impl Strategy<Value = Input> {
         option::of(time_value()),
         option::of(time_value()),
     )
-        .prop_map(|(grew, shrank, set)| ScalingHistory {
+        .prop_map(|(grew, shrank, manually_set_at)| ScalingHistory {
             grew,
             shrank,
-            set,
+            manually_set_at,
             ..ScalingHistory::default()
         });
     let gate = prop_oneof![
@@ -284,7 +288,7 @@ proptest! {
         if decision.cause != Cause::Shrank {
             return Ok(());
         }
-        let since = input.history.set.map(|set| input.now.since(set));
+        let since = input.history.manually_set_at.map(|set| input.now.since(set));
         prop_assert!(since.is_none_or(|since| since >= target.cooldown));
     }
 

@@ -84,11 +84,11 @@ fn inject(cluster: &mut Cluster, fault: Fault) {
             memory_bytes,
         } => {
             let sample = usage(frontend, *now, cpu_usec, memory_bytes);
-            signals.usage(state, node_of(frontend), *now, &[sample]);
+            signals.record_usage(state, node_of(frontend), *now, &[sample]);
         }
         Fault::Clock { frontend, sampled } => {
             let sample = usage(frontend, Time(sampled), 1, 1);
-            signals.usage(state, node_of(frontend), *now, &[sample]);
+            signals.record_usage(state, node_of(frontend), *now, &[sample]);
         }
         Fault::Traffic {
             frontend,
@@ -103,9 +103,11 @@ fn inject(cluster: &mut Cluster, fault: Fault) {
                 in_flight,
                 latency: vec![(u32::MAX, 1), (127, u32::MAX), (127, u32::MAX)],
             };
-            signals.traffic(state, NodeId(1), 1, *now, &[report]);
+            signals.record_traffic(state, NodeId(1), 1, *now, &[report]);
         }
-        Fault::UnknownIngress { process } => signals.traffic(state, NodeId(2), process, *now, &[]),
+        Fault::UnknownIngress { process } => {
+            signals.record_traffic(state, NodeId(2), process, *now, &[])
+        }
         Fault::Jump { seconds } => *now = now.plus(Millis::seconds(seconds)),
     }
 }
@@ -166,10 +168,12 @@ fn samples_for_frontends_of_other_nodes_are_ignored() {
         memory_bytes: 1,
         processes: 1,
     };
-    cluster.signals.usage(state, other, cluster.now, &[sample]);
+    cluster
+        .signals
+        .record_usage(state, other, cluster.now, &[sample]);
     assert!(cluster.signals.is_empty());
     cluster
         .signals
-        .usage(state, frontend.node, cluster.now, &[sample]);
+        .record_usage(state, frontend.node, cluster.now, &[sample]);
     assert!(!cluster.signals.is_empty());
 }

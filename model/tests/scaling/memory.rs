@@ -40,7 +40,7 @@ fn the_samples_of_a_hundred_thousand_frontends_fit_in_200_mib() {
             slot: 1,
             incarnation: id,
             node: NodeId(1),
-            placed: Time(0),
+            placed_at: Time(0),
             desired: Desired::Run,
             desired_since: Time(0),
             observed: Observed {
@@ -64,7 +64,7 @@ fn the_samples_of_a_hundred_thousand_frontends_fit_in_200_mib() {
                 processes: 3,
             })
             .collect();
-        signals.usage(&state, NodeId(1), now, &usage);
+        signals.record_usage(&state, NodeId(1), now, &usage);
         if second < 30 {
             let traffic: Vec<FrontendTraffic> = (1_000..1_000 + SERVICES)
                 .map(|id| FrontendTraffic {
@@ -76,7 +76,7 @@ fn the_samples_of_a_hundred_thousand_frontends_fit_in_200_mib() {
                     latency: vec![(127, 1)],
                 })
                 .collect();
-            signals.traffic(&state, NodeId(1), 1, now, &traffic);
+            signals.record_traffic(&state, NodeId(1), 1, now, &traffic);
         }
     }
     let size = signals.size();

@@ -54,7 +54,7 @@ impl Fixture {
             slot: 1,
             incarnation: 1,
             node: NODE,
-            placed: second(0),
+            placed_at: second(0),
             desired: Desired::Run,
             desired_since: second(0),
             observed: Observed {
@@ -74,7 +74,8 @@ impl Fixture {
             memory_bytes: 1 << 20,
             processes: 1,
         };
-        self.signals.usage(&self.state, NODE, second(at), &[usage]);
+        self.signals
+            .record_usage(&self.state, NODE, second(at), &[usage]);
     }
 
     fn cpu_usec(&self, window: u64, now: u64) -> u64 {

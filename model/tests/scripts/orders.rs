@@ -43,7 +43,7 @@ pub fn command(state: &State, words: &[&str]) -> Option<Command> {
             problem: problem.join(" "),
             not_before: None,
             unknown_account: false,
-            refused: BTreeSet::new(),
+            failed_hosts: BTreeSet::new(),
         }),
         _ => return None,
     };
@@ -53,13 +53,16 @@ pub fn command(state: &State, words: &[&str]) -> Option<Command> {
 
 /// Shows the progress and hosts of each ACME certificate.
 pub fn show(state: &State) -> Vec<String> {
-    let lines = state.managed().map(|(certificate, _)| {
-        let progress = match state.progress(certificate) {
+    let lines = state.acme_certificates().map(|(certificate, _)| {
+        let progress = match state.acme_progress(certificate) {
             Some(Progress::Due(at)) => format!("due in {}", at.since(state.now)),
             Some(other) => format!("{other:?}"),
             None => "uploaded".to_owned(),
         };
-        let names = state.wanted_names(certificate, state.served_by(&certificate.name));
+        let names = state.wanted_names(
+            certificate,
+            state.environments_with_certificate(&certificate.name),
+        );
         let names: Vec<_> = names.into_iter().collect();
         format!("{}: {progress}; for {}", certificate.name, names.join(" "))
     });

@@ -135,7 +135,7 @@ impl Runner {
             digest: digest(self.builds),
             size: 1_024,
             manifest: manifest(&[("web", service)]),
-            replica: NodeId(1),
+            stored_on: NodeId(1),
             environment: None,
             description: None,
             images: Vec::new(),
@@ -159,7 +159,7 @@ impl Runner {
     fn confirm(&mut self) {
         let ingress = IngressObservation {
             last_seen: self.now,
-            applied: self.checked.state.route_version,
+            applied_route_version: self.checked.state.route_version,
             ..IngressObservation::default()
         };
         for node in self.checked.state.nodes.keys() {

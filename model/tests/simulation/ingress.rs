@@ -86,9 +86,12 @@ impl Ingress {
         let due = match &self.last_report {
             None => true,
             Some((at, last_report)) => {
-                last_report.applied != observation.applied
-                    || !last_report.busy.is_subset(&observation.busy)
-                    || last_report.outdated != observation.outdated
+                last_report.applied_route_version != observation.applied_route_version
+                    || !last_report
+                        .busy_frontends
+                        .is_subset(&observation.busy_frontends)
+                    || last_report.oldest_in_flight_versions
+                        != observation.oldest_in_flight_versions
                     || now.since(*at) >= Millis::seconds(1)
             }
         };
@@ -99,16 +102,16 @@ impl Ingress {
     }
 
     pub fn observation(&self) -> IngressObservation {
-        let busy: BTreeSet<_> = self
+        let busy_frontends: BTreeSet<_> = self
             .requests
             .iter()
             .map(|request| request.frontend)
             .collect();
-        let mut outdated: BTreeMap<EnvironmentKey, u64> = BTreeMap::new();
+        let mut oldest_in_flight_versions: BTreeMap<EnvironmentKey, u64> = BTreeMap::new();
         for request in &self.requests {
             let current = self.table.environments.get(&request.environment);
             if current.is_none_or(|(version, _)| request.version < *version) {
-                let oldest = outdated
+                let oldest = oldest_in_flight_versions
                     .entry(request.environment.clone())
                     .or_insert(request.version);
                 *oldest = request.version.min(*oldest);
@@ -116,9 +119,9 @@ impl Ingress {
         }
         IngressObservation {
             last_seen: Time::default(),
-            applied: self.table.route_version,
-            busy,
-            outdated,
+            applied_route_version: self.table.route_version,
+            busy_frontends,
+            oldest_in_flight_versions,
         }
     }
 

@@ -70,9 +70,9 @@ impl Leader {
         let processes = self.observations.ingresses.entry(node).or_default();
         let before = processes.insert(1, report.clone());
         self.changes |= before.is_none_or(|before| {
-            before.applied != report.applied
-                || !before.busy.is_subset(&report.busy)
-                || before.outdated != report.outdated
+            before.applied_route_version != report.applied_route_version
+                || !before.busy_frontends.is_subset(&report.busy_frontends)
+                || before.oldest_in_flight_versions != report.oldest_in_flight_versions
                 || now.since(before.last_seen) >= Millis::seconds(3)
         });
     }

@@ -10,7 +10,7 @@ use fleet_model::{
     command::{Report, TimerCommand, system_actor},
     frontend::{Exit, Phase},
     ids::{FrontendId, NodeId},
-    job::{JOBS, Job},
+    job::{JOBS_CAPABILITY, Job},
     manifest::{Concurrency, Timer},
     node::{Capability, Facts, SINGLETONS_KILLED_AFTER},
     plan::{Observations, plan},
@@ -104,7 +104,7 @@ impl Simulation {
         for node in fleet.nodes() {
             let mut facts = Facts::default();
             facts.capabilities.push(Capability {
-                name: JOBS.to_owned(),
+                name: JOBS_CAPABILITY.to_owned(),
                 enforced: true,
                 detail: String::new(),
             });
@@ -237,7 +237,7 @@ impl Simulation {
 
     /// Returns the phase to report.
     fn supervise(&mut self, node: NodeId, job: &Job) -> Option<Phase> {
-        let (now, stopping) = (self.now, job.stopping.is_some());
+        let (now, stopping) = (self.now, job.stop_reason.is_some());
         match self.workers.get_mut(&node)?.processes.get_mut(&job.id) {
             None if job.started.is_none() => return Some(Phase::Starting),
             None if stopping => return Some(Phase::Stopped),

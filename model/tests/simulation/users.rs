@@ -271,7 +271,7 @@ fn build(name: &str, number: u64) -> Command {
         digest: digest(number),
         size: 10,
         manifest: manifest(&services[..count]),
-        replica: NodeId(1),
+        stored_on: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),

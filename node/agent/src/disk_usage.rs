@@ -93,7 +93,7 @@ mod tests {
             (paths.blobs(), "builds"),
             (paths.access_log(), "logs"),
             (paths.backups(), "backups"),
-            (paths.ballast(), "ballast"),
+            (paths.emergency_space(), "ballast"),
             (paths.route_table(), "other"),
         ] {
             assert_eq!(kind_of(&path), Some(kind));

@@ -35,7 +35,7 @@ pub(super) fn adjust(paths: &Paths) {
 }
 
 fn try_adjust(paths: &Paths) -> io::Result<()> {
-    let (path, space) = (paths.ballast(), space::measure(&paths.run())?);
+    let (path, space) = (paths.emergency_space(), space::measure(&paths.run_dir())?);
     // Uploads are refused when less than the reserve is free. The file is smaller than the reserve,
     // so that uploads cannot use the released space.
     let size = (space.reserve() / 2).min(MAX_BYTES);

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::SystemTime};
 use fleet_local::{
     config::{FirstStart, Identity, Node},
     trust::{
-        AUTHORITY_KEY, CertificateWithKey, InitialAuthority, write_cluster_key,
+        AUTHORITY_KEY_PURPOSE, CertificateWithKey, InitialAuthority, write_cluster_key,
         write_operator_token,
     },
 };
@@ -88,7 +88,7 @@ pub(super) fn create_credentials(
     let key = NodeKey::generate().map_err(fleet_trust::AuthorityError::from)?;
     let roles = identity.roles.iter().cloned();
     let signed = authority.sign(identity.node_id, roles, &key.public(), now)?;
-    let sealed_key = cluster_key.seal(AUTHORITY_KEY, &authority.to_pkcs8());
+    let sealed_key = cluster_key.seal(AUTHORITY_KEY_PURPOSE, &authority.to_pkcs8());
     write_cluster_key(&agent.paths, cluster_key)?;
     write_operator_token(&agent.paths, &operator_token())?;
     InitialAuthority::new(authority.certificate(), &sealed_key).write(&agent.paths)?;

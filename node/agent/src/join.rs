@@ -62,7 +62,7 @@ pub(super) async fn join(
     labels.extend(options.labels);
     let request_id =
         stable_request_id(agent, &options.request_id).map_err(MembershipError::FirstStart)?;
-    let key = trust::read_joining_key(&agent.paths)?;
+    let key = trust::read_or_create_joining_key(&agent.paths)?;
     let proof = key
         .prove(&request_id)
         .map_err(fleet_trust::AuthorityError::from)?;

@@ -71,7 +71,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     DataDirLocation::check(&paths)?;
     tokio::spawn(emergency_space::maintain(paths.clone()));
     let exe = executable::path()?;
-    let supervisor = fleet_supervisor::Client::ensure(&settings.data_dir, &exe)
+    let supervisor = fleet_supervisor::Client::connect_or_start(&settings.data_dir, &exe)
         .await
         .context("failed starting the supervisor")?;
     if let Err(error) = upgrade::replace_supervisor(&supervisor, &paths).await {
@@ -112,7 +112,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// If the directory has no node identity or its agent is running.
-pub fn moved(settings: &Settings) -> anyhow::Result<()> {
+pub fn accept_moved_data_dir(settings: &Settings) -> anyhow::Result<()> {
     let paths = settings.paths();
     make_directories(&paths)
         .with_context(|| format!("failed preparing {}", paths.root().display()))?;
@@ -174,6 +174,6 @@ fn make_directories(paths: &Paths) -> std::io::Result<()> {
     };
     make(paths.root().to_owned(), 0o755)?;
     make(paths.worker(), 0o755)?;
-    make(paths.run(), 0o700)?;
+    make(paths.run_dir(), 0o700)?;
     make(paths.logs(), 0o700)
 }

@@ -173,7 +173,7 @@ impl Local for Service {
             taken_ms: restored_cluster.taken_ms,
             state_hash: restored_cluster.restored.new_log.state_hash,
             artefacts: restored_cluster.restored.artefacts,
-            lost: restored_cluster.restored.lost,
+            lost: restored_cluster.restored.builds_without_artefact,
         }))
     }
 

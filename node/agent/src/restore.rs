@@ -42,7 +42,7 @@ pub(super) async fn restore(
     if !agent.settings.roles.has(Role::Control) {
         return Err(MembershipError::NeedsControl);
     }
-    let file = agent.paths.restoring();
+    let file = agent.paths.restore_upload();
     let received = receive(&file, parts).await;
     let result = match received {
         Ok(name) => create_cluster(agent, &file, &name).await,

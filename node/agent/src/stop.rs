@@ -29,7 +29,7 @@ pub async fn stop(settings: &Settings) -> anyhow::Result<()> {
     let paths = settings.paths();
     // Stop the agent first, because it would restart the other processes.
     stop_agent(settings).await?;
-    match fleet_supervisor::Client::connect(&paths.run()).await {
+    match fleet_supervisor::Client::connect(&paths.run_dir()).await {
         Ok(supervisor) => {
             supervisor
                 .shutdown_all(GRACE)

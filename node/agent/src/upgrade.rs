@@ -26,7 +26,11 @@ pub(super) async fn replace_supervisor(
         return Ok(());
     }
     let process = open_process(old.pid)?;
-    check_adoption(&old.capabilities, &supervisor.list().await?, &paths.run())?;
+    check_adoption(
+        &old.capabilities,
+        &supervisor.list().await?,
+        &paths.run_dir(),
+    )?;
     tracing::info!(
         version = old.version,
         "the supervisor runs another build: replacing it"

@@ -120,7 +120,8 @@ impl Client {
         store: &Store,
     ) -> Result<(), Error> {
         let (local, digest) = (store.clone(), object.digest.clone());
-        let intact = move || Ok(local.open_verified(&digest)?.is_some() && local.confirm(&digest)?);
+        let intact =
+            move || Ok(local.open_verified(&digest)?.is_some() && local.touch_if_present(&digest)?);
         if blocking(intact).await? {
             return Ok(());
         }

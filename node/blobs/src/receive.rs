@@ -49,7 +49,7 @@ pub struct Incoming {
 impl Incoming {
     pub async fn begin(store: &Store) -> Result<Self, store::Error> {
         let store = store.clone();
-        let upload = blocking(move || store.begin()).await?;
+        let upload = blocking(move || store.begin_upload()).await?;
         Ok(Self {
             upload: Some(upload),
             written: 0,

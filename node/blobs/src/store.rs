@@ -55,8 +55,8 @@ struct Inner {
     largest: u64,
     next_upload: AtomicU64,
     claims: claims::Claims,
-    /// Locked while an object is added, confirmed or removed, so that [`Store::collect`] never
-    /// removes an object that was just reported as present.
+    /// Locked while an object is added, confirmed or removed, so that [`Store::collect_garbage`]
+    /// never removes an object that was just reported as present.
     names: Mutex<()>,
     /// Each guard from [`Store::pause_collection`] is a clone. Collection is paused while one
     /// exists.
@@ -107,19 +107,19 @@ impl Store {
     }
 
     /// Starts an upload. If it is dropped before [`Upload::finish`], its file is removed.
-    pub fn begin(&self) -> Result<Upload, Error> {
+    pub fn begin_upload(&self) -> Result<Upload, Error> {
         let number = self.inner.next_upload.fetch_add(1, Ordering::Relaxed);
         Upload::begin(self.clone(), self.inner.incoming.join(number.to_string()))
     }
 
     /// Fails if writing `bytes` would use the disk space that is kept free for the Raft log.
     pub fn ensure_space(&self, bytes: u64) -> Result<(), Error> {
-        fleet_images::space::ensure(&self.inner.objects, bytes).map_err(Error::Reserve)
+        fleet_images::space::ensure(&self.inner.objects, bytes).map_err(Error::ReservedSpace)
     }
 
     /// Stores everything that `source` returns.
     pub fn put(&self, mut source: impl io::Read) -> Result<Stored, Error> {
-        let mut upload = self.begin()?;
+        let mut upload = self.begin_upload()?;
         let mut buffer = vec![0; CHUNK];
         loop {
             match source.read(&mut buffer) {
@@ -137,9 +137,9 @@ impl Store {
         self.path(digest).is_file()
     }
 
-    /// Like [`Store::has`], but also restarts the object's grace period for [`Store::collect`].
-    /// Call it before creating a reference to the object.
-    pub fn confirm(&self, digest: &Digest) -> Result<bool, Error> {
+    /// Like [`Store::has`], but also restarts the object's grace period for
+    /// [`Store::collect_garbage`]. Call it before creating a reference to the object.
+    pub fn touch_if_present(&self, digest: &Digest) -> Result<bool, Error> {
         let _names = self.names();
         let exists = self.has(digest);
         if exists {
@@ -228,7 +228,7 @@ impl Store {
 
     /// Returns the size limit for an image layer or for another object.
     #[must_use]
-    pub fn largest(&self, layer: bool) -> u64 {
+    pub fn size_limit(&self, layer: bool) -> u64 {
         match layer {
             true => fleet_images::layer::MAX_LAYER_BYTES,
             false => self.inner.largest,

@@ -35,7 +35,7 @@ pub(crate) fn build(job: &Job, cache: &Cache, spec: &Dockerfile) -> Result<Built
     let for_buildah = buildah::version()
         .map_err(Error::NoBuilder)
         .and_then(|version| Ok((version, buildah::adapt(spec, &text, version)?)));
-    let native = matches!(&for_buildah, Ok((_, adapted)) if !adapted.emulated);
+    let native = matches!(&for_buildah, Ok((_, adapted)) if !adapted.needs_workaround);
     mounts::enter_namespace()?;
     if !native
         && let Some(version) = docker::version()

@@ -1,7 +1,7 @@
 //! Runs one container: root file system, OCI runtime and network.
 //!
-//! The worker describes a container in a [`Spec`], and the supervisor starts `fleetd keep` with it. That
-//! process, the keeper, lives as long as the container. See `docs/containers.md`.
+//! The worker describes a container in a [`Spec`], and the supervisor starts `fleetd keep` with it.
+//! That process, the keeper, lives as long as the container. See `docs/containers.md`.
 
 mod error;
 pub mod exec;
@@ -30,7 +30,7 @@ pub use self::{
 };
 
 /// The subcommand of `fleetd` that runs a keeper. Further arguments only label the process.
-pub const KEEP: &str = "keep";
+pub const KEEPER_SUBCOMMAND: &str = "keep";
 
 /// Runs the subcommand in the program's arguments, if it belongs to this crate. The process must
 /// still be single-threaded.
@@ -38,7 +38,7 @@ pub const KEEP: &str = "keep";
 pub fn dispatch() -> Option<ExitCode> {
     let mut args = env::args_os().skip(1);
     let result = match args.next()?.to_str()? {
-        KEEP => Spec::from_environment().and_then(|spec| keeper::run(&spec)),
+        KEEPER_SUBCOMMAND => Spec::from_environment().and_then(|spec| keeper::run(&spec)),
         exec::SUBCOMMAND => exec::main(args),
         probe::SUBCOMMAND => Spec::from_environment().and_then(|spec| keeper::dry_run(&spec)),
         _ => return None,

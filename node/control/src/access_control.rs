@@ -16,7 +16,7 @@ use std::{
 };
 
 use fleet_model::{State, ids::NodeId, node::Role};
-use fleet_raft::FROM;
+use fleet_raft::FROM_NODE_METADATA;
 use fleet_trust::{Caller, Peer};
 use futures::future::{BoxFuture, Either, FutureExt as _, ready};
 use http::{HeaderMap, Request, Response, header::AUTHORIZATION};
@@ -192,12 +192,12 @@ fn is_operator(state: &State, header: &[u8]) -> bool {
 /// Checks that the certificate has one of the roles, and that the state does not contradict it.
 fn check_node(state: &State, peer: &Peer, roles: &[Role]) -> Result<(), Status> {
     let id = NodeId(peer.name.node);
-    if !state.may_call(id) {
+    if !state.is_authorized_peer(id) {
         return Err(not_a_member(state, id));
     }
     let registered = state.nodes.get(&id);
     let has = |role: &&Role| {
-        peer.name.has(role.as_str()) && registered.is_none_or(|node| node.has(**role))
+        peer.name.has_role(role.as_str()) && registered.is_none_or(|node| node.has(**role))
     };
     match roles.iter().find(has) {
         Some(_) => Ok(()),
@@ -209,7 +209,7 @@ fn check_node(state: &State, peer: &Peer, roles: &[Role]) -> Result<(), Status> 
 
 /// Checks that a node id in the metadata matches the certificate.
 fn check_claimed_id(peer: &Peer, headers: &HeaderMap) -> Result<(), Status> {
-    let Some(claimed) = headers.get(FROM) else {
+    let Some(claimed) = headers.get(FROM_NODE_METADATA) else {
         return Ok(());
     };
     let claimed = claimed.to_str().ok().and_then(|id| id.parse().ok());

@@ -113,7 +113,7 @@ impl AcmeClient {
                 problem,
                 not_before,
                 unknown_account,
-                refused,
+                refused: failed_hosts,
                 temporary: _,
             } => AcmeFailed {
                 name: pending.name.clone(),
@@ -121,7 +121,7 @@ impl AcmeClient {
                 problem,
                 not_before,
                 unknown_account,
-                refused,
+                failed_hosts,
             },
         };
         tracing::warn!(
@@ -150,7 +150,7 @@ impl AcmeClient {
             };
             failures += 1;
             let (retry_after, now) = (http::remaining(*not_before), self.context.now());
-            let state = self.context.snapshot();
+            let state = self.context.local_state();
             let order = state
                 .orders()
                 .find(|(_, _, order)| order.id == pending.order);

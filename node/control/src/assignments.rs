@@ -49,7 +49,7 @@ impl Instruction {
     }
 
     fn for_job(job: &Job) -> Self {
-        match (&job.stopping, job.started) {
+        match (&job.stop_reason, job.started) {
             (Some(_), _) => Self::Stop,
             (None, Some(_)) => Self::Run,
             (None, None) => Self::Prepare,
@@ -265,8 +265,8 @@ fn repeated_check(path: Option<&String>, timings: Timings) -> RepeatedCheck {
         grace: timings.grace.into(),
         interval: timings.interval.into(),
         timeout: timings.timeout.into(),
-        success: timings.success,
-        failure: timings.failure,
+        success_threshold: timings.success_threshold,
+        failure_threshold: timings.failure_threshold,
     }
 }
 

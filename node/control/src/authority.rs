@@ -6,7 +6,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use fleet_local::trust::{AUTHORITY_KEY, FilesError};
+use fleet_local::trust::{AUTHORITY_KEY_PURPOSE, FilesError};
 use fleet_model::{State, Time, command::NewAuthority, ids::Digest, node::Role};
 use fleet_proto::internal::NodeCertificate;
 use fleet_trust::{
@@ -45,15 +45,15 @@ pub(super) fn sign(
 ) -> Result<NodeCertificate, SignError> {
     let (_, authority) = state.trust.signing().ok_or(SignError::None)?;
     let cluster_key = context.cluster_key()?;
-    let pkcs8 = cluster_key.open(AUTHORITY_KEY, &authority.sealed_key)?;
+    let pkcs8 = cluster_key.open(AUTHORITY_KEY_PURPOSE, &authority.sealed_key)?;
     let certificate = CertificateDer::from(authority.certificate.to_vec());
     let authority = Authority::restore(&state.cluster.id, certificate, &pkcs8)?;
     let roles = roles.iter().map(|role| role.as_str());
     let signed = authority.sign(node, roles, key, now)?;
     Ok(NodeCertificate {
         certificate: signed.certificate.to_vec().into(),
-        begins_unix_ms: instant(signed.begins).0,
-        expires_unix_ms: instant(signed.expires).0,
+        begins_unix_ms: to_model_time(signed.begins).0,
+        expires_unix_ms: to_model_time(signed.expires).0,
     })
 }
 
@@ -67,7 +67,7 @@ pub(super) fn generate(
     let new = NewAuthority {
         certificate: authority.certificate().as_ref().into(),
         sealed_key: cluster_key
-            .seal(AUTHORITY_KEY, &authority.to_pkcs8())
+            .seal(AUTHORITY_KEY_PURPOSE, &authority.to_pkcs8())
             .into(),
     };
     Ok((new, authority.fingerprint()))
@@ -92,7 +92,7 @@ pub(super) fn key_digest(key: &PublicKey) -> Digest {
     digest(key.as_bytes())
 }
 
-pub(super) fn instant(at: SystemTime) -> Time {
+pub(super) fn to_model_time(at: SystemTime) -> Time {
     let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     Time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }

@@ -196,7 +196,7 @@ impl Backup {
     pub fn artefacts_into(&mut self, store: &Store) -> Result<u64, BackupError> {
         for _ in 0..self.header.artefacts {
             let (digest, size) = self.next_artefact().map_err(BackupError::State)?;
-            let mut upload = store.begin()?;
+            let mut upload = store.begin_upload()?;
             let mut content = (&mut self.body).take(size);
             let mut chunk = vec![0; framed::BLOCK];
             loop {

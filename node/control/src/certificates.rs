@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fleet_local::trust::{FilesError, TICKET_KEY, WEB_KEY};
+use fleet_local::trust::{FilesError, TICKET_KEY_PURPOSE, TLS_KEY_PURPOSE};
 use fleet_model::{
     Command, State, Time,
     acme::{ChallengeResponse, Method},
@@ -19,7 +19,7 @@ use fleet_trust::{ClusterKey, SelfSignedIssuer, WebCertificate};
 use tokio::sync::watch;
 
 use crate::{
-    authority::instant,
+    authority::to_model_time,
     context::Context,
     periodic::{self, RETRY_DELAY},
 };
@@ -38,13 +38,13 @@ pub(super) fn encrypt_key(certificate: WebCertificate, cluster_key: &ClusterKey)
     } = certificate;
     Issued {
         chain: chain.into_iter().map(Arc::from).collect(),
-        sealed_key: cluster_key.seal(WEB_KEY, &key).into(),
+        sealed_key: cluster_key.seal(TLS_KEY_PURPOSE, &key).into(),
         common_name,
         organization,
         names,
-        begins: instant(begins),
-        expires: instant(expires),
-        chain_expires: chain_expires.map(instant),
+        begins: to_model_time(begins),
+        expires: to_model_time(expires),
+        chain_expires: chain_expires.map(to_model_time),
     }
 }
 
@@ -95,7 +95,7 @@ impl KeyDecryptor {
             name: certificate.name.to_string(),
             chain: issued.chain.iter().map(|der| der.to_vec().into()).collect(),
             key: self
-                .open(WEB_KEY, &issued.sealed_key, &certificate.name)?
+                .open(TLS_KEY_PURPOSE, &issued.sealed_key, &certificate.name)?
                 .into(),
             own_domain: match self_signed {
                 true => state.cluster.domain.clone(),
@@ -107,7 +107,7 @@ impl KeyDecryptor {
     fn tickets(&self, state: &State) -> TicketKeys {
         let tickets = &state.tls.tickets;
         let key = |key: &fleet_model::certificate::TicketKey| {
-            let secret = self.open(TICKET_KEY, &key.sealed, "tickets")?;
+            let secret = self.open(TICKET_KEY_PURPOSE, &key.sealed, "tickets")?;
             Some(TicketKey {
                 id: key.id,
                 secret: secret.into(),
@@ -151,7 +151,7 @@ fn due(state: &State, now: Time) -> Option<Time> {
     }
     match state.self_signed_due(date(now)) {
         true => Some(now),
-        false => Some(state.tls.tickets.due()),
+        false => Some(state.tls.tickets.next_rotation_at()),
     }
 }
 
@@ -208,17 +208,17 @@ fn due_change(
         return Ok(Some(CertificateChange::SelfSigned {
             domain,
             issued: encrypt_key(self_signed, &cluster_key),
-            assumed: before.map_or(0, |before| before.route_version),
+            expected_route_version: before.map_or(0, |before| before.route_version),
         }));
     }
     let tickets = &state.tls.tickets;
-    if tickets.due() > now {
+    if tickets.next_rotation_at() > now {
         return Ok(None);
     }
     let secret: [u8; 32] = rand::random();
     Ok(Some(CertificateChange::Ticket {
-        sealed: cluster_key.seal(TICKET_KEY, &secret).into(),
-        assumed: tickets.keys.last().map_or(0, |key| key.id),
+        sealed: cluster_key.seal(TICKET_KEY_PURPOSE, &secret).into(),
+        expected_newest_key_id: tickets.keys.last().map_or(0, |key| key.id),
     }))
 }
 

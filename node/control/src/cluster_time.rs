@@ -24,7 +24,7 @@ const LEVEL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Sets the clock from the leader's entries, so that time is continuous if this node is elected.
 pub(super) async fn follow(context: &Context) {
-    let before = context.snapshot().now;
+    let before = context.local_state().now;
     // Entries that are replayed at the start do not carry the current time.
     while context.consensus.read_barrier().await.is_err() {
         tokio::time::sleep(INTERVAL).await;
@@ -33,17 +33,19 @@ pub(super) async fn follow(context: &Context) {
     // A step back that was applied meanwhile still counts as a change.
     let mut last = state.borrow().now.max(before);
     while let Ok(stamp) = state.wait_for(|s| s.now != last).await.map(|s| s.now) {
-        context.clock.set(rules::follow(stamp, clock::wall()));
+        context
+            .clock
+            .set(rules::follower_time(stamp, clock::wall()));
         last = stamp;
     }
 }
 
 /// Raises the format level if a step back needs it. Runs concurrently with the planner, because it
 /// waits for every control node. Never returns.
-pub(super) async fn enable_steps(context: &Context) {
+pub(super) async fn enable_backward_steps(context: &Context) {
     loop {
         tokio::time::sleep(LEVEL_INTERVAL).await;
-        let state = context.snapshot();
+        let state = context.local_state();
         if clock::wall().is_some_and(|wall| rules::needs_level_2(&state, context.now(), wall))
             && let Err(error) = raise(context, &state, "fleet", FormatLevel::V2).await
         {

@@ -51,7 +51,7 @@ pub(crate) struct Context {
     pub(crate) alarms: Alarms,
     /// What the leader's last plan waits for. Empty on followers.
     pub(crate) waiting: watch::Sender<Arc<Vec<Waiting>>>,
-    pub(super) git: CacheLocks,
+    pub(super) git_cache_locks: CacheLocks,
     pub(crate) blobs: fleet_blobs::Store,
     pub(super) ssh_server: OnceLock<fleet_ssh::Server>,
     /// Set once this node listens for SSH.
@@ -90,7 +90,7 @@ impl Context {
             workers: Workers::default(),
             alarms: Alarms::default(),
             waiting,
-            git: CacheLocks::default(),
+            git_cache_locks: CacheLocks::default(),
             blobs,
             ssh_server: OnceLock::new(),
             ssh_port: OnceLock::new(),
@@ -138,7 +138,7 @@ impl Context {
     }
 
     /// Returns the state as applied on this node.
-    pub(crate) fn snapshot(&self) -> State {
+    pub(crate) fn local_state(&self) -> State {
         self.state.borrow().clone()
     }
 
@@ -148,14 +148,14 @@ impl Context {
         if !stale {
             self.consensus.read_barrier().await?;
         }
-        Ok(self.snapshot())
+        Ok(self.local_state())
     }
 
     /// Reads the state for the response to a committed command. Falls back to the local state
     /// without a quorum, because an error would tell the client that nothing has changed.
     pub(crate) async fn read_after_commit(&self) -> State {
         let read = self.read(false).await;
-        read.unwrap_or_else(|_| self.snapshot())
+        read.unwrap_or_else(|_| self.local_state())
     }
 
     /// Proposes without checking that the cluster's format level (its data format version) supports

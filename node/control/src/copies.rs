@@ -173,9 +173,10 @@ fn lost(store: &fleet_blobs::Store, state: &State, node: NodeId) -> Vec<Digest> 
 async fn collect(context: &Context, state: &State) {
     let referenced = copies::referenced(state);
     let store = context.blobs.clone();
-    let collected =
-        tokio::task::spawn_blocking(move || store.collect(&referenced, GRACE, SystemTime::now()))
-            .await;
+    let collected = tokio::task::spawn_blocking(move || {
+        store.collect_garbage(&referenced, GRACE, SystemTime::now())
+    })
+    .await;
     match collected {
         Ok(Ok(collected)) => tracing::debug!(?collected, "artefacts collected"),
         Ok(Err(error)) => tracing::warn!(%error, "artefacts could not be collected"),

@@ -49,7 +49,7 @@ pub(super) async fn run(context: Arc<Context>) {
     }
 }
 
-pub(super) fn known(context: &Context) -> MemberAddresses {
+pub(super) fn known_addresses(context: &Context) -> MemberAddresses {
     MemberAddresses {
         addresses: context.consensus.addresses(),
     }
@@ -71,7 +71,7 @@ pub(super) async fn learn(context: &Context, hints: &MemberAddresses) {
         match probe(context, node, old).await {
             Presence::Absent => {
                 tracing::info!(node, old, new, "a member has changed its address");
-                context.consensus.redirect(node, new);
+                context.consensus.override_address(node, new);
             }
             Presence::Unconfirmed => {}
             Presence::Confirmed => {
@@ -87,7 +87,7 @@ async fn exchange(context: &Context, address: &str) {
     let Some(mut client) = connect(context, address, ExpectedPeer::Control).await else {
         return;
     };
-    match client.exchange_addresses(known(context)).await {
+    match client.exchange_addresses(known_addresses(context)).await {
         Ok(response) => learn(context, response.get_ref()).await,
         Err(status) => tracing::debug!(address, %status, "could not exchange addresses"),
     }

@@ -81,7 +81,7 @@ impl Transport for Tunnel {
         requests: Requests,
     ) -> Result<Responses, Status> {
         let process = match self.process.clone() {
-            Some(process) if !starts(&open) => process,
+            Some(process) if !starts_command(&open) => process,
             _ => {
                 self.context.read(false).await?;
                 admit(&self.context, &self.request, &mut open).await?
@@ -91,7 +91,7 @@ impl Transport for Tunnel {
     }
 }
 
-pub(super) fn starts(open: &SessionOpen) -> bool {
+pub(super) fn starts_command(open: &SessionOpen) -> bool {
     matches!(open.mode, Some(Mode::Start(_)))
 }
 
@@ -102,8 +102,8 @@ pub(super) fn tool(open: &SessionOpen) -> Option<Tool> {
     }
 }
 
-/// Selects the process of a new session and records the event. The caller has brought the local state
-/// up to date.
+/// Selects the process of a new session and records the event. The caller has brought the local
+/// state up to date.
 pub(super) async fn admit(
     context: &Context,
     request: &Request,
@@ -113,13 +113,17 @@ pub(super) async fn admit(
     if !request.via.is_empty() {
         action = format!("{} {action}", request.via);
     }
-    let state = context.snapshot();
+    let state = context.local_state();
     let process = select(&state, request, open)?;
     // Check before proposing. A rejection in `apply` would be cached under the request id, and so
     // fail all later connections of a port forward.
     locate(&state, process).map_err(rejected)?;
     let id = request_id(request, open, process);
-    let detail = match state.requests.get(&id).map(|known| known.result.clone()) {
+    let detail = match state
+        .cached_responses
+        .get(&id)
+        .map(|known| known.result.clone())
+    {
         // Reusing the result saves a log entry for each further connection of a port forward.
         Some(Ok(outcome)) => outcome.detail,
         _ => {
@@ -133,7 +137,7 @@ pub(super) async fn admit(
             "the request id belongs to another command",
         ));
     };
-    locate(&context.snapshot(), recorded).map_err(rejected)
+    locate(&context.local_state(), recorded).map_err(rejected)
 }
 
 /// Resolves the target. For a forwarded port it also replaces the address in `open`.
@@ -154,7 +158,7 @@ pub(super) fn select(
                 open.mode = Some(Mode::Start(Tool::Connect { host, port }.into()));
                 from
             }),
-        _ if starts(open) => session::resolve(state, key, target),
+        _ if starts_command(open) => session::resolve(state, key, target),
         _ => session::resolve_job(state, key, target),
     };
     process.map(Process::id).map_err(rejected)

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use fleet_model::{
     State,
     ids::NodeId,
-    plan::membership::{self, CAUGHT_UP, Change, Membership},
+    plan::membership::{self, Change, MAX_LEARNER_LAG, Membership},
     time::Millis,
 };
 use fleet_proto::v1::RaftRole;
@@ -61,14 +61,19 @@ async fn step(context: &Context, since: Instant) -> bool {
         tracing::warn!(%error, "could not commit the changed address of a member");
     }
     let members = current(context, since);
-    let state = context.snapshot();
+    let state = context.local_state();
     for command in membership::reachability_changes(&state, &members) {
         if let Err(error) = context.propose(&command).await {
             tracing::warn!(%error, ?command, "cannot commit the status of a control node");
         }
     }
     let Some(change) = membership::next(&state, &members) else {
-        let catching_up = |id: &NodeId| members.behind.get(id).is_none_or(|n| *n > CAUGHT_UP);
+        let catching_up = |id: &NodeId| {
+            members
+                .entries_behind
+                .get(id)
+                .is_none_or(|n| *n > MAX_LEARNER_LAG)
+        };
         return members.learners.iter().any(catching_up);
     };
     tracing::info!(?change, "changing the membership");
@@ -98,7 +103,7 @@ pub(super) async fn step_down(context: &Context) {
         return;
     }
     let members = current(context, Instant::now());
-    let Some(successor) = membership::best_successor(&context.snapshot(), &members, |_| true)
+    let Some(successor) = membership::best_successor(&context.local_state(), &members, |_| true)
     else {
         tracing::info!("no other voter is ready to lead");
         return;
@@ -132,8 +137,8 @@ fn current(context: &Context, since: Instant) -> Membership {
     });
     Membership {
         leader: Some(own),
-        behind: behind.collect(),
-        silent: silent.collect(),
+        entries_behind: behind.collect(),
+        silent_for: silent.collect(),
         voters: members.voters.keys().map(|id| NodeId(*id)).collect(),
         learners: members.learners.keys().map(|id| NodeId(*id)).collect(),
         joint: members.joint,

@@ -95,7 +95,7 @@ pub(super) async fn run(context: Arc<Context>) {
             snapshot: consensus.snapshot_index(),
             fsyncs: consensus.counters().fsyncs,
         };
-        page(&values, &context.snapshot(), &process)
+        page(&values, &context.local_state(), &process)
     };
     fleet_metrics::serve(address(ingress), page, move || alarms.details()).await;
 }

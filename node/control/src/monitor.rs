@@ -38,7 +38,7 @@ pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
                     .problems
                     .extend(found.filter(|p| p.kind.needs_leader()));
             }
-            let state = context.snapshot();
+            let state = context.local_state();
             let peers = state
                 .nodes_with(Role::Control)
                 .filter(|node| node.id != context.id());
@@ -74,7 +74,7 @@ async fn check_quorum(context: &Context) {
 
 /// Returns the current problems of the cluster, as far as this node knows them.
 pub(super) fn problems(context: &Context) -> Vec<Problem> {
-    let state = context.snapshot();
+    let state = context.local_state();
     let view = view(context, &state);
     let own = status::report(&context.node, &context.alarms);
     let mut monitor = context.monitor.lock();
@@ -94,16 +94,16 @@ fn view(context: &Context, state: &State) -> View {
     let follower = |(id, matched): (&u64, &u64)| {
         let silent = members.since_last_response.get(id);
         let follower = Follower {
-            silent: silent.map(|silent| Millis::seconds(silent.as_secs())),
+            silent_for: silent.map(|silent| Millis::seconds(silent.as_secs())),
             matched: *matched,
-            behind: members.behind(*id),
+            entries_behind: members.behind(*id),
         };
         (NodeId(*id), follower)
     };
     let connected =
         |id: &NodeId| matches!(context.observations.ingress_facts(*id), Some((_, true)));
     View {
-        own: context.id(),
+        local_node: context.id(),
         leader: leadership.leader.map(|peer| NodeId(peer.id)),
         followers: members.matched.iter().map(follower).collect(),
         ingresses: state.nodes.keys().copied().filter(connected).collect(),

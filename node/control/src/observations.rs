@@ -54,7 +54,7 @@ pub(crate) struct Incarnation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DuplicateNode {
     /// This duplicate has not been reported before.
-    pub(crate) new: bool,
+    pub(crate) is_first_report: bool,
 }
 
 impl ObservationStore {
@@ -97,7 +97,7 @@ impl ObservationStore {
     }
 
     /// Completes when there is a measurement that no plan has used.
-    pub(crate) async fn measured(&self) {
+    pub(crate) async fn wait_for_measurement(&self) {
         while !self.lock().data.signals.has_updates() {
             self.measured.notified().await;
         }
@@ -111,7 +111,7 @@ impl ObservationStore {
         at: Time,
         usage: &[FrontendUsage],
     ) {
-        self.measure(|signals| signals.usage(state, node, at, usage));
+        self.measure(|signals| signals.record_usage(state, node, at, usage));
     }
 
     /// Records the traffic that an ingress process has sent to each frontend.
@@ -122,7 +122,7 @@ impl ObservationStore {
         at: Time,
         counts: &[FrontendTraffic],
     ) {
-        self.measure(|signals| signals.traffic(state, node, process, at, counts));
+        self.measure(|signals| signals.record_traffic(state, node, process, at, counts));
     }
 
     fn measure(&self, record: impl FnOnce(&mut Signals)) {
@@ -164,8 +164,8 @@ impl ObservationStore {
         let alive = now.since(last.unwrap_or(reports.data.since)) < SUSPECT_AFTER;
         let other = reports.workers.get(&node);
         if alive && other.is_some_and(|other| other != incarnation) {
-            let new = reports.duplicates.insert((node, incarnation.clone()));
-            return Err(DuplicateNode { new });
+            let is_first_report = reports.duplicates.insert((node, incarnation.clone()));
+            return Err(DuplicateNode { is_first_report });
         }
         reports.workers.insert(node, incarnation.clone());
         Ok(())

@@ -45,7 +45,7 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
             _ = stopped.changed() => return,
             _ = leadership.wait_for(|l| !l.is_self || l.term != term) => {}
             () = plan_continuously(&context) => {}
-            () = cluster_time::enable_steps(&context) => {}
+            () = cluster_time::enable_backward_steps(&context) => {}
         }
         context.waiting.send_replace(Arc::default());
         tracing::info!(term, "this node is no longer the leader");
@@ -100,7 +100,7 @@ async fn autoscale(context: &Context, state: &State) -> Vec<Command> {
     loop {
         // Sleeps first, because the previous plan has just used the measurements.
         tokio::time::sleep(AUTOSCALE_INTERVAL).await;
-        context.observations.measured().await;
+        context.observations.wait_for_measurement().await;
         let now = context.now();
         let commands = plan::rescale(state, &context.observations.take_for_plan(now), now);
         if !commands.is_empty() {

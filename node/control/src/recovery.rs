@@ -34,7 +34,7 @@ pub struct Restored {
     /// The number of artefacts in the backup.
     pub artefacts: u64,
     /// The builds whose artefact is missing, as `app/build`.
-    pub lost: Vec<String>,
+    pub builds_without_artefact: Vec<String>,
 }
 
 /// The contents of this node's Raft store after the cluster has lost its quorum.
@@ -79,7 +79,7 @@ pub fn restore(
     Ok(Restored {
         new_log,
         artefacts,
-        lost: lost
+        builds_without_artefact: lost
             .map(|build| format!("{}/{}", build.app, build.name))
             .collect(),
     })
@@ -91,8 +91,10 @@ pub fn restore(
 /// See [`OpenError`].
 pub fn read_surviving_log(node: &Node) -> Result<SurvivingLog, OpenError> {
     let (mut machine, state) = ReplicatedState::new();
-    let stored =
-        fleet_raft::read_stored_state(&start::store(&node.settings, &node.identity), &mut machine)?;
+    let stored = fleet_raft::read_stored_state(
+        &start::store_options(&node.settings, &node.identity),
+        &mut machine,
+    )?;
     let state = state.borrow().clone();
     Ok(SurvivingLog {
         voters: stored.voters,
@@ -136,7 +138,7 @@ impl SurvivingLog {
 fn prepare_store(settings: &Settings, identity: &Identity) -> anyhow::Result<Options> {
     let cleared = clear(&settings.paths(), identity.log_epoch);
     cleared.context("failed clearing an earlier attempt")?;
-    Ok(start::store(settings, identity))
+    Ok(start::store_options(settings, identity))
 }
 
 fn write_and_verify(

@@ -36,9 +36,9 @@ pub(super) async fn watch(context: &Context) -> Fault {
         let fault = faults.borrow_and_update().clone();
         let active = match fault {
             None => None,
-            Some(fault @ Fault::Replaced { .. }) => return fault,
+            Some(fault @ Fault::SnapshotAwaitsRestart { .. }) => return fault,
             Some(Fault::LogDamaged { .. }) => Some(ProblemKind::LogDamaged),
-            Some(Fault::Diverged { .. } | Fault::Disputed { .. }) => {
+            Some(Fault::Diverged { .. } | Fault::DivergedWithoutMajority { .. }) => {
                 Some(ProblemKind::StateDiverged)
             }
         };
@@ -56,7 +56,7 @@ pub(super) async fn watch(context: &Context) -> Fault {
 }
 
 /// Reports [`VOTER_SERVICE`]. Damage is only found at start, so the status changes at most once.
-pub(super) async fn report_vote(consensus: Handle, health: HealthReporter) {
+pub(super) async fn report_voter_health(consensus: Handle, health: HealthReporter) {
     let intact = |fault: &Option<Fault>| !matches!(fault, Some(Fault::LogDamaged { .. }));
     let mut fault = consensus.fault();
     if !intact(&fault.borrow()) {

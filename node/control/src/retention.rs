@@ -25,7 +25,7 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
     // objects.
     let mut objects = BTreeSet::new();
     loop {
-        let state = context.snapshot();
+        let state = context.local_state();
         let referenced = copies::referenced(&state);
         objects.retain(|digest| referenced.contains(digest) || context.blobs.has(digest));
         let pending = !retention.expired(&state).is_empty() || !objects.is_subset(&referenced);

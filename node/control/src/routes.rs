@@ -73,7 +73,7 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         environment: _,
         maintenance,
         allowed_networks,
-        requests,
+        request_limits,
         certificate,
         redirect,
         hosts,
@@ -115,9 +115,9 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         certificate,
         redirect,
         admitted: allowed_networks.as_deref().map(networks),
-        requests: limit(requests.all),
-        address_requests: limit(requests.address),
-        body_bytes: requests.body.unwrap_or_default(),
+        requests: limit(request_limits.all),
+        address_requests: limit(request_limits.per_address),
+        body_bytes: request_limits.max_body_bytes.unwrap_or_default(),
     })
 }
 

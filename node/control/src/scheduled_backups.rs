@@ -25,7 +25,13 @@ use crate::{
 };
 
 pub(super) async fn run(context: Arc<Context>, stopped: watch::Receiver<bool>) {
-    periodic::run_when_due(context, stopped, |state, _| state.backups.due(), take).await;
+    periodic::run_when_due(
+        context,
+        stopped,
+        |state, _| state.backups.next_backup_at(),
+        take,
+    )
+    .await;
 }
 
 /// Takes a backup and commits the result. Returns the delay before the next check.

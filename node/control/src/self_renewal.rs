@@ -1,8 +1,8 @@
 //! A control process whose certificate has expired signs a temporary one for itself.
 //!
 //! Regular renewal needs a quorum, and a quorum needs valid certificates. The temporary certificate
-//! needs only the local state and the cluster key. It stays in memory, so the agent remains the only
-//! writer of the certificate file, and a full disk does not prevent it.
+//! needs only the local state and the cluster key. It stays in memory, so the agent remains the
+//! only writer of the certificate file, and a full disk does not prevent it.
 
 use std::{
     sync::Arc,
@@ -37,7 +37,7 @@ fn renew_if_invalid(context: &Context) -> anyhow::Result<()> {
     if trust.is_valid(now) {
         return Ok(());
     }
-    let state = context.snapshot();
+    let state = context.local_state();
     let node = state.nodes.get(&context.id());
     let node = node.context("the local state has no record of this node")?;
     // If this clock is behind, the certificate must still be valid for the other nodes.

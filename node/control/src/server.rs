@@ -36,7 +36,7 @@ pub(super) async fn run(
     stopped: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let (health, health_service) = health();
-    tokio::spawn(replica::report_vote(
+    tokio::spawn(replica::report_voter_health(
         context.consensus.clone(),
         health.clone(),
     ));

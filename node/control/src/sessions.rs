@@ -79,7 +79,7 @@ async fn open<H, R>(
     if claimed != node.0 {
         return Err(wrong_node_id(node.0));
     }
-    let state = context.snapshot();
+    let state = context.local_state();
     let member = state
         .nodes
         .get(&node)
@@ -127,7 +127,10 @@ async fn wait_until_deposed(context: &Context, term: u64) -> Status {
 /// Waits until a node is removed from the cluster, and returns the status that ends its session.
 async fn wait_until_removed(context: &Context, node: NodeId) -> Status {
     let mut states = context.state.clone();
-    match states.wait_for(|state| !state.may_call(node)).await {
+    match states
+        .wait_for(|state| !state.is_authorized_peer(node))
+        .await
+    {
         Ok(state) => not_a_member(&state, node),
         Err(_) => Status::unavailable("this node is stopping"),
     }

@@ -67,7 +67,7 @@ impl SshRelay for Relay {
     ) -> Result<Response<Self::RelayStream>, Status> {
         let client = request
             .metadata()
-            .get(ssh::CLIENT_ADDRESS)
+            .get(ssh::CLIENT_ADDRESS_METADATA)
             .and_then(|address| address.to_str().ok()?.parse().ok())
             .ok_or_else(|| Status::invalid_argument("the client's address is missing"))?;
         // After this error, the node that relays the connection tries another control node.

@@ -19,7 +19,7 @@ use fleet_trust::ExpectedPeer;
 use tokio::sync::watch;
 
 use crate::{
-    authority::{digest, instant, key_digest},
+    authority::{digest, key_digest, to_model_time},
     context::Context,
     format, membership,
     state_machine::ReplicatedState,
@@ -82,18 +82,18 @@ fn options(node: &config::Node) -> Options {
         },
         snapshot_every: SNAPSHOT_EVERY,
         state_format: fleet_model::format::FormatLevel::LATEST.0,
-        ..store(settings, &node.identity)
+        ..store_options(settings, &node.identity)
     }
 }
 
 /// Returns the location and owner of the store for the log epoch of `identity`. These options
 /// suffice for offline access.
-pub(super) fn store(settings: &Settings, identity: &Identity) -> Options {
+pub(super) fn store_options(settings: &Settings, identity: &Identity) -> Options {
     let paths = settings.paths();
     Options::new(
         paths.raft_of(identity.log_epoch),
         paths.snapshots_of(identity.log_epoch),
-        identity.log_name(),
+        identity.raft_cluster_id(),
         identity.node_id,
         settings.advertise.to_string(),
     )
@@ -135,12 +135,22 @@ async fn create_cluster(context: &Context) -> anyhow::Result<()> {
         name: identity.cluster_name.clone(),
         domain: identity.domain.clone(),
     };
-    commit_if(context, &cluster, context.snapshot().cluster.id.is_empty()).await?;
-    format::raise(context, &context.snapshot(), "fleet", FormatLevel::LATEST)
-        .await
-        .context("failed setting the format level")?;
+    commit_if(
+        context,
+        &cluster,
+        context.local_state().cluster.id.is_empty(),
+    )
+    .await?;
+    format::raise(
+        context,
+        &context.local_state(),
+        "fleet",
+        FormatLevel::LATEST,
+    )
+    .await
+    .context("failed setting the format level")?;
     let registration = Command::RegisterNode(registration(&context.node));
-    let known = context.snapshot().nodes.contains_key(&context.id());
+    let known = context.local_state().nodes.contains_key(&context.id());
     commit_if(context, &registration, !known).await
 }
 
@@ -148,7 +158,7 @@ async fn create_cluster(context: &Context) -> anyhow::Result<()> {
 /// state already has a CA.
 async fn commit_authority(context: &Context) -> anyhow::Result<()> {
     let paths = context.node.paths();
-    let needed = context.snapshot().trust.authorities.is_empty();
+    let needed = context.local_state().trust.authorities.is_empty();
     let Some((certificate, sealed_key)) = trust::InitialAuthority::read(&paths)?.filter(|_| needed)
     else {
         return Ok(());
@@ -165,7 +175,7 @@ async fn commit_authority(context: &Context) -> anyhow::Result<()> {
     let issue = TrustChange::Issue {
         node: context.id(),
         key: key_digest(&node_certificate.key.public()),
-        expires: instant(node_certificate.expires),
+        expires: to_model_time(node_certificate.expires),
     };
     for change in [issue, init] {
         commit_if(context, &Command::Trust(Box::new(change)), true).await?;

@@ -66,7 +66,7 @@ fn dispatch(run: Run) -> anyhow::Result<()> {
         Some(Process::Control) => entry::control(settings),
         Some(Process::Ingress) => entry::with_runtime(fleet_ingress::run(&Node::load(settings)?)),
         Some(Process::Stop) => entry::stop(&settings),
-        Some(Process::Moved) => fleet_agent::moved(&settings),
+        Some(Process::Moved) => fleet_agent::accept_moved_data_dir(&settings),
         None => entry::agent(settings),
     }
 }

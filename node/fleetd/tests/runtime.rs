@@ -24,7 +24,7 @@ use fleet_model::{
     manifest::Run,
 };
 use fleet_supervisor::{Client, ExitStatus};
-use fleet_worker::{Found, Launch, Runtime, RuntimeError, Step, UIDS};
+use fleet_worker::{InventoryState, Launch, Runtime, RuntimeError, Step, UIDS};
 use tempfile::TempDir;
 
 use self::harness::as_step;
@@ -53,9 +53,10 @@ impl Node {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let data_dir = dir.path().join("node");
-        let supervisor = Client::ensure(&data_dir, Path::new(env!("CARGO_BIN_EXE_fleetd")))
-            .await
-            .unwrap();
+        let supervisor =
+            Client::connect_or_start(&data_dir, Path::new(env!("CARGO_BIN_EXE_fleetd")))
+                .await
+                .unwrap();
         let supervisor_pid = supervisor.ping().await.unwrap().pid;
         let runtime = Runtime::new(supervisor.clone(), data_dir, UIDS, harness::settings())
             .await
@@ -208,7 +209,7 @@ async fn a_start_repeated_by_a_new_agent_has_no_effect() {
     )
     .await
     .unwrap();
-    let running = Found::Running {
+    let running = InventoryState::Running {
         pid: first.pid.unwrap(),
         started_unix_ms: first.started_at.unwrap().0,
     };
@@ -243,7 +244,7 @@ async fn a_start_repeated_by_a_new_agent_has_no_effect() {
     );
     assert!(matches!(
         new_runtime.stop(FrontendId(4), Duration::ZERO).await,
-        Err(RuntimeError::Unknown(FrontendId(4)))
+        Err(RuntimeError::UnknownFrontend(FrontendId(4)))
     ));
     node.finish().await;
 }
@@ -366,12 +367,15 @@ async fn a_running_step_is_found_and_stops_with_its_frontend() {
     };
     assert_eq!(
         found,
-        (FrontendId(8), Found::OnlyStep { unobserved: false })
+        (
+            FrontendId(8),
+            InventoryState::OnlyStep { unobserved: false }
+        )
     );
     // There is no main process, but the step is killed.
     let stopped = node.runtime.stop(FrontendId(8), Duration::ZERO).await;
     assert!(
-        matches!(stopped, Err(RuntimeError::Unknown(FrontendId(8)))),
+        matches!(stopped, Err(RuntimeError::UnknownFrontend(FrontendId(8)))),
         "{stopped:?}"
     );
     let exit = (&mut running).await.unwrap();

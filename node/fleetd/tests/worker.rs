@@ -240,7 +240,7 @@ async fn a_frontend_that_fails_its_liveness_check_is_stopped() {
             interval: Duration::from_millis(20),
             timeout: Duration::from_millis(1_000),
             // Enough for a slow machine to start Perl.
-            failure: 1_000,
+            failure_threshold: 1_000,
             ..RepeatedCheck::default()
         }),
         liveness: Some(RepeatedCheck {
@@ -249,7 +249,7 @@ async fn a_frontend_that_fails_its_liveness_check_is_stopped() {
             grace: Duration::from_millis(500),
             interval: Duration::from_millis(50),
             timeout: Duration::from_millis(5_000),
-            failure: 2,
+            failure_threshold: 2,
             ..RepeatedCheck::default()
         }),
         ..control.assignment(1)

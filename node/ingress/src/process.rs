@@ -68,12 +68,12 @@ pub struct Options {
     /// Provides further addresses of control nodes when a session fails.
     pub node: Option<Node>,
     /// The path of the stored route table.
-    pub table: PathBuf,
+    pub table_path: PathBuf,
     pub handoff: Handoff,
     /// Connections from these networks must begin with a PROXY header.
-    pub balancers: Vec<Network>,
+    pub proxy_protocol_sources: Vec<Network>,
     /// The proxies whose `X-Forwarded-*` headers are trusted.
-    pub trusted: Vec<Network>,
+    pub trusted_proxies: Vec<Network>,
     pub per_ip: PerIpLimits,
     /// The public HTTPS port, if it differs from the listener's.
     pub https_port: Option<NonZeroU16>,
@@ -81,7 +81,7 @@ pub struct Options {
     /// Request bodies are buffered in the directory of `table`.
     pub buffers: BufferLimits,
     /// The time from the stop command until WebSockets are closed.
-    pub drain: Duration,
+    pub drain_timeout: Duration,
     /// The further time until requests are aborted, if another process has taken over.
     pub retire_timeout: Duration,
     /// The listen address for metrics, if they are enabled.
@@ -123,10 +123,13 @@ pub async fn run(node: &Node) -> anyhow::Result<()> {
         trust: node.trust.clone(),
         control: peers.iter().map(ToString::to_string).collect(),
         node: Some(node.clone()),
-        table: paths.route_table(),
-        handoff: Handoff::new(node.settings.advertise.host(), paths.run().join("ports")),
-        balancers: node.settings.proxy_protocol_from.clone(),
-        trusted: node.settings.trusted_proxies.clone(),
+        table_path: paths.route_table(),
+        handoff: Handoff::new(
+            node.settings.advertise.host(),
+            paths.run_dir().join("ports"),
+        ),
+        proxy_protocol_sources: node.settings.proxy_protocol_from.clone(),
+        trusted_proxies: node.settings.trusted_proxies.clone(),
         per_ip: PerIpLimits {
             connections: node.settings.connections_per_address,
             handshakes: node.settings.handshakes_per_address,
@@ -134,7 +137,7 @@ pub async fn run(node: &Node) -> anyhow::Result<()> {
         https_port: node.settings.https_port,
         timeouts: node.settings.ingress_timeouts.into(),
         buffers: BufferLimits::default(),
-        drain: limit::DRAIN_TIMEOUT,
+        drain_timeout: limit::DRAIN_TIMEOUT,
         retire_timeout: limit::RETIRE_TIMEOUT,
         metrics: node.settings.metrics_listen,
         access_log: node.settings.access_log,
@@ -167,7 +170,7 @@ pub async fn serve(
     ready: impl FnOnce(),
     mut commands: watch::Receiver<Command>,
 ) -> io::Result<DrainOutcome> {
-    let (mut drain, retire_timeout) = (options.drain, options.retire_timeout);
+    let (mut drain, retire_timeout) = (options.drain_timeout, options.retire_timeout);
     let (first_table_timeout, https_port) = (options.first_table_timeout, options.https_port);
     let log = AccessLog::start(options.access_log, options.access_log_file.clone());
     let ingress = Ingress::new(&options, log.clone());
@@ -231,8 +234,8 @@ impl Ingress {
             observer: Observer::new(log),
             tasks: TaskTracker::new(),
             timeouts: options.timeouts,
-            windows: Quota::new(limit::MAX_WINDOW_GROWTH),
-            buffers: Buffers::new(options.table.with_file_name(""), options.buffers),
+            http2_window_quota: Quota::new(limit::MAX_WINDOW_GROWTH),
+            buffers: Buffers::new(options.table_path.with_file_name(""), options.buffers),
             handoff: options.handoff.clone(),
             webhooks: WebhookRelay::new(options.node.clone()),
             per_ip: Arc::default(),
@@ -240,8 +243,8 @@ impl Ingress {
         });
         let server = Server::new(
             Arc::clone(&proxy),
-            options.balancers.clone(),
-            options.trusted.clone(),
+            options.proxy_protocol_sources.clone(),
+            options.trusted_proxies.clone(),
             options.per_ip,
         );
         let server = Arc::new(server);
@@ -293,7 +296,7 @@ impl Ingress {
             addresses: ControlAddresses::new(control),
             node: options.node,
             router: Arc::clone(&self.proxy.router),
-            store: TableStore::new(options.table),
+            store: TableStore::new(options.table_path),
             lifecycle: Arc::clone(&self.proxy.lifecycle),
             connections: self.server.connections.clone(),
             control_status,
@@ -415,7 +418,7 @@ fn nonblocking(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
 
 /// Applies the stored table if it belongs to this node. Returns the other stored fields.
 fn load_table(options: &Options, router: &Router<ConnectionPool>) -> DurableTable {
-    let mut stored = match TableStore::new(options.table.clone()).load() {
+    let mut stored = match TableStore::new(options.table_path.clone()).load() {
         Ok(stored) => stored.unwrap_or_default(),
         Err(error) => {
             tracing::error!(error = %error_chain(&error), "starting without the last route table");

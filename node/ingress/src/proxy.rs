@@ -37,7 +37,7 @@ pub(crate) struct Proxy {
     pub(crate) tasks: TaskTracker,
     pub(crate) timeouts: Timeouts,
     /// The quota for growing HTTP/2 receive windows.
-    pub(crate) windows: Quota,
+    pub(crate) http2_window_quota: Quota,
     pub(crate) buffers: Buffers,
     pub(crate) handoff: Handoff,
     pub(crate) webhooks: WebhookRelay,

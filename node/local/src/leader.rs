@@ -67,7 +67,7 @@ impl<A: Clone + PartialEq> LeaderSearch<A> {
         }
     }
 
-    pub fn known(&self) -> &[A] {
+    pub fn addresses(&self) -> &[A] {
         &self.known
     }
 

@@ -26,7 +26,7 @@ use tonic::{Request, Streaming, transport};
 use crate::config::{Endpoint, Node};
 
 /// The metadata key for the client's IP address on a relayed connection.
-pub const CLIENT_ADDRESS: &str = "fleet-client-address";
+pub const CLIENT_ADDRESS_METADATA: &str = "fleet-client-address";
 
 /// Higher than the limit of the SSH server, which can distinguish users from idle connections.
 const MAX_SOCKETS: usize = 2 * fleet_ssh::MAX_CONNECTIONS;
@@ -117,7 +117,7 @@ async fn connect(
     let mut request = Request::new(messages);
     request
         .metadata_mut()
-        .insert(CLIENT_ADDRESS, client.to_string().parse()?);
+        .insert(CLIENT_ADDRESS_METADATA, client.to_string().parse()?);
     let response = timeout(TIMEOUT, service.relay(request)).await??;
     Ok((message_reader(response.into_inner()), writer))
 }

@@ -18,7 +18,7 @@ use tonic::transport::{Channel, Endpoint};
 
 pub use files::{
     CertificateWithKey, FilesError, InitialAuthority, TrustError, read_cluster_key,
-    read_joining_key, read_operator_token, write_authorities, write_cluster_key,
+    read_operator_token, read_or_create_joining_key, write_authorities, write_cluster_key,
     write_operator_token,
 };
 pub use sync::sync_with_cluster;
@@ -27,13 +27,13 @@ use crate::config::Paths;
 
 /// The purpose under which the keys of cluster authorities are sealed. Sealing encrypts a value
 /// with the cluster key, and decrypting it requires the same purpose string.
-pub const AUTHORITY_KEY: &str = "authority key";
+pub const AUTHORITY_KEY_PURPOSE: &str = "authority key";
 /// The purpose under which the keys of web certificates are sealed.
-pub const WEB_KEY: &str = "web certificate key";
+pub const TLS_KEY_PURPOSE: &str = "web certificate key";
 /// The purpose under which ACME accounts are sealed.
-pub const ACCOUNT_KEY: &str = "acme account";
+pub const ACME_ACCOUNT_PURPOSE: &str = "acme account";
 /// The purpose under which session ticket keys are sealed.
-pub const TICKET_KEY: &str = "ticket key";
+pub const TICKET_KEY_PURPOSE: &str = "ticket key";
 
 /// How often the files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -94,7 +94,8 @@ impl Trust {
         Ok(())
     }
 
-    /// A connection without this node's certificate, which may have expired. The server is verified.
+    /// A connection without this node's certificate, which may have expired. The server is
+    /// verified.
     ///
     /// # Errors
     /// As [`Trust::connect`].
@@ -103,7 +104,7 @@ impl Trust {
         endpoint: &Endpoint,
         expected: ExpectedPeer,
     ) -> Result<Channel, tonic::transport::Error> {
-        let config = self.credentials().anonymous();
+        let config = self.credentials().anonymous_client_config();
         let connector = connector(expected, move || config.clone());
         endpoint.connect_with_connector(connector).await
     }
@@ -158,7 +159,7 @@ impl Trust {
 
     fn connector(&self, expected: ExpectedPeer) -> fleet_trust::Connector {
         let trust = self.clone();
-        connector(expected, move || trust.credentials().client())
+        connector(expected, move || trust.credentials().client_config())
     }
 }
 

@@ -75,9 +75,9 @@ fn entry(key: &Key, node: &Node, what: &str) -> Vec<ManifestError> {
         Kind::Environment => values::environment(node, name).err(),
         Kind::Texts => values::texts(node, name).err(),
         Kind::Labels => values::labels(node, name).err(),
-        Kind::Section(known) => return section(node, &inside(name, what), known, node.at),
+        Kind::Section(known) => return section(node, &nested_label(name, what), known, node.at),
         Kind::Or(_, known) if matches!(node.value, Value::Mapping(_)) => {
-            return section(node, &inside(name, what), known, node.at);
+            return section(node, &nested_label(name, what), known, node.at);
         }
         Kind::Or(short, _) => {
             let kind = **short;
@@ -88,7 +88,7 @@ fn entry(key: &Key, node: &Node, what: &str) -> Vec<ManifestError> {
             let Value::List(items) = &node.value else {
                 return vec![node.error(format!("{name} must be a list, not {}", node.kind()))];
             };
-            let what = format!("an entry of {}", inside(name, what));
+            let what = format!("an entry of {}", nested_label(name, what));
             let errors = |item: &Node| section(item, &what, known, item.at);
             return items.iter().flat_map(errors).collect();
         }
@@ -107,7 +107,7 @@ fn each(node: &Node, plural: &str, known: &[Key]) -> Vec<ManifestError> {
         .iter()
         // An empty entry uses all defaults.
         .filter(|(_, value)| !matches!(value.value, Value::Null))
-        .flat_map(|(name, value)| section(value, &named(plural, &name.name), known, name.at))
+        .flat_map(|(name, value)| section(value, &entry_label(plural, &name.name), known, name.at))
         .collect()
 }
 
@@ -121,12 +121,12 @@ fn health_check_name<'a>(name: &'a str, what: &'a str) -> &'a str {
 }
 
 /// Returns the name of an entry in errors, such as `service www`.
-pub(super) fn named(plural: &str, name: &str) -> String {
+pub(super) fn entry_label(plural: &str, name: &str) -> String {
     format!("{} {name}", plural.strip_suffix('s').unwrap_or(plural))
 }
 
 /// Returns the name of a nested mapping in errors.
-pub(super) fn inside(name: &str, what: &str) -> String {
+pub(super) fn nested_label(name: &str, what: &str) -> String {
     match what {
         "the manifest" => name.to_owned(),
         _ => format!("{name} of {what}"),

@@ -104,7 +104,7 @@ impl Reader<'_> {
         let timer = Timer {
             schedule,
             command: shell_command(command, shell),
-            expand: false,
+            expand_variables: false,
             service: service(self.manifest, preferred).ok_or("the manifest has no service")?,
             concurrency: Concurrency::Allow,
             parallelism,

@@ -1,9 +1,9 @@
 //! Parses `fleet.yml` into the model's manifest, or into errors with line and column.
 //!
-//! `convox.yml` is accepted unchanged. All keys are in one table ([`keys`]), against which the whole
-//! text is validated before any value is read. An unknown key is reported with the nearest known
-//! key, because a misspelt `health` would otherwise only be noticed in production. It is an error
-//! in `fleet.yml`, and a warning in `convox.yml`, because Convox ignores it.
+//! `convox.yml` is accepted unchanged. All keys are in one table ([`keys`]), against which the
+//! whole text is validated before any value is read. An unknown key is reported with the nearest
+//! known key, because a misspelt `health` would otherwise only be noticed in production. It is an
+//! error in `fleet.yml`, and a warning in `convox.yml`, because Convox ignores it.
 //!
 //! The text is untrusted. It is parsed within limits ([`MAX_BYTES`], [`MAX_DEPTH`],
 //! [`MAX_ALIAS_NODES`]) and with the booleans of YAML 1.2, so `no` is a string.
@@ -61,7 +61,7 @@ pub struct Report {
 impl Report {
     /// Whether this key of a service is missing from `manifest` because of an error.
     #[must_use]
-    pub fn lost(&self, service: &ServiceName, key: &'static str) -> bool {
+    pub fn is_key_dropped(&self, service: &ServiceName, key: &'static str) -> bool {
         self.removed.contains(&(service.to_string(), key))
     }
 

@@ -40,7 +40,7 @@ fn section(node: &mut Node, what: &str, known: &[Key], dialect: Dialect, report:
 }
 
 fn value(node: &mut Node, key: &Key, what: &str, dialect: Dialect, report: &mut Report) {
-    let what = check::inside(key.name, what);
+    let what = check::nested_label(key.name, what);
     match (key.kind, &mut node.value) {
         (Kind::Integer(..) | Kind::Or(Kind::Integer(..), _), Value::Text(text)) => {
             // `010` stays a string: it is octal in YAML 1.1 and decimal in YAML 1.2.
@@ -55,7 +55,7 @@ fn value(node: &mut Node, key: &Key, what: &str, dialect: Dialect, report: &mut 
         // These keys are names, so `x-ray` is a service and not an extension.
         (Kind::Each(known), Value::Mapping(entries)) => {
             for (name, node) in entries {
-                let what = check::named(key.name, &name.name);
+                let what = check::entry_label(key.name, &name.name);
                 section(node, &what, known, dialect, report);
             }
         }

@@ -14,7 +14,7 @@ use crate::subprocess::output_with_input;
 const SUBMODULE: &[u8] = b"160000";
 
 /// An improbable file name. If Git ignores it, a pattern such as `*` ignores the whole directory.
-pub(super) const ANY_NAME: &str = "0z0z0z0z";
+pub(super) const IGNORE_PROBE_NAME: &str = "0z0z0z0z";
 
 /// A commit of the repository that contains a directory.
 #[derive(Debug)]
@@ -241,7 +241,7 @@ pub(super) fn is_ignored(directory: &Path) -> bool {
         stdout(&mut in_work_tree(directory, list_unignored)).is_some_and(|paths| paths.is_empty())
     };
     top_level(directory).is_some_and(|top| top != directory)
-        && (ignored(directory) || (ignored(&directory.join(ANY_NAME)) && keeps_nothing()))
+        && (ignored(directory) || (ignored(&directory.join(IGNORE_PROBE_NAME)) && keeps_nothing()))
 }
 
 /// The global excludes and `info/exclude` of a work tree; without Git, their usual places.

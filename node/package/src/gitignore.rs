@@ -98,7 +98,7 @@ fn ignores_all(base: &Path, pattern: &str, directory: &Path) -> bool {
     if pattern.trim_end().trim_start_matches("**/") == ".*" {
         return false;
     }
-    let file = directory.join(git::ANY_NAME);
+    let file = directory.join(git::IGNORE_PROBE_NAME);
     GitignoreBuilder::new(base)
         .add_line(None, pattern)
         .and_then(|builder| builder.build())

@@ -135,7 +135,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         while let Some(entry) = entries.try_next().await? {
             let index = entry.0.index();
             batch.push(entry);
-            if checkpoints::is_common(index) {
+            if checkpoints::is_checkpoint_index(index) {
                 self.apply_batch(&mut batch)?;
             }
         }

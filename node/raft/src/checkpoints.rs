@@ -19,7 +19,7 @@ const INTERVAL: u64 = 512;
 const MAX_CHECKPOINTS: usize = 4;
 
 /// Whether every replica keeps its state at `index`.
-pub(super) fn is_common(index: u64) -> bool {
+pub(super) fn is_checkpoint_index(index: u64) -> bool {
     index.is_multiple_of(INTERVAL)
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Checkpoints(Arc<Mutex<VecDeque<Arc<Checkpoint>>>>);
 impl Checkpoints {
     pub(super) fn record(&self, index: u64, view: Box<dyn SnapshotView>) {
         let mut checkpoints = self.lock();
-        checkpoints.retain(|checkpoint| is_common(checkpoint.index));
+        checkpoints.retain(|checkpoint| is_checkpoint_index(checkpoint.index));
         let hash = OnceLock::new();
         checkpoints.push_front(Arc::new(Checkpoint { index, view, hash }));
         checkpoints.truncate(MAX_CHECKPOINTS);

@@ -49,7 +49,7 @@ pub(super) async fn run(handle: &Handle) {
     loop {
         sleep(pause).await;
         pause = LONGEST_PAUSE.min(pause * 2);
-        let index_filters: [fn(u64) -> bool; 2] = [|_| true, checkpoints::is_common];
+        let index_filters: [fn(u64) -> bool; 2] = [|_| true, checkpoints::is_checkpoint_index];
         for accept in index_filters {
             let checkpoints = &handle.core().checkpoints;
             let Some(checkpoint) =
@@ -64,7 +64,9 @@ pub(super) async fn run(handle: &Handle) {
                     confirmed_index = index;
                     handle.set_fault(None);
                 }
-                Verdict::Disputed(node) => handle.set_fault(Some(Fault::Disputed { index, node })),
+                Verdict::Disputed(node) => {
+                    handle.set_fault(Some(Fault::DivergedWithoutMajority { index, node }))
+                }
                 Verdict::Outvoted(majority) => return replace(handle, index, &majority).await,
             }
             break;
@@ -143,7 +145,7 @@ async fn replace(handle: &Handle, index: u64, majority: &[u64]) {
             tracing::warn!(%error, "cannot keep a copy of the diverged state");
         }
         match fetch(handle, node).await {
-            Ok(()) => return handle.set_fault(Some(Fault::Replaced { index, node })),
+            Ok(()) => return handle.set_fault(Some(Fault::SnapshotAwaitsRestart { index, node })),
             Err(error) => tracing::warn!(node, %error, "cannot fetch a snapshot"),
         }
         sleep(pause).await;

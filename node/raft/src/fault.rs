@@ -15,7 +15,7 @@ pub enum Fault {
         "the state at entry {index} differs from that of node {node}, and no majority of the voters \
          agrees; start the missing voters, or remove the node whose state is wrong"
     )]
-    Disputed {
+    DivergedWithoutMajority {
         index: u64,
         /// A voter with another state.
         node: u64,
@@ -27,7 +27,7 @@ pub enum Fault {
     #[error(
         "the state at entry {index} differs from that of the majority; restarting with a snapshot of node {node}"
     )]
-    Replaced {
+    SnapshotAwaitsRestart {
         index: u64,
         /// The source of the snapshot.
         node: u64,

@@ -33,7 +33,7 @@ pub enum Error {
     Io(#[from] io::Error),
     /// The file has another magic number.
     #[error("this is not a {0} file")]
-    Kind(&'static str),
+    WrongMagic(&'static str),
     /// The file is truncated or damaged.
     #[error("the {kind} is damaged: {what}")]
     Damaged { kind: &'static str, what: String },
@@ -166,11 +166,11 @@ impl<R: Read, H: Header> Reader<R, H> {
         let mut head = vec![0; 16];
         match input.fill(&mut head[..8], "header") {
             // The file is too short to have a magic number.
-            Err(ReadFailure::Damaged(_)) => return Err(Error::Kind(H::KIND)),
+            Err(ReadFailure::Damaged(_)) => return Err(Error::WrongMagic(H::KIND)),
             read => read.map_err(damaged::<H>)?,
         }
         if &head[..8] != H::MAGIC {
-            return Err(Error::Kind(H::KIND));
+            return Err(Error::WrongMagic(H::KIND));
         }
         input.fill(&mut head[8..], "header").map_err(damaged::<H>)?;
         let found = u32_at(&head, 8);
@@ -417,7 +417,7 @@ mod tests {
         for cut in cuts {
             let result = verify(&file[..cut]);
             assert!(
-                matches!(result, Err(Error::Damaged { .. } | Error::Kind(_))),
+                matches!(result, Err(Error::Damaged { .. } | Error::WrongMagic(_))),
                 "cut at {cut}: {result:?}"
             );
         }
@@ -451,7 +451,7 @@ mod tests {
         ));
         assert!(matches!(
             verify(b"#!/bin/sh\nexit 1\n"),
-            Err(Error::Kind("snapshot"))
+            Err(Error::WrongMagic("snapshot"))
         ));
     }
 }

@@ -13,7 +13,7 @@ use super::error::{FailedReason, ReadError};
 use super::fault::Fault;
 use super::leadership::{LeaderContact, Leadership};
 use super::log_store::{Counters, LogMeter};
-use super::options::{Clock, RemovalReason, Timers};
+use super::options::{Clock, RemovalReasonLookup, Timers};
 use super::snapshot::SnapshotDir;
 use super::transport::{Credentials, Pool};
 
@@ -28,7 +28,7 @@ pub(super) struct Core {
     pub(super) advertise: String,
     pub(super) timers: Timers,
     pub(super) clock: Clock,
-    pub(super) removal_reason: RemovalReason,
+    pub(super) removal_reason: RemovalReasonLookup,
     pub(super) credentials: Credentials,
     pub(super) pool: Pool,
     pub(super) proposals: super::proposal_queue::Queue,
@@ -143,7 +143,7 @@ impl Handle {
     pub fn has_diverged(&self) -> bool {
         matches!(
             *self.core().fault.borrow(),
-            Some(Fault::Diverged { .. } | Fault::Replaced { .. })
+            Some(Fault::Diverged { .. } | Fault::SnapshotAwaitsRestart { .. })
         )
     }
 
@@ -152,7 +152,7 @@ impl Handle {
     pub(super) fn may_lead(&self) -> bool {
         matches!(
             *self.core().fault.borrow(),
-            None | Some(Fault::Disputed { .. })
+            None | Some(Fault::DivergedWithoutMajority { .. })
         )
     }
 

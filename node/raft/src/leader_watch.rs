@@ -82,14 +82,14 @@ impl Drop for LeaderWatch {
 
 async fn on_stream_end(handle: Handle, leader: u64) {
     let watch = &handle.core().leader_contact;
-    watch.ended.fetch_add(1, Ordering::SeqCst);
+    watch.ended_streams.fetch_add(1, Ordering::SeqCst);
     let Ok(_probing) = watch.probing.try_lock() else {
         return;
     };
     loop {
-        let before = watch.ended.load(Ordering::SeqCst);
+        let before = watch.ended_streams.load(Ordering::SeqCst);
         probe(&handle, leader).await;
-        if watch.ended.load(Ordering::SeqCst) == before {
+        if watch.ended_streams.load(Ordering::SeqCst) == before {
             return;
         }
     }

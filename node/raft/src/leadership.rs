@@ -30,7 +30,7 @@ pub struct Leadership {
 #[derive(Debug, Default)]
 pub(super) struct LeaderContact {
     /// The number of streams that have ended.
-    pub(super) ended: AtomicU64,
+    pub(super) ended_streams: AtomicU64,
     /// Locked while the leader's port is probed. All streams of a leader end at the same time, and
     /// one probe is enough.
     pub(super) probing: Mutex<()>,

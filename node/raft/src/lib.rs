@@ -63,7 +63,9 @@ pub use log_store::{Counters, EntryVisitor, LogIo, Mark, MemoryDisk, MetaKey, Op
 pub use machine::{ApplyError, Committed, RestoreError, SnapshotView, StateMachine};
 pub use membership::Members;
 pub use open::Consensus;
-pub use options::{Clock, Connect, FatalHook, MAX_PROPOSAL_BYTES, Options, RemovalReason, Timers};
+pub use options::{
+    Clock, Connect, FatalHook, MAX_PROPOSAL_BYTES, Options, RemovalReasonLookup, Timers,
+};
 pub use proposal_queue::Applied;
 pub use recovery::{Damage, Position, StoredState, create_from_state, read_stored_state};
-pub use transport::{FROM, PROTOCOL_VERSIONS, Service};
+pub use transport::{FROM_NODE_METADATA, PROTOCOL_VERSIONS, Service};

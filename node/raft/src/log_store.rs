@@ -38,7 +38,7 @@ use super::codec;
 use super::options::FatalHook;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use flusher::{Flusher, Health, Request};
-use recent::Recent;
+use recent::EntryCache;
 
 /// The log storage for openraft.
 pub(crate) struct LogStore {
@@ -91,7 +91,7 @@ struct Log {
     // The id of the last entry. `None` if the log is empty or completely purged.
     last: Option<LogId>,
     first_index: u64,
-    recent: Recent,
+    recent: EntryCache,
 }
 
 /// A summary of a store at the time when it was opened.
@@ -400,7 +400,7 @@ fn load(io: &dyn LogIo) -> Result<Log> {
         purged,
         last,
         first_index,
-        recent: Recent::default(),
+        recent: EntryCache::default(),
     })
 }
 

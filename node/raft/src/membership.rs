@@ -221,7 +221,8 @@ impl Handle {
         let mut leadership = self.leadership();
         let transferred =
             leadership.wait_for(|now| now.leader.as_ref().is_some_and(|peer| peer.id == to));
-        match tokio::time::timeout(self.core().timers.change, transferred).await {
+        match tokio::time::timeout(self.core().timers.membership_change_timeout, transferred).await
+        {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(MembershipError::Stopped("shut down".to_owned())),
             Err(_) => Err(MembershipError::Unknown {
@@ -249,13 +250,17 @@ impl Handle {
         let timers = &self.core().timers;
         let deadline = Instant::now() + timers.unavailable_after;
         loop {
-            let result = tokio::time::timeout(timers.change, Box::pin(change())).await;
+            let result =
+                tokio::time::timeout(timers.membership_change_timeout, Box::pin(change())).await;
             let error = match result {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(RaftError::Fatal(fatal))) => stopped(&fatal),
                 Ok(Err(RaftError::APIError(error))) => self.refused(error),
                 Err(_) => {
-                    let reason = format!("not committed within {:?}", timers.change);
+                    let reason = format!(
+                        "not committed within {:?}",
+                        timers.membership_change_timeout
+                    );
                     MembershipError::Unknown { reason }
                 }
             };

@@ -13,7 +13,7 @@ use super::config::raft_config;
 use super::handle::{Core, Handle};
 use super::log_store::{Closed, LogIo, LogStore, Rocks, Summary};
 use super::status::watch_status;
-use super::storage::{failed, open_snapshots};
+use super::storage::{open_snapshots, to_open_error};
 use super::transport::{Credentials, NetworkFactory, Pool, Voters};
 use super::{OpenError, Options, StateMachine};
 use super::{identity, monitor, repair, salvage};
@@ -54,7 +54,7 @@ impl Consensus {
     /// [`OpenError::Foreign`] if the directory contains the store of another node.
     pub async fn create(options: Options, machine: impl StateMachine) -> Result<Self, OpenError> {
         let create = |options: &Options| {
-            Rocks::open(&options.dir, true).map_err(|error| failed(options, error))
+            Rocks::open(&options.dir, true).map_err(|error| to_open_error(options, error))
         };
         let io = open_database(&options, create).await?;
         ensure_identity(&options, io.as_ref())?;
@@ -77,7 +77,8 @@ impl Consensus {
         io: Arc<dyn LogIo>,
         machine: impl StateMachine,
     ) -> Result<Self, OpenError> {
-        let identity = identity::read(io.as_ref()).map_err(|error| failed(&options, error))?;
+        let identity =
+            identity::read(io.as_ref()).map_err(|error| to_open_error(&options, error))?;
         identity::check(identity, &options)?;
         let threads = threads(&options)?;
         let (handle, closed) = match &threads.0 {
@@ -136,7 +137,7 @@ fn ensure_identity(options: &Options, io: &dyn LogIo) -> Result<(), OpenError> {
         Ok(Some(_)) => Ok(()),
         Err(error) => Err(error),
     };
-    written.map_err(|error| failed(options, error))
+    written.map_err(|error| to_open_error(options, error))
 }
 
 async fn build(
@@ -144,9 +145,9 @@ async fn build(
     io: Arc<dyn LogIo>,
     machine: impl StateMachine,
 ) -> Result<(Handle, Closed), OpenError> {
-    let repair = repair::unfinished(io.as_ref()).map_err(|error| failed(&options, error))?;
-    let (mut store, summary) =
-        LogStore::open(io, options.on_fatal.clone()).map_err(|error| failed(&options, error))?;
+    let repair = repair::unfinished(io.as_ref()).map_err(|error| to_open_error(&options, error))?;
+    let (mut store, summary) = LogStore::open(io, options.on_fatal.clone())
+        .map_err(|error| to_open_error(&options, error))?;
     let mut closed = store.closed();
     match assemble(options, store, summary, repair, machine).await {
         Ok(handle) => Ok((handle, closed)),
@@ -177,7 +178,7 @@ async fn assemble(
         voters: voters.clone(),
         pool: pool.clone(),
         credentials: credentials.clone(),
-        append_idle: options.timers.election_max,
+        append_timeout: options.timers.election_max,
         snapshot_bytes_per_second: options.snapshot_bytes_per_second,
     };
     let meter = store.meter();
@@ -240,5 +241,5 @@ fn threads(options: &Options) -> Result<Threads, OpenError> {
         .enable_all()
         .build()
         .map(|runtime| Threads(Some(runtime)))
-        .map_err(|error| failed(options, error))
+        .map_err(|error| to_open_error(options, error))
 }

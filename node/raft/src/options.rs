@@ -20,7 +20,7 @@ pub type FatalHook = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// Returns the reason for refusing a node that was removed from the cluster, or `None` for other
 /// nodes.
-pub type RemovalReason = Arc<dyn Fn(u64) -> Option<String> + Send + Sync>;
+pub type RemovalReasonLookup = Arc<dyn Fn(u64) -> Option<String> + Send + Sync>;
 
 /// Opens a lazy channel to a node, given its id and an endpoint with the configured timeouts.
 pub type Connect = Arc<dyn Fn(u64, &Endpoint) -> Channel + Send + Sync>;
@@ -59,7 +59,7 @@ pub struct Options {
     /// The clock for the timestamps that the leader adds to proposals.
     pub clock: Clock,
     /// Calls from removed nodes are refused. By default, no node counts as removed.
-    pub removal_reason: RemovalReason,
+    pub removal_reason: RemovalReasonLookup,
     /// Called after a failed fsync.
     pub on_fatal: FatalHook,
 }
@@ -109,7 +109,7 @@ pub struct Timers {
     /// below the documented two seconds, to leave time for the response.
     pub unavailable_after: Duration,
     /// Longest wait for a change of the members or of the leader.
-    pub change: Duration,
+    pub membership_change_timeout: Duration,
     /// Longest time to connect to another node.
     pub connect: Duration,
     /// The idle time after which a connection is pinged, and the timeout of that ping.
@@ -123,7 +123,7 @@ impl Default for Timers {
             election_min: Duration::from_millis(1000),
             election_max: Duration::from_millis(2000),
             unavailable_after: Duration::from_millis(1800),
-            change: Duration::from_secs(15),
+            membership_change_timeout: Duration::from_secs(15),
             connect: Duration::from_secs(1),
             keepalive: Duration::from_secs(2),
         }

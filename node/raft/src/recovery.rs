@@ -149,7 +149,7 @@ pub fn read_stored_state(
         }
         Ok(())
     });
-    replayed.map_err(|error| storage::failed(options, error))?;
+    replayed.map_err(|error| storage::to_open_error(options, error))?;
     let leader = last.committed_leader_id();
     let with_address = |id| Some((id, membership.get_node(&id)?.addr.clone()));
     Ok(StoredState {
@@ -163,7 +163,7 @@ pub fn read_stored_state(
         damage: prefix.damage.map(|reason| Damage {
             reason,
             lost_entries: prefix
-                .lost
+                .lost_durable_mark
                 .map_or(0, |lost| lost.index.saturating_sub(last.index)),
         }),
     })

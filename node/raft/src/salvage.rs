@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use fleet_proto::internal::RaftRepair;
 
 use super::log_store::{self, LogIo, Mark, MetaKey, Op, Rocks};
-use super::storage::{failed, open_snapshots};
+use super::storage::{open_snapshots, to_open_error};
 use super::types::Vote;
 use super::{OpenError, Options, codec, identity};
 pub(super) use prefix::Prefix;
@@ -26,7 +26,7 @@ const DAMAGED: &str = "damaged";
 
 /// Opens the store, after rebuilding it if necessary.
 pub(super) fn open(options: &Options) -> Result<Rocks, OpenError> {
-    let io_failed = |error| failed(options, error);
+    let io_failed = |error| to_open_error(options, error);
     let source = source(options)?;
     if source == options.dir {
         let error = match open_intact(options) {
@@ -64,7 +64,7 @@ pub(super) fn longest_prefix(options: &Options) -> Result<Prefix, OpenError> {
     {
         earlier.term = earlier.term.max(current.term);
         earlier.damage = current.damage;
-        earlier.lost = current.lost;
+        earlier.lost_durable_mark = current.lost_durable_mark;
         return Ok(earlier);
     }
     Ok(current)
@@ -79,7 +79,7 @@ fn source(options: &Options) -> Result<PathBuf, OpenError> {
 }
 
 fn open_intact(options: &Options) -> Result<Rocks, OpenError> {
-    let io_failed = |error| failed(options, error);
+    let io_failed = |error| to_open_error(options, error);
     let rocks = Rocks::open(&options.dir, false).map_err(io_failed)?;
     let found = log_store::summarize(&rocks).map_err(io_failed)?;
     identity::check_tail(&found, &options.dir)?;
@@ -103,7 +103,7 @@ fn rebuild(options: &Options, prefix: &Prefix) -> io::Result<()> {
             .damage
             .clone()
             .unwrap_or_else(|| "data before the snapshot is unreadable".to_owned()),
-        lost: prefix.lost,
+        lost: prefix.lost_durable_mark,
     };
     // The new term is above that of every vote that the node may have lost. The vote is for node 0,
     // which does not exist, so any candidate of the new term ranks higher.

@@ -32,7 +32,7 @@ pub(super) fn open_snapshots(
     })
 }
 
-pub(super) fn failed(options: &Options, error: io::Error) -> OpenError {
+pub(super) fn to_open_error(options: &Options, error: io::Error) -> OpenError {
     let dir = options.dir.clone();
     match error.kind() {
         io::ErrorKind::InvalidData => OpenError::Corrupt {

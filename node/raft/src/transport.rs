@@ -20,7 +20,7 @@ mod voters;
 
 pub(super) use client::{NetworkFactory, describe};
 pub(super) use credentials::Credentials;
-pub use credentials::{FROM, PROTOCOL_VERSIONS};
+pub use credentials::{FROM_NODE_METADATA, PROTOCOL_VERSIONS};
 pub(super) use pool::{Pool, Purpose};
 pub(super) use receive::receive_snapshot;
 pub use server::Service;

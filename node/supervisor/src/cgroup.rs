@@ -159,7 +159,7 @@ impl Cgroup {
             .unwrap_or_default()
     }
 
-    pub(super) fn reading(&self) -> Reading {
+    pub(super) fn read_usage(&self) -> Reading {
         usage::read(self)
     }
 

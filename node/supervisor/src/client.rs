@@ -1,8 +1,8 @@
 //! The client of the supervisor's socket.
 //!
 //! A client survives a restart of the supervisor: it reconnects when a call finds the connection
-//! closed, and a client from [`Client::ensure`] also starts a new supervisor. A call whose reply is
-//! lost is repeated once, which is safe because requests are idempotent.
+//! closed, and a client from [`Client::connect_or_start`] also starts a new supervisor. A call
+//! whose reply is lost is repeated once, which is safe because requests are idempotent.
 
 mod connection;
 mod launch;
@@ -86,7 +86,7 @@ impl Client {
 
     /// Connects to the supervisor of `data_dir`. If none is running, starts
     /// `exe hold --data-dir <data_dir>` as a detached process.
-    pub async fn ensure(data_dir: &Path, exe: &Path) -> Result<Self, Error> {
+    pub async fn connect_or_start(data_dir: &Path, exe: &Path) -> Result<Self, Error> {
         Self::new(data_dir.join("run"), Some(Launch::new(data_dir, exe))).await
     }
 
@@ -110,7 +110,7 @@ impl Client {
 
     /// Extends the lease under which [singletons](ProcessSpec::singleton) may run. A time before
     /// the current end of the lease has no effect.
-    pub async fn renew(&self, until: BootTime) -> Result<(), Error> {
+    pub async fn renew_lease(&self, until: BootTime) -> Result<(), Error> {
         let until_boot_ms = until.0;
         expect_done(self.call(Request::Renew { until_boot_ms }, TIMEOUT).await?)
     }
@@ -137,8 +137,8 @@ impl Client {
         expect_done(self.call(Request::CloseListener { name }, TIMEOUT).await?)
     }
 
-    /// Starts a process and returns after its exec. If the id exists with an equal spec, returns that
-    /// process, even if it has exited. An exited process with
+    /// Starts a process and returns after its exec. If the id exists with an equal spec, returns
+    /// that process, even if it has exited. An exited process with
     /// [`Restart::Always`](super::Restart::Always) is started again.
     pub async fn start(&self, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
         expect_process(self.call(Request::Start { spec }, MARGIN).await?)
@@ -159,8 +159,8 @@ impl Client {
         }
     }
 
-    /// Sends SIGTERM to the main process and, after `grace`, SIGKILL to the whole tree. Returns when
-    /// the tree is gone. A second call can shorten the grace period.
+    /// Sends SIGTERM to the main process and, after `grace`, SIGKILL to the whole tree. Returns
+    /// when the tree is gone. A second call can shorten the grace period.
     pub async fn stop(&self, id: &ProcessId, grace: Duration) -> Result<ProcessInfo, Error> {
         let request = Request::Stop {
             id: id.clone(),
@@ -192,8 +192,8 @@ impl Client {
         )
     }
 
-    /// Subscribes to events. To miss none, call this before [`list`](Self::list). The stream ends if
-    /// the supervisor exits or the receiver falls far behind; subscribe again in that case.
+    /// Subscribes to events. To miss none, call this before [`list`](Self::list). The stream ends
+    /// if the supervisor exits or the receiver falls far behind; subscribe again in that case.
     pub async fn events(&self) -> Result<mpsc::Receiver<ProcessEvent>, Error> {
         let mut connection = self.open().await?;
         let events = connection.take_events();
@@ -221,7 +221,8 @@ impl Client {
         }
     }
 
-    /// Stops every process with `grace`, and then the supervisor. Returns when all processes are gone.
+    /// Stops every process with `grace`, and then the supervisor. Returns when all processes are
+    /// gone.
     pub async fn shutdown_all(&self, grace: Duration) -> Result<(), Error> {
         // No retry, because it would start a new supervisor only to shut it down.
         let connection = self.connection().await?;

@@ -87,7 +87,7 @@ impl Fifos {
 }
 
 /// Opens the supervisor's end.
-pub(super) fn reading_end(path: &Path) -> io::Result<OwnedFd> {
+pub(super) fn open_reading_end(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let fd = rustix::fs::open(path, flags, Mode::empty())?;
     // Fails if the user has reached its limit on pipe memory. The size then stays at 64 KiB.
@@ -96,7 +96,7 @@ pub(super) fn reading_end(path: &Path) -> io::Result<OwnedFd> {
 }
 
 /// Opens the process's end.
-pub(super) fn process_end(path: &Path) -> io::Result<OwnedFd> {
+pub(super) fn open_process_end(path: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(
         path,
         OFlags::RDWR | OFlags::CLOEXEC,

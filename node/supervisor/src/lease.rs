@@ -59,7 +59,7 @@ impl Lease {
         {
             lease.until = BootTime(stored.until_boot_ms);
         }
-        lease.wake(BootTime::now())?;
+        lease.arm_timer(BootTime::now())?;
         Ok(lease)
     }
 
@@ -83,7 +83,7 @@ impl Lease {
             }
             self.until = until;
         }
-        self.wake(now)
+        self.arm_timer(now)
     }
 
     pub(super) fn state(&self, now: BootTime) -> LeaseState {
@@ -91,7 +91,7 @@ impl Lease {
     }
 
     /// Sets the timer for the next change of state.
-    pub(super) fn wake(&mut self, now: BootTime) -> io::Result<()> {
+    pub(super) fn arm_timer(&mut self, now: BootTime) -> io::Result<()> {
         let next = [self.until, self.until.plus(GRACE)].map(|at| at.0);
         // Zero disarms the timer.
         let at = next.into_iter().find(|at| *at > now.0).unwrap_or(0);

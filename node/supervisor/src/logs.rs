@@ -69,7 +69,7 @@ impl Log {
     }
 
     /// Appends output of the process.
-    pub(super) fn take(&mut self, stream: Stream, bytes: &[u8], now: Now, queue: &mut Queue) {
+    pub(super) fn append(&mut self, stream: Stream, bytes: &[u8], now: Now, queue: &mut Queue) {
         if let Target::Files(files) = &self.target
             && let Some(source) = read_labels(&files.dir)
         {
@@ -101,7 +101,7 @@ impl Log {
     pub(super) fn end(&mut self, now: Now, queue: &mut Queue) {
         for stream in [Stream::Out, Stream::Err] {
             if self.splitters[stream as usize].has_partial_line() {
-                self.take(stream, b"\n", now, queue);
+                self.append(stream, b"\n", now, queue);
             }
         }
     }
@@ -163,9 +163,9 @@ mod tests {
     fn lines_are_joined_across_reads_and_marked() {
         let dir = tempfile::tempdir().unwrap();
         let mut log = Log::open(dir.path(), FILE_LIMIT).unwrap();
-        log.take(Stream::Out, b"one\ntw", epoch(), &mut Queue::default());
-        log.take(Stream::Err, b"bad\n", epoch(), &mut Queue::default());
-        log.take(Stream::Out, b"o\n\nend", epoch(), &mut Queue::default());
+        log.append(Stream::Out, b"one\ntw", epoch(), &mut Queue::default());
+        log.append(Stream::Err, b"bad\n", epoch(), &mut Queue::default());
+        log.append(Stream::Out, b"o\n\nend", epoch(), &mut Queue::default());
         log.end(epoch(), &mut Queue::default());
         let want = ["out one", "err bad", "out two", "out ", "out end"];
         let want: Vec<String> = want
@@ -181,7 +181,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut log = Log::open(dir.path(), FILE_LIMIT).unwrap();
         for _ in 0..5 {
-            log.take(
+            log.append(
                 Stream::Out,
                 &vec![b'x'; 10 << 10],
                 epoch(),
@@ -208,7 +208,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut log = Log::open(dir.path(), 1000).unwrap();
         for i in 0..200 {
-            log.take(
+            log.append(
                 Stream::Out,
                 format!("line {i}\n").as_bytes(),
                 epoch(),
@@ -230,14 +230,14 @@ mod tests {
     #[test]
     fn a_new_supervisor_continues_with_the_lines_of_the_old_one() {
         let dir = tempfile::tempdir().unwrap();
-        Log::open(dir.path(), FILE_LIMIT).unwrap().take(
+        Log::open(dir.path(), FILE_LIMIT).unwrap().append(
             Stream::Out,
             b"a b c\n",
             epoch(),
             &mut Queue::default(),
         );
         let mut log = Log::open(dir.path(), FILE_LIMIT).unwrap();
-        log.take(Stream::Out, b"d\n", epoch(), &mut Queue::default());
+        log.append(Stream::Out, b"d\n", epoch(), &mut Queue::default());
         assert_eq!(log.last_lines(), ["a b c", "d"]);
     }
 
@@ -251,9 +251,9 @@ mod tests {
         if let Target::Files(files) = &mut log.target {
             files.file = None;
         }
-        log.take(Stream::Out, b"1\n2\n", epoch(), &mut Queue::default());
+        log.append(Stream::Out, b"1\n2\n", epoch(), &mut Queue::default());
         fs::remove_dir(dir.path().join("current")).unwrap();
-        log.take(Stream::Out, b"3\n", epoch(), &mut Queue::default());
+        log.append(Stream::Out, b"3\n", epoch(), &mut Queue::default());
         let lines = texts(dir.path(), 10);
         assert!(
             lines[0].ends_with("err fleet: 2 lines were lost"),

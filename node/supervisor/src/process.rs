@@ -53,14 +53,14 @@ pub(super) struct Process {
     pub(super) fifos: Fifos,
     pub(super) log: Log,
     pub(super) outputs: [Option<(OwnedFd, Token)>; 2],
-    pub(super) reads: TokenBucket,
+    pub(super) read_budget: TokenBucket,
     /// Reading output is paused until this time.
-    pub(super) read_at: Option<Instant>,
+    pub(super) reads_paused_until: Option<Instant>,
     pub(super) notify: Option<(OwnedFd, Token)>,
     /// The bytes read from the notify FIFO. A line may arrive in pieces.
     pub(super) notify_input: Vec<u8>,
     /// The status of the main process, while the rest of the tree is being killed.
-    pub(super) ended: Option<ExitStatus>,
+    pub(super) main_exit_status: Option<ExitStatus>,
     /// The pidfd of an adopted main process, whose status becomes readable when its parent reaps
     /// it, and the deadline for that.
     pub(super) unread_status: Option<(OwnedFd, Instant)>,
@@ -82,9 +82,9 @@ pub(super) struct Main {
     pub(super) identity: Identity,
     pub(super) pidfd: OwnedFd,
     /// The pipe that reports the result of a pending exec.
-    pub(super) outcome: Option<(OwnedFd, Token)>,
+    pub(super) exec_result_pipe: Option<(OwnedFd, Token)>,
     /// Watches for the exit of an adopted process.
-    pub(super) end: Option<Token>,
+    pub(super) exit_watch: Option<Token>,
 }
 
 pub(super) struct ExecFailure {
@@ -132,11 +132,11 @@ impl Process {
             fifos,
             log,
             outputs: [None, None],
-            reads: TokenBucket::new(READS_PER_SECOND, READ_BURST),
-            read_at: None,
+            read_budget: TokenBucket::new(READS_PER_SECOND, READ_BURST),
+            reads_paused_until: None,
             notify: None,
             notify_input: Vec::new(),
-            ended: None,
+            main_exit_status: None,
             unread_status: None,
             oom_kills: 0,
             exec_failure: None,
@@ -164,14 +164,14 @@ impl Process {
     }
 
     /// Returns the earliest deadline of the process.
-    pub(super) fn due(&self) -> Option<Instant> {
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
         let replacement = self.replaces.as_ref().map(|(_, deadline)| *deadline);
         let recheck = self.recheck.map(|(at, _)| at);
         [
             self.kill_at,
             recheck,
             self.restart_at,
-            self.read_at,
+            self.reads_paused_until,
             replacement,
         ]
         .into_iter()

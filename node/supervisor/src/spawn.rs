@@ -54,8 +54,9 @@ pub(super) struct ChildSetup<'a> {
 pub(super) struct Spawned {
     pub(super) pid: u32,
     pub(super) pidfd: OwnedFd,
-    /// A pipe that closes without data if the exec succeeds, and otherwise contains one [`ExecError`].
-    pub(super) outcome: OwnedFd,
+    /// A pipe that closes without data if the exec succeeds, and otherwise contains one
+    /// [`ExecError`].
+    pub(super) exec_result_pipe: OwnedFd,
 }
 
 /// Why an exec failed.
@@ -100,8 +101,8 @@ impl ExecError {
 
 /// Clones the child and returns without waiting for its exec.
 pub(super) fn spawn(spec: &ProcessSpec, setup: &ChildSetup<'_>) -> io::Result<Spawned> {
-    let (outcome, report) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
-    rustix::io::ioctl_fionbio(&outcome, true)?;
+    let (exec_result_pipe, report) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
+    rustix::io::ioctl_fionbio(&exec_result_pipe, true)?;
     let null = rustix::fs::open(
         "/dev/null",
         rustix::fs::OFlags::RDONLY | rustix::fs::OFlags::CLOEXEC,
@@ -158,12 +159,12 @@ pub(super) fn spawn(spec: &ProcessSpec, setup: &ChildSetup<'_>) -> io::Result<Sp
     Ok(Spawned {
         pid: pid.cast_unsigned(),
         pidfd,
-        outcome,
+        exec_result_pipe,
     })
 }
 
 /// Returns the result of the exec, or `None` if it is not known yet.
-pub(super) fn outcome(pipe: &OwnedFd) -> Option<Result<(), ExecError>> {
+pub(super) fn read_exec_result(pipe: &OwnedFd) -> Option<Result<(), ExecError>> {
     let mut bytes = [0; ExecErrorCodec::SIZE];
     match rustix::io::read(pipe, &mut bytes) {
         Ok(ExecErrorCodec::SIZE) => Some(Err(ExecErrorCodec::decode(bytes))),

@@ -125,7 +125,7 @@ impl Table {
         let trees: Vec<_> = without_cgroup.iter().map(mark_and_pid).collect();
         let with_cgroup = with_cgroup.into_iter().filter_map(|process| {
             let cgroup = process.cgroup.as_ref()?;
-            Some(usage(process, cgroup.reading()))
+            Some(usage(process, cgroup.read_usage()))
         });
         let without_cgroup = without_cgroup.into_iter().zip(tree::readings(&trees));
         let without_cgroup = without_cgroup.map(|(process, reading)| usage(process, reading));
@@ -189,13 +189,13 @@ impl Table {
 
     /// Returns the next deadline for [`tick`](Self::tick).
     pub(super) fn due(&self) -> Option<Instant> {
-        let processes = self.processes.values().filter_map(Process::due);
-        processes.chain(self.logs.due()).min()
+        let processes = self.processes.values().filter_map(Process::next_deadline);
+        processes.chain(self.logs.next_deadline()).min()
     }
 
     /// Handles all deadlines that have passed.
     pub(super) fn tick(&mut self, now: Now) {
-        let due = |process: &Process| process.due().is_some_and(|due| due <= now.mono);
+        let due = |process: &Process| process.next_deadline().is_some_and(|due| due <= now.mono);
         let ids: Vec<ProcessId> = self
             .processes
             .values()

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal};
 use super::{cgroup::Reading, identity, spec::ProcessId, sys};
 
 /// The variable that marks the processes of a supervisor.
-pub(super) const MARK: &str = "FLEET_HELD";
+pub(super) const MARKER_VARIABLE: &str = "FLEET_HELD";
 
 /// Returns the value of the variable, which is unique per node and process id.
 pub(super) fn mark(node: &str, id: &ProcessId) -> String {
@@ -36,7 +36,7 @@ fn marks(pid: u32) -> Vec<String> {
     let mark = |variable: &[u8]| {
         let variable = std::str::from_utf8(variable).ok()?;
         variable
-            .strip_prefix(MARK)?
+            .strip_prefix(MARKER_VARIABLE)?
             .strip_prefix('=')
             .map(str::to_owned)
     };
@@ -99,7 +99,13 @@ mod tests {
     impl Sleeper {
         fn marked(mark: &str) -> Self {
             let mut program = Command::new("sleep");
-            Self(program.arg("1000").env(MARK, mark).spawn().unwrap())
+            Self(
+                program
+                    .arg("1000")
+                    .env(MARKER_VARIABLE, mark)
+                    .spawn()
+                    .unwrap(),
+            )
         }
     }
 

@@ -34,8 +34,8 @@ const MIN_RETENTION: Duration = Duration::from_secs(120);
 const REMOVED_PREFIX: &str = ".removed-";
 
 /// The directories of the two caches, in the directory of the worker.
-pub(crate) const CODE: &str = "artefacts";
-pub(crate) const LAYERS: &str = "layers";
+pub(crate) const CODE_CACHE_DIR: &str = "artefacts";
+pub(crate) const LAYER_CACHE_DIR: &str = "layers";
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
@@ -93,7 +93,7 @@ impl<S: Source> Artefacts<S> {
     }
 
     /// Fetches the artefact unless it is cached. Concurrent calls fetch it once.
-    pub(crate) async fn provide(&self, artefact: &Artefact) -> Result<(), FetchError> {
+    pub(crate) async fn ensure_cached(&self, artefact: &Artefact) -> Result<(), FetchError> {
         let directory = self.directory(&artefact.digest);
         let entry_lock = self.entry_lock(&directory);
         let _guard = entry_lock.lock().await;
@@ -105,7 +105,7 @@ impl<S: Source> Artefacts<S> {
     }
 
     /// Removes entries that are not in `in_use` and were not used recently.
-    pub(crate) async fn collect(
+    pub(crate) async fn remove_unused(
         &self,
         in_use: &BTreeSet<Digest>,
         now: SystemTime,
@@ -206,7 +206,7 @@ mod tests {
         let source = Arc::new(CountingSource::default());
         let cache = Artefacts::open(dir.path().join("cache"), source.clone()).unwrap();
         let artefact = assignment(1).artefact;
-        let all = futures::future::join_all((0..8).map(|_| cache.provide(&artefact))).await;
+        let all = futures::future::join_all((0..8).map(|_| cache.ensure_cached(&artefact))).await;
         assert_eq!(
             all.iter().filter(|result| result.is_err()).count(),
             1,
@@ -227,19 +227,19 @@ mod tests {
         let _ = source.0.fetch_add(1, Ordering::SeqCst);
         let cache = Artefacts::open(dir.path().to_owned(), source.clone()).unwrap();
         let artefact = assignment(1).artefact;
-        cache.provide(&artefact).await.unwrap();
+        cache.ensure_cached(&artefact).await.unwrap();
         let exists = || cache.directory(&artefact.digest).is_dir();
         let now = SystemTime::now();
         let later = now + UNUSED_RETENTION + Duration::from_secs(1);
         let in_use = BTreeSet::from([artefact.digest.clone()]);
-        cache.collect(&BTreeSet::new(), now).await.unwrap();
+        cache.remove_unused(&BTreeSet::new(), now).await.unwrap();
         assert!(exists(), "recently fetched");
-        cache.collect(&in_use, later).await.unwrap();
+        cache.remove_unused(&in_use, later).await.unwrap();
         assert!(exists(), "used");
-        cache.collect(&BTreeSet::new(), later).await.unwrap();
+        cache.remove_unused(&BTreeSet::new(), later).await.unwrap();
         assert!(exists(), "used a moment ago");
         let later = later + UNUSED_RETENTION;
-        cache.collect(&BTreeSet::new(), later).await.unwrap();
+        cache.remove_unused(&BTreeSet::new(), later).await.unwrap();
         assert!(!exists(), "old and unused");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }

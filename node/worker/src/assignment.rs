@@ -15,12 +15,12 @@ use fleet_model::{
 };
 
 /// The defaults of a health check. They equal those of the manifest.
-pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const DEFAULT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const DEFAULT_CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) const START_DEADLINE: Duration = Duration::from_secs(60);
 
-/// The lowest interval and timeout of a startup or liveness check. Zero would cause a busy loop, or a
-/// check that always fails.
+/// The lowest interval and timeout of a startup or liveness check. Zero would cause a busy loop, or
+/// a check that always fails.
 const MIN_DURATION: Duration = Duration::from_millis(10);
 
 /// Why an assignment or a build order cannot be executed. The message is reported to the user.
@@ -88,8 +88,8 @@ fn validate_health(check: &mut HealthCheck, has_port: bool) -> Result<(), Invali
         check.kind = CheckKind::Settle;
     }
     for (value, default) in [
-        (&mut check.interval, INTERVAL),
-        (&mut check.timeout, TIMEOUT),
+        (&mut check.interval, DEFAULT_CHECK_INTERVAL),
+        (&mut check.timeout, DEFAULT_CHECK_TIMEOUT),
         (&mut check.start_deadline, START_DEADLINE),
     ] {
         if value.is_zero() {
@@ -105,8 +105,8 @@ fn validate_repeated(check: &mut RepeatedCheck) -> Result<(), Invalid> {
     }
     check.interval = check.interval.max(MIN_DURATION);
     check.timeout = check.timeout.max(MIN_DURATION);
-    check.success = check.success.max(1);
-    check.failure = check.failure.max(1);
+    check.success_threshold = check.success_threshold.max(1);
+    check.failure_threshold = check.failure_threshold.max(1);
     Ok(())
 }
 

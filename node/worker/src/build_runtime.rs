@@ -57,7 +57,7 @@ pub(crate) struct BuildStep {
 }
 
 /// The name of the source tree in the directory of a build.
-pub(crate) const TREE: &str = "tree";
+pub(crate) const SOURCE_TREE_DIR: &str = "tree";
 
 /// The internal command of `fleetd` that runs a job of [`fleet_builder`].
 pub const BUILD_IMAGE: &str = "build-image";
@@ -68,7 +68,7 @@ pub(crate) trait BuildRuntime: Send + Sync + 'static {
     /// earlier agent.
     fn started(&self) -> impl Future<Output = Result<BTreeSet<BuildKey>, RuntimeError>> + Send;
 
-    /// Makes the user of the steps the owner of the [`TREE`] in `directory`.
+    /// Makes the user of the steps the owner of the [`SOURCE_TREE_DIR`] in `directory`.
     fn open(
         &self,
         key: &BuildKey,

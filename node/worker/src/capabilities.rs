@@ -7,8 +7,8 @@ use std::{
 };
 
 use fleet_model::{
-    image::{BUILDER, CONTAINERS},
-    job::JOBS,
+    image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
+    job::JOBS_CAPABILITY,
 };
 use fleet_proto::internal as wire;
 use tokio::sync::watch;
@@ -63,17 +63,20 @@ impl Prober {
             .containers
             .run(|| fleet_container::probe(&self.settings.fleetd, &self.scratch));
         let mut all = self.fixed.clone();
-        all.push(capability_from_result(CONTAINERS, containers.clone()));
+        all.push(capability_from_result(
+            CONTAINERS_CAPABILITY,
+            containers.clone(),
+        ));
         if containers.is_ok() {
             let network = fleet_container::network::maintain(&self.settings.network);
             all.push(capability_from_result("container network", network));
         }
         all.push(capability_from_result(
-            BUILDER,
+            BUILDER_CAPABILITY,
             self.builder.run(fleet_builder::detect),
         ));
         all.push(capability_from_result(
-            JOBS,
+            JOBS_CAPABILITY,
             Ok("one-off commands and timers".to_owned()),
         ));
         all

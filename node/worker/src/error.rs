@@ -20,7 +20,7 @@ pub enum RuntimeError {
     #[error("{0}")]
     NotExecutable(String),
     #[error("frontend {0} is not known to the runtime")]
-    Unknown(FrontendId),
+    UnknownFrontend(FrontendId),
     /// A problem of the node. A retry may succeed.
     #[error("runtime is unavailable")]
     Unavailable(#[source] Box<dyn std::error::Error + Send + Sync>),

@@ -15,7 +15,7 @@ use fleet_model::{
 use fleet_supervisor::ProcessExit;
 use tokio::{sync::mpsc, time::Instant};
 
-use super::{artefacts::FetchError, launch::Launch, runtime::Found};
+use super::{artefacts::FetchError, launch::Launch, runtime::InventoryState};
 
 /// Performs actions on frontends. All methods are idempotent, and errors are messages for the user.
 pub(crate) trait Executor: Send + Sync + 'static {
@@ -74,7 +74,7 @@ pub(crate) enum RuntimeEvent {
     /// All frontends that the runtime had at `listed_at`.
     Inventory {
         listed_at: Instant,
-        found: BTreeMap<FrontendId, Found>,
+        found: BTreeMap<FrontendId, InventoryState>,
     },
     Exited(FrontendId, ProcessExit),
 }

@@ -55,15 +55,15 @@ pub use self::{
     build_runtime::BUILD_IMAGE,
     error::RuntimeError,
     launch::{Launch, Step},
-    runtime::{ContainerSettings, Found, Runtime, UIDS},
+    runtime::{ContainerSettings, InventoryState, Runtime, UIDS},
 };
 
-/// Runs the worker until the future is dropped. Frontends keep running afterwards. While the cluster
-/// refuses this node, `refused` has the reason.
+/// Runs the worker until the future is dropped. Frontends keep running afterwards. While the
+/// cluster refuses this node, `refused` has the reason.
 ///
 /// # Errors
-/// If the supervisor is unreachable or the worker's directory cannot be used. Losing the connection to
-/// control is not an error.
+/// If the supervisor is unreachable or the worker's directory cannot be used. Losing the connection
+/// to control is not an error.
 pub async fn run_processes(
     node: &config::Node,
     supervisor: &fleet_supervisor::Client,
@@ -125,7 +125,7 @@ pub async fn run_processes(
         trust: node.trust.clone(),
         paths: node.paths(),
         refused,
-        own: settings
+        local_control: settings
             .roles
             .has(Role::Control)
             .then(|| settings.advertise.clone()),
@@ -146,14 +146,14 @@ fn open_directories(
     let root = node.paths().worker();
     std::fs::create_dir_all(&root)
         .with_context(|| format!("failed creating {}", root.display()))?;
-    let code = root.join(artefacts::CODE);
+    let code = root.join(artefacts::CODE_CACHE_DIR);
     let replicas = Replicas::open(&node.trust, &root.join("archives"), &code)
         .context("failed opening the artefacts of the worker")?;
     let builds = Builds::start(root.join("builds"), runtime.clone(), replicas.clone())
         .context("failed opening the directory of builds")?;
     let executor = NodeExecutor {
         runtime: runtime.clone(),
-        layers: Layers::cache(root.join(artefacts::LAYERS), replicas.clone())
+        layers: Layers::cache(root.join(artefacts::LAYER_CACHE_DIR), replicas.clone())
             .context("failed opening the image layers of the worker")?,
         artefacts: Artefacts::open(code, replicas)?,
         logs_dir: node.paths().logs(),

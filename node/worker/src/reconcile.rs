@@ -169,7 +169,7 @@ impl Reconciler {
 
     /// Extends the singleton lease after control has confirmed this node. Call it only after
     /// [`apply`](Self::apply) has returned for all earlier orders.
-    pub(crate) fn confirm(&self, until: BootTime) {
+    pub(crate) fn extend_lease(&self, until: BootTime) {
         self.confirmed.send_replace(until);
     }
 
@@ -278,7 +278,7 @@ impl<H: Executor> EventLoop<H> {
                 }
                 Some(until) = renewed.recv() => {
                     let remaining_ms = until.0.saturating_sub(BootTime::now().0);
-                    self.state.renew(Instant::now() + Duration::from_millis(remaining_ms));
+                    self.state.record_lease(Instant::now() + Duration::from_millis(remaining_ms));
                 }
                 Some(_) = self.tasks.join_next() => {}
                 () = sleep_until(wake) => {}
@@ -290,7 +290,7 @@ impl<H: Executor> EventLoop<H> {
         match self.state.apply(order, clock::now()) {
             Ok(()) => {
                 self.unacknowledged.push(reply_channel);
-                self.collect();
+                self.remove_unused_artefacts();
             }
             // The session may have ended.
             Err(refused) => drop(reply_channel.send(Err(refused))),
@@ -365,7 +365,7 @@ impl<H: Executor> EventLoop<H> {
     async fn persist(&mut self) -> Result<(), LedgerError> {
         if self.state.is_dirty() {
             self.write().await?;
-            self.state.written();
+            self.state.clear_dirty();
             self.publish.send_replace(View::from_state(&self.state));
         }
         Ok(())

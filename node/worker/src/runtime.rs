@@ -2,13 +2,13 @@
 //! container) or a keeper: a `fleetd keep` process that runs one container. A step is an init step
 //! or a hook of a frontend.
 //!
-//! A frontend starts at most once. The supervisor keeps an exited process until [`Runtime::remove`] or
-//! [`Runtime::reset`], so a repeated start has no effect. All methods are idempotent.
+//! A frontend starts at most once. The supervisor keeps an exited process until [`Runtime::remove`]
+//! or [`Runtime::reset`], so a repeated start has no effect. All methods are idempotent.
 //!
 //! Plain processes are isolated by separate uids (if fleetd is root), `no_new_privs`, an empty
-//! capability set, Landlock, seccomp and cgroup limits. `fleet node describe` shows which of these the
-//! machine supports. They share the kernel, the network and `/usr`, so this isolation suits the apps of
-//! one organisation, not hostile workloads.
+//! capability set, Landlock, seccomp and cgroup limits. `fleet node describe` shows which of these
+//! the machine supports. They share the kernel, the network and `/usr`, so this isolation suits the
+//! apps of one organisation, not hostile workloads.
 //!
 //! A plain process owns `worker/frontends/<id>/data` (`HOME`) and `tmp` (`TMPDIR`), but not their
 //! parent. Its code is read-only and shared with the other frontends of its release.
@@ -60,8 +60,8 @@ use crate::{
     launch::{Launch, Step},
 };
 
-/// The default uids of frontends. They avoid regular users, systemd's dynamic users (61184-65519) and
-/// Debian's default ranges in `/etc/subuid` (100000-165535 for the first user, and eight more).
+/// The default uids of frontends. They avoid regular users, systemd's dynamic users (61184-65519)
+/// and Debian's default ranges in `/etc/subuid` (100000-165535 for the first user, and eight more).
 pub const UIDS: Range<u32> = 700_000..800_000;
 
 /// The default `PATH` of frontends.
@@ -75,7 +75,7 @@ const CONTAINER_POLL: Duration = Duration::from_millis(50);
 
 /// The state of a frontend in the runtime's inventory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum InventoryState {
     Running {
         pid: u32,
         started_unix_ms: u64,
@@ -130,7 +130,7 @@ impl Runtime {
             launcher: Launcher::new(supervisor.clone()),
             supervisor,
             capabilities,
-            code: data_dir.join("worker").join(artefacts::CODE),
+            code: data_dir.join("worker").join(artefacts::CODE_CACHE_DIR),
             fleetd: containers.fleetd.clone(),
             containers: Arc::new(Containers::open(&data_dir, containers)?),
             directories,
@@ -198,35 +198,37 @@ impl Runtime {
         self.exit_of(id, process)
     }
 
-    /// Runs a health check command in the frontend's container and kills it after `timeout`. The error
-    /// describes why the check failed.
+    /// Runs a health check command in the frontend's container and kills it after `timeout`. The
+    /// error describes why the check failed.
     pub async fn exec_check(
         &self,
         id: FrontendId,
         argv: &[String],
         timeout: Duration,
     ) -> Result<(), String> {
-        exec::check(&self.containers.main(id), argv, timeout).await
+        exec::check(&self.containers.main_keeper_dir(id), argv, timeout).await
     }
 
-    /// Returns all frontends that are running or have exited and were not removed, including those of
-    /// an earlier agent.
-    pub async fn inventory(&self) -> Result<BTreeMap<FrontendId, Found>, RuntimeError> {
+    /// Returns all frontends that are running or have exited and were not removed, including those
+    /// of an earlier agent.
+    pub async fn inventory(&self) -> Result<BTreeMap<FrontendId, InventoryState>, RuntimeError> {
         let mut found = BTreeMap::new();
         for process in inventory::list(&self.supervisor).await? {
             let process = with_exit(process, &self.containers, &self.sessions);
             if let Some(id) = frontend_id(&process.id) {
                 let main = match (process.exit, process.pid) {
-                    (None, Some(pid)) => Found::Running {
+                    (None, Some(pid)) => InventoryState::Running {
                         pid,
                         started_unix_ms: process.started_at.unwrap_or_default().0,
                     },
-                    (exit, _) => Found::Exited(exit.unwrap_or_default()),
+                    (exit, _) => InventoryState::Exited(exit.unwrap_or_default()),
                 };
                 found.insert(id, main);
             } else if let Some(id) = owner(&process.id) {
                 let unobserved = process.exit.is_some_and(|exit| exit.is_unobserved());
-                found.entry(id).or_insert(Found::OnlyStep { unobserved });
+                found
+                    .entry(id)
+                    .or_insert(InventoryState::OnlyStep { unobserved });
             }
         }
         Ok(found)
@@ -258,7 +260,7 @@ impl Runtime {
         self.kill_steps(id).await?;
         match process {
             Err(error) if error.refusal() == Some(Refusal::NotFound) => {
-                Err(RuntimeError::Unknown(id))
+                Err(RuntimeError::UnknownFrontend(id))
             }
             process => self.exit_of(id, process?),
         }
@@ -288,8 +290,8 @@ impl Runtime {
         Ok(())
     }
 
-    pub(crate) async fn renew(&self, until: BootTime) -> Result<(), RuntimeError> {
-        Ok(self.supervisor.renew(until).await?)
+    pub(crate) async fn renew_lease(&self, until: BootTime) -> Result<(), RuntimeError> {
+        Ok(self.supervisor.renew_lease(until).await?)
     }
 
     /// Returns the resource usage of the running frontends among `ids`.
@@ -324,7 +326,7 @@ impl Runtime {
 
     fn exit_of(&self, id: FrontendId, process: ProcessInfo) -> Result<ProcessExit, RuntimeError> {
         let process = with_exit(process, &self.containers, &self.sessions);
-        process.exit.ok_or(RuntimeError::Unknown(id))
+        process.exit.ok_or(RuntimeError::UnknownFrontend(id))
     }
 
     /// Kills the steps of a frontend. Ignores those that never ran.
@@ -341,11 +343,11 @@ impl Runtime {
 
     /// Waits until the frontend's container accepts commands or has exited.
     async fn wait_for_container(&self, id: FrontendId) -> Result<(), RuntimeError> {
-        let (directory, name) = (self.containers.main(id), process_id(id));
+        let (directory, name) = (self.containers.main_keeper_dir(id), process_id(id));
         while !exec::is_available(&directory) {
             let list = self.supervisor.list().await?;
             let keeper = list.iter().find(|process| process.id == name);
-            if !keeper.ok_or(RuntimeError::Unknown(id))?.is_alive() {
+            if !keeper.ok_or(RuntimeError::UnknownFrontend(id))?.is_alive() {
                 break;
             }
             tokio::time::sleep(CONTAINER_POLL).await;
@@ -407,8 +409,8 @@ fn environment(
     env
 }
 
-/// Keeps the exit of a process only if it is final. If the supervisor missed the status, uses the one
-/// that the keeper or the session process recorded.
+/// Keeps the exit of a process only if it is final. If the supervisor missed the status, uses the
+/// one that the keeper or the session process recorded.
 fn with_exit(
     mut process: ProcessInfo,
     containers: &Containers,

@@ -53,7 +53,7 @@ pub(crate) struct Session {
     /// Set while the cluster refuses this node, with the reason.
     pub(crate) refused: watch::Sender<Option<String>>,
     /// This node's control process, if it has one. It is contacted first.
-    pub(crate) own: Option<Endpoint>,
+    pub(crate) local_control: Option<Endpoint>,
 }
 
 impl Session {
@@ -95,7 +95,7 @@ impl Session {
 
     fn control_addresses(&self) -> Vec<Endpoint> {
         Peers::read(&self.paths)
-            .preferring(self.own.clone())
+            .preferring(self.local_control.clone())
             .control
     }
 

@@ -33,7 +33,7 @@ impl WebCertificate {
     ///
     /// # Errors
     /// If a name is not valid in a certificate.
-    pub fn request<'a>(
+    pub fn signing_request<'a>(
         key: &NodeKey,
         names: impl IntoIterator<Item = &'a str>,
     ) -> Result<Vec<u8>, AuthorityError> {
@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn a_request_names_the_hosts_and_is_signed() {
         let key = NodeKey::generate().unwrap();
-        let der = WebCertificate::request(&key, ["a.shop.test", "b.shop.test"]).unwrap();
+        let der = WebCertificate::signing_request(&key, ["a.shop.test", "b.shop.test"]).unwrap();
         for part in [&b"a.shop.test"[..], b"b.shop.test", key.public().as_bytes()] {
             assert!(der.windows(part.len()).any(|window| window == part));
         }

@@ -14,7 +14,7 @@ use rcgen::{
 
 use super::content::WebCertificate;
 use super::identity::Identity;
-use crate::authority::{BACKDATED, set_validity};
+use crate::authority::{BACKDATE_MARGIN, set_validity};
 use crate::{AuthorityError, NodeKey};
 
 /// The lifetime of the authority. It is long, because users install it in trust stores. The cluster
@@ -39,7 +39,7 @@ impl SelfSignedIssuer {
     /// If the domain is not valid in a certificate, or the system has no randomness.
     pub fn generate(domain: &str, now: SystemTime) -> Result<WebCertificate, AuthorityError> {
         let key = NodeKey::generate()?;
-        let (begins, expires) = (now - BACKDATED, now + LIFETIME);
+        let (begins, expires) = (now - BACKDATE_MARGIN, now + LIFETIME);
         let mut params = issuer(domain);
         // It must be valid even if this clock is ahead. `begins` only schedules its replacement.
         set_validity(&mut params, SystemTime::UNIX_EPOCH, expires)?;
@@ -88,7 +88,7 @@ impl SelfSignedIssuer {
         // The default serial number is derived from the key, which all hosts share. Firefox refuses
         // two certificates with the same issuer and serial number.
         params.serial_number = Some(rand::random::<[u8; 16]>().to_vec().into());
-        set_validity(&mut params, now - BACKDATED, now + HOST_LIFETIME)?;
+        set_validity(&mut params, now - BACKDATE_MARGIN, now + HOST_LIFETIME)?;
         params.distinguished_name = DistinguishedName::new();
         for name in names {
             let name = name

@@ -6,7 +6,7 @@ use fleet_proto::v1::builds_client::BuildsClient;
 use crate::args::ReleaseCreate;
 use crate::commands::receipt;
 use crate::commands::source::{self, BuildSource};
-use crate::commands::upload::Steps;
+use crate::commands::upload::StepOutput;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 
@@ -31,7 +31,7 @@ pub(super) async fn run(session: &mut Session, options: ReleaseCreate) -> Result
         environment: None,
         deploy: false,
     };
-    let uploaded = source::upload(session, build, Steps::Stderr).await?;
+    let uploaded = source::upload(session, build, StepOutput::Stderr).await?;
     let mut request = uploaded.request;
     request.name = options.name.unwrap_or(request.name);
     request.message = options.message.unwrap_or(request.message);

@@ -103,7 +103,7 @@ impl Fleet {
             slot: simulated.id + 1,
             incarnation: 1,
             node: NODE,
-            placed: created,
+            placed_at: created,
             desired: Desired::Run,
             desired_since: created,
             observed,
@@ -144,11 +144,12 @@ impl Autoscaler for Fleet {
         self.observe(view);
         let now = time(view.now);
         let usages: Vec<FrontendUsage> = view.samples.iter().map(usage).collect();
-        self.signals.usage(&self.state, NODE, now, &usages);
+        self.signals.record_usage(&self.state, NODE, now, &usages);
         for report in view.reports {
             let traffic: Vec<FrontendTraffic> = report.traffic.iter().map(traffic).collect();
             let node = NodeId(u64::from(report.ingress) + 1);
-            self.signals.traffic(&self.state, node, 1, now, &traffic);
+            self.signals
+                .record_traffic(&self.state, node, 1, now, &traffic);
         }
         let signals = self.signals.of(&self.loaded, &self.service);
         let signals = signals.unwrap_or(&self.no_signals);
@@ -187,12 +188,12 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
         active: Some(key.release.clone()),
         previous: Previous::None,
         variables: Variables::default(),
-        newest: Some(key.release.clone()),
+        newest_release: Some(key.release.clone()),
         settings: Settings {
             limits,
             ..Settings::initial(&key.environment.name)
         },
-        masked: Default::default(),
+        masked_variables: Default::default(),
         destroying: false,
         revision: 1,
     };

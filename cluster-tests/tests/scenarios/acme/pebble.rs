@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
-use fleet_cluster_tests::ports::Block;
+use fleet_cluster_tests::ports::PortBlock;
 use fleet_cluster_tests::programs::KillOnDrop;
 use fleet_cluster_tests::wait;
 use rcgen::{
@@ -29,7 +29,7 @@ const PROGRAMS: [&str; 2] = ["pebble", "pebble-challtestsrv"];
 pub(super) struct Pebble {
     children: Vec<KillOnDrop>,
     client: Client,
-    ports: Block,
+    ports: PortBlock,
     /// The file with the CA certificate of pebble's own HTTPS server.
     pub(super) server_ca: PathBuf,
     dir: PathBuf,
@@ -55,7 +55,7 @@ impl Pebble {
     ) -> Result<Self> {
         let dir = dir.join("pebble");
         std::fs::create_dir_all(&dir)?;
-        let ports = Block::reserve()?;
+        let ports = PortBlock::reserve()?;
         let (ca, certificate, key) = generate_server_certificate()?;
         let write = |name: &str, text: &str| -> Result<PathBuf> {
             let path = dir.join(name);

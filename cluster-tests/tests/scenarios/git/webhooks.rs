@@ -25,7 +25,7 @@ async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
         cluster: &cluster,
         secret: field(&cluster, "config webhook", "secret").await?,
     };
-    let first = event("refs/heads/main", &shop.version("one")?);
+    let first = event("refs/heads/main", &shop.commit_version("one")?);
     hook.github(&first, 409).await?;
     let deploy_key = fleet(&cluster, "config publickey").await?;
     let server = GitServer::start(shop.repository.dir.clone(), &deploy_key).await?;
@@ -41,7 +41,7 @@ async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
     wait_for_version(&cluster, "one").await?;
     ensure!(field(&cluster, "config repo", "host_key").await? == server.host_key);
 
-    let two = shop.version("two")?;
+    let two = shop.commit_version("two")?;
     let second = event("refs/heads/main", &two);
     let (fetch_event, token) = (
         format!("fetched branch main at {two}"),

@@ -22,7 +22,7 @@ async fn voters_change_their_addresses_under_load() -> Result<()> {
     let began = Instant::now();
     relocate(&mut cluster, &[leader, (leader + 2) % 3], 2).await?;
     wait_for_recorded_addresses(&cluster).await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     print_recovery("two of three addresses changed", began);
     activate(&cluster, &releases[1]).await?;
     let writes = traffic.stop().await?;
@@ -39,11 +39,11 @@ async fn voters_change_their_addresses_under_load() -> Result<()> {
     let began = Instant::now();
     let [second, third] = [1, 2].map(|index| cluster.nodes[index].api().to_string());
     cluster
-        .local(&cluster.nodes[0])
+        .cli_on(&cluster.nodes[0])
         .retry(&["node", "reconnect", &second, &third])
         .await?;
     wait_for_recorded_addresses(&cluster).await?;
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     print_recovery("all addresses changed, node reconnect", began);
     wait::until("frontends at the new address", async || {
         let frontends = cluster.api(0)?.frontends(APP).await?;
@@ -62,14 +62,14 @@ async fn voters_change_their_addresses_under_load() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_only_control_node_and_an_ingress_node_change_their_addresses() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
-    let node = cluster.machine("edge").await?;
+    let node = cluster.start_unjoined_named("edge").await?;
     cluster.join_with_role(node, "ingress", &[]).await?;
     let releases = version_app::deploy(&cluster, &["one", "two"]).await?;
     let old = cluster.nodes[0].api().to_string();
     relocate(&mut cluster, &[0, 1], 2).await?;
     cluster.leader().await?;
 
-    let edge = cluster.local(&cluster.nodes[1]);
+    let edge = cluster.cli_on(&cluster.nodes[1]);
     edge.expect_failure(
         UNREACHABLE,
         &["no control node was found"],

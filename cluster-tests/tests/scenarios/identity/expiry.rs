@@ -49,11 +49,11 @@ async fn certificates_expire_under_load_and_while_nodes_are_off() -> Result<()> 
     let before = expiry_dates(&cluster).await?;
     power_off_and_set_clocks(&cluster, 300).await?;
     cluster.nodes[0].move_api(2);
-    cluster.lose(2)?;
-    cluster.lose(1)?;
+    cluster.kill_permanently(2)?;
+    cluster.kill_permanently(1)?;
     cluster.nodes[0].start().await?;
     let recover = ["cluster", "recover", "--from", "this-node", "--no-confirm"];
-    cluster.local(&cluster.nodes[0]).ok(&recover).await?;
+    cluster.cli_on(&cluster.nodes[0]).ok(&recover).await?;
     wait_until_renewed(&cluster, &before).await?;
     wait_for_recorded_addresses(&cluster).await?;
     activate(&cluster, &releases[1]).await?;
@@ -67,7 +67,7 @@ async fn only_a_registered_node_with_its_committed_key_renews() -> Result<()> {
     }
     let mut cluster = Cluster::start_with_clocks(1).await?;
     for name in ["interrupted", "outdated", "removed"] {
-        let node = cluster.machine(name).await?;
+        let node = cluster.start_unjoined_named(name).await?;
         cluster.join_with_role(node, "worker", &[]).await?;
     }
     let file = |node: &Node| node.dir.join("trust/node.toml");

@@ -99,7 +99,7 @@ fn a_change_reuses_the_cache_and_adds_one_layer() -> Result<()> {
         // layer cache keeps the build on the first node.
         cluster.cli.ok(&["node", "moves", "0"]).await?;
         cluster.join_one().await?;
-        cluster.ready().await?;
+        cluster.wait_until_ready().await?;
         app.write("index.html", "changed")?;
         app.deploy().await?;
         app.expect_page("changed").await?;

@@ -74,7 +74,7 @@ async fn kill_each_victim(phase: Phase, short_run_victims: &[Victim]) -> Result<
     let (mut cluster, registry, bystander) = start_with_hello(1).await?;
     bystander.append("fleet.yml", "    scale: 1\n")?;
     bystander.deploy().await?;
-    let running = bystander.running(1).await?;
+    let running = bystander.wait_for_healthy(1).await?;
     let load = bystander.load(20);
     let node = &mut cluster.nodes[0];
     let (keepers, resources_without_app) = (subcommands(node, "keep"), Resources::measure(node)?);
@@ -111,7 +111,7 @@ async fn kill_each_victim(phase: Phase, short_run_victims: &[Victim]) -> Result<
         "the bystander's keeper was replaced"
     );
     ensure!(
-        bystander.running(1).await?[0].id == running[0].id,
+        bystander.wait_for_healthy(1).await?[0].id == running[0].id,
         "the bystander was replaced"
     );
     expect_no_failures(load).await?;
@@ -135,7 +135,7 @@ async fn crash(
     // An unpack can finish between two polls. The deploy is then repeated with another version.
     for attempt in 0..10 {
         let version = format!("{victim:?}-{attempt}");
-        app.running(1).await?;
+        app.wait_for_healthy(1).await?;
         let gate = prepare(app, registry, phase, &version).await?;
         let keepers = subcommands(node, "keep");
         let mut deploy = app.cli.spawn(&["deploy", "--timeout", "170s"])?;
@@ -162,7 +162,8 @@ async fn crash(
     bail!("no deploy was seen in the phase {phase:?}")
 }
 
-/// Writes a version with a new layer of random files, which the container verifies before it listens.
+/// Writes a version with a new layer of random files, which the container verifies before it
+/// listens.
 async fn prepare(app: &Project, registry: &Registry, phase: Phase, version: &str) -> Result<Gate> {
     let limit = if phase == Phase::Pull { 500_000 } else { 0 };
     let gate = Gate::start(registry.address(), limit).await?;

@@ -36,7 +36,7 @@ fn broken_releases_are_rolled_back() -> Result<()> {
             app.cli
                 .expect_failure(1, reasons, &["releases", "promote"])
                 .await?;
-            let frontends = app.running(1).await?;
+            let frontends = app.wait_for_healthy(1).await?;
             ensure!(
                 frontends[0].release_id == good_release,
                 "{variable}: {frontends:?}"
@@ -81,13 +81,13 @@ fn a_drain_moves_containers() -> Result<()> {
         let (cluster, _registry, app) = start_with_hello(2).await?;
         app.append("fleet.yml", "    scale: 1\n")?;
         app.deploy().await?;
-        let drained_node = app.running(1).await?.remove(0).node;
+        let drained_node = app.wait_for_healthy(1).await?.remove(0).node;
         let load = app.load(50);
         cluster
             .cli
             .ok(&["node", "drain", &drained_node, "--wait"])
             .await?;
-        let frontends = app.running(1).await?;
+        let frontends = app.wait_for_healthy(1).await?;
         ensure!(frontends[0].node != drained_node, "{frontends:?}");
         expect_no_failures(load).await?;
         cluster.end()

@@ -40,7 +40,7 @@ fn an_image_is_pulled_once_and_pinned() -> Result<()> {
         app.write("index.html", "the tag has moved")?;
         buildah.publish(&app.dir, &base, &format!("docker://{reference}"))?;
         app.cli.ok(&["restart", "--wait"]).await?;
-        app.running(2).await?;
+        app.wait_for_healthy(2).await?;
         app.expect_page("Hello").await?;
         // Exactly three blobs were downloaded: the image's configuration and two layers.
         let downloads = registry.downloads("team/hello")?;
@@ -52,7 +52,7 @@ fn an_image_is_pulled_once_and_pinned() -> Result<()> {
 
         drop(registry);
         cluster.join_one().await?;
-        cluster.ready().await?;
+        cluster.wait_until_ready().await?;
         app.cli.ok(&["releases", "rollback"]).await?;
         let frontends = app.scale(3).await?;
         ensure!(

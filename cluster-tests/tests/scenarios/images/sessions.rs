@@ -17,7 +17,7 @@ fn exec_and_cp_share_the_container_and_a_job_has_its_own() -> Result<()> {
         let (cluster, _registry, app) = start_with_hello(1).await?;
         app.append("fleet.yml", "    scale: 1\n")?;
         app.deploy().await?;
-        let frontend = app.running(1).await?.remove(0).id;
+        let frontend = app.wait_for_healthy(1).await?.remove(0).id;
         let local = cluster.path().join("note");
         fs::write(&local, "one\n")?;
         let cli = app.cli.with_stdin(&local);

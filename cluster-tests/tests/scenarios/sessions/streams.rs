@@ -43,7 +43,7 @@ async fn exec_survives_kills_of_control_agent_and_supervisor() -> Result<()> {
     exits_with(client, 42).await?;
     ensure!(stdout.read(&mut [0]).await? == 0, "too much output");
 
-    cluster.ready().await?;
+    cluster.wait_until_ready().await?;
     let events = events_with(&cluster, "session opened").await?;
     ensure!(events.len() == 1, "{events:?}");
     let runs = cluster.cli.ok(&["exec", &admin.id, "cat ~/runs"]).await?;

@@ -84,7 +84,7 @@ async fn callers_without_a_certificate_are_refused(
     address: SocketAddr,
     cluster: &Cluster,
 ) -> Result<()> {
-    let tls = pinned(&[cluster.keys.ca_fingerprint.parse()?])?;
+    let tls = pinned(&[cluster.credentials.ca_fingerprint.parse()?])?;
     let connector = connector(ExpectedPeer::Control, move || tls.clone());
     let channel = endpoint(address)?.connect_with_connector(connector).await?;
     let mut caller = Caller {
@@ -93,7 +93,7 @@ async fn callers_without_a_certificate_are_refused(
         node: 1,
         token: None,
     };
-    let operator = Some(cluster.keys.operator_token.clone());
+    let operator = Some(cluster.credentials.operator_token.clone());
     for token in [None, Some("0".repeat(64)), operator.clone()] {
         caller.token = token;
         for (service, refusal) in caller.call_all_services().await {
@@ -263,7 +263,7 @@ impl Caller {
     /// Connects with the identity from the certificate.
     async fn node(address: SocketAddr, credentials: Credentials) -> Result<Self> {
         let name = credentials.name().clone();
-        let connector = connector(ExpectedPeer::Control, move || credentials.client());
+        let connector = connector(ExpectedPeer::Control, move || credentials.client_config());
         let channel = endpoint(address)?.connect_with_connector(connector).await;
         Ok(Self {
             channel: channel.with_context(|| format!("connecting to {address}"))?,

@@ -37,8 +37,8 @@ pub(super) fn change(
         Change::Register {
             directory,
             sealed,
-            assumed,
-        } => account::register(state, &directory, sealed, assumed),
+            expected_revision,
+        } => account::register(state, &directory, sealed, expected_revision),
         Change::Begin { name } => begin(state, &name),
         Change::Place {
             name,
@@ -81,7 +81,7 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
         domains: new.domains.clone(),
         method: new.method,
         failures: 0,
-        refused: BTreeSet::new(),
+        failed_hosts: BTreeSet::new(),
         problem: String::new(),
         not_before: Time::default(),
         order: None,
@@ -99,7 +99,7 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
             uploaded: state.now,
             route_version: certificate::bump_route_version(state),
             issued: None,
-            warned: None,
+            last_warning_days: None,
             managed: None,
         })
     };
@@ -177,9 +177,9 @@ fn begin(state: &mut State, name: &Arc<str>) -> Result<Detail, Rejection> {
     let directory = managed(state, name)?.directory.clone();
     let certificate = state.certificates.get(name);
     let names = certificate.map(|certificate| state.names_to_order(certificate));
-    if let Some(account) = state.accounts.get_mut(&directory) {
-        if now >= account.window.plus(WINDOW) {
-            account.window = now;
+    if let Some(account) = state.acme_accounts.get_mut(&directory) {
+        if now >= account.window_start.plus(WINDOW) {
+            account.window_start = now;
             account.orders_in_window = 0;
         }
         account.orders_in_window += 1;
@@ -271,15 +271,15 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
     updated.needs_reissue = false;
     updated.renewal_window = None;
     let certificate = state.certificates.get(name).ok_or_else(|| stale(name))?;
-    let wanted = state.wanted_names(certificate, state.served_by(name));
-    let refused = &updated.refused & &wanted;
+    let wanted = state.wanted_names(certificate, state.environments_with_certificate(name));
+    let refused = &updated.failed_hosts & &wanted;
     let omitted_host = refused.iter().find(|host| !issued.covers(host));
     match omitted_host {
         // Order all hosts again later, with the same backoff as after a failure.
         Some(_) => updated.not_before = Managed::retry_at(name, updated.failures, now),
         None => {
             updated.failures = 0;
-            updated.refused = BTreeSet::new();
+            updated.failed_hosts = BTreeSet::new();
             updated.problem = String::new();
             updated.not_before = Time::default();
         }
@@ -287,7 +287,7 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
     let omitted_host = omitted_host.map_or(String::new(), |host| format!(" without {host}"));
     let first = certificate::has_no_content(state, name);
     let verb = if first { "issued" } else { "renewed" };
-    let days = crate::certificate::days_until(issued.ends(), now);
+    let days = crate::certificate::days_until(issued.earliest_expiry(), now);
     let expiry = certificate::describe_expiry(days);
     let message = format!("certificate {name} {verb}{omitted_host}: {expiry}");
     certificate::put(state, name, issued);
@@ -316,14 +316,14 @@ fn fail(state: &mut State, failed: Failed) -> Result<Detail, Rejection> {
         problem,
         not_before,
         unknown_account,
-        refused,
+        failed_hosts,
     } = failed;
     let now = state.now;
     let Order { names, placed, .. } = order(state, &name, id)?.clone();
     let managed = managed(state, &name)?;
     managed.order = None;
-    if !refused.is_empty() {
-        managed.refused = &(&managed.refused - &names) | &(&refused & &names);
+    if !failed_hosts.is_empty() {
+        managed.failed_hosts = &(&managed.failed_hosts - &names) | &(&failed_hosts & &names);
     }
     managed.failures = managed.failures.saturating_add(1);
     managed.problem = sanitize(&problem);
@@ -390,7 +390,7 @@ fn sanitize(problem: &str) -> String {
 /// Resets accounts and orders after a restore, because their keys may be encrypted with a lost
 /// cluster key.
 pub(super) fn reset_after_restore(state: &mut State) {
-    let directories: Vec<_> = state.accounts.keys().cloned().collect();
+    let directories: Vec<_> = state.acme_accounts.keys().cloned().collect();
     for directory in directories {
         account::reset(state, &directory);
     }

@@ -45,7 +45,7 @@ pub(super) fn start(
         && state
             .releases
             .get(&earlier)
-            .is_some_and(|r| r.served.is_none())
+            .is_some_and(|r| r.known_good_at.is_none())
         && state
             .environments
             .get(key)

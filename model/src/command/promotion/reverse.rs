@@ -70,11 +70,12 @@ fn reversible(
             .rollback_of
             .is_none(),
     };
-    let promoting = rollout.roll().is_some() && rollout.advances();
+    let promoting = rollout.roll().is_some() && rollout.is_advancing();
     (state.is_v2() && promoting && targets_outgoing).then(|| (rollout.clone(), outgoing))
 }
 
-/// The last release that was active and healthy, was not rolled back, and differs from the active one.
+/// The last release that was active and healthy, was not rolled back, and differs from the active
+/// one.
 fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Rejection> {
     let key = &environment.key;
     let active = environment.active.as_ref();
@@ -95,7 +96,7 @@ fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Reje
     all()
         .filter(|release| release.outcome.is_none() && !rejected(release))
         .filter(|release| active.is_none_or(|active| !has_same_content(release, active)))
-        .filter_map(|release| Some((release.served?, release.created, &release.id)))
+        .filter_map(|release| Some((release.known_good_at?, release.created, &release.id)))
         .max()
         .map(|(_, _, id)| id.clone())
         .ok_or_else(|| {

@@ -131,7 +131,7 @@ fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Resul
         // The scaling limits, and with them the targets, may have changed during the guard period.
         set_counts(state, &incoming, &roll.targets);
     }
-    release::served(state, rollout.incoming.as_ref());
+    release::mark_known_good(state, rollout.incoming.as_ref());
     release::delete_old(state, key);
     touch(state, key);
     state.reroute(key);
@@ -211,8 +211,8 @@ fn record_reversal(state: &mut State, rollout: &Rollout, reason: &str) {
     let cause = cause.trim_end_matches("; last output:");
     let message = match &rollout.outgoing {
         _ if !state.is_v2() => format!("promotion of {incoming} is reversed: {cause}"),
-        Some(outgoing) => format!("Rolled back to {}: {cause}", state.label(outgoing)),
-        None => format!("Release {} failed: {cause}", state.label(incoming)),
+        Some(outgoing) => format!("Rolled back to {}: {cause}", state.release_label(outgoing)),
+        None => format!("Release {} failed: {cause}", state.release_label(incoming)),
     };
     let key = Some(&rollout.environment);
     state.record(

@@ -58,7 +58,7 @@ impl Cluster {
         match change {
             Change::AddLearner { node, .. } => {
                 members.learners.insert(node);
-                members.behind.entry(node).or_insert(0);
+                members.entries_behind.entry(node).or_insert(0);
             }
             Change::SetVoters(voters) => {
                 let leader = members.leader.unwrap();
@@ -68,14 +68,14 @@ impl Cluster {
                 assert!(voters.is_subset(&all), "{voters:?} of {all:?}");
                 members.learners = all.difference(&voters).copied().collect();
                 for id in &all {
-                    members.behind.entry(*id).or_insert(0);
+                    members.entries_behind.entry(*id).or_insert(0);
                 }
                 members.voters = voters;
                 members.joint = false;
             }
             Change::TransferLeadership(successor) => {
                 assert!(members.voters.contains(&successor));
-                members.behind.insert(members.leader.unwrap(), 0);
+                members.entries_behind.insert(members.leader.unwrap(), 0);
                 members.leader = Some(successor);
             }
             Change::Remove(node) => {
@@ -135,10 +135,16 @@ fn a_learner_replaces_a_voter_that_leaves() {
 #[test]
 fn a_voter_stays_while_its_replacement_catches_up() {
     let mut cluster = Cluster::new(&[""; 4]);
-    cluster.membership.behind.insert(NodeId(4), CAUGHT_UP + 1);
+    cluster
+        .membership
+        .entries_behind
+        .insert(NodeId(4), MAX_LEARNER_LAG + 1);
     let changes = cluster.change(2, |node| node.leaving = true).settle();
     assert_eq!(changes, Vec::<String>::new());
-    cluster.membership.behind.insert(NodeId(4), CAUGHT_UP);
+    cluster
+        .membership
+        .entries_behind
+        .insert(NodeId(4), MAX_LEARNER_LAG);
     cluster.settle();
     assert_eq!(cluster.voters(), [1, 3, 4]);
 }
@@ -174,7 +180,7 @@ fn a_member_is_unreachable_after_ten_minutes_and_reachable_on_its_next_response(
         }]
     };
     let silent = |cluster: &mut Cluster, span| {
-        cluster.membership.silent.insert(NodeId(2), span);
+        cluster.membership.silent_for.insert(NodeId(2), span);
         reachability_changes(&cluster.state, &cluster.membership)
     };
     assert_eq!(silent(&mut cluster, Millis(UNREACHABLE_AFTER.0 - 1)), []);
@@ -227,9 +233,9 @@ proptest! {
                 node.unreachable_since = unreachable.then_some(Time(1));
             });
             if unreachable {
-                cluster.membership.silent.insert(NodeId(id), UNREACHABLE_AFTER);
+                cluster.membership.silent_for.insert(NodeId(id), UNREACHABLE_AFTER);
             } else {
-                cluster.membership.behind.insert(NodeId(id), behind);
+                cluster.membership.entries_behind.insert(NodeId(id), behind);
             }
         }
         let before = cluster.voters().len();

@@ -7,7 +7,7 @@ use crate::{
     State, Time,
     ids::NodeId,
     image::Image,
-    job::{JOBS, Job},
+    job::{JOBS_CAPABILITY, Job},
     manifest::Service,
     node::Node,
     report::Refusal,
@@ -49,7 +49,7 @@ impl<'a> Requirements<'a> {
         };
         match FILTERS.iter().find(|(admits, _)| !admits(&candidate)) {
             Some((_, why)) => Some(why),
-            None => (!node.supports(JOBS)).then_some("need a newer fleetd to run jobs"),
+            None => (!node.supports(JOBS_CAPABILITY)).then_some("need a newer fleetd to run jobs"),
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn current_slot(
     let since = *reconciler.loaded.restarts.get(service)?;
     let outdated = |slot: &u32| {
         let mut occupants = reconciler.occupants(group, *slot).into_iter();
-        occupants.any(|f| f.placed < since && f.holds_slot())
+        occupants.any(|f| f.placed_at < since && f.holds_slot())
     };
     let mut slots = group
         .slots()
@@ -101,7 +101,7 @@ fn is_replacing(
 ) -> bool {
     let in_progress = |frontend: &Frontend| {
         frontend.desired != Desired::Run
-            || frontend.placed >= since && !frontend.healthy()
+            || frontend.placed_at >= since && !frontend.healthy()
             // This plan removes an ended frontend, so only the next plan sees its empty slot.
             || frontend.observed.phase.has_ended()
     };
@@ -137,7 +137,7 @@ fn refusals_without(
 
 impl RestartSlot {
     pub(super) fn outdated(&self, frontend: &Frontend) -> bool {
-        frontend.placed < self.since
+        frontend.placed_at < self.since
     }
 
     pub(super) fn stop_outdated(&self, occupants: &[&Frontend], draft: &mut Draft) {

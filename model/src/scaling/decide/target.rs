@@ -62,7 +62,7 @@ pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
         .all(|peak| percent(peak.value, peak.limit, desired) < u128::from(100 - TOLERANCE_PERCENT));
     if needed < desired && below_tolerance && desired > input.lowest() {
         // Keep an increase for the cooldown, whichever window caused it.
-        let increased = input.history.set.max(input.history.grew);
+        let increased = input.history.manually_set_at.max(input.history.grew);
         let cooldown_hold = input.waiting_for(increased, target.cooldown).or_else(|| {
             let exceeds_lookback = target.cooldown > lookback;
             let since = input.history.changed().filter(|_| exceeds_lookback);

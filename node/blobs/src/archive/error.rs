@@ -48,7 +48,7 @@ pub enum Error {
     Exists { path: PathBuf },
     /// Unpacking would use the disk space that is kept free for the Raft log.
     #[error(transparent)]
-    Reserve(fleet_images::space::Error),
+    ReservedSpace(fleet_images::space::Error),
     #[error("disk is full: no space left to unpack {entry:?}")]
     NoSpace { entry: String, source: io::Error },
     #[error("failed to {action} {entry:?}")]

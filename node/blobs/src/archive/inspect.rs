@@ -111,11 +111,11 @@ impl Sink for Inspector {
                 0 => break,
                 read => text.extend_from_slice(&buffer[..read]),
             }
-            if text.len() as u64 > self.limits.manifest {
+            if text.len() as u64 > self.limits.max_manifest_bytes {
                 let name = found.to_owned();
                 return Err(Error::ManifestTooLarge {
                     name,
-                    limit: self.limits.manifest,
+                    limit: self.limits.max_manifest_bytes,
                 });
             }
         }

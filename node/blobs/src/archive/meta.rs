@@ -21,7 +21,7 @@ pub(super) struct Meta {
 
 impl Meta {
     /// Parses the body of an extension entry of type `kind`.
-    pub(super) fn take(&mut self, kind: Kind, body: &[u8]) -> Result<(), &'static str> {
+    pub(super) fn parse_extension(&mut self, kind: Kind, body: &[u8]) -> Result<(), &'static str> {
         match kind {
             Kind::LongName => set(&mut self.name, gnu_text(body)),
             Kind::LongLink => set(&mut self.link, gnu_text(body)),
@@ -52,7 +52,7 @@ impl Meta {
     }
 
     /// Applies the extensions to their header.
-    pub(super) fn complete(self, header: &mut Header) -> Result<(), Refusal> {
+    pub(super) fn apply_to(self, header: &mut Header) -> Result<(), Refusal> {
         if let Some(name) = self.name {
             header.name = name;
         }

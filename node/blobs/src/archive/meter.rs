@@ -31,7 +31,8 @@ impl<R: Read> Read for Counting<R> {
     }
 }
 
-/// The decompressed stream. Reading beyond a limit fails with an error that wraps a [`LimitExceeded`].
+/// The decompressed stream. Reading beyond a limit fails with an error that wraps a
+/// [`LimitExceeded`].
 pub(super) struct Metered<R> {
     inner: R,
     packed: Counter,
@@ -71,15 +72,19 @@ impl<R: Read> Metered<R> {
 
     fn check(&self) -> Result<(), LimitExceeded> {
         let Limits {
-            unpacked,
-            ratio,
+            max_unpacked_bytes,
+            max_compression_ratio,
             ratio_floor,
             ..
         } = self.limits;
-        if self.unpacked > unpacked {
+        if self.unpacked > max_unpacked_bytes {
             return Err(LimitExceeded::Size);
         }
-        let allowed = self.packed.get().saturating_mul(ratio).max(ratio_floor);
+        let allowed = self
+            .packed
+            .get()
+            .saturating_mul(max_compression_ratio)
+            .max(ratio_floor);
         if self.unpacked > allowed {
             Err(LimitExceeded::Ratio)
         } else {

@@ -28,7 +28,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Sets the entry that later errors name.
-    pub(super) fn enter(&mut self, entry: String) {
+    pub(super) fn set_current_entry(&mut self, entry: String) {
         self.entry = Some(entry);
     }
 
@@ -60,7 +60,7 @@ impl<'a> Stream<'a> {
     /// Refuses a body that cannot fit the limit before any of it is read.
     pub(super) fn check_size(&self, size: u64) -> Result<(), Error> {
         match self.unpacked().checked_add(size) {
-            Some(end) if end <= self.limits.unpacked => Ok(()),
+            Some(end) if end <= self.limits.max_unpacked_bytes => Ok(()),
             _ => Err(self.limit_error(LimitExceeded::Size)),
         }
     }
@@ -112,11 +112,11 @@ impl<'a> Stream<'a> {
         match limit_error {
             LimitExceeded::Size => Error::TooLarge {
                 entry,
-                limit: self.limits.unpacked,
+                limit: self.limits.max_unpacked_bytes,
             },
             LimitExceeded::Ratio => Error::Bomb {
                 entry,
-                limit: self.limits.ratio,
+                limit: self.limits.max_compression_ratio,
             },
         }
     }

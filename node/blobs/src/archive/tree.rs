@@ -61,15 +61,15 @@ impl Tree {
 
     fn insert(&mut self, name: &[u8], node: Node) -> Result<(), Error> {
         self.names += name.len() as u64;
-        if self.names > self.limits.names {
+        if self.names > self.limits.max_total_name_bytes {
             return Err(Error::NamesTooLong {
-                limit: self.limits.names,
+                limit: self.limits.max_total_name_bytes,
             });
         }
         self.nodes.insert(name.into(), node);
-        if self.nodes.len() as u64 > self.limits.entries {
+        if self.nodes.len() as u64 > self.limits.max_entries {
             return Err(Error::TooManyEntries {
-                limit: self.limits.entries,
+                limit: self.limits.max_entries,
             });
         }
         Ok(())

@@ -149,7 +149,7 @@ impl Writer {
     }
 
     fn ensure_space(&self, bytes: usize) -> Result<(), Error> {
-        space::ensure(&self.parent, bytes as u64).map_err(Error::Reserve)
+        space::ensure(&self.parent, bytes as u64).map_err(Error::ReservedSpace)
     }
 
     /// Opens the directory `path`, and creates its missing components.

@@ -52,9 +52,9 @@ pub(super) fn walk(
         // Extension records and repeated directories also take time to read, so all headers are
         // limited.
         headers += 1;
-        if headers > limits.entries.saturating_mul(3) {
+        if headers > limits.max_entries.saturating_mul(3) {
             return Err(Error::TooManyEntries {
-                limit: limits.entries,
+                limit: limits.max_entries,
             });
         }
         if let Kind::LongName | Kind::LongLink | Kind::Pax | Kind::PaxGlobal = header.kind {
@@ -63,13 +63,13 @@ pub(super) fn walk(
                 .filter(|_| header.size <= meta::MAX_EXTENSION_BYTES);
             let size = size.ok_or_else(|| stream.malformed("a record is too large"))?;
             let body = stream.small_body(size)?;
-            meta.take(header.kind, &body)
+            meta.parse_extension(header.kind, &body)
                 .map_err(|problem| stream.malformed(problem))?;
             continue;
         }
-        let completed = std::mem::take(&mut meta).complete(&mut header);
+        let completed = std::mem::take(&mut meta).apply_to(&mut header);
         let printable_name = printable(&header.name);
-        stream.enter(printable_name.clone());
+        stream.set_current_entry(printable_name.clone());
         completed
             .and_then(|()| Entry::check(header))
             .map_err(|refusal| Error::Refused {
@@ -78,9 +78,9 @@ pub(super) fn walk(
             })?
             .deliver(&mut stream, &mut tree, sink)?;
         entries += 1;
-        if entries > limits.entries {
+        if entries > limits.max_entries {
             return Err(Error::TooManyEntries {
-                limit: limits.entries,
+                limit: limits.max_entries,
             });
         }
     }

@@ -33,7 +33,7 @@ impl Store {
     ///
     /// `now` is compared with file times. An object with a future time is kept, so that a wrong
     /// clock does not cause data loss.
-    pub fn collect(
+    pub fn collect_garbage(
         &self,
         referenced: &BTreeSet<Digest>,
         grace: Duration,

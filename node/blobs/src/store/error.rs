@@ -16,14 +16,14 @@ pub enum Error {
     NoSpace { path: PathBuf, source: io::Error },
     /// The object would use the space that is kept free.
     #[error(transparent)]
-    Reserve(fleet_images::space::Error),
+    ReservedSpace(fleet_images::space::Error),
     #[error("artefact is larger than {largest} bytes")]
     TooLarge { largest: u64 },
     #[error("artefact hashes to {found}, not to {expected}")]
     Mismatch { expected: Digest, found: Digest },
     /// The upload resumes at an offset beyond the stored bytes.
     #[error("only {received} bytes of the artefact were received")]
-    Gap { received: u64 },
+    ResumeOffsetTooLarge { received: u64 },
     #[error("another upload of the artefact took over")]
     TakenOver,
     #[error("storing the artefact was aborted after an earlier error")]
@@ -41,7 +41,7 @@ pub enum Error {
 impl Error {
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
-        matches!(self, Self::NoSpace { .. } | Self::Reserve(_))
+        matches!(self, Self::NoSpace { .. } | Self::ReservedSpace(_))
     }
 
     /// For `map_err`: adds the action and the path, and recognises a full disk.

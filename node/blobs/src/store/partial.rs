@@ -22,7 +22,7 @@ const WRITER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Store {
     /// Returns the number of durable bytes of a partial upload.
-    pub fn received(&self, digest: &Digest) -> Result<u64, Error> {
+    pub fn partial_upload_size(&self, digest: &Digest) -> Result<u64, Error> {
         let path = self.inner.incoming.join(digest.as_str());
         let file = match File::open(&path) {
             Ok(file) => file,
@@ -47,7 +47,7 @@ impl Store {
     /// is dropped before [`Upload::finish`], its data is kept for [`PARTIAL_KEPT`].
     ///
     /// # Errors
-    /// [`Error::Gap`] if fewer than `offset` bytes are stored.
+    /// [`Error::ResumeOffsetTooLarge`] if fewer than `offset` bytes are stored.
     pub fn resume(&self, digest: &Digest, offset: u64) -> Result<Upload, Error> {
         let claim = self.inner.claims.take(digest);
         let path = self.inner.incoming.join(digest.as_str());
@@ -61,7 +61,7 @@ impl Store {
             .map_err(Error::io("open", &path))?;
         let received = file.metadata().map_err(Error::io("stat", &path))?.len();
         if offset > received {
-            return Err(Error::Gap { received });
+            return Err(Error::ResumeOffsetTooLarge { received });
         }
         file.set_len(offset).map_err(Error::io("truncate", &path))?;
         let hasher = hash(&mut file).map_err(Error::io("read", &path))?;
@@ -109,15 +109,15 @@ mod tests {
     fn an_upload_resumes_after_a_restart() {
         let (dir, store) = store();
         let name = digest::of(CONTENT);
-        assert_eq!(store.received(&name).unwrap(), 0);
+        assert_eq!(store.partial_upload_size(&name).unwrap(), 0);
         let mut first = store.resume(&name, 0).unwrap();
         first.write(&CONTENT[..6]).unwrap();
         drop(first);
-        assert_eq!(store.received(&name).unwrap(), 6);
+        assert_eq!(store.partial_upload_size(&name).unwrap(), 6);
         drop(store);
 
         let store = Store::open(dir.path(), 100).unwrap();
-        assert_eq!(store.received(&name).unwrap(), 6);
+        assert_eq!(store.partial_upload_size(&name).unwrap(), 6);
         // The sender may resume before the end. The later bytes are replaced.
         let mut second = store.resume(&name, 4).unwrap();
         assert_eq!(second.written(), 4);
@@ -125,7 +125,7 @@ mod tests {
         let stored = second.finish(Some(&name)).unwrap();
         assert_eq!((stored.digest, stored.size), (name.clone(), 10));
         assert!(store.open_verified(&name).unwrap().is_some());
-        assert_eq!(store.received(&name).unwrap(), 0);
+        assert_eq!(store.partial_upload_size(&name).unwrap(), 0);
     }
 
     #[test]
@@ -149,7 +149,10 @@ mod tests {
         let (_dir, store) = store();
         let name = digest::of(CONTENT);
         let gap = store.resume(&name, 1).map(|_| ());
-        assert!(matches!(gap, Err(Error::Gap { received: 0 })), "{gap:?}");
+        assert!(
+            matches!(gap, Err(Error::ResumeOffsetTooLarge { received: 0 })),
+            "{gap:?}"
+        );
         let mut wrong = store.resume(&name, 0).unwrap();
         wrong.write(b"something else").unwrap();
         assert!(matches!(
@@ -157,7 +160,7 @@ mod tests {
             Err(Error::Mismatch { .. })
         ));
         assert_eq!(
-            store.received(&name).unwrap(),
+            store.partial_upload_size(&name).unwrap(),
             0,
             "the wrong bytes are discarded"
         );
@@ -176,9 +179,9 @@ mod tests {
         let name = digest::of(CONTENT);
         store.resume(&name, 0).unwrap().write(b"01").unwrap();
         store.collect_partial(SystemTime::now()).unwrap();
-        assert_eq!(store.received(&name).unwrap(), 2);
+        assert_eq!(store.partial_upload_size(&name).unwrap(), 2);
         let later = SystemTime::now() + PARTIAL_KEPT + Duration::from_secs(60);
         store.collect_partial(later).unwrap();
-        assert_eq!(store.received(&name).unwrap(), 0);
+        assert_eq!(store.partial_upload_size(&name).unwrap(), 0);
     }
 }

@@ -57,14 +57,14 @@ fn an_upload_leaves_nothing_when_dropped_and_nothing_after_a_crash() {
             .unwrap()
             .count()
     };
-    let mut upload = store.begin().unwrap();
+    let mut upload = store.begin_upload().unwrap();
     upload.write(b"half").unwrap();
     assert_eq!(incoming(), 1);
     drop(upload);
     assert_eq!(incoming(), 0);
 
     // A killed process runs no destructor.
-    let mut upload = store.begin().unwrap();
+    let mut upload = store.begin_upload().unwrap();
     upload.write(b"half").unwrap();
     let _upload = ManuallyDrop::new(upload);
     assert_eq!(incoming(), 1);
@@ -125,7 +125,7 @@ fn collection_keeps_referenced_recent_and_confirmed_objects() {
     let [referenced, confirmed, unreferenced] = &digests;
     let referenced = BTreeSet::from([referenced.clone()]);
     let now = SystemTime::now();
-    let collect = |now| store.collect(&referenced, HOUR, now).unwrap();
+    let collect = |now| store.collect_garbage(&referenced, HOUR, now).unwrap();
 
     assert_eq!(collect(now), Collected::default());
     assert_eq!(collect(now - 2 * HOUR), Collected::default());
@@ -139,7 +139,7 @@ fn collection_keeps_referenced_recent_and_confirmed_objects() {
             .set_modified(now - 2 * HOUR)
             .unwrap();
     }
-    assert!(store.confirm(confirmed).unwrap());
+    assert!(store.touch_if_present(confirmed).unwrap());
     let removed = vec![Object {
         digest: unreferenced.clone(),
         size: 1,
@@ -160,11 +160,11 @@ fn quarantined_objects_expire() {
     };
     let now = SystemTime::now();
     store
-        .collect(&BTreeSet::new(), HOUR, now + QUARANTINE_KEPT / 2)
+        .collect_garbage(&BTreeSet::new(), HOUR, now + QUARANTINE_KEPT / 2)
         .unwrap();
     assert_eq!(quarantined(), 1);
     store
-        .collect(&BTreeSet::new(), HOUR, now + QUARANTINE_KEPT + HOUR)
+        .collect_garbage(&BTreeSet::new(), HOUR, now + QUARANTINE_KEPT + HOUR)
         .unwrap();
     assert_eq!(quarantined(), 0);
 }
@@ -203,7 +203,7 @@ fn check_full_disk(dir: &Path) {
     let store = Store::open(dir, 16 << 20).unwrap();
     let small = store.put(&b"small"[..]).unwrap().digest;
     let error = store.put(io::repeat(7).take(4 << 20)).unwrap_err();
-    assert!(matches!(error, Error::Reserve(_)), "{error:?}");
+    assert!(matches!(error, Error::ReservedSpace(_)), "{error:?}");
     // This file fits on the disk, but not without the 10 % that must stay free.
     let source = tempfile::tempdir().unwrap();
     fs::write(source.path().join("file"), vec![7; 980 << 10]).unwrap();
@@ -211,7 +211,10 @@ fn check_full_disk(dir: &Path) {
     archive::pack(source.path(), 0, &mut tar).unwrap();
     let error =
         archive::unpack(&tar[..], &dir.join("tree"), &archive::Limits::default()).unwrap_err();
-    assert!(matches!(error, archive::Error::Reserve(_)), "{error:?}");
+    assert!(
+        matches!(error, archive::Error::ReservedSpace(_)),
+        "{error:?}"
+    );
     assert_eq!(content(&store, &small).unwrap(), b"small");
     // The space of the refused upload is free again.
     store.put(io::repeat(7).take(512 << 10)).unwrap();

@@ -73,7 +73,7 @@ impl Upload {
     /// Appends `bytes`. After an error, the upload is unusable.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] above the store's limit, [`Error::Reserve`] on a full disk, and
+    /// [`Error::TooLarge`] above the store's limit, [`Error::ReservedSpace`] on a full disk, and
     /// [`Error::TakenOver`].
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let _claim = self.claim.as_ref().map(Claim::hold).transpose()?;
@@ -81,7 +81,7 @@ impl Upload {
         self.failed = true;
         let written = self.written + bytes.len() as u64;
         self.hasher.update(bytes);
-        let largest = self.store.largest(self.hasher.is_layer());
+        let largest = self.store.size_limit(self.hasher.is_layer());
         if written > largest {
             return Err(Error::TooLarge { largest });
         }

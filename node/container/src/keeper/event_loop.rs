@@ -80,7 +80,8 @@ fn next_signal(signals: &mut [Signal]) -> impl Future<Output = i32> {
 }
 
 impl EventLoop<'_> {
-    /// Returns the status of PID 1 once it has ended. It is the last process of its namespace to end.
+    /// Returns the status of PID 1 once it has ended. It is the last process of its namespace to
+    /// end.
     fn reap(&mut self) -> Option<ExitStatus> {
         while let Ok(Some((pid, status))) = process::wait(WaitOptions::NOHANG) {
             if pid == self.container.pid {
@@ -108,7 +109,7 @@ impl EventLoop<'_> {
             SIGTERM => spec.stop_signal.unwrap_or(SIGTERM),
             other => other,
         };
-        if spec.init && init::discards(pid, signal) {
+        if spec.init && init::kernel_discards_signal(pid, signal) {
             self.replaced_signal = Some(signal);
             sys::kill(pid, SIGKILL);
         } else {
@@ -123,8 +124,8 @@ impl EventLoop<'_> {
         }
     }
 
-    /// Blocks while the OCI runtime runs, so that [`reap`](Self::reap) cannot take the runtime's status,
-    /// or that of a command whose pid is not known yet.
+    /// Blocks while the OCI runtime runs, so that [`reap`](Self::reap) cannot take the runtime's
+    /// status, or that of a command whose pid is not known yet.
     fn start_command(&mut self, client: &UnixStream) -> Result<Pid, Error> {
         let container = self.container;
         let (argv, output) = exec::receive(client).context("read the command")?;

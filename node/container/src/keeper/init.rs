@@ -1,7 +1,7 @@
 //! PID 1 of a container with `init: true`.
 //!
-//! It is a statically linked program of the node, so it runs in every image. It is never `fleetd`, which
-//! a container must not be able to open.
+//! It is a statically linked program of the node, so it runs in every image. It is never `fleetd`,
+//! which a container must not be able to open.
 
 use std::{fs, os::unix::process::ExitStatusExt as _, path::PathBuf, process::ExitStatus};
 
@@ -32,13 +32,15 @@ pub(super) fn program_status(init: ExitStatus) -> ExitStatus {
         .map_or(init, ExitStatus::from_raw)
 }
 
-/// Whether the kernel discards a signal that would end this child if it were not PID 1. That applies
-/// to a program without a handler on a node without an init, and to an init that is still starting.
-pub(super) fn discards(pid: Pid, signal: i32) -> bool {
+/// Whether the kernel discards a signal that would end this child if it were not PID 1. That
+/// applies to a program without a handler on a node without an init, and to an init that is still
+/// starting.
+pub(super) fn kernel_discards_signal(pid: Pid, signal: i32) -> bool {
     if !is_fatal(signal) || handles(pid, signal) {
         return false;
     }
-    // A process in sigwait(3) shows the signals it waits for as unblocked, except while it is stopped.
+    // A process in sigwait(3) shows the signals it waits for as unblocked, except while it is
+    // stopped.
     sys::kill(pid, libc::SIGSTOP);
     let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
     let _ = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), options));

@@ -239,7 +239,7 @@ fn a_node_cannot_claim_another_id() {
         ("one", Some(Code::PermissionDenied)),
     ] {
         assert_eq!(
-            denial(VOTE, Some(&control), &[(FROM, claimed)]),
+            denial(VOTE, Some(&control), &[(FROM_NODE_METADATA, claimed)]),
             code,
             "{claimed:?}"
         );

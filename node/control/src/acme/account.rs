@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use fleet_local::trust::ACCOUNT_KEY;
+use fleet_local::trust::ACME_ACCOUNT_PURPOSE;
 use fleet_model::{
     acme::{Account as Record, Managed, ORDER_TIMEOUT},
     command::AcmeChange,
@@ -29,7 +29,8 @@ impl AccountClient {
         result.map_err(|error| AcmeError::from_response(&error, self.retry_after.until()))
     }
 
-    /// Waits for the `Retry-After` of the last response. instant-acme observes it only between two polls.
+    /// Waits for the `Retry-After` of the last response. instant-acme observes it only between two
+    /// polls.
     pub(super) async fn wait_before_polling(&self) {
         let delay = self.retry_after.remaining().min(ORDER_TIMEOUT);
         tokio::time::sleep(Duration::from_millis(delay.0)).await;
@@ -49,7 +50,7 @@ impl AcmeClient {
         let retry_after = RetryAfter::default();
         let http = Http::new(connector(&record)?, retry_after.clone());
         let builder = Account::builder_with_http(Box::new(http));
-        let account = match &record.sealed {
+        let account = match &record.sealed_credentials {
             Some(sealed) => {
                 builder
                     .from_credentials(credentials(&cluster_key, sealed)?)
@@ -87,7 +88,7 @@ impl AcmeClient {
     /// Reads the account from the current state, because another order may have created it.
     pub(super) fn record(&self, managed: &Managed) -> Result<Record, AcmeError> {
         let state = self.context.state.borrow();
-        let record = state.accounts.get(&managed.directory);
+        let record = state.acme_accounts.get(&managed.directory);
         record.cloned().ok_or(AcmeError::Outdated)
     }
 
@@ -101,8 +102,8 @@ impl AcmeClient {
         let text = text.map_err(|error| AcmeError::Local(error.to_string()))?;
         self.commit(AcmeChange::Register {
             directory: record.directory.clone(),
-            sealed: cluster_key.seal(ACCOUNT_KEY, &text).into(),
-            assumed: record.revision,
+            sealed: cluster_key.seal(ACME_ACCOUNT_PURPOSE, &text).into(),
+            expected_revision: record.revision,
         })
         .await
     }
@@ -113,7 +114,7 @@ fn credentials(
     cluster_key: &ClusterKey,
     sealed: &Arc<[u8]>,
 ) -> Result<AccountCredentials, AcmeError> {
-    let opened = cluster_key.open(ACCOUNT_KEY, sealed).ok();
+    let opened = cluster_key.open(ACME_ACCOUNT_PURPOSE, sealed).ok();
     let read = opened.and_then(|text| serde_json::from_slice(&text).ok());
     read.ok_or_else(|| AcmeError::Order {
         problem: "cannot decrypt the key of the ACME account".to_owned(),

@@ -22,7 +22,7 @@ use hyper_util::rt::TokioIo;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 use serde::de::DeserializeOwned;
 
-use crate::authority::instant;
+use crate::authority::to_model_time;
 
 /// The time limit of one request, including connecting and the response.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -106,13 +106,15 @@ impl RetryAfter {
 
 /// Returns the time until a `Retry-After` ends, by the wall clock.
 pub(super) fn remaining(until: Option<Time>) -> Millis {
-    until.unwrap_or_default().since(instant(SystemTime::now()))
+    until
+        .unwrap_or_default()
+        .since(to_model_time(SystemTime::now()))
 }
 
 /// Parses a `Retry-After`, which is a number of seconds or a date (RFC 9110, 10.2.3).
 fn parse_retry_after(value: &str, now: SystemTime) -> Option<Time> {
     if let Ok(seconds) = value.trim().parse() {
-        return Some(instant(now).plus(Millis::seconds(seconds)));
+        return Some(to_model_time(now).plus(Millis::seconds(seconds)));
     }
     let date = jiff::fmt::rfc2822::parse(value.trim()).ok()?;
     let millis = u64::try_from(date.timestamp().as_millisecond()).ok()?;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use fleet_local::trust::WEB_KEY;
+use fleet_local::trust::TLS_KEY_PURPOSE;
 use fleet_model::{
     acme::{AcceptedOrder, ChallengeResponse, Managed, Method, Order as StoredOrder},
     certificate::Certificate,
@@ -51,7 +51,10 @@ impl AcmeClient {
             order: order.id,
             placed: PlacedOrder {
                 url: placed.url().to_owned(),
-                sealed_key: client.cluster_key.seal(WEB_KEY, &key.to_pkcs8()).into(),
+                sealed_key: client
+                    .cluster_key
+                    .seal(TLS_KEY_PURPOSE, &key.to_pkcs8())
+                    .into(),
                 challenges,
             },
         })
@@ -67,7 +70,10 @@ impl AcmeClient {
         placed: &AcceptedOrder,
     ) -> Result<AcmeChange, AcmeError> {
         let client = self.account_client(managed).await?;
-        let key = client.cluster_key.open(WEB_KEY, &placed.sealed_key).ok();
+        let key = client
+            .cluster_key
+            .open(TLS_KEY_PURPOSE, &placed.sealed_key)
+            .ok();
         let key = key.and_then(|key| NodeKey::from_pkcs8(&key).ok());
         let key =
             key.ok_or_else(|| AcmeError::order_failed("cannot decrypt the key of the order"))?;
@@ -86,7 +92,7 @@ impl AcmeClient {
         match order.state().status {
             OrderStatus::Ready => {
                 let names = stored_order.names.iter().map(String::as_str);
-                let request = WebCertificate::request(&key, names);
+                let request = WebCertificate::signing_request(&key, names);
                 let request =
                     request.map_err(|error| AcmeError::order_failed(error.to_string()))?;
                 client.check(order.finalize_csr(&request).await)?;

@@ -1,6 +1,7 @@
 //! Queries renewal information (RFC 9773) and commits windows that have changed.
 //!
-//! The schedule is in the leader's memory, so an unchanged window costs no log entry. A new leader queries at once.
+//! The schedule is in the leader's memory, so an unchanged window costs no log entry. A new leader
+//! queries at once.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -96,7 +97,7 @@ impl AcmeClient {
             {
                 Some(((name, _), schedule)) if schedule.next <= immediately.next => {
                     if let Some((certificate, managed)) =
-                        state.managed().find(|(c, _)| c.name == *name)
+                        state.acme_certificates().find(|(c, _)| c.name == *name)
                     {
                         *schedule = self.query(certificate, managed, schedule.failures).await;
                     }

@@ -37,7 +37,7 @@ impl Apps for Api {
             .apps
             .values()
             .map(|a| (a.name.to_string(), app(&state, a)));
-        let (apps, next_page_token) = page::cut(rows, request.page_size, &request.page_token);
+        let (apps, next_page_token) = page::paginate(rows, request.page_size, &request.page_token);
         reply(v1::ListAppsResponse {
             apps,
             next_page_token,

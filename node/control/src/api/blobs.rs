@@ -39,7 +39,7 @@ impl Blobs for Api {
         // `confirm` restarts the grace period of garbage collection, so the blob is not deleted
         // before its build exists.
         loop {
-            if self.0.blobs.confirm(&digest).map_err(to_status)? {
+            if self.0.blobs.touch_if_present(&digest).map_err(to_status)? {
                 let size = self.0.blobs.size(&digest).map_err(to_status)?;
                 return Ok(response(&digest, size.unwrap_or(header.size), true));
             }
@@ -49,7 +49,7 @@ impl Blobs for Api {
             // Another client is uploading the same content. Wait until it finishes or disconnects.
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let check_size = |layer| match self.0.blobs.largest(layer) {
+        let check_size = |layer| match self.0.blobs.size_limit(layer) {
             largest if header.size > largest => Err(to_status(store::Error::TooLarge { largest })),
             _ => Ok(()),
         };
@@ -91,13 +91,13 @@ impl Blobs for Api {
         let digest = parse(&message(call).sha256)?;
         let to_status = |error| store_status(&self.0, &error);
         // The client skips the upload, so the object must stay until its build is created.
-        self.0.blobs.confirm(&digest).map_err(to_status)?;
+        self.0.blobs.touch_if_present(&digest).map_err(to_status)?;
         let size = self.0.blobs.size(&digest).map_err(to_status)?;
         let received = match size {
             Some(_) => 0,
             None => {
                 let store = self.0.blobs.clone();
-                blocking(move || store.received(&digest))
+                blocking(move || store.partial_upload_size(&digest))
                     .await
                     .map_err(to_status)?
             }
@@ -138,7 +138,7 @@ fn store_status(context: &Context, error: &store::Error) -> Status {
             "DIGEST_MISMATCH",
             "the content does not match its digest; upload it again",
         ),
-        store::Error::Gap { .. } => (
+        store::Error::ResumeOffsetTooLarge { .. } => (
             tonic::Code::Unavailable,
             "WRONG_OFFSET",
             "call Has for the received size, and resume at that offset",

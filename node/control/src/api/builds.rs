@@ -65,7 +65,7 @@ impl Builds for Api {
             digest,
             size,
             manifest: Arc::new(selection.manifest),
-            replica: self.0.id(),
+            stored_on: self.0.id(),
             environment: environment.as_ref().map(|key| key.name.clone()),
             description: request.description,
             images: selection.images,
@@ -80,7 +80,7 @@ impl Builds for Api {
             goal: WaitGoal::BuildAvailable.into(),
             app: app.to_string(),
             release: id.to_string(),
-            since_index: receipt::before(&outcome),
+            since_index: receipt::index_before(&outcome),
             ..v1::WaitTarget::default()
         };
         reply(v1::CreateBuildResponse {
@@ -120,7 +120,7 @@ impl Builds for Api {
         });
 
         let (builds, next_page_token) =
-            page::cut(page::sorted(rows), request.page_size, &request.page_token);
+            page::paginate(page::sorted(rows), request.page_size, &request.page_token);
         reply(v1::ListBuildsResponse {
             builds,
             next_page_token,
@@ -178,7 +178,8 @@ impl Api {
         // Restarts the grace period of garbage collection, because the blob must still exist when
         // the command is committed.
         let (store, request) = (self.0.blobs.clone(), digest.clone());
-        let present = fleet_blobs::receive::blocking(move || store.confirm(&request)).await;
+        let present =
+            fleet_blobs::receive::blocking(move || store.touch_if_present(&request)).await;
         if !present.map_err(|error| unreadable(digest, &error))? {
             // Fetch in a separate task, which survives a client retry. A large layer takes longer
             // than the client waits.

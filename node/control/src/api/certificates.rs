@@ -15,7 +15,8 @@ use fleet_trust::{
 use tonic::{Request, Status};
 
 use super::{
-    Api, Reply, environments::uncovered, instant, message, receipt, reply, request_id, strings,
+    Api, Reply, environments::uncovered_hosts_warning, instant, message, receipt, reply,
+    request_id, strings,
 };
 use crate::{
     certificates::encrypt_key,
@@ -31,7 +32,7 @@ impl Certificates for Api {
         let request = message(call);
         let id = request_id(&request.request_id)?;
         let change = match &request.acme {
-            Some(_) => CertificateChange::Acme(AcmeChange::Manage(acme::managed(&request)?)),
+            Some(_) => CertificateChange::Acme(AcmeChange::Manage(acme::parse_managed(&request)?)),
             None => self.uploaded(&request)?,
         };
         let command = Command::Certificate(Box::new(change));
@@ -118,8 +119,8 @@ impl Api {
 /// Returns warnings about hosts that the certificate does not cover, and about a missing chain.
 fn warnings(state: &State, added: &Certificate) -> Vec<String> {
     let uncovered = state
-        .served_by(&added.name)
-        .filter_map(|environment| uncovered(state, &environment.key, &added.name));
+        .environments_with_certificate(&added.name)
+        .filter_map(|environment| uncovered_hosts_warning(state, &environment.key, &added.name));
     let mut warnings: Vec<String> = uncovered.collect();
     if let Some(issued) = &added.issued
         && let [leaf] = &*issued.chain
@@ -140,7 +141,11 @@ fn bad_certificate(error: &InvalidCertificate) -> Status {
 }
 
 fn to_api(state: &State, certificate: &Certificate) -> v1::Certificate {
-    let environments = strings(state.served_by(&certificate.name).map(|e| &e.key));
+    let environments = strings(
+        state
+            .environments_with_certificate(&certificate.name)
+            .map(|e| &e.key),
+    );
     let acme = acme::to_api(state, certificate);
     let Some(issued) = certificate.issued.as_deref() else {
         return v1::Certificate {
@@ -157,7 +162,7 @@ fn to_api(state: &State, certificate: &Certificate) -> v1::Certificate {
         organization: issued.organization.clone(),
         names: issued.names.clone(),
         begins: Some(instant(issued.begins)),
-        expires: Some(instant(issued.ends())),
+        expires: Some(instant(issued.earliest_expiry())),
         uploaded: Some(instant(certificate.uploaded)),
         environments,
         issuer: server.map(|der| issuer_of(der)).unwrap_or_default(),

@@ -65,7 +65,7 @@ impl Cluster for Api {
         &self,
         _call: Request<v1::ClusterStatusRequest>,
     ) -> Reply<v1::ClusterStatusResponse> {
-        let state = self.0.snapshot();
+        let state = self.0.local_state();
         let leadership = self.0.consensus.leadership().borrow().clone();
         let matched = self.0.consensus.members().matched;
         let member = |node: &fleet_model::node::Node| v1::ClusterMember {

@@ -68,9 +68,13 @@ pub(super) fn description(
         recycling: environment.settings.recycling,
         maintenance: environment.settings.maintenance,
         no_redirect: !environment.settings.redirect,
-        requests: limit(environment.settings.requests.all),
-        address_requests: limit(environment.settings.requests.address),
-        body_bytes: environment.settings.requests.body.unwrap_or_default(),
+        requests: limit(environment.settings.request_limits.all),
+        address_requests: limit(environment.settings.request_limits.per_address),
+        body_bytes: environment
+            .settings
+            .request_limits
+            .max_body_bytes
+            .unwrap_or_default(),
         guard_seconds: u32::try_from(environment.settings.guard.0 / 1000).unwrap_or(u32::MAX),
         drain_seconds: u32::try_from(environment.settings.drain.0 / 1000).ok(),
         previous_release: Some(previous(state, environment)),

@@ -63,7 +63,7 @@ impl Environments for Api {
             .environments_of(&app)
             .map(|e| (e.key.name.to_string(), describe::environment(&state, e)));
         let (environments, next_page_token) =
-            page::cut(rows, request.page_size, &request.page_token);
+            page::paginate(rows, request.page_size, &request.page_token);
         reply(v1::ListEnvironmentsResponse {
             environments,
             next_page_token,
@@ -116,7 +116,8 @@ impl Environments for Api {
         let outcome = change.submit(command).await?;
         let goal = match outcome.detail {
             Detail::Rollout { .. } => Active,
-            // The release is already active; the command only stopped the activation of another one.
+            // The release is already active; the command only stopped the activation of another
+            // one.
             _ => Routed,
         };
         respond(change.receipt(&outcome, Wait::Release(goal)))
@@ -215,7 +216,7 @@ impl Environments for Api {
             Command::Certificate(Box::new(CertificateChange::Choose { environment, name }));
         let mut receipt = change.receipt(&change.submit(command).await?, Wait::ROUTES);
         let state = self.0.read_after_commit().await;
-        let notice = uncovered(&state, &change.key, &request.certificate);
+        let notice = uncovered_hosts_warning(&state, &change.key, &request.certificate);
         receipt.notices.extend(notice);
         respond(receipt)
     }
@@ -243,8 +244,8 @@ impl Environments for Api {
         let command = Command::Access(Box::new(AccessChange::Limit {
             environment,
             all: limit_change(request.requests),
-            address: limit_change(request.address_requests),
-            body: request.body_bytes,
+            per_address: limit_change(request.address_requests),
+            max_body_bytes: request.body_bytes,
         }));
         change.commit(command, Wait::ROUTES).await
     }
@@ -277,7 +278,7 @@ fn offline_warning(state: &State, key: &EnvironmentKey, release: &str) -> Option
     let release = reference::loaded(state, environment, release).ok()?.release;
     let active = environment.active.as_ref() == Some(&release);
     (active && !environment.settings.protected).then(|| {
-        let label = state.label(&release);
+        let label = state.release_label(&release);
         format!("release {label} is active; unloading it takes {key} offline")
     })
 }
@@ -294,7 +295,11 @@ fn limit_change(limit: Option<v1::RequestLimit>) -> LimitChange {
 }
 
 /// Returns a warning if the certificate does not cover every host of the environment.
-pub(super) fn uncovered(state: &State, key: &EnvironmentKey, certificate: &str) -> Option<String> {
+pub(super) fn uncovered_hosts_warning(
+    state: &State,
+    key: &EnvironmentKey,
+    certificate: &str,
+) -> Option<String> {
     let missing = state.uncovered_host(key, certificate)?;
     let issued = state.certificates.get(certificate)?.issued.as_deref()?;
     let names = issued.names.join(", ");

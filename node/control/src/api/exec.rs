@@ -27,7 +27,7 @@ impl Exec for Api {
         let process = match target.process.take() {
             // Reconnecting to a known process reads no state, so sessions continue without a
             // quorum.
-            Some(process) if !exec::starts(&open) => process,
+            Some(process) if !exec::starts_command(&open) => process,
             _ => {
                 let request = self.exec_request(target, &open).await?;
                 exec::admit(&self.0, &request, &mut open).await?
@@ -43,7 +43,7 @@ impl Exec for Api {
     async fn resolve(&self, call: Request<v1::ExecRequest>) -> Reply<v1::ExecProcess> {
         let (target, mut open) = split(call.into_inner())?;
         let request = self.exec_request(target, &open).await?;
-        let state = self.0.snapshot();
+        let state = self.0.local_state();
         let process = exec::locate(&state, exec::select(&state, &request, &mut open)?);
         process.map(Response::new).map_err(rejected)
     }
@@ -103,7 +103,8 @@ async fn relay(
     });
     tokio::select! {
         () = &mut forward => {}
-        // Clients exit right after sending `close`. Cancelling the call now could discard that message.
+        // Clients exit right after sending `close`. Cancelling the call now could discard that
+        // message.
         () = client.closed() => drop(timeout(exec::CLOSE_TIMEOUT, forward).await),
     }
 }

@@ -30,7 +30,7 @@ use tonic::{Request, Response, Status};
 use super::{Reply, message, reply, request_id};
 use crate::{
     access_control::{calling_node, not_a_member, wrong_node_id},
-    authority::{SignError, digest, fingerprints, instant, key_digest, sign},
+    authority::{SignError, digest, fingerprints, key_digest, sign, to_model_time},
     context::{Context, control_addresses},
     discovery,
     errors::{invalid, rejected},
@@ -62,12 +62,12 @@ impl Membership for Service {
             true => format::check_join(state, FormatLevel::reported(request.format_level)),
             false => Ok(()),
         };
-        check_level(&self.context.snapshot()).map_err(rejected)?;
+        check_level(&self.context.local_state()).map_err(rejected)?;
         let command = Command::Trust(Box::new(TrustChange::Join {
             registration,
             token,
             key: key_digest(&key),
-            expires: instant(SystemTime::now() + LIFETIME),
+            expires: to_model_time(SystemTime::now() + LIFETIME),
         }));
         let actor = format!("node {}", request.name);
         let context = &self.context;
@@ -156,7 +156,7 @@ impl Membership for Service {
 
     async fn exchange_addresses(&self, call: Request<MemberAddresses>) -> Reply<MemberAddresses> {
         discovery::learn(&self.context, call.get_ref()).await;
-        reply(discovery::known(&self.context))
+        reply(discovery::known_addresses(&self.context))
     }
 }
 
@@ -179,7 +179,7 @@ fn registration(request: &RegisterRequest) -> Result<Registration, Status> {
 /// Returns the public key of a request if the proof shows that the caller has the private key.
 fn verified_key(key: &[u8], proof: &[u8], request: &str) -> Result<PublicKey, Status> {
     let proof = Proof(proof.to_vec());
-    PublicKey::proven(key.to_vec(), &proof, request)
+    PublicKey::from_proof(key.to_vec(), &proof, request)
         .ok_or_else(|| Status::invalid_argument("the proof does not match the key and the request"))
 }
 
@@ -204,9 +204,10 @@ impl Service {
         caller.is_some_and(|caller| self.rate_limit.allow(caller.address.ip(), Instant::now()))
     }
 
-    /// Returns whether the record of the node has this address now. If not, the node reports it again.
+    /// Returns whether the record of the node has this address now. If not, the node reports it
+    /// again.
     async fn record_address(&self, id: NodeId, address: &str) -> bool {
-        let (state, members) = (self.context.snapshot(), self.context.consensus.members());
+        let (state, members) = (self.context.local_state(), self.context.consensus.members());
         let Some(node) = state.nodes.get(&id) else {
             return false;
         };
@@ -225,7 +226,9 @@ impl Service {
     async fn check_token(&self, id: &RequestId, token: &PresentedToken) -> Result<(), Status> {
         let state = self.context.read(false).await?;
         let known = state.trust.tokens.get(&token.id);
-        if state.requests.contains_key(id) || known.is_some_and(|known| known.matches(token)) {
+        if state.cached_responses.contains_key(id)
+            || known.is_some_and(|known| known.matches(token))
+        {
             return Ok(());
         }
         Err(rejected(PresentedToken::refused()))
@@ -265,7 +268,7 @@ impl Service {
     /// Returns whether the caller may act for another node. Control nodes may, because they have
     /// all secrets anyway.
     fn may_forward(&self, caller: &Peer) -> bool {
-        let state = self.context.snapshot();
+        let state = self.context.local_state();
         let node = state.nodes.get(&NodeId(caller.name.node));
         node.is_some_and(|node| node.has(Role::Control))
     }

@@ -44,7 +44,7 @@ impl Nodes for Api {
             .nodes
             .values()
             .map(|n| (page::key(n.id.0), self.node(&state, &health, n)));
-        let (nodes, next_page_token) = page::cut(rows, request.page_size, &request.page_token);
+        let (nodes, next_page_token) = page::paginate(rows, request.page_size, &request.page_token);
         reply(v1::ListNodesResponse {
             nodes,
             next_page_token,
@@ -132,7 +132,8 @@ impl Api {
     async fn change_node(&self, id: &str, name_or_id: &str, change: NodeChange) -> NodeReply {
         let id = request_id(id)?;
         let state = self.0.read(false).await?;
-        // The id of a removed node is accepted, so that a retry of the removal gets its first result.
+        // The id of a removed node is accepted, so that a retry of the removal gets its first
+        // result.
         let node = resolve::node(&state, name_or_id)
             .or_else(|unknown| name_or_id.parse().map(NodeId).map_err(|_| unknown))?;
         let wait = matches!(change, NodeChange::Drain { .. }).then(|| v1::WaitTarget {
@@ -215,7 +216,7 @@ impl Api {
             problems,
             capabilities: facts.capabilities.iter().map(capability).collect(),
             ingress: ingress.map(|(facts, connected)| v1::IngressState {
-                applied_generation: facts.applied,
+                applied_generation: facts.applied_route_version,
                 connected,
                 listen: Vec::new(),
                 last_seen: Some(instant(facts.last_seen)),

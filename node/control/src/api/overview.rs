@@ -107,7 +107,7 @@ impl Api {
         let stale = stale || !leads;
         match tokio::time::timeout(TIMEOUT, self.0.read(stale)).await {
             Ok(Ok(state)) => (state, stale),
-            _ => (self.0.snapshot(), true),
+            _ => (self.0.local_state(), true),
         }
     }
 

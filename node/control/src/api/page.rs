@@ -13,7 +13,7 @@ const MAX_SIZE: usize = 5_000;
 ///
 /// Keys must be unique and `rows` sorted by key. Pages then stay correct when rows are added or
 /// removed between calls.
-pub(super) fn cut<T>(
+pub(super) fn paginate<T>(
     rows: impl Iterator<Item = (String, T)>,
     size: u32,
     token: &str,
@@ -72,7 +72,7 @@ mod tests {
         let rows = || (0..7_u64).map(|n| (key(n), n));
         let (mut token, mut seen) = (String::new(), Vec::new());
         loop {
-            let (page, next) = cut(rows(), 3, &token);
+            let (page, next) = paginate(rows(), 3, &token);
             seen.extend(page);
             if next.is_empty() {
                 break;

@@ -65,7 +65,7 @@ impl Processes for Api {
         }
 
         let (processes, next_page_token) =
-            page::cut(page::sorted(rows), request.page_size, &request.page_token);
+            page::paginate(page::sorted(rows), request.page_size, &request.page_token);
         reply(v1::ListProcessesResponse {
             processes,
             next_page_token,
@@ -78,7 +78,10 @@ impl Processes for Api {
         let (id, _) = find(&state, &request.app, &request.environment, &request.id)?;
         let process = match state.frontends.get(&id) {
             Some(frontend) => Some(process(&state, frontend)),
-            None => state.jobs.get(id).map(|job| job::explained(&state, job)),
+            None => state
+                .jobs
+                .get(id)
+                .map(|job| job::process_with_reason(&state, job)),
         };
         reply(v1::GetProcessResponse { process })
     }
@@ -100,7 +103,7 @@ impl Processes for Api {
         let job = job.ok_or_else(|| Status::deadline_exceeded("this node lacks the new job"))?;
         reply(v1::RunProcessResponse {
             receipt: Some(receipt::of_environment(&outcome, &key)),
-            process: Some(job::explained(&state, job)),
+            process: Some(job::process_with_reason(&state, job)),
         })
     }
 
@@ -172,7 +175,7 @@ fn process(state: &State, frontend: &Frontend) -> v1::Process {
         status: status(state, frontend).into(),
         release: loaded.map(|loaded| loaded.name.clone()).unwrap_or_default(),
         release_id: frontend.loaded.release.to_string(),
-        started: started.then(|| instant(frontend.placed)),
+        started: started.then(|| instant(frontend.placed_at)),
         command: service
             .and_then(|service| service.command.as_ref())
             .map(Run::to_string)

@@ -77,7 +77,7 @@ async fn send_progress(
     let mut output_changes = context.observations.output_changes();
     let mut leadership = context.consensus.leadership();
     let mut last_wait: Option<(Vec<String>, u32, String)> = None;
-    let mut start_steps = StartSteps::new(&goal, &context.snapshot(), since);
+    let mut start_steps = StartSteps::new(&goal, &context.local_state(), since);
     loop {
         output_changes.borrow_and_update();
         let state = states.borrow_and_update().clone();

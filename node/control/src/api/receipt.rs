@@ -53,7 +53,7 @@ pub(super) fn of_release(
         _ => Default::default(),
     };
     Receipt {
-        wait: Some(wait(goal, key, &release_id, rollout, before(outcome))),
+        wait: Some(wait(goal, key, &release_id, rollout, index_before(outcome))),
         release,
         release_id,
         ..of_environment(outcome, key)
@@ -61,7 +61,7 @@ pub(super) fn of_release(
 }
 
 /// Returns the log index before a command, so that its own events are part of the progress.
-pub(super) fn before(outcome: &CommandOutcome) -> u64 {
+pub(super) fn index_before(outcome: &CommandOutcome) -> u64 {
     outcome.index.saturating_sub(1)
 }
 

@@ -37,7 +37,7 @@ impl Releases for Api {
         });
 
         let (releases, next_page_token) =
-            page::cut(page::sorted(rows), request.page_size, &request.page_token);
+            page::paginate(page::sorted(rows), request.page_size, &request.page_token);
         reply(v1::ListReleasesResponse {
             releases,
             next_page_token,
@@ -107,7 +107,7 @@ impl Releases for Api {
         else {
             return Err(Status::internal("unexpected result of a rollback"));
         };
-        let since = receipt::before(&outcome);
+        let since = receipt::index_before(&outcome);
         let mut wait = promotion_wait(&key, copy, *rollout, since);
         if source == copy {
             // A promotion is being rolled back, so its failure is the expected outcome.
@@ -215,7 +215,7 @@ fn add_restart_wait(
 ) {
     let active = state.environments.get(key).and_then(|e| e.active.as_ref());
     receipt.release_id = or_empty(active);
-    let since = receipt::before(outcome);
+    let since = receipt::index_before(outcome);
     let wait = receipt::wait(WaitGoal::Restarted, key, &receipt.release_id, 0, since);
     receipt.wait = Some(wait);
 }
@@ -265,7 +265,7 @@ fn release_details(state: &State, environment: &Environment, record: &Release) -
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_string()))
             .collect(),
-        masked: strings(&environment.masked),
+        masked: strings(&environment.masked_variables),
         manifest: build.map(|b| b.manifest.text.clone()).unwrap_or_default(),
         ..release(state, environment, record)
     }

@@ -80,14 +80,14 @@ impl Api {
         command: Command,
     ) -> Reply<v1::ServicesResponse> {
         let outcome = self.commit(&request_id(id)?, command).await?;
-        let state = self.0.snapshot();
+        let state = self.0.local_state();
         let active = state.environments.get(key).and_then(|e| e.active.as_ref());
         let mut receipt = receipt::of_environment(&outcome, key);
         receipt.release_id = or_empty(active);
         // Without an active release, there is nothing to wait for.
         if active.is_some() && matches!(outcome.detail, Detail::Done) {
             // This goal covers a change of count, and the restart after a change of CPU or memory.
-            let (goal, since) = (WaitGoal::Restarted, receipt::before(&outcome));
+            let (goal, since) = (WaitGoal::Restarted, receipt::index_before(&outcome));
             receipt.wait = Some(receipt::wait(goal, key, &receipt.release_id, 0, since));
         }
         let receipt = Some(receipt);

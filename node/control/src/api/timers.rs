@@ -69,7 +69,7 @@ impl Timers for Api {
             }
         }
         let rows = runs.into_iter().map(|run| (sort_key(&run), run));
-        let (runs, next_page_token) = page::cut(rows, request.page_size, &request.page_token);
+        let (runs, next_page_token) = page::paginate(rows, request.page_size, &request.page_token);
         reply(v1::TimerHistoryResponse {
             runs,
             next_page_token,

@@ -29,7 +29,7 @@ impl Variables for Api {
             resolve::existing_environment(&state, &request.app, &request.environment)?;
         let key = &environment.key;
         let (release, variables) = match request.release.as_str() {
-            "" => (environment.newest.clone(), &environment.variables),
+            "" => (environment.newest_release.clone(), &environment.variables),
             named => {
                 let id = reference::release(&state, environment, named).map_err(rejected)?;
                 let record = state.releases.get(&id);
@@ -60,7 +60,7 @@ impl Variables for Api {
                 .iter()
                 .map(|(k, v)| (k.to_string(), v.to_string()))
                 .collect(),
-            masked: strings(&environment.masked),
+            masked: strings(&environment.masked_variables),
         })
     }
 
@@ -131,9 +131,9 @@ impl Api {
         change: VariableChange,
     ) -> Reply<v1::ChangeVariablesResponse> {
         let id = request_id(id)?;
-        let state = self.0.snapshot();
+        let state = self.0.local_state();
         // A retry must get its first result, even if other variables were set since.
-        if !state.requests.contains_key(&id) {
+        if !state.cached_responses.contains_key(&id) {
             change.check_size(&state, &key).map_err(rejected)?;
         }
         let command = Command::SetVariables {
@@ -149,7 +149,7 @@ impl Api {
         else {
             return Err(Status::internal("unexpected result of changing variables"));
         };
-        let state = self.0.snapshot();
+        let state = self.0.local_state();
         let warning = forked_inactive
             .as_ref()
             .and_then(|base| different_code_warning(&state, &key, base));
@@ -168,7 +168,7 @@ fn different_code_warning(state: &State, key: &EnvironmentKey, base: &ReleaseId)
     let active = state.environments.get(key)?.active.as_ref()?;
     let build = |id| state.releases.get(id).map(|release| &release.build);
     (build(base) != build(active)).then(|| {
-        let label = state.label(base);
+        let label = state.release_label(base);
         format!(
             "based on release {label}, which is not what runs in {}",
             key.name

@@ -49,7 +49,7 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
         singleton: spec.options.singleton,
         job: Some(AssignedJob {
             may_start: job.started.is_some(),
-            literal: !spec.options.expand,
+            literal: !spec.options.expand_variables,
             attached,
             terminal,
         }),

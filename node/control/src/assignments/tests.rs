@@ -92,7 +92,7 @@ pub(crate) fn state(service: &str) -> State {
         slot: 1,
         incarnation: 1,
         node: NodeId(1),
-        placed: now,
+        placed_at: now,
         desired: frontend::Desired::Run,
         desired_since: now,
         observed: Observed::assigned(now),
@@ -145,13 +145,17 @@ fn an_assignment_has_all_settings_of_its_service() {
         (CheckKind::Http, "/alive")
     );
     assert_eq!(
-        (liveness.grace, liveness.success, liveness.failure),
+        (
+            liveness.grace,
+            liveness.success_threshold,
+            liveness.failure_threshold
+        ),
         (Duration::from_secs(10), 1, 4)
     );
     let startup = assignment.startup.unwrap();
     assert_eq!((startup.kind, startup.path.as_str()), (CheckKind::Tcp, ""));
     assert_eq!(
-        (startup.grace, startup.failure),
+        (startup.grace, startup.failure_threshold),
         (Duration::ZERO, 4),
         "unset timings default to those of the liveness check"
     );

@@ -26,7 +26,7 @@ fn cluster(dir: &TempDir) -> (State, Store, Object) {
         digest: stored.digest.clone(),
         size: stored.size,
         manifest: Manifest::default().into(),
-        replica: NodeId(1),
+        stored_on: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),

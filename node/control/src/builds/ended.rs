@@ -62,7 +62,7 @@ pub(crate) async fn commit_result(
 /// Adds the layers that the worker skipped because they belonged to a build that has since been
 /// destroyed.
 fn with_orphaned_layers(context: &Context, mut report: BuildReport) -> BuildReport {
-    let state = context.snapshot();
+    let state = context.local_state();
     let stored = copies::layers(&state);
     for digest in report.images.iter().flat_map(|image| &image.layers) {
         if !stored.contains_key(digest)
@@ -94,7 +94,7 @@ fn within_limit(report: BuildReport) -> BuildReport {
 
 /// Returns whether the build still waits for this attempt.
 fn is_awaited(context: &Context, report: &BuildReport) -> bool {
-    let state = context.snapshot();
+    let state = context.local_state();
     let pending_step = state
         .builds
         .get(&report.build)
@@ -106,7 +106,7 @@ fn is_awaited(context: &Context, report: &BuildReport) -> bool {
 /// Checks that an object exists, and restarts its grace period before garbage collection.
 async fn confirm_object(context: &Context, digest: &Digest) -> Result<bool, Status> {
     let (blobs, digest) = (context.blobs.clone(), digest.clone());
-    let present = blocking(move || blobs.confirm(&digest)).await;
+    let present = blocking(move || blobs.touch_if_present(&digest)).await;
     present.map_err(|error: store::Error| Status::internal(error.to_string()))
 }
 
@@ -127,7 +127,7 @@ fn parse(context: &Context, node: NodeId, ended: BuildEnded) -> Option<BuildRepo
         build: BuildId::parse(&ended.build_id)?,
         node,
         attempt: ended.attempt,
-        replica: context.id(),
+        stored_on: context.id(),
         log: ended.log.and_then(object_of),
         end,
         images: ended

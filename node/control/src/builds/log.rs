@@ -103,7 +103,7 @@ fn read_chunk(mut file: File, offset: u64) -> std::io::Result<Vec<u8>> {
 }
 
 /// Returns whether the build has a step, and therefore a log.
-pub(crate) fn is_logged(build: &Build) -> bool {
+pub(crate) fn has_log(build: &Build) -> bool {
     build.pending_step().is_some() || build.log.is_some()
 }
 

@@ -97,7 +97,7 @@ fn image_order(state: &State, build: &Build, image: &BuildImage) -> ImageOrder {
         ImageSource::Upload { .. } => None,
     };
     ImageOrder {
-        services: image.users(),
+        services: image.service_labels(),
         input,
         secrets,
     }

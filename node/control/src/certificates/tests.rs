@@ -24,7 +24,7 @@ impl Cluster {
     fn change(&mut self, change: CertificateChange) {
         let entry = Entry {
             index: self.state.index + 1,
-            time: instant(SystemTime::now()),
+            time: to_model_time(SystemTime::now()),
             request: None,
             actor: "ada".into(),
             command: Command::Certificate(Box::new(change)),
@@ -47,10 +47,13 @@ impl Cluster {
 
     fn ticket(&mut self, secret: u8) {
         let keys = &self.state.tls.tickets.keys;
-        let assumed = keys.last().map_or(0, |key| key.id);
+        let expected_version = keys.last().map_or(0, |key| key.id);
         self.change(CertificateChange::Ticket {
-            sealed: self.cluster_key.seal(TICKET_KEY, &[secret; 32]).into(),
-            assumed,
+            sealed: self
+                .cluster_key
+                .seal(TICKET_KEY_PURPOSE, &[secret; 32])
+                .into(),
+            expected_newest_key_id: expected_version,
         });
     }
 }

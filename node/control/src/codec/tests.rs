@@ -118,7 +118,7 @@ fn the_sample_state_has_entries_in_its_maps() {
     assert!(!state.nodes.is_empty() && !state.apps.is_empty() && !state.builds.is_empty());
     assert!(!state.releases.is_empty() && !state.environments.is_empty());
     assert!(!state.loaded.is_empty() && !state.frontends.is_empty() && !state.rollouts.is_empty());
-    assert!(!state.events.is_empty() && !state.requests.is_empty());
+    assert!(!state.events.is_empty() && !state.cached_responses.is_empty());
     assert!(!state.route_changes.is_empty());
     assert_eq!(state.jobs.all().count(), 1);
     assert!(state.loaded.values().any(|loaded| !loaded.slots.is_empty()));

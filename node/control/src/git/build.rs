@@ -34,7 +34,7 @@ pub(super) struct Target {
 }
 
 /// A push that the cluster has recorded.
-pub(super) struct Accepted {
+pub(super) struct AcceptedPush {
     pub(super) app: AppName,
     pub(super) branch: BranchName,
     pub(super) index: u64,
@@ -44,7 +44,7 @@ pub(super) struct Accepted {
 
 impl Target {
     pub(super) fn new(state: &State, app: &App, branch: BranchName) -> Self {
-        let mut environments = state.tracking(&app.name, &branch);
+        let mut environments = state.environments_tracking(&app.name, &branch);
         let tracked = !environments.is_empty();
         if !tracked {
             environments.push(EnvironmentKey {
@@ -69,7 +69,7 @@ impl Target {
         commit: Commit,
         user: &str,
         id: &str,
-    ) -> Result<Accepted> {
+    ) -> Result<AcceptedPush> {
         repo.check_size(&commit.id).await?;
         let (store, path, hash) = (
             context.blobs.clone(),
@@ -109,7 +109,7 @@ impl Target {
             }),
         };
         let index = propose(context, user, &self.app, update).await?;
-        Ok(Accepted {
+        Ok(AcceptedPush {
             app: self.app,
             branch: self.branch,
             index,

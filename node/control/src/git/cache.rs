@@ -28,7 +28,7 @@ pub(super) struct Cache {
 
 impl Cache {
     pub(super) async fn open(context: &Context, app: &App) -> Result<Self> {
-        let _lock = context.git.lock(path(context, app)).await;
+        let _lock = context.git_cache_locks.lock(path(context, app)).await;
         let repo = Repo::open(path(context, app)).await?;
         repo.set_dirty(true)?;
         let refs = repo
@@ -129,7 +129,7 @@ pub(super) async fn remove_unused(context: &Context) {
                 && super::read(context)
                     .await
                     .is_ok_and(|state| unused(&state, &cache))
-                && let Err(error) = context.git.remove(cache.clone()).await
+                && let Err(error) = context.git_cache_locks.remove(cache.clone()).await
             {
                 tracing::warn!(%error, path = %cache.display(), "cannot remove a Git cache");
             }

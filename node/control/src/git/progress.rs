@@ -13,11 +13,15 @@ use fleet_proto::v1::{
 use futures::StreamExt as _;
 use tonic::{Request, Status};
 
-use super::{PAUSE, build::Accepted, is_transient, protocol::Client};
+use super::{PAUSE, build::AcceptedPush, is_transient, protocol::Client};
 use crate::{api, context::Context, errors::describe};
 
 /// Prints the output of the builds of a push, and returns whether all succeeded.
-pub(super) async fn builds(context: &Arc<Context>, push: &Accepted, client: &mut Client) -> bool {
+pub(super) async fn builds(
+    context: &Arc<Context>,
+    push: &AcceptedPush,
+    client: &mut Client,
+) -> bool {
     for warning in &push.warnings {
         client.print(&format!("warning: {warning}")).await;
     }
@@ -37,10 +41,14 @@ pub(super) async fn builds(context: &Arc<Context>, push: &Accepted, client: &mut
 
 /// Prints the progress of the deploys. Returns false if an environment that tracks the branch could
 /// not load or deploy its build.
-pub(super) async fn deploys(context: &Arc<Context>, push: &Accepted, client: &mut Client) -> bool {
+pub(super) async fn deploys(
+    context: &Arc<Context>,
+    push: &AcceptedPush,
+    client: &mut Client,
+) -> bool {
     let (app, branch, mut succeeded) = (&push.app, &push.branch, true);
     for (name, build) in &push.builds {
-        let tracker = context.snapshot().repository(app).trackers.remove(name);
+        let tracker = context.local_state().repository(app).trackers.remove(name);
         let announcement = match tracker.filter(|t| t.branch == *branch).map(|t| t.action) {
             Some(Action::Deploy) => format!("Deploying to {name}"),
             Some(Action::Load) => format!("Loading into {name}"),
@@ -91,11 +99,11 @@ pub(super) async fn deploys(context: &Arc<Context>, push: &Accepted, client: &mu
 async fn has_served(context: &Context, build: &BuildId) -> bool {
     super::read(context).await.is_ok_and(|state| {
         let mut releases = state.releases.values();
-        releases.any(|r| r.build.as_ref() == Some(build) && r.served.is_some())
+        releases.any(|r| r.build.as_ref() == Some(build) && r.known_good_at.is_some())
     })
 }
 
-fn target(push: &Accepted, goal: WaitGoal) -> WaitTarget {
+fn target(push: &AcceptedPush, goal: WaitGoal) -> WaitTarget {
     WaitTarget {
         goal: goal.into(),
         app: push.app.to_string(),
@@ -106,7 +114,7 @@ fn target(push: &Accepted, goal: WaitGoal) -> WaitTarget {
 
 async fn wait_until(
     context: &Context,
-    push: &Accepted,
+    push: &AcceptedPush,
     done: impl Fn(&Repository) -> bool,
 ) -> Repository {
     let mut states = context.state.clone();

@@ -7,7 +7,7 @@ use fleet_model::{State, app::App, command::GitChange, git::BranchName, ssh::Ssh
 
 use super::{
     TRANSFER_TIMEOUT,
-    build::{Accepted, Target},
+    build::{AcceptedPush, Target},
     cache::Cache,
     progress, propose,
     protocol::{Client, RefUpdate},
@@ -54,7 +54,7 @@ struct Session<'a> {
 }
 
 /// The result of updating one ref. `None` if there is nothing to build.
-type UpdateResult = Result<Option<Accepted>>;
+type UpdateResult = Result<Option<AcceptedPush>>;
 
 impl Session<'_> {
     /// Serves the push, and returns false if a deploy failed. A failed build rejects its ref, but a

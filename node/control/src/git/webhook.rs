@@ -81,7 +81,7 @@ async fn deliver(
     let (Some(branch), Some(_)) = (branch, commit) else {
         return Ok((StatusCode::OK, "ignored: not a push to a branch".to_owned()));
     };
-    if state.tracking(&app, &branch).is_empty() {
+    if state.environments_tracking(&app, &branch).is_empty() {
         return Ok((
             StatusCode::OK,
             format!("ignored: no environment tracks {branch}"),

@@ -40,8 +40,8 @@ impl NodeReports for Service {
         };
         while let Some(message) = reports.message().await? {
             // Access control checks only the start of a stream.
-            let state = self.0.snapshot();
-            if !state.may_call(node) {
+            let state = self.0.local_state();
+            if !state.is_authorized_peer(node) {
                 return Err(not_a_member(&state, node));
             }
             let ((source, report), now) = (wire::decode(message), now());

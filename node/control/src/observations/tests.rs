@@ -8,9 +8,9 @@ use futures::FutureExt as _;
 use super::*;
 use crate::assignments::tests::state;
 
-fn observation(applied: u64) -> IngressObservation {
+fn observation(applied_route_version: u64) -> IngressObservation {
     IngressObservation {
-        applied,
+        applied_route_version,
         ..IngressObservation::default()
     }
 }
@@ -52,19 +52,36 @@ fn a_duplicate_node_is_distinguished_from_a_restart() {
     };
     assert_eq!(open(&own, 1_000), Ok(()));
     assert_eq!(open(&own, 1_100), Ok(()), "it connected again");
-    assert_eq!(open(&copy, 1_200), Err(DuplicateNode { new: true }));
+    assert_eq!(
+        open(&copy, 1_200),
+        Err(DuplicateNode {
+            is_first_report: true
+        })
+    );
     observations.restart(Time(1_250));
-    assert_eq!(open(&copy, 1_300), Err(DuplicateNode { new: false }));
+    assert_eq!(
+        open(&copy, 1_300),
+        Err(DuplicateNode {
+            is_first_report: false
+        })
+    );
     assert_eq!(
         open(&incarnation_of("a", 3), 1_400),
-        Err(DuplicateNode { new: true })
+        Err(DuplicateNode {
+            is_first_report: true
+        })
     );
     observations.worker_closed(node, &own);
     let next = incarnation_of("a", 4);
     assert_eq!(open(&next, 1_500), Ok(()), "the agent was restarted");
     assert_eq!(open(&copy, 4_500), Ok(()), "the first is unresponsive");
     observations.worker_closed(node, &next);
-    assert_eq!(open(&next, 4_600), Err(DuplicateNode { new: true }));
+    assert_eq!(
+        open(&next, 4_600),
+        Err(DuplicateNode {
+            is_first_report: true
+        })
+    );
 }
 
 #[test]
@@ -125,9 +142,9 @@ fn enable_autoscaling(state: &mut State) {
         active: None,
         previous: Previous::Never,
         variables: imbl::OrdMap::new(),
-        newest: None,
+        newest_release: None,
         settings: Settings::initial(&EnvironmentName::parse("prod").unwrap()),
-        masked: imbl::OrdSet::new(),
+        masked_variables: imbl::OrdSet::new(),
         destroying: false,
         revision: 1,
     };
@@ -148,7 +165,7 @@ fn only_measurements_of_autoscaled_services_wake_the_planner() {
         memory_bytes: 1,
         processes: 1,
     };
-    let wakes = || observations.measured().now_or_never().is_some();
+    let wakes = || observations.wait_for_measurement().now_or_never().is_some();
     let mut state = state("plain");
     observations.record_usage(&state, NodeId(1), Time(1_000), &[reading(1_000)]);
     assert!(!wakes(), "no service is autoscaled");
@@ -158,7 +175,7 @@ fn only_measurements_of_autoscaled_services_wake_the_planner() {
     assert!(!wakes(), "it runs on another node");
     observations.record_usage(&state, NodeId(1), Time(2_000), &[reading(2_000)]);
     assert!(wakes());
-    let due = |data: &Observations| data.signals.due().count();
+    let due = |data: &Observations| data.signals.services_to_evaluate().count();
     assert_eq!(
         due(&observations.snapshot()),
         0,

@@ -22,7 +22,8 @@ use crate::{context::Context, errors::CommandError};
 /// The delay before a batch that found no quorum is proposed again.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// A batch ends when it reaches this size. The rest of the entry is for its last report and framing.
+/// A batch ends when it reaches this size. The rest of the entry is for its last report and
+/// framing.
 const BATCH_BYTES: usize = MAX_PROPOSAL_BYTES / 2;
 
 /// The size limit of a reason or a line of output, which can quote a command or path of any length.
@@ -40,7 +41,7 @@ pub(super) async fn record(
         }
         let statuses = observed.iter().filter_map(|bytes| decode(node, bytes));
         let mut pending = statuses.map(report).collect();
-        while let Some(reports) = next_batch(&context.snapshot(), node, &mut pending) {
+        while let Some(reports) = next_batch(&context.local_state(), node, &mut pending) {
             commit(context, node, reports).await;
         }
     }
@@ -62,7 +63,7 @@ async fn commit(context: &Context, node: NodeId, mut reports: Vec<Report>) {
         }
         tokio::time::sleep(RETRY).await;
         // A proposal that timed out may have been committed.
-        match next_batch(&context.snapshot(), node, &mut reports.into()) {
+        match next_batch(&context.local_state(), node, &mut reports.into()) {
             Some(rest) => reports = rest,
             None => return,
         }

@@ -103,7 +103,7 @@ async fn receive_reports(
             tracing::info!(%node, reason = status.reason, "an ingress requested the full route table");
             wants_full.notify_one();
         }
-        let state = context.snapshot();
+        let state = context.local_state();
         let observation = status_observation(context, &status);
         let responses = response_counts(&state, &status);
         context
@@ -176,18 +176,18 @@ async fn send_orders(
 fn hello_observation(context: &Context, hello: &IngressHello) -> IngressObservation {
     IngressObservation {
         last_seen: context.now(),
-        applied: hello.applied_generation,
-        busy: hello.busy.iter().copied().map(FrontendId).collect(),
-        outdated: outdated(&hello.outdated),
+        applied_route_version: hello.applied_generation,
+        busy_frontends: hello.busy.iter().copied().map(FrontendId).collect(),
+        oldest_in_flight_versions: outdated(&hello.outdated),
     }
 }
 
 fn status_observation(context: &Context, status: &IngressStatus) -> IngressObservation {
     IngressObservation {
         last_seen: context.now(),
-        applied: status.applied_generation,
-        busy: status.busy.iter().copied().map(FrontendId).collect(),
-        outdated: outdated(&status.outdated),
+        applied_route_version: status.applied_generation,
+        busy_frontends: status.busy.iter().copied().map(FrontendId).collect(),
+        oldest_in_flight_versions: outdated(&status.outdated),
     }
 }
 

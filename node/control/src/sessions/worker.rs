@@ -52,7 +52,7 @@ impl WorkerSessions for Sessions {
             hello,
             reports,
         } = open(&context, request, Role::Worker, parse_hello).await?;
-        let state = context.snapshot();
+        let state = context.local_state();
         let incarnation = Incarnation {
             boot: hello.boot_id.clone(),
             nonce: hello.session_nonce,
@@ -103,7 +103,7 @@ async fn reject_duplicate(
     incarnation: &Incarnation,
     duplicate: DuplicateNode,
 ) -> Status {
-    if duplicate.new {
+    if duplicate.is_first_report {
         let change = NodeChange::Duplicate {
             boot: incarnation.boot.clone(),
         };
@@ -172,7 +172,7 @@ async fn receive_reports(
                 queues.heartbeat.send_replace(beat.sequence);
             }
             Some(worker_report::Report::Usage(usage)) => {
-                let (state, now) = (context.snapshot(), context.now());
+                let (state, now) = (context.local_state(), context.now());
                 context
                     .observations
                     .record_usage(&state, node, now, &samples(&usage));
@@ -185,7 +185,7 @@ async fn receive_reports(
 
 async fn record_facts(context: &Context, node: NodeId, facts: Facts) {
     let known = context
-        .snapshot()
+        .local_state()
         .nodes
         .get(&node)
         .and_then(|node| node.facts.clone());
@@ -210,7 +210,7 @@ fn samples(usage: &WorkerUsage) -> Vec<FrontendUsage> {
 
 /// Stores the output of a build, if this attempt is assigned to `node`.
 fn record_output(context: &Context, node: NodeId, output: BuildOutput) {
-    let state = context.snapshot();
+    let state = context.local_state();
     let Some(build) = BuildId::parse(&output.build_id) else {
         return;
     };
@@ -270,8 +270,8 @@ async fn confirm(
 }
 
 /// Sends all orders first and then the changes. A heartbeat is confirmed together with everything
-/// committed before it, and only if the worker's lease is `Ready`. Otherwise a pending command might
-/// declare the worker lost.
+/// committed before it, and only if the worker's lease is `Ready`. Otherwise a pending command
+/// might declare the worker lost.
 async fn send_orders(
     context: &Context,
     node: NodeId,

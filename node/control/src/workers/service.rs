@@ -41,7 +41,7 @@ impl Tunnels for Service {
                 _ = receiver.receive(request.into_inner()) => {}
                 () = context.workers.register(node, &channel) => {}
                 // Access control checks only the start of a stream.
-                _ = state.wait_for(|state| !state.may_call(node)) => {}
+                _ = state.wait_for(|state| !state.is_authorized_peer(node)) => {}
             }
             context.workers.remove(node, &channel);
         });

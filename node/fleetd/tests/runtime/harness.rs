@@ -20,7 +20,7 @@ use fleet_model::{
     manifest::{Run, SecurityContext},
 };
 use fleet_supervisor::{Client, ExitStatus, ProcessExit, ProcessId};
-use fleet_worker::{ContainerSettings, Found, Launch, Runtime, Step, UIDS};
+use fleet_worker::{ContainerSettings, InventoryState, Launch, Runtime, Step, UIDS};
 use rustix::process::{Pid, Signal, kill_process};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
@@ -246,8 +246,8 @@ impl Node {
 
     async fn ended(&self, id: FrontendId) -> Option<ProcessExit> {
         match self.runtime.inventory().await.unwrap().remove(&id)? {
-            Found::Exited(exit) => Some(exit),
-            Found::Running { .. } | Found::OnlyStep { .. } => None,
+            InventoryState::Exited(exit) => Some(exit),
+            InventoryState::Running { .. } | InventoryState::OnlyStep { .. } => None,
         }
     }
 }
@@ -263,7 +263,9 @@ impl Drop for Node {
 }
 
 async fn connect(data_dir: &Path) -> (Runtime, u32) {
-    let supervisor = Client::ensure(data_dir, FLEETD.as_ref()).await.unwrap();
+    let supervisor = Client::connect_or_start(data_dir, FLEETD.as_ref())
+        .await
+        .unwrap();
     let pid = supervisor.ping().await.unwrap().pid;
     let runtime = Runtime::new(supervisor, data_dir.into(), UIDS, settings());
     (runtime.await.unwrap(), pid)

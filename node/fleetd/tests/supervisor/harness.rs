@@ -32,7 +32,7 @@ impl Supervisor {
 
     pub(crate) async fn start_from(exe: &Path) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let client = Client::ensure(dir.path(), exe).await.unwrap();
+        let client = Client::connect_or_start(dir.path(), exe).await.unwrap();
         let pong = client.ping().await.unwrap();
         Self {
             dir,

@@ -34,7 +34,7 @@ fn singleton(name: &str, script: &str) -> ProcessSpec {
 
 async fn renew(supervisor: &Supervisor, span: Millis) -> BootTime {
     let until = BootTime::now().plus(span);
-    supervisor.client.renew(until).await.unwrap();
+    supervisor.client.renew_lease(until).await.unwrap();
     until
 }
 

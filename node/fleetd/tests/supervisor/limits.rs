@@ -48,7 +48,10 @@ fn a_process_starts_in_its_cgroup_without_clone3() {
 fn a_kernel_without_pidfds_is_reported_at_the_start() {
     without_call(libc::SYS_pidfd_open, libc::ENOSYS, async || {
         let dir = tempfile::tempdir().unwrap();
-        let error = Client::ensure(dir.path(), exe()).await.err().unwrap();
+        let error = Client::connect_or_start(dir.path(), exe())
+            .await
+            .err()
+            .unwrap();
         assert!(format!("{error:?}").contains("Linux 5.3"), "{error:?}");
     });
 }

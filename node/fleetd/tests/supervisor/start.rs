@@ -221,7 +221,7 @@ async fn processes_outlive_their_client_and_the_next_client_finds_them() {
 #[tokio::test]
 async fn concurrent_clients_start_one_supervisor() {
     let dir = tempfile::tempdir().unwrap();
-    let ensure = || Client::ensure(dir.path(), harness::exe());
+    let ensure = || Client::connect_or_start(dir.path(), harness::exe());
     let (a, b) = tokio::join!(ensure(), ensure());
     let (a, b) = (a.unwrap(), b.unwrap());
     assert_eq!(a.ping().await.unwrap().pid, b.ping().await.unwrap().pid);

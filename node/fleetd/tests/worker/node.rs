@@ -44,7 +44,7 @@ impl Node {
         };
         identity.write(&paths).unwrap();
         let exe = Path::new(env!("CARGO_BIN_EXE_fleetd"));
-        let supervisor = fleet_supervisor::Client::ensure(dir.path(), exe)
+        let supervisor = fleet_supervisor::Client::connect_or_start(dir.path(), exe)
             .await
             .unwrap();
         let supervisor_pid = supervisor.ping().await.unwrap().pid;

@@ -19,9 +19,9 @@ pub(crate) struct Http2Counters {
     /// Response heads sent.
     pub(crate) responses: AtomicU64,
     /// Response body chunks sent, regardless of how many frames each was split into.
-    pub(crate) pieces: AtomicU64,
+    pub(crate) body_chunks_sent: AtomicU64,
     /// Requests and DATA frames received.
-    pub(crate) received: AtomicU64,
+    pub(crate) frames_received: AtomicU64,
     /// Bytes of request bodies that came in large frames and were passed on.
     pub(crate) uploaded: AtomicU64,
 }
@@ -60,7 +60,9 @@ impl Http2BodyReader {
         self.remaining = self
             .remaining
             .map(|remaining| remaining.saturating_sub(length));
-        self.counters.received.fetch_add(1, Ordering::Relaxed);
+        self.counters
+            .frames_received
+            .fetch_add(1, Ordering::Relaxed);
         if data.len() >= LARGE_FRAME {
             self.counters.uploaded.fetch_add(length, Ordering::Relaxed);
         }

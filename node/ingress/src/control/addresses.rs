@@ -40,7 +40,7 @@ impl ControlAddresses {
             self.search.add(leader.clone());
             self.search.follow(leader);
         }
-        let round = self.search.known().len().max(1) + 1;
+        let round = self.search.addresses().len().max(1) + 1;
         match self.failures.is_multiple_of(round) {
             true => self.backoff.delay(),
             false => Duration::ZERO,
@@ -49,7 +49,7 @@ impl ControlAddresses {
 
     /// Returns whether all known addresses have failed.
     pub(super) fn exhausted(&self) -> bool {
-        self.failures > self.search.known().len()
+        self.failures > self.search.addresses().len()
     }
 }
 

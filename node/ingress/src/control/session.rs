@@ -237,7 +237,7 @@ impl Session {
             cluster_id: self.cluster_id.clone(),
             node_id: self.node_id,
             obeyed: Some(self.fence),
-            control_addresses: self.addresses.search.known().to_vec(),
+            control_addresses: self.addresses.search.addresses().to_vec(),
             table: self.router.to_message(),
         };
         let store = self.store.clone();

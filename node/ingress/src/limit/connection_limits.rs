@@ -9,7 +9,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::env_limits::{CONNECTIONS, HANDSHAKES};
+use super::env_limits::{CONNECTIONS_SCOPE, HANDSHAKES_SCOPE};
 use super::per_ip::{IpPermit, PerIpTable};
 use super::rate_limit::RateLimit;
 use crate::clock::now_ns;
@@ -71,11 +71,15 @@ impl ConnectionLimiter {
         };
         let ip_permit = match connections {
             None => None,
-            Some(max) => Some(acquire(CONNECTIONS, Some(max.get()), None)?),
+            Some(max) => Some(acquire(CONNECTIONS_SCOPE, Some(max.get()), None)?),
         };
         if let Some(per_second) = handshakes {
             let per_second = per_second.get();
-            acquire(HANDSHAKES, None, RateLimit::new(per_second, per_second))?;
+            acquire(
+                HANDSHAKES_SCOPE,
+                None,
+                RateLimit::new(per_second, per_second),
+            )?;
         }
         Ok(ip_permit)
     }

@@ -12,8 +12,8 @@ use super::rate_limit::{RateLimit, RetryAfter};
 
 /// A scope is a number that separates the counters of one limit from others in the [`PerIpTable`].
 /// The node-wide limits use 0 and 1, and each environment gets a higher number.
-pub(super) const CONNECTIONS: u64 = 0;
-pub(super) const HANDSHAKES: u64 = 1;
+pub(super) const CONNECTIONS_SCOPE: u64 = 0;
+pub(super) const HANDSHAKES_SCOPE: u64 = 1;
 static NEXT_SCOPE: AtomicU64 = AtomicU64::new(2);
 
 /// The requests of all clients of one environment.

@@ -10,12 +10,12 @@ use crate::shards::{Padded, Sharded};
 /// The upper bounds of the latency buckets, in seconds. They are the Prometheus defaults with
 /// additions at both ends, because local apps often respond within 5 ms and the default timeout is
 /// 60 s.
-pub(crate) const BOUNDS: [f64; 14] = [
+pub(crate) const LATENCY_BUCKET_BOUNDS: [f64; 14] = [
     0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0,
 ];
 
 /// The values of the `code` label. "none" means that the client disconnected before the response.
-pub(crate) const CLASSES: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
+pub(crate) const STATUS_CLASSES: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
 
 /// The request counters of one release in one environment.
 #[derive(Debug)]
@@ -60,8 +60,8 @@ pub(super) struct RequestSummary {
 
 /// The offsets of the counters in [`Shard`] and [`Totals`].
 const CLASS: usize = 0;
-const LATENCY: usize = CLASS + CLASSES.len();
-const LATENCY_MICROS: usize = LATENCY + BOUNDS.len() + 1;
+const LATENCY: usize = CLASS + STATUS_CLASSES.len();
+const LATENCY_MICROS: usize = LATENCY + LATENCY_BUCKET_BOUNDS.len() + 1;
 const RECEIVED: usize = LATENCY_MICROS + 1;
 const SENT: usize = RECEIVED + 1;
 const RETRIES: usize = SENT + 1;
@@ -126,7 +126,11 @@ impl RequestStats {
 impl Shard {
     pub(super) fn record(&self, summary: &RequestSummary) {
         let class = usize::from(summary.status / 100);
-        let class = if class < CLASSES.len() { class } else { 0 };
+        let class = if class < STATUS_CLASSES.len() {
+            class
+        } else {
+            0
+        };
         self.add(CLASS + class, 1);
         if let Some(latency) = summary.latency {
             let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
@@ -163,7 +167,7 @@ impl Shard {
 
 fn bucket(latency: Duration) -> usize {
     let seconds = latency.as_secs_f64();
-    BOUNDS.partition_point(|bound| *bound < seconds)
+    LATENCY_BUCKET_BOUNDS.partition_point(|bound| *bound < seconds)
 }
 
 impl Default for Shard {
@@ -185,21 +189,22 @@ impl Totals {
         }
     }
 
-    /// Returns the requests for each of [`CLASSES`].
+    /// Returns the requests for each of [`STATUS_CLASSES`].
     pub(crate) fn requests(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let counts = &self.0[CLASS..LATENCY];
-        CLASSES.into_iter().zip(counts.iter().copied())
+        STATUS_CLASSES.into_iter().zip(counts.iter().copied())
     }
 
     /// Returns the error pages for each reason.
-    pub(crate) fn pages(&self) -> impl Iterator<Item = (&'static str, u64)> {
+    pub(crate) fn error_pages(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let counts = &self.0[PAGES..];
         error_page::REASON_LABELS
             .into_iter()
             .zip(counts.iter().copied())
     }
 
-    /// Returns the count of each bucket. The last is for values above all [`BOUNDS`].
+    /// Returns the count of each bucket. The last is for values above all
+    /// [`LATENCY_BUCKET_BOUNDS`].
     pub(crate) fn latency(&self) -> &[u64] {
         &self.0[LATENCY..LATENCY_MICROS]
     }
@@ -271,8 +276,8 @@ mod tests {
         stats.shard().0.record(&summary(200, 60_001));
         stats.shard().0.record(&summary(200, 60_000));
         let totals = stats.totals().unwrap();
-        assert_eq!(totals.latency()[BOUNDS.len()], 1);
-        assert_eq!(totals.latency()[BOUNDS.len() - 1], 1);
+        assert_eq!(totals.latency()[LATENCY_BUCKET_BOUNDS.len()], 1);
+        assert_eq!(totals.latency()[LATENCY_BUCKET_BOUNDS.len() - 1], 1);
     }
 
     #[test]

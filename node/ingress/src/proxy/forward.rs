@@ -194,7 +194,7 @@ impl Proxy {
             phase: self.lifecycle.watch(),
             host: target.host.to_string(),
             upstream: exchange.guard().upstream.id,
-            drain: exchange.guard().drain(),
+            drain_timeout: exchange.guard().drain_timeout(),
         };
         let (expired, record) = (lifetime.expired(), record.take());
         self.tasks.spawn(tunnel::run(
@@ -271,7 +271,7 @@ fn invalid_target_page(
     };
     let mut page = page(reason, request.headers());
     if request.version() < Version::HTTP_2 {
-        close(&mut page);
+        set_connection_close(&mut page);
     }
     page
 }
@@ -291,7 +291,7 @@ fn error_page_for(
     };
     let mut page = page(reason, request_headers);
     if failure == ForwardError::Failed(Failure::ClientTimedOut) && version < Version::HTTP_2 {
-        close(&mut page);
+        set_connection_close(&mut page);
     }
     page
 }
@@ -301,7 +301,7 @@ fn page(reason: Reason<'_>, request_headers: &HeaderMap) -> Response<ResponseBod
 }
 
 /// Adds `Connection: close`.
-pub(crate) fn close<B>(response: &mut Response<B>) {
+pub(crate) fn set_connection_close<B>(response: &mut Response<B>) {
     response
         .headers_mut()
         .insert(CONNECTION, HeaderValue::from_static("close"));

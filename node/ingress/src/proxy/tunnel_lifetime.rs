@@ -27,7 +27,7 @@ pub(crate) struct TunnelLifetime<C> {
     /// The normalised host.
     pub(crate) host: String,
     pub(crate) upstream: UpstreamId,
-    pub(crate) drain: Duration,
+    pub(crate) drain_timeout: Duration,
 }
 
 impl<C: Connections> TunnelLifetime<C> {
@@ -64,12 +64,12 @@ impl<C: Connections> TunnelLifetime<C> {
                 }
             };
             let next_check = match since {
-                Some(since) => since + self.drain,
+                Some(since) => since + self.drain_timeout,
                 None if resolution.exact_match => {
                     changed.await;
                     continue;
                 }
-                None => Instant::now() + self.drain.max(MIN_CHECK_INTERVAL),
+                None => Instant::now() + self.drain_timeout.max(MIN_CHECK_INTERVAL),
             };
             let unchanged = tokio::time::timeout_at(next_check, changed).await.is_err();
             // Look the host up again: another environment may have given it back to the wildcard,

@@ -37,7 +37,7 @@ pub(crate) struct Environment<C> {
     /// For each of `routes.hosts`, the index of its pool.
     pub(super) host_pools: Vec<usize>,
     /// The route version that introduced this revision.
-    pub(super) since: u64,
+    pub(super) since_route_version: u64,
     /// Shared by all revisions of the environment.
     pub(crate) retry_budget: Arc<RetryBudget>,
     /// Shared by all revisions of the environment.
@@ -68,7 +68,7 @@ impl<C: Connections> Environment<C> {
     pub(super) fn new(
         key: EnvironmentKey,
         mut routes: EnvironmentRoutes,
-        since: u64,
+        since_route_version: u64,
         previous: Option<&Self>,
         known: &KnownUpstreams<'_, C>,
         registry: &mut StatsRegistry,
@@ -122,7 +122,7 @@ impl<C: Connections> Environment<C> {
             routes,
             pools,
             host_pools,
-            since,
+            since_route_version,
             retry_budget,
             usage,
             superseded: AtomicBool::new(false),

@@ -140,7 +140,7 @@ impl<C: Connections> RequestGuard<C> {
     }
 
     /// Returns how long a tunnel stays open after its host is routed elsewhere.
-    pub(crate) fn drain(&self) -> Duration {
+    pub(crate) fn drain_timeout(&self) -> Duration {
         self.environment.drain_timeout(self.pool)
     }
 

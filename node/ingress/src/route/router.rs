@@ -297,8 +297,10 @@ impl<C: Connections> State<C> {
         busy.dedup();
         let mut oldest = BTreeMap::new();
         for revision in self.superseded.iter().filter(|old| !old.is_idle()) {
-            let since = oldest.entry(&revision.key).or_insert(revision.since);
-            *since = revision.since.min(*since);
+            let since = oldest
+                .entry(&revision.key)
+                .or_insert(revision.since_route_version);
+            *since = revision.since_route_version.min(*since);
         }
         let outdated = oldest.into_iter().map(|(key, since)| wire::OldestRoutes {
             app: key.app.clone(),

@@ -15,7 +15,7 @@ use crate::observe::RequestRecord;
 use crate::protocol::forwarded_headers::Client;
 use crate::protocol::interim::InterimQueue;
 use crate::protocol::x_forwarded_for::TrustedProxies;
-use crate::proxy::forward::close;
+use crate::proxy::forward::set_connection_close;
 use crate::proxy::response_body::TrackedBody;
 use crate::proxy::{Proxy, health};
 
@@ -23,7 +23,7 @@ use crate::proxy::{Proxy, health};
 #[derive(Debug)]
 pub(crate) struct ConnectionContext {
     pub(crate) proxy: Arc<Proxy>,
-    pub(crate) trusted: Arc<TrustedProxies>,
+    pub(crate) trusted_proxies: Arc<TrustedProxies>,
     pub(crate) client: Client,
     /// The connection comes from a trusted proxy.
     pub(crate) from_proxy: bool,
@@ -62,7 +62,7 @@ impl ConnectionContext {
     ) -> TrackedResponse {
         let active = ActiveRequest::new(&self.activity);
         let proxy = &self.proxy;
-        let client = self.trusted.client(&self.client, request.headers());
+        let client = self.trusted_proxies.client(&self.client, request.headers());
         let is_health_check = health::is_health_check(request);
         let mut record = match is_health_check {
             true => RequestRecord::disabled(),
@@ -88,7 +88,7 @@ impl ConnectionContext {
         let keeps_connection =
             response.status() == StatusCode::SWITCHING_PROTOCOLS || version >= Version::HTTP_2;
         if !keeps_connection && (is_upgrade || proxy.lifecycle.is_closing()) {
-            close(&mut response);
+            set_connection_close(&mut response);
         }
         let stats_for_host = |host: &str| {
             let table = proxy.router.current.load();

@@ -64,7 +64,7 @@ async fn accept_streams(
     counters: &Arc<Http2Counters>,
 ) -> Result<(), h2::Error> {
     let mut connection: Connection = builder().handshake(io).await?;
-    let mut window = Window::new(context.proxy.windows.share(), clock::now());
+    let mut window = Window::new(context.proxy.http2_window_quota.share(), clock::now());
     let mut keepalive = Keepalive {
         pings: connection.ping_pong(),
         outstanding: false,
@@ -77,7 +77,7 @@ async fn accept_streams(
         let uploaded = counters.uploaded.load(Ordering::Relaxed);
         let mut close = context.activity.is_closing();
         while ticks.poll_tick(cx).is_ready() {
-            if !keepalive.tick(counters.received.load(Ordering::Relaxed), cx) {
+            if !keepalive.tick(counters.frames_received.load(Ordering::Relaxed), cx) {
                 connection.abrupt_shutdown(Reason::NO_ERROR);
             }
             close |= window.is_unused(uploaded);
@@ -93,7 +93,7 @@ async fn accept_streams(
         }
         while let Some(accepted) = ready!(connection.poll_accept(cx)) {
             let (request, respond) = accepted?;
-            counters.received.fetch_add(1, Ordering::Relaxed);
+            counters.frames_received.fetch_add(1, Ordering::Relaxed);
             let (context, counters) = (Arc::clone(context), Arc::clone(counters));
             // Boxed, because the runtime copies a task's future several times.
             tokio::spawn(Box::pin(stream::serve(request, respond, context, counters)));
@@ -120,7 +120,7 @@ fn builder() -> Builder {
 struct Keepalive {
     pings: Option<PingPong>,
     outstanding: bool,
-    /// [`Http2Counters::received`] at the previous tick.
+    /// [`Http2Counters::frames_received`] at the previous tick.
     received: u64,
 }
 

@@ -205,7 +205,7 @@ impl Server {
         let activity = Activity::new(stream.written(), idle, self.proxy.started);
         let context = Arc::new(ConnectionContext {
             proxy: Arc::clone(&self.proxy),
-            trusted: Arc::clone(&self.trusted),
+            trusted_proxies: Arc::clone(&self.trusted),
             client: origin.client(transport.scheme()),
             from_proxy: origin.trusted,
             transport,

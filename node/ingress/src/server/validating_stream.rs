@@ -163,7 +163,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
             // After a flood, h2 gets frames that make it close the connection.
             Validator::Http2(budget, counters) => {
                 let responses = counters.responses.swap(0, Ordering::Relaxed);
-                budget.sent(responses, counters.pieces.swap(0, Ordering::Relaxed));
+                budget.sent(
+                    responses,
+                    counters.body_chunks_sent.swap(0, Ordering::Relaxed),
+                );
                 let now_ms =
                     u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let written = self.stream.written().load(Ordering::Relaxed);

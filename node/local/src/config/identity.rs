@@ -59,7 +59,7 @@ impl Identity {
 
     /// Returns the cluster id that Raft uses. Each log epoch has its own, so that nodes of
     /// different epochs refuse each other's calls and stores.
-    pub fn log_name(&self) -> String {
+    pub fn raft_cluster_id(&self) -> String {
         match self.log_epoch {
             0 => self.cluster_id.clone(),
             epoch => format!("{}~{epoch}", self.cluster_id),

@@ -82,7 +82,7 @@ impl Paths {
 
     /// The resolved settings, which the agent writes for the processes that it starts.
     pub fn effective_settings(&self) -> PathBuf {
-        self.run().join("settings.toml")
+        self.run_dir().join("settings.toml")
     }
 
     /// The Raft log of the first log epoch. Each restore or recovery starts a new epoch.
@@ -117,7 +117,7 @@ impl Paths {
     }
 
     /// A backup that is being uploaded for a restore.
-    pub fn restoring(&self) -> PathBuf {
+    pub fn restore_upload(&self) -> PathBuf {
         self.root.join("restoring.backup")
     }
 
@@ -147,25 +147,25 @@ impl Paths {
     }
 
     /// Sockets and locks; mode 0700.
-    pub fn run(&self) -> PathBuf {
+    pub fn run_dir(&self) -> PathBuf {
         self.root.join("run")
     }
 
     /// A file that occupies disk space, which the agent releases when the disk is full.
-    pub fn ballast(&self) -> PathBuf {
-        self.run().join("ballast")
+    pub fn emergency_space(&self) -> PathBuf {
+        self.run_dir().join("ballast")
     }
 
     pub fn agent_socket(&self) -> PathBuf {
-        self.run().join("agent.sock")
+        self.run_dir().join("agent.sock")
     }
 
     pub fn agent_lock(&self) -> PathBuf {
-        self.run().join("agent.lock")
+        self.run_dir().join("agent.lock")
     }
 
     pub fn supervisor_lock(&self) -> PathBuf {
         // File names keep "holder", the name of the supervisor in version 0.1.0.
-        self.run().join("holder.lock")
+        self.run_dir().join("holder.lock")
     }
 }

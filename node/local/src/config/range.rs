@@ -39,7 +39,7 @@ impl Range {
 
     /// Returns every value once, starting at an offset that depends on `key`, so that consecutive
     /// keys do not reuse a value at once.
-    pub fn from_key(self, key: u64) -> impl Iterator<Item = u32> {
+    pub fn rotated_by_key(self, key: u64) -> impl Iterator<Item = u32> {
         let len = self.count();
         (0..len).map(move |step| {
             let offset = (key % len + step) % len;

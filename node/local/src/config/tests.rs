@@ -151,8 +151,16 @@ fn only_connectable_endpoints_are_accepted() {
 #[test]
 fn a_range_yields_each_value_once_from_the_offset_of_the_key() {
     let range: Range = "10-13".parse().unwrap();
-    assert_eq!(range.from_key(6).collect::<Vec<_>>(), [12, 13, 10, 11]);
-    assert_eq!(Range::new(7, 7).from_key(u64::MAX).collect::<Vec<_>>(), [7]);
+    assert_eq!(
+        range.rotated_by_key(6).collect::<Vec<_>>(),
+        [12, 13, 10, 11]
+    );
+    assert_eq!(
+        Range::new(7, 7)
+            .rotated_by_key(u64::MAX)
+            .collect::<Vec<_>>(),
+        [7]
+    );
 }
 
 #[test]

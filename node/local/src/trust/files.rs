@@ -174,7 +174,7 @@ pub fn read_operator_token(paths: &Paths) -> Option<String> {
 
 /// Returns the key of an earlier join attempt, or creates one. That attempt may have succeeded
 /// without a response, and the cluster repeats the certificate only for the same key.
-pub fn read_joining_key(paths: &Paths) -> Result<NodeKey, FilesError> {
+pub fn read_or_create_joining_key(paths: &Paths) -> Result<NodeKey, FilesError> {
     read_or_create_key(paths.joining_key(), paths)
 }
 

@@ -78,7 +78,9 @@ fn timings(fields: &Fields<'_>, defaults: Timings) -> Timings {
         grace: fields.seconds("grace").unwrap_or(defaults.grace),
         interval: fields.seconds("interval").unwrap_or(defaults.interval),
         timeout: fields.seconds("timeout").unwrap_or(defaults.timeout),
-        success: times("successThreshold", "success").unwrap_or(defaults.success),
-        failure: times("failureThreshold", "failure").unwrap_or(defaults.failure),
+        success_threshold: times("successThreshold", "success")
+            .unwrap_or(defaults.success_threshold),
+        failure_threshold: times("failureThreshold", "failure")
+            .unwrap_or(defaults.failure_threshold),
     }
 }

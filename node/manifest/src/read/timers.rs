@@ -58,7 +58,7 @@ fn timer(
     Some(Timer {
         schedule: schedule?,
         command: command?,
-        expand: true,
+        expand_variables: true,
         service: service?,
         concurrency: Concurrency::ALL
             .into_iter()

@@ -60,7 +60,7 @@ fn all_keys_of_a_web_service_are_parsed() {
     );
     let timings = Timings {
         grace: Millis::seconds(3),
-        failure: 5,
+        failure_threshold: 5,
         ..Timings::default()
     };
     assert_eq!(
@@ -76,7 +76,7 @@ fn all_keys_of_a_web_service_are_parsed() {
             path: Some("/started".to_owned()),
             timings: Timings {
                 interval: Millis::seconds(1),
-                failure: 30,
+                failure_threshold: 30,
                 ..timings
             }
         })

@@ -36,9 +36,12 @@ timers:
     assert_eq!(lines(text), [1, 4, 5, 6, 6, 10, 11, 13, 14, 14]);
     let report = report("fleet.yml", text);
     let [web, worker] = ["web", "worker"].map(|name| ServiceName::parse(name).unwrap());
-    assert!(report.lost(&web, "command") && report.lost(&worker, "build"));
-    assert!(!report.lost(&web, "build"));
-    assert_eq!(report.manifest.missing(&Default::default()), ["SECRET"]);
+    assert!(report.is_key_dropped(&web, "command") && report.is_key_dropped(&worker, "build"));
+    assert!(!report.is_key_dropped(&web, "build"));
+    assert_eq!(
+        report.manifest.missing_variables(&Default::default()),
+        ["SECRET"]
+    );
     assert_eq!(report.manifest.timers.len(), 1);
 }
 

@@ -11,12 +11,12 @@ const MAX_ENTRIES: usize = 8192;
 
 /// A contiguous run of entries that ends with the last entry of the log.
 #[derive(Debug, Default)]
-pub(super) struct Recent {
+pub(super) struct EntryCache {
     entries: VecDeque<Entry>,
     bytes: usize,
 }
 
-impl Recent {
+impl EntryCache {
     /// Adds the entry after the last one.
     pub(super) fn push(&mut self, entry: Entry) {
         self.bytes += size(&entry);
@@ -92,7 +92,7 @@ mod tests {
         }
     }
 
-    fn indexes(recent: &Recent, start: u64, end: u64) -> Option<Vec<u64>> {
+    fn indexes(recent: &EntryCache, start: u64, end: u64) -> Option<Vec<u64>> {
         Some(
             recent
                 .range(start, end)?
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn returns_only_cached_ranges() {
-        let mut recent = Recent::default();
+        let mut recent = EntryCache::default();
         assert_eq!(indexes(&recent, 0, 9), None);
         for index in 5..10 {
             recent.push(entry(index, 1));
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn is_bounded_in_entries_and_bytes() {
-        let mut recent = Recent::default();
+        let mut recent = EntryCache::default();
         for index in 0..(MAX_ENTRIES as u64 + 10) {
             recent.push(entry(index, 0));
         }

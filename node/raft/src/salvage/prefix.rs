@@ -9,7 +9,7 @@ use fleet_proto::internal::RaftVote;
 use crate::codec::{self, DecodeError};
 use crate::log_store::{self, LogIo, Mark, MetaKey, Rocks};
 use crate::snapshot::{SnapshotDir, SnapshotError, SnapshotFile};
-use crate::storage::{failed, snapshot_failed};
+use crate::storage::{snapshot_failed, to_open_error};
 use crate::types::{Entry, LogId, SnapshotMeta};
 use crate::{OpenError, Options, identity, repair};
 
@@ -26,14 +26,14 @@ pub(crate) struct Prefix {
     /// The first damage found, or the reason of an unfinished repair.
     pub(crate) damage: Option<String>,
     /// The index and term that were durable, if the intact part ends before them.
-    pub(crate) lost: Option<Mark>,
+    pub(crate) lost_durable_mark: Option<Mark>,
     rocks: Option<Rocks>,
 }
 
 impl Prefix {
     /// Reads the database in `dir` and the node's snapshots. Damage is not an error.
     pub(super) fn read(options: &Options, dir: &Path) -> Result<Self, OpenError> {
-        let io_failed = |error| failed(options, error);
+        let io_failed = |error| to_open_error(options, error);
         let mut prefix = Self::default();
         let mark = Rocks::mark_in(dir).map_err(io_failed)?;
         let mut rocks = prefix
@@ -66,8 +66,8 @@ impl Prefix {
             prefix.record_damage(&format!(
                 "the log was durable up to entry {index} in term {term}"
             ));
-            let index = index.max(prefix.lost.map_or(0, |lost| lost.index));
-            prefix.lost = Some(Mark { term, index });
+            let index = index.max(prefix.lost_durable_mark.map_or(0, |lost| lost.index));
+            prefix.lost_durable_mark = Some(Mark { term, index });
         }
         prefix.term = prefix.term.max(mark.term);
         prefix.rocks = rocks;
@@ -93,7 +93,7 @@ impl Prefix {
             && !repair::is_complete(&repair, self.last)
         {
             self.record_damage(&repair.reason);
-            self.lost = repair.lost;
+            self.lost_durable_mark = repair.lost;
         }
         Ok(())
     }

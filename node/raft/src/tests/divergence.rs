@@ -16,8 +16,10 @@ async fn a_diverged_leader_steps_down_and_takes_the_state_of_the_majority() {
     leader.journal.corrupt();
     let index = leader.propose("two").await;
     let fault = leader.handle.fault();
-    wait_until(|| async { matches!(*fault.borrow(), Some(Fault::Replaced { .. })).then_some(()) })
-        .await;
+    wait_until(|| async {
+        matches!(*fault.borrow(), Some(Fault::SnapshotAwaitsRestart { .. })).then_some(())
+    })
+    .await;
     assert!(!leader.handle.leadership().borrow().is_self);
     for node in cluster.running() {
         assert_eq!(node.handle.has_diverged(), node.id == id);
@@ -42,7 +44,7 @@ async fn without_a_majority_a_difference_is_only_reported() {
     for node in cluster.running() {
         let fault = node.handle.fault();
         wait_until(|| async {
-            matches!(*fault.borrow(), Some(Fault::Disputed { .. })).then_some(())
+            matches!(*fault.borrow(), Some(Fault::DivergedWithoutMajority { .. })).then_some(())
         })
         .await;
         assert!(node.handle.may_lead() && !node.handle.has_diverged());

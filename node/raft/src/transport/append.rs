@@ -1,8 +1,8 @@
 //! Replication: one bidirectional stream, with one request in flight.
 //!
 //! Entries that arrive while a request is in flight travel together in the next one. openraft also
-//! matches responses to requests by log id: with several in flight, the response to an earlier request
-//! could count as the response to a later one without entries.
+//! matches responses to requests by log id: with several in flight, the response to an earlier
+//! request could count as the response to a later one without entries.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Streaming;
 
 use super::client::{Network, RpcError, describe};
-use super::message::{append_to_proto, appended_from_proto};
+use super::message::{append_response_from_proto, append_to_proto};
 use crate::types::TypeConfig;
 
 /// The pause after a stream cannot be opened. It doubles, up to 32 times this value.
@@ -139,7 +139,7 @@ impl Responses<'_> {
     }
 
     async fn receive(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, String> {
-        let idle = self.network.append_idle;
+        let idle = self.network.append_timeout;
         // A stream without a pending request may be idle for any time.
         let overdue = async {
             self.last_permit = self.sent_permits.recv().await;
@@ -153,7 +153,7 @@ impl Responses<'_> {
         if self.last_permit.is_none() {
             self.last_permit = self.sent_permits.try_recv().ok();
         }
-        let answer = response.map(appended_from_proto).transpose();
+        let answer = response.map(append_response_from_proto).transpose();
         answer.map_err(|error| error.to_string())
     }
 }

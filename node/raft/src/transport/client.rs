@@ -12,7 +12,7 @@ use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::message::{transfer_to_proto, transferred_from_proto, vote_response_from_proto};
+use super::message::{transfer_response_from_proto, transfer_to_proto, vote_response_from_proto};
 use super::{Credentials, Pool, Purpose, Voters};
 use crate::types::TypeConfig;
 
@@ -25,7 +25,7 @@ pub(crate) struct NetworkFactory {
     pub(crate) credentials: Credentials,
     /// How long an append may wait for its response. An fsync on the follower may take this long.
     /// Pings check the connection itself.
-    pub(crate) append_idle: Duration,
+    pub(crate) append_timeout: Duration,
     /// The rate limit for sending a snapshot.
     pub(crate) snapshot_bytes_per_second: u64,
 }
@@ -38,7 +38,7 @@ pub(crate) struct Network {
     pub(super) pool: Pool,
     voters: Voters,
     pub(super) credentials: Credentials,
-    pub(super) append_idle: Duration,
+    pub(super) append_timeout: Duration,
     pub(super) snapshot_bytes_per_second: u64,
     /// The number of consecutive failures to open a stream.
     pub(super) open_failures: u32,
@@ -53,7 +53,7 @@ impl NetworkFactory {
             pool: self.pool.clone(),
             voters: self.voters.clone(),
             credentials: self.credentials.clone(),
-            append_idle: self.append_idle,
+            append_timeout: self.append_timeout,
             snapshot_bytes_per_second: self.snapshot_bytes_per_second,
             open_failures: 0,
         }
@@ -146,7 +146,7 @@ impl NetTransferLeader<TypeConfig> for Network {
         let response = self
             .call(option.soft_ttl(), client.transfer_leader(request))
             .await?;
-        transferred_from_proto(response).map_err(|error| self.unreachable(error))
+        transfer_response_from_proto(response).map_err(|error| self.unreachable(error))
     }
 }
 

@@ -15,7 +15,7 @@ const VERSION_KEY: &str = "fleet-raft-version";
 const MAX_VERSION_KEY: &str = "fleet-raft-max-version";
 const CLUSTER: &str = "fleet-cluster-id";
 /// The server compares this with the caller's certificate.
-pub const FROM: &str = "fleet-from-node";
+pub const FROM_NODE_METADATA: &str = "fleet-from-node";
 const TO: &str = "fleet-to-node";
 const INSTANCE: &str = "fleet-raft-instance";
 
@@ -75,7 +75,7 @@ impl Credentials {
         metadata.insert(CLUSTER, self.cluster.clone());
         metadata.insert(VERSION_KEY, self.version.load(Ordering::Relaxed).into());
         metadata.insert(MAX_VERSION_KEY, (*PROTOCOL_VERSIONS.end()).into());
-        metadata.insert(FROM, self.node_id.into());
+        metadata.insert(FROM_NODE_METADATA, self.node_id.into());
         metadata.insert(TO, to.into());
         metadata.insert(INSTANCE, self.instance.into());
     }
@@ -114,7 +114,7 @@ impl Credentials {
             return Err(Status::failed_precondition(text));
         }
         Ok(Caller {
-            node: number(metadata, FROM)?,
+            node: number(metadata, FROM_NODE_METADATA)?,
             instance: number(metadata, INSTANCE)?,
         })
     }

@@ -12,9 +12,9 @@ use crate::types::Vote;
 
 /// The term and the recipient of this node's last vote.
 #[derive(Debug, Default)]
-pub(super) struct Granted(Option<(u64, Caller)>);
+pub(super) struct LastGrantedVote(Option<(u64, Caller)>);
 
-impl Granted {
+impl LastGrantedVote {
     /// Refuses a caller if another process of the same node has this node's vote in that term.
     pub(super) fn check(&self, vote: &Vote, caller: Caller) -> Result<(), Status> {
         let term = vote.leader_id.term;
@@ -50,7 +50,7 @@ mod tests {
     fn a_second_process_of_a_node_gets_no_vote_in_the_same_term() {
         let vote = |term| Vote::new(term, 2);
         let caller = |node, instance| Caller { node, instance };
-        let mut granted = Granted::default();
+        let mut granted = LastGrantedVote::default();
         granted.check(&vote(5), caller(2, 1)).unwrap();
         granted.remember(&vote(5), caller(2, 1));
         granted.check(&vote(5), caller(2, 1)).unwrap();

@@ -42,7 +42,9 @@ pub(super) fn append_from_proto(
     })
 }
 
-pub(super) fn appended_to_proto(result: StreamAppendResult<TypeConfig>) -> RaftAppendResponse {
+pub(super) fn append_response_to_proto(
+    result: StreamAppendResult<TypeConfig>,
+) -> RaftAppendResponse {
     use raft_append_response::Outcome;
     let outcome = match result {
         Ok(matched) => Outcome::Matched(RaftMatched {
@@ -56,7 +58,7 @@ pub(super) fn appended_to_proto(result: StreamAppendResult<TypeConfig>) -> RaftA
     }
 }
 
-pub(super) fn appended_from_proto(
+pub(super) fn append_response_from_proto(
     response: RaftAppendResponse,
 ) -> Decoded<StreamAppendResult<TypeConfig>> {
     use raft_append_response::Outcome;
@@ -134,7 +136,7 @@ pub(super) fn transfer_from_proto(
     ))
 }
 
-pub(super) fn transferred_to_proto(
+pub(super) fn transfer_response_to_proto(
     response: TransferLeaderResponse<TypeConfig>,
 ) -> RaftTransferResponse {
     use raft_transfer_response::Outcome;
@@ -159,7 +161,7 @@ pub(super) fn transferred_to_proto(
     }
 }
 
-pub(super) fn transferred_from_proto(
+pub(super) fn transfer_response_from_proto(
     response: RaftTransferResponse,
 ) -> Decoded<TransferLeaderResponse<TypeConfig>> {
     use raft_transfer_response::Outcome;

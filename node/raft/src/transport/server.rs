@@ -17,10 +17,10 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::credentials::Caller;
-use super::granted::Granted;
+use super::granted::LastGrantedVote;
 use super::message::{
-    append_from_proto, appended_to_proto, malformed, transfer_from_proto, transferred_to_proto,
-    vote_request_from_proto, vote_response_to_proto,
+    append_from_proto, append_response_to_proto, malformed, transfer_from_proto,
+    transfer_response_to_proto, vote_request_from_proto, vote_response_to_proto,
 };
 use super::{MAX_MESSAGE_BYTES, receive_snapshot};
 use crate::codec::vote_to_proto;
@@ -37,7 +37,7 @@ pub struct Service {
     // Only one snapshot is received at a time, because two would compete for the disk.
     receiving: Arc<Semaphore>,
     // Locked while a vote is decided, so that the next caller sees the result.
-    granted: Arc<tokio::sync::Mutex<Granted>>,
+    granted: Arc<tokio::sync::Mutex<LastGrantedVote>>,
 }
 
 impl Handle {
@@ -100,7 +100,7 @@ impl RaftRpc for Service {
             .raft
             .stream_append(requests)
             .map(|answer| match answer {
-                Ok(result) => Ok(appended_to_proto(result)),
+                Ok(result) => Ok(append_response_to_proto(result)),
                 Err(fatal) => Err(Status::unavailable(fatal.to_string())),
             });
         let last = futures::stream::once(async move { take(&failure) })
@@ -161,7 +161,7 @@ impl RaftRpc for Service {
             .handle_transfer_leader(request)
             .await
             .map_err(stopped)?;
-        Ok(Response::new(transferred_to_proto(response)))
+        Ok(Response::new(transfer_response_to_proto(response)))
     }
 
     async fn snapshot(

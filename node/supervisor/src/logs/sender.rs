@@ -64,7 +64,7 @@ impl Sender {
         })
     }
 
-    pub(crate) fn due(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let start = match self.writer {
             Writer::StartAt(at) => Some(at),
             _ => None,

@@ -56,10 +56,10 @@ pub fn start(
         cgroup = Cgroup::from_record(&record.cgroups);
     }
     // On nodes without cgroups, an inherited variable marks the processes of each tree.
-    let own_mark = std::env::var(tree::MARK).unwrap_or_default();
+    let own_mark = std::env::var(tree::MARKER_VARIABLE).unwrap_or_default();
     let node = own_mark.rsplit_once('/').map(|(node, _)| node);
     let mut env = spec.env.clone();
-    env.extend(node.map(|node| (tree::MARK.into(), tree::mark(node, &spec.id))));
+    env.extend(node.map(|node| (tree::MARKER_VARIABLE.into(), tree::mark(node, &spec.id))));
     // The command may signal its frontend only if it has a separate uid, which protects all other
     // processes.
     let scope_signals = join.is_none() || spec.user.is_none();
@@ -79,8 +79,8 @@ pub fn start(
     };
     let spawned = super::spawn(spec, &setup)?;
     let pid = Pid::from_raw(spawned.pid.cast_signed()).ok_or_else(|| io::Error::other("no pid"))?;
-    rustix::io::ioctl_fionbio(&spawned.outcome, false).map_err(io::Error::from)?;
-    let Some(Err(failed)) = super::outcome(&spawned.outcome) else {
+    rustix::io::ioctl_fionbio(&spawned.exec_result_pipe, false).map_err(io::Error::from)?;
+    let Some(Err(failed)) = super::read_exec_result(&spawned.exec_result_pipe) else {
         return Ok(pid);
     };
     let _ = waitpid(Some(pid), WaitOptions::empty());

@@ -78,8 +78,8 @@ impl Table {
         process.main = Some(Main {
             identity,
             pidfd,
-            outcome: None,
-            end: Some(end),
+            exec_result_pipe: None,
+            exit_watch: Some(end),
         });
         process.phase = Phase::Running;
         let grace = process.spec.stop_grace;
@@ -142,7 +142,7 @@ impl Table {
             return Ok(());
         }
         self.main_exited(&id, ExitStatus::Unknown, now);
-        self.clear(&id, now);
+        self.kill_remaining_tree(&id, now);
         Ok(())
     }
 

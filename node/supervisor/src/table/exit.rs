@@ -42,7 +42,7 @@ impl Table {
             .map(|process| process.spec.id.clone())
             .collect::<Vec<_>>()
         {
-            self.clear(&id, now);
+            self.kill_remaining_tree(&id, now);
         }
     }
 
@@ -64,7 +64,7 @@ impl Table {
         if let Some(process) = self.processes.get_mut(id) {
             process.unread_status = pidfd.map(|pidfd| (pidfd, now.mono + REAP_TIMEOUT));
         }
-        self.clear(id, now);
+        self.kill_remaining_tree(id, now);
     }
 
     pub(super) fn main_exited(&mut self, id: &ProcessId, status: ExitStatus, now: Now) {
@@ -74,15 +74,15 @@ impl Table {
             return;
         };
         if let Some(main) = process.main.take() {
-            if let Some((pipe, token)) = &main.outcome {
+            if let Some((pipe, token)) = &main.exec_result_pipe {
                 self.poll.forget(pipe, *token);
             }
-            if let Some(token) = main.end {
+            if let Some(token) = main.exit_watch {
                 self.poll.forget(&main.pidfd, token);
             }
         }
         process.phase = Phase::Clearing;
-        process.ended = Some(status);
+        process.main_exit_status = Some(status);
         process.kill_at = None;
         process.recheck = None;
     }
@@ -93,12 +93,12 @@ impl Table {
             .and_then(|process| process.recheck)
             .is_some_and(|(at, _)| at <= now.mono);
         if due {
-            self.clear(id, now);
+            self.kill_remaining_tree(id, now);
         }
     }
 
     /// Kills the rest of a tree whose main process has exited, and finishes once the tree is empty.
-    pub(super) fn clear(&mut self, id: &ProcessId, now: Now) {
+    pub(super) fn kill_remaining_tree(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
@@ -114,7 +114,7 @@ impl Table {
                 (true, 0)
             }
             Some(cgroup) => {
-                let kills = cgroup.reading().oom_kills;
+                let kills = cgroup.read_usage().oom_kills;
                 // The removal fails until the last zombie of the cgroup is reaped.
                 (cgroup.remove().is_err(), kills)
             }
@@ -146,7 +146,7 @@ impl Table {
             .any(|waiter| waiter.until != Until::Exited);
         let mut output = process.log.last_lines();
         output.extend(failure.as_ref().map(|failure| failure.message.clone()));
-        let (code, signal) = match process.ended.take() {
+        let (code, signal) = match process.main_exit_status.take() {
             Some(ExitStatus::Code(code)) => (Some(code), None),
             Some(ExitStatus::Signal(signal)) => (None, Some(signal)),
             Some(ExitStatus::Unknown) | None => (None, None),
@@ -242,7 +242,7 @@ fn is_status_pending(process: &mut Process, now: Now) -> bool {
         return false;
     };
     match sys::exit_status(pidfd) {
-        Some(status) => process.ended = Some(decode(status)),
+        Some(status) => process.main_exit_status = Some(decode(status)),
         None if now.mono < *deadline => return true,
         None => {}
     }

@@ -48,7 +48,7 @@ impl Table {
         process.ready = false;
         process.adopted = false;
         process.exec_failure = None;
-        process.ended = None;
+        process.main_exit_status = None;
         process.notify_input.clear();
         process.starts += 1;
         process.started = Some(now);
@@ -68,12 +68,12 @@ impl Table {
         // one dies in between.
         self.records.write(&id, &process.record(&self.boot_id))?;
 
-        let out = fifos::process_end(process.fifos.output(Stream::Out))?;
-        let err = fifos::process_end(process.fifos.output(Stream::Err))?;
+        let out = fifos::open_process_end(process.fifos.output(Stream::Out))?;
+        let err = fifos::open_process_end(process.fifos.output(Stream::Err))?;
         let notify = process
             .spec
             .notify
-            .then(|| fifos::process_end(process.fifos.notify()))
+            .then(|| fifos::open_process_end(process.fifos.notify()))
             .transpose()?;
         let listeners = process
             .spec
@@ -104,13 +104,15 @@ impl Table {
                 .filter(|_| !has(Kind::Pids) && process.spec.user.is_some()),
         };
         let spawned = spawn::spawn(&process.spec, &setup)?;
-        let token = self.poll.watch(&spawned.outcome, Source::Exec(id))?;
+        let token = self
+            .poll
+            .watch(&spawned.exec_result_pipe, Source::Exec(id))?;
         process.main = Some(Main {
             // The child has not been reaped, so its pid cannot have been reused.
             identity: Identity::read(spawned.pid, &self.boot_id)?,
             pidfd: spawned.pidfd,
-            outcome: Some((spawned.outcome, token)),
-            end: None,
+            exec_result_pipe: Some((spawned.exec_result_pipe, token)),
+            exit_watch: None,
         });
         Ok(())
     }
@@ -145,7 +147,10 @@ impl Table {
             env.insert("NOTIFY_FD".into(), (3 + spec.listeners.len()).to_string());
         }
         if self.hierarchy.is_none() {
-            env.insert(tree::MARK.into(), tree::mark(&self.node, &spec.id));
+            env.insert(
+                tree::MARKER_VARIABLE.into(),
+                tree::mark(&self.node, &spec.id),
+            );
         }
         env
     }
@@ -158,14 +163,14 @@ impl Table {
         let Some(main) = process.main.as_mut() else {
             return;
         };
-        let Some((pipe, token)) = &main.outcome else {
+        let Some((pipe, token)) = &main.exec_result_pipe else {
             return;
         };
-        let Some(outcome) = spawn::outcome(pipe) else {
+        let Some(outcome) = spawn::read_exec_result(pipe) else {
             return;
         };
         self.poll.forget(pipe, *token);
-        main.outcome = None;
+        main.exec_result_pipe = None;
         match outcome {
             Ok(()) => self.executed(id, now),
             // The child exits by itself. The failure is reported after it has been reaped.

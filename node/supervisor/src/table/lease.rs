@@ -34,7 +34,7 @@ impl Table {
                 self.request_stop(&id, Duration::from_millis(grace.0), now);
             }
         }
-        if let Err(error) = self.lease.wake(now.boot) {
+        if let Err(error) = self.lease.arm_timer(now.boot) {
             tracing::error!(%error, "cannot set the timer of the singleton lease");
         }
     }

@@ -28,13 +28,13 @@ impl Table {
         let id = process.spec.id.clone();
         for stream in [Stream::Out, Stream::Err] {
             if process.outputs[stream as usize].is_none() {
-                let fd = fifos::reading_end(process.fifos.output(stream))?;
+                let fd = fifos::open_reading_end(process.fifos.output(stream))?;
                 let token = self.poll.watch(&fd, Source::Output(id.clone(), stream))?;
                 process.outputs[stream as usize] = Some((fd, token));
             }
         }
         if process.spec.notify && process.notify.is_none() {
-            let fd = fifos::reading_end(process.fifos.notify())?;
+            let fd = fifos::open_reading_end(process.fifos.notify())?;
             let token = self.poll.watch(&fd, Source::Notify(id))?;
             process.notify = Some((fd, token));
         }
@@ -63,7 +63,7 @@ impl Table {
         // Pause only if the FIFO has its full capacity. With a small FIFO, a pause would block the
         // process.
         let pause = labelled
-            && !process.reads.take(1, now.mono)
+            && !process.read_budget.take(1, now.mono)
             && rustix::pipe::fcntl_getpipe_size(fd) == Ok(fifos::CAPACITY);
         let size = if labelled {
             LABELLED_READ_SIZE
@@ -78,12 +78,12 @@ impl Table {
             }
             Ok(length) => {
                 let bytes = &self.buffer[..length];
-                process.log.take(stream, bytes, now, &mut self.logs.queue);
+                process.log.append(stream, bytes, now, &mut self.logs.queue);
             }
             Err(_) => {}
         }
         if pause {
-            process.read_at = Some(now.mono + Duration::from_secs(1) / READS_PER_SECOND);
+            process.reads_paused_until = Some(now.mono + Duration::from_secs(1) / READS_PER_SECOND);
             for (fd, token) in process.outputs.iter().flatten() {
                 self.poll.set_paused(fd, *token, true);
             }
@@ -93,7 +93,10 @@ impl Table {
     /// Ends the pause in reading.
     pub(super) fn tick_output(&mut self, id: &ProcessId, now: Now) {
         if let Some(process) = self.processes.get_mut(id)
-            && process.read_at.take_if(|at| *at <= now.mono).is_some()
+            && process
+                .reads_paused_until
+                .take_if(|at| *at <= now.mono)
+                .is_some()
         {
             for (fd, token) in process.outputs.iter().flatten() {
                 self.poll.set_paused(fd, *token, false);
@@ -118,7 +121,7 @@ impl Table {
                 };
                 process
                     .log
-                    .take(stream, &buffer[..length], now, &mut self.logs.queue);
+                    .append(stream, &buffer[..length], now, &mut self.logs.queue);
             }
         }
         process.log.end(now, &mut self.logs.queue);

@@ -73,7 +73,7 @@ impl Source for Replicas {
 fn unpack(file: File, directory: &Path) -> Result<(), FetchError> {
     match archive::unpack(file, directory, &archive::Limits::default()) {
         Ok(_) | Err(archive::Error::Exists { .. }) => Ok(()),
-        Err(error @ (archive::Error::NoSpace { .. } | archive::Error::Reserve(_))) => {
+        Err(error @ (archive::Error::NoSpace { .. } | archive::Error::ReservedSpace(_))) => {
             Err(disk_full(&error))
         }
         Err(error @ (archive::Error::Write { .. } | archive::Error::Read { .. })) => {

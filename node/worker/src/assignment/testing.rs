@@ -68,8 +68,8 @@ pub(crate) fn health(kind: CheckKind, path: &str) -> HealthCheck {
     HealthCheck {
         kind,
         path: path.into(),
-        interval: INTERVAL,
-        timeout: TIMEOUT,
+        interval: DEFAULT_CHECK_INTERVAL,
+        timeout: DEFAULT_CHECK_TIMEOUT,
         start_deadline: START_DEADLINE,
         ..HealthCheck::default()
     }
@@ -83,7 +83,7 @@ pub(crate) fn check(path: &str) -> RepeatedCheck {
         grace: Duration::ZERO,
         interval: Duration::from_millis(10),
         timeout: Duration::from_secs(1),
-        success: 1,
-        failure: 3,
+        success_threshold: 1,
+        failure_threshold: 3,
     }
 }

@@ -48,8 +48,8 @@ fn an_assignment_has_a_stable_encoding() {
         grace: seconds(1),
         interval: seconds(2),
         timeout: seconds(3),
-        success: 2,
-        failure: 3,
+        success_threshold: 2,
+        failure_threshold: 3,
     };
     let image = |layers| AssignedImage {
         config: "{}".into(),
@@ -271,7 +271,10 @@ fn defaults_are_filled_in_and_network_checks_need_a_port() {
     let with_defaults = validate(sparse.clone()).unwrap();
     assert_eq!(with_defaults.health, testing::health(http, "/"));
     let liveness = with_defaults.liveness.unwrap();
-    assert_eq!((liveness.interval, liveness.failure), (MIN_DURATION, 1));
+    assert_eq!(
+        (liveness.interval, liveness.failure_threshold),
+        (MIN_DURATION, 1)
+    );
     let portless = validate(Assignment {
         wants_port: false,
         ..sparse

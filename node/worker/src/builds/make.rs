@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     artefacts::Source,
-    build_runtime::{BuildKey, BuildRuntime, BuildStep, TREE},
+    build_runtime::{BuildKey, BuildRuntime, BuildStep, SOURCE_TREE_DIR},
     error::{RuntimeError, blocking, chain},
 };
 
@@ -133,7 +133,7 @@ async fn prepare<W: BuildRuntime, S: Source>(
     // directory but not change it, so they cannot replace their tree with a link.
     let created = std::fs::DirBuilder::new().mode(0o711).create(directory);
     created.map_err(directory_error)?;
-    let tree = directory.join(TREE);
+    let tree = directory.join(SOURCE_TREE_DIR);
     let unpacked = shared.source.unpack(&order.source, &tree).await;
     unpacked.map_err(|error| match error.permanent {
         true => failed(error.reason),
@@ -227,7 +227,7 @@ fn pack(directory: &Path, created: u64) -> Result<Packed, AttemptError> {
     let transient =
         |error: io::Error| AttemptError::Transient(format!("{}: {error}", file.display()));
     let mut out = BufWriter::new(File::create(&file).map_err(transient)?);
-    let result = archive::pack(&directory.join(TREE), created, &mut out);
+    let result = archive::pack(&directory.join(SOURCE_TREE_DIR), created, &mut out);
     result.map_err(|error| failed(format!("cannot pack the output of the build step: {error}")))?;
     out.flush().map_err(transient)?;
     let archive = BufReader::new(File::open(&file).map_err(transient)?);

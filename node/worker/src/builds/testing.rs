@@ -23,7 +23,7 @@ use super::Builds;
 use crate::{
     artefacts::{FetchError, Source},
     assignment::testing::artefact,
-    build_runtime::{BuildKey, BuildRuntime, BuildStep, TREE},
+    build_runtime::{BuildKey, BuildRuntime, BuildStep, SOURCE_TREE_DIR},
     error::RuntimeError,
 };
 
@@ -61,7 +61,7 @@ impl BuildRuntime for FakeRuntime {
     }
 
     async fn open(&self, _: &BuildKey, directory: &Path) -> Result<(), RuntimeError> {
-        assert!(directory.join(TREE).is_dir());
+        assert!(directory.join(SOURCE_TREE_DIR).is_dir());
         Ok(())
     }
 
@@ -84,7 +84,7 @@ impl BuildRuntime for FakeRuntime {
         if let Some(code) = line.strip_prefix("exit ") {
             return Ok(Self::exit(code.parse().unwrap(), "no such header"));
         }
-        let directory = step.directory.join(TREE).join(&step.path);
+        let directory = step.directory.join(SOURCE_TREE_DIR).join(&step.path);
         fs::write(directory.join(line), line).unwrap();
         Ok(Self::exit(0, ""))
     }

@@ -28,7 +28,8 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The delay between attempts while the supervisor is down. It restarts within tens of milliseconds.
+/// The delay between attempts while the supervisor is down. It restarts within tens of
+/// milliseconds.
 const RETRY: Duration = Duration::from_millis(200);
 
 /// The time between SIGTERM and SIGKILL if the preStop hook has used up a longer grace period.
@@ -80,10 +81,12 @@ impl Executor for NodeExecutor {
 
     async fn fetch(&self, assignment: &Assignment) -> Result<(), FetchError> {
         if assignment.image.is_none() {
-            self.artefacts.provide(&assignment.artefact).await?;
+            self.artefacts.ensure_cached(&assignment.artefact).await?;
         }
         // Wait for all layers even if one fails, because an unpacking thread cannot be cancelled.
-        let layers = assignment.layers().map(|layer| self.layers.provide(layer));
+        let layers = assignment
+            .layers()
+            .map(|layer| self.layers.ensure_cached(layer));
         futures::future::join_all(layers)
             .await
             .into_iter()
@@ -149,13 +152,13 @@ impl Executor for NodeExecutor {
             .await
         {
             // A frontend without a process counts as stopped.
-            Err(RuntimeError::Unknown(_)) => Ok(ProcessExit::default()),
+            Err(RuntimeError::UnknownFrontend(_)) => Ok(ProcessExit::default()),
             result => result.map_err(|error| chain(&error)),
         }
     }
 
     async fn renew(&self, until: BootTime) -> Result<(), String> {
-        self.runtime.renew(until).await.map_err(|e| chain(&e))
+        self.runtime.renew_lease(until).await.map_err(|e| chain(&e))
     }
 
     async fn reset(&self, id: FrontendId) -> Result<(), String> {
@@ -167,10 +170,14 @@ impl Executor for NodeExecutor {
     }
 
     async fn collect(&self, in_use: &BTreeSet<Digest>) {
-        if let Err(error) = self.artefacts.collect(in_use, SystemTime::now()).await {
+        if let Err(error) = self
+            .artefacts
+            .remove_unused(in_use, SystemTime::now())
+            .await
+        {
             tracing::warn!(%error, "could not remove unused artefacts");
         }
-        if let Err(error) = self.layers.collect(in_use, SystemTime::now()).await {
+        if let Err(error) = self.layers.remove_unused(in_use, SystemTime::now()).await {
             tracing::warn!(%error, "could not remove unused layers");
         }
     }

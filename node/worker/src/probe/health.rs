@@ -5,18 +5,18 @@ use std::time::Duration;
 use fleet_model::assignment::{CheckKind, HealthCheck};
 
 /// The number of consecutive failures that make a healthy frontend unhealthy.
-pub(crate) const FAILURES: u32 = 3;
+pub(crate) const FAILURE_THRESHOLD: u32 = 3;
 
 /// The number of consecutive successes that make an unhealthy frontend healthy. With two, a check
 /// that fails every other time does not flood the Raft log with changes.
-pub(crate) const RECOVERIES: u32 = 2;
+pub(crate) const SUCCESS_THRESHOLD: u32 = 2;
 
 /// The interval of checks until the first success.
 pub(crate) const STARTING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A process without a check is healthy after running for this long. An application that fails at
 /// startup has exited by then.
-pub(crate) const SETTLE: Duration = Duration::from_secs(1);
+pub(crate) const MIN_UPTIME_WITHOUT_CHECK: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -61,7 +61,7 @@ impl Health {
         let (failures, recoveries) = match check.kind {
             // A HEALTHCHECK command uses the same thresholds as in Docker.
             CheckKind::Command => (check.retries, 1),
-            _ => (FAILURES, RECOVERIES),
+            _ => (FAILURE_THRESHOLD, SUCCESS_THRESHOLD),
         };
         let (verdict, needed) = match (self.verdict, &result) {
             (Verdict::Starting, Ok(())) => (Verdict::Healthy, 1),
@@ -84,7 +84,7 @@ impl Health {
     }
 
     /// Returns the delay until the next check, or `None` if no more checks are needed.
-    pub(crate) fn next_after(&self, check: &HealthCheck) -> Option<Duration> {
+    pub(crate) fn next_check_delay(&self, check: &HealthCheck) -> Option<Duration> {
         match (&check.kind, self.verdict) {
             (CheckKind::Settle, _) => None,
             (_, Verdict::Starting) => Some(STARTING_INTERVAL.min(check.interval)),
@@ -93,9 +93,9 @@ impl Health {
     }
 
     /// Returns the delay between the start and the first check.
-    pub(crate) fn first_after(check: &HealthCheck) -> Duration {
+    pub(crate) fn first_check_delay(check: &HealthCheck) -> Duration {
         match check.kind {
-            CheckKind::Settle => SETTLE,
+            CheckKind::Settle => MIN_UPTIME_WITHOUT_CHECK,
             // Most applications listen within a few hundred milliseconds.
             _ => Duration::from_millis(50),
         }
@@ -105,7 +105,7 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::assignment::{INTERVAL, testing};
+    use crate::assignment::{DEFAULT_CHECK_INTERVAL, testing};
 
     fn tcp() -> HealthCheck {
         testing::health(CheckKind::Tcp, "")
@@ -176,18 +176,24 @@ mod tests {
     fn a_starting_frontend_is_checked_more_often() {
         let check = tcp();
         let mut health = Health::starting();
-        assert_eq!(health.next_after(&check), Some(STARTING_INTERVAL));
+        assert_eq!(health.next_check_delay(&check), Some(STARTING_INTERVAL));
         health.observe(Ok(()), &tcp());
-        assert_eq!(health.next_after(&check), Some(INTERVAL));
+        assert_eq!(
+            health.next_check_delay(&check),
+            Some(DEFAULT_CHECK_INTERVAL)
+        );
         let quick = HealthCheck {
             interval: Duration::from_millis(100),
             ..check.clone()
         };
-        assert_eq!(Health::starting().next_after(&quick), Some(quick.interval));
+        assert_eq!(
+            Health::starting().next_check_delay(&quick),
+            Some(quick.interval)
+        );
         let settle = HealthCheck {
             kind: CheckKind::Settle,
             ..check
         };
-        assert_eq!(health.next_after(&settle), None);
+        assert_eq!(health.next_check_delay(&settle), None);
     }
 }

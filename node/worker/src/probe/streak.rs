@@ -27,7 +27,7 @@ impl Streak {
         match result {
             Ok(()) => {
                 self.passed = self.passed.saturating_add(1);
-                if self.passed < check.success {
+                if self.passed < check.success_threshold {
                     return Threshold::Pending;
                 }
                 self.failed = 0;
@@ -38,7 +38,7 @@ impl Streak {
                 self.passed = 0;
                 self.failed = self.failed.saturating_add(1);
                 self.last_failure = Some(reason);
-                match self.failed >= check.failure {
+                match self.failed >= check.failure_threshold {
                     true => Threshold::Failed,
                     false => Threshold::Pending,
                 }
@@ -75,10 +75,10 @@ mod tests {
 
     /// Applies a sequence of checks (`+` passed, `-` failed) and returns the state after each: `.`
     /// for pending, `p` for passed and `f` for failed.
-    fn thresholds_after(success: u32, failure: u32, checks: &str) -> String {
+    fn thresholds_after(success_threshold: u32, failure_threshold: u32, checks: &str) -> String {
         let check = RepeatedCheck {
-            success,
-            failure,
+            success_threshold,
+            failure_threshold,
             ..check("/alive")
         };
         let mut streak = Streak::default();

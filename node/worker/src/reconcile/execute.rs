@@ -37,7 +37,7 @@ impl<H: Executor> EventLoop<H> {
         let candidates = self
             .config
             .ports
-            .from_key(id.0)
+            .rotated_by_key(id.0)
             .filter_map(|port| port.try_into().ok());
         // A container in the node's network listens on its manifest port there.
         let manifest_port = assignment
@@ -227,7 +227,7 @@ impl<H: Executor> EventLoop<H> {
     /// Removes unused artefacts, at most once per interval. It is called for each order, and the
     /// leader sends one each second. It is not called on a timer, because before the first order
     /// the state may not include everything that runs.
-    pub(super) fn collect(&mut self) {
+    pub(super) fn remove_unused_artefacts(&mut self) {
         let now = Instant::now();
         if now < self.collect_at {
             return;

@@ -10,16 +10,16 @@ use tokio::time::Instant;
 use super::{
     action::{Action, Next, StopReason},
     end::End,
-    next::{Wanted, begin, next, waits_for_lease},
+    next::{DesiredState, begin, next, waits_for_lease},
     stage::{Outcome, Stage, StopAttempt},
 };
-use crate::{probe::Verdict, runtime::Found};
+use crate::{probe::Verdict, runtime::InventoryState};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Frontend {
     pub(crate) assignment: Assignment,
     /// The desired state. It only changes from `Run` to `Stop` to `Gone`.
-    wanted: Wanted,
+    wanted: DesiredState,
     stage: Stage,
     /// Chosen at the start and reserved until the frontend has ended.
     pub(crate) port: Option<u16>,
@@ -80,12 +80,12 @@ impl Frontend {
 
     /// Handles a frontend whose process exists but is not in the worker's state file. Its port is
     /// unknown, so it cannot be checked or reached, and its id cannot be started again.
-    pub(crate) fn found_unrecorded(self, found: Found, now: Now) -> Self {
+    pub(crate) fn found_unrecorded(self, found: InventoryState, now: Now) -> Self {
         let reason = "runs, but the ledger of this worker was lost and with it the port".to_owned();
         let stage = match found {
-            Found::OnlyStep { .. } => Stage::Accepted,
-            Found::Exited(exit) => Stage::Ended(End::failed(exit.to_string(), Some(exit))),
-            Found::Running { pid, .. } => Stage::Stopping {
+            InventoryState::OnlyStep { .. } => Stage::Accepted,
+            InventoryState::Exited(exit) => Stage::Ended(End::failed(exit.to_string(), Some(exit))),
+            InventoryState::Running { pid, .. } => Stage::Stopping {
                 pid: Some(pid),
                 stop_reason: StopReason::Failed(reason),
                 attempt: StopAttempt::RetryAt(now.instant),
@@ -104,11 +104,11 @@ impl Frontend {
     }
 
     pub(crate) fn remove(&mut self, index: u64) {
-        self.wanted = Wanted::Gone;
+        self.wanted = DesiredState::Gone;
         self.based_on_index = index;
     }
 
-    pub(crate) fn wanted(&self) -> Wanted {
+    pub(crate) fn desired_state(&self) -> DesiredState {
         self.wanted
     }
 
@@ -231,10 +231,10 @@ impl Frontend {
     }
 }
 
-fn wanted(assignment: &Assignment) -> Wanted {
+fn wanted(assignment: &Assignment) -> DesiredState {
     match assignment.desired {
-        Desired::Run => Wanted::Run,
-        Desired::Stop => Wanted::Stop,
+        Desired::Run => DesiredState::Run,
+        Desired::Stop => DesiredState::Stop,
     }
 }
 

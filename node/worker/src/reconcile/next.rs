@@ -11,7 +11,7 @@ use super::{
 
 /// The desired state. It only moves forward, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Wanted {
+pub(crate) enum DesiredState {
     Run,
     Stop,
     /// The control plane has removed the frontend, so its files are removed too.
@@ -21,20 +21,25 @@ pub(crate) enum Wanted {
 /// Returns whether a singleton (a frontend that must never run twice) has to wait for the node's
 /// lease. Without a valid lease, a replacement may be running on another node.
 pub(crate) fn waits_for_lease(
-    wanted: Wanted,
+    wanted: DesiredState,
     stage: &Stage,
     assignment: &Assignment,
     lease: Option<Instant>,
     now: Instant,
 ) -> bool {
-    wanted == Wanted::Run
+    wanted == DesiredState::Run
         && assignment.singleton
         && matches!(stage, Stage::Fetched | Stage::Initialised)
         && lease.is_none_or(|until| until <= now)
 }
 
-pub(crate) fn next(wanted: Wanted, stage: &Stage, assignment: &Assignment, now: Instant) -> Next {
-    let run = wanted == Wanted::Run;
+pub(crate) fn next(
+    wanted: DesiredState,
+    stage: &Stage,
+    assignment: &Assignment,
+    now: Instant,
+) -> Next {
+    let run = wanted == DesiredState::Run;
     match stage {
         Stage::Accepted
         | Stage::Fetching { .. }
@@ -62,7 +67,7 @@ pub(crate) fn next(wanted: Wanted, stage: &Stage, assignment: &Assignment, now: 
             attempt: StopAttempt::RetryAt(at),
             ..
         } => due(*at, now, Action::Stop(stop_reason.clone())),
-        Stage::Ended(_) if wanted == Wanted::Gone => Next::Do(Action::Clean),
+        Stage::Ended(_) if wanted == DesiredState::Gone => Next::Do(Action::Clean),
         Stage::CleanFailed { retry_at, .. } => due(*retry_at, now, Action::Clean),
         Stage::Clean(_) => Next::Forget,
         Stage::Fetching { .. }

@@ -22,13 +22,13 @@ use crate::{
     assignment::{Invalid, validate},
     ledger::LedgerFrontend,
     probe::Verdict,
-    runtime::Found,
+    runtime::InventoryState,
 };
 
 /// Restores the frontend of a ledger entry, at the stage that matches `found`.
 pub(crate) fn resume(
     stored: LedgerFrontend,
-    found: Option<Found>,
+    found: Option<InventoryState>,
     same_boot: bool,
     now: Now,
 ) -> Result<Frontend, Invalid> {
@@ -37,7 +37,7 @@ pub(crate) fn resume(
     let phase = status.phase;
     let since = status.since_unix_ms;
     let started = match &found {
-        Some(Found::Running {
+        Some(InventoryState::Running {
             started_unix_ms, ..
         }) => *started_unix_ms,
         _ => stored.started_unix_ms,
@@ -68,7 +68,7 @@ struct Requested {
 fn stage(
     status: &FrontendStatus,
     requested: Requested,
-    found: Option<Found>,
+    found: Option<InventoryState>,
     same_boot: bool,
     assignment: &Assignment,
     now: Now,
@@ -86,9 +86,9 @@ fn stage(
     // Whether the whole node went down. A singleton may have been replaced since, so only the
     // control plane restarts it.
     let node_was_down = match &found {
-        Some(Found::Exited(exit)) => exit.is_unobserved() || !same_boot,
-        Some(Found::OnlyStep { unobserved }) => *unobserved || !same_boot,
-        Some(Found::Running { .. }) => false,
+        Some(InventoryState::Exited(exit)) => exit.is_unobserved() || !same_boot,
+        Some(InventoryState::OnlyStep { unobserved }) => *unobserved || !same_boot,
+        Some(InventoryState::Running { .. }) => false,
         None => !same_boot,
     };
     let was_interrupted =
@@ -96,7 +96,7 @@ fn stage(
     // A job may have run even if the runtime has no record of it.
     if was_interrupted && assignment.job.is_some() {
         return Stage::Ended(match found {
-            Some(Found::Exited(exit)) if !exit.is_unobserved() => End::unrequested(exit),
+            Some(InventoryState::Exited(exit)) if !exit.is_unobserved() => End::unrequested(exit),
             _ => End::failed("ended when its node went down".to_owned(), None),
         });
     }
@@ -113,23 +113,23 @@ fn stage(
         };
     }
     match found {
-        Some(Found::Running {
+        Some(InventoryState::Running {
             pid,
             started_unix_ms,
         }) => running(pid, started_unix_ms, phase, &status.reason, assignment, now),
-        Some(Found::Exited(exit)) => Stage::Ended(ended(phase, &status.reason, exit)),
+        Some(InventoryState::Exited(exit)) => Stage::Ended(ended(phase, &status.reason, exit)),
         // A frontend that was stopping still has a step to stop.
-        Some(Found::OnlyStep { .. }) if phase == Phase::Stopping => {
+        Some(InventoryState::OnlyStep { .. }) if phase == Phase::Stopping => {
             stopping(None, &status.reason, now)
         }
         // The runtime keeps every started process until it is removed, so the start never arrived.
         // If the request is still in flight, repeating it is harmless.
-        None | Some(Found::OnlyStep { .. })
+        None | Some(InventoryState::OnlyStep { .. })
             if !requested.seen_running && phase != Phase::Stopping =>
         {
             Stage::Accepted
         }
-        None | Some(Found::OnlyStep { .. }) => Stage::Ended(lost(phase, same_boot)),
+        None | Some(InventoryState::OnlyStep { .. }) => Stage::Ended(lost(phase, same_boot)),
     }
 }
 

@@ -27,8 +27,8 @@ pub(crate) struct Running {
     /// When health checks began.
     pub(crate) checks_since: Instant,
     /// The state of the startup check. `None` once it has passed.
-    pub(crate) startup: Option<Repeated>,
-    pub(crate) liveness: Option<Repeated>,
+    pub(crate) startup: Option<RepeatedCheckState>,
+    pub(crate) liveness: Option<RepeatedCheckState>,
     /// The postStart hook has not been started yet.
     pub(crate) post_start_due: bool,
     /// Set if the frontend must be stopped, with the reason.
@@ -37,7 +37,7 @@ pub(crate) struct Running {
 
 /// The state of a startup or liveness check.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Repeated {
+pub(crate) struct RepeatedCheckState {
     pub(crate) streak: Streak,
     pub(crate) probe: ProbeState,
 }
@@ -53,7 +53,7 @@ pub(crate) enum ProbeState {
 impl Running {
     /// Returns the state of a process that has just started.
     pub(crate) fn begin(pid: u32, assignment: &Assignment, now: Now) -> Self {
-        let first = now.instant + Health::first_after(&assignment.health);
+        let first = now.instant + Health::first_check_delay(&assignment.health);
         Self::new(pid, now, Health::starting(), first, assignment, now.instant)
     }
 
@@ -83,7 +83,7 @@ impl Running {
         assignment: &Assignment,
         now: Instant,
     ) -> Self {
-        let begin = |check: &RepeatedCheck| Repeated::due(now + check.grace);
+        let begin = |check: &RepeatedCheck| RepeatedCheckState::due(now + check.grace);
         Self {
             pid,
             since,
@@ -145,7 +145,7 @@ impl Running {
         match kind {
             ProbeKind::Health => {
                 self.health.observe(result, &assignment.health);
-                self.probe = match self.health.next_after(&assignment.health) {
+                self.probe = match self.health.next_check_delay(&assignment.health) {
                     Some(pause) => ProbeState::DueAt(
                         now.instant + self.shorten_pause(pause, assignment, now.instant),
                     ),
@@ -187,7 +187,7 @@ impl Running {
                 self.checks_since = now;
                 self.probe = ProbeState::DueAt(now);
                 let grace = assignment.liveness.as_ref().map(|check| check.grace);
-                self.liveness = grace.map(|grace| Repeated::due(now + grace));
+                self.liveness = grace.map(|grace| RepeatedCheckState::due(now + grace));
             }
         }
     }
@@ -234,7 +234,7 @@ impl Running {
     }
 }
 
-impl Repeated {
+impl RepeatedCheckState {
     fn due(at: Instant) -> Self {
         Self {
             streak: Streak::default(),

@@ -258,7 +258,7 @@ impl Stage {
     }
 
     /// Returns when this agent started or adopted the running process.
-    pub(crate) fn known_since(&self) -> Option<Instant> {
+    pub(crate) fn started_or_adopted_at(&self) -> Option<Instant> {
         match self {
             Stage::Running(running) => Some(running.since.instant),
             _ => None,

@@ -19,14 +19,14 @@ use tokio::time::Instant;
 use super::{
     action::{Action, Next},
     frontend::Frontend,
-    next::Wanted,
+    next::DesiredState,
     resume::resume,
     stage::{Outcome, Stage},
 };
 use crate::{
     ledger::{LedgerFrontend, WorkerLedger},
     order::{Change, Fence, Item, Order},
-    runtime::Found,
+    runtime::InventoryState,
 };
 
 /// The reported status of each frontend. Cheap to clone.
@@ -40,7 +40,7 @@ pub(crate) struct WorkerState {
     /// Invalid assignments. They are reported as failed and never executed.
     invalid: BTreeMap<FrontendId, Arc<FrontendStatus>>,
     /// Frontends that the runtime has, but that are in neither the ledger nor an order yet.
-    unrecorded: BTreeMap<FrontendId, Found>,
+    unrecorded: BTreeMap<FrontendId, InventoryState>,
     /// Unrecorded frontends that the first full order did not list.
     orphans: Vec<FrontendId>,
     statuses: BTreeMap<FrontendId, Arc<FrontendStatus>>,
@@ -79,7 +79,7 @@ impl WorkerState {
     pub(crate) fn resume(
         host: &str,
         ledger: WorkerLedger,
-        mut found: BTreeMap<FrontendId, Found>,
+        mut found: BTreeMap<FrontendId, InventoryState>,
         same_boot: bool,
         now: Now,
     ) -> Self {
@@ -188,7 +188,7 @@ impl WorkerState {
     /// missing from it has exited with an unknown status.
     pub(crate) fn reconcile(
         &mut self,
-        found: &BTreeMap<FrontendId, Found>,
+        found: &BTreeMap<FrontendId, InventoryState>,
         listed_at: Instant,
         now: Now,
     ) {
@@ -197,12 +197,12 @@ impl WorkerState {
             match (frontend.stage(), found.get(id)) {
                 // A pending start gets its own outcome, and may be newer than the inventory.
                 (Stage::Starting { .. } | Stage::Initialising { .. }, _) => {}
-                (_, Some(Found::Running { .. })) => {}
-                (_, Some(Found::Exited(exit))) => ended.push((*id, exit.clone())),
+                (_, Some(InventoryState::Running { .. })) => {}
+                (_, Some(InventoryState::Exited(exit))) => ended.push((*id, exit.clone())),
                 // An init step or a hook of the frontend still has to be stopped.
-                (Stage::Stopping { .. }, Some(Found::OnlyStep { .. })) => {}
-                (stage, Some(Found::OnlyStep { .. }) | None) => {
-                    let since = stage.known_since();
+                (Stage::Stopping { .. }, Some(InventoryState::OnlyStep { .. })) => {}
+                (stage, Some(InventoryState::OnlyStep { .. }) | None) => {
+                    let since = stage.started_or_adopted_at();
                     if stage.start_requested() && since.is_none_or(|since| since < listed_at) {
                         ended.push((*id, ProcessExit::default()));
                     }
@@ -215,7 +215,7 @@ impl WorkerState {
     }
 
     /// Records a lease that the runtime has accepted.
-    pub(crate) fn renew(&mut self, until: Instant) {
+    pub(crate) fn record_lease(&mut self, until: Instant) {
         self.lease = self.lease.max(Some(until));
     }
 
@@ -252,7 +252,7 @@ impl WorkerState {
     /// Returns the artefacts and layers of frontends that are running or may still start.
     pub(crate) fn artefacts_in_use(&self) -> BTreeSet<Digest> {
         let active = self.frontends.values().filter(|frontend| {
-            frontend.wanted() == Wanted::Run || frontend.stage().may_have_process()
+            frontend.desired_state() == DesiredState::Run || frontend.stage().may_have_process()
         });
         active
             .map(|frontend| &frontend.assignment)
@@ -273,13 +273,13 @@ impl WorkerState {
         Arc::new(self.statuses.clone().into_iter().chain(invalid).collect())
     }
 
-    /// Returns whether the state has changed since [`WorkerState::written`]. If so, it must be
+    /// Returns whether the state has changed since [`WorkerState::clear_dirty`]. If so, it must be
     /// written before any action is executed or any status is published.
     pub(crate) fn is_dirty(&self) -> bool {
         self.dirty
     }
 
-    pub(crate) fn written(&mut self) {
+    pub(crate) fn clear_dirty(&mut self) {
         self.dirty = false;
     }
 
@@ -287,7 +287,7 @@ impl WorkerState {
         let entries = self.frontends.values().map(|frontend| LedgerFrontend {
             assignment: frontend.assignment.clone(),
             status: frontend.status(&self.host),
-            gone: frontend.wanted() == Wanted::Gone,
+            gone: frontend.desired_state() == DesiredState::Gone,
             port: frontend.port,
             start_requested: frontend.stage().start_requested(),
             init_requested: frontend.stage().init_requested(),

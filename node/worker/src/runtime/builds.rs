@@ -16,7 +16,7 @@ use super::{
     names::{build_key, build_step_id},
 };
 use crate::{
-    build_runtime::{BUILD_IMAGE, BuildKey, BuildRuntime, BuildStep, TREE},
+    build_runtime::{BUILD_IMAGE, BuildKey, BuildRuntime, BuildStep, SOURCE_TREE_DIR},
     error::RuntimeError,
 };
 
@@ -59,7 +59,7 @@ impl Runtime {
         } = step;
         let user = self.user(&Owner::Build(key.clone()))?;
         let private = self.directories.make_in(&directory.join(PRIVATE), user)?;
-        let tree = directory.join(TREE);
+        let tree = directory.join(SOURCE_TREE_DIR);
         let env: BTreeMap<_, _> = environment(env, &private);
         let name = build_step_id(&key, number);
         let mut process = ProcessSpec::new(name, command::argv(&command, false, &env)?);
@@ -86,7 +86,7 @@ impl BuildRuntime for Runtime {
         let Some(user) = self.user(&Owner::Build(key.clone()))? else {
             return Ok(());
         };
-        let tree = directory.join(TREE);
+        let tree = directory.join(SOURCE_TREE_DIR);
         let changed =
             tokio::task::spawn_blocking(move || super::directories::chown_tree(&tree, user));
         match changed.await {

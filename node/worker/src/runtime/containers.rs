@@ -67,7 +67,7 @@ impl Containers {
         }
         Ok(Self {
             root,
-            layer_store: data_dir.join("worker").join(artefacts::LAYERS),
+            layer_store: data_dir.join("worker").join(artefacts::LAYER_CACHE_DIR),
             port_sockets: data_dir.join("run/ports"),
             fleetd: settings.fleetd.to_string_lossy().into(),
             network: settings.network,
@@ -88,7 +88,7 @@ impl Containers {
         let mut process = ProcessSpec::new(name, vec![self.fleetd.clone()]);
         if let Some(Step::PostStart | Step::PreStop) = launch.step {
             let directory = self
-                .main(launch.assignment.id)
+                .main_keeper_dir(launch.assignment.id)
                 .to_string_lossy()
                 .into_owned();
             let hook = launch.command().ok_or_else(command::empty)?;
@@ -98,15 +98,16 @@ impl Containers {
         } else {
             let spec = self.spec(&process.id, launch, image)?;
             process.env = spec.to_environment().map_err(|e| impossible(&e))?;
-            process
-                .argv
-                .extend([fleet_container::KEEP.into(), process.id.to_string()]);
+            process.argv.extend([
+                fleet_container::KEEPER_SUBCOMMAND.into(),
+                process.id.to_string(),
+            ]);
         }
         Ok(process)
     }
 
     /// The directory of the frontend's main keeper.
-    pub(super) fn main(&self, id: FrontendId) -> PathBuf {
+    pub(super) fn main_keeper_dir(&self, id: FrontendId) -> PathBuf {
         self.keeper_directory(id, &process_id(id))
     }
 
@@ -162,7 +163,8 @@ impl Containers {
         })
     }
 
-    /// Returns the parent of the layers, closed to other users because layers have set-user-id files.
+    /// Returns the parent of the layers, closed to other users because layers have set-user-id
+    /// files.
     fn layer_store(&self, image: &ImageConfig) -> Result<PathBuf, RuntimeError> {
         if image.layers.is_empty() {
             return Err(RuntimeError::Impossible("the image has no files".into()));

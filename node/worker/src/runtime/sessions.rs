@@ -37,7 +37,9 @@ impl Runtime {
 
     fn target(&self, frontend: &Launch) -> Result<Target, Error> {
         let id = frontend.assignment.id;
-        let container = frontend.image().map(|_| self.containers.main(id));
+        let container = frontend
+            .image()
+            .map(|_| self.containers.main_keeper_dir(id));
         let mut process = match container {
             Some(_) => ProcessSpec::new(process_id(id), Vec::new()),
             None => self.plain_process(process_id(id), frontend)?,

@@ -135,7 +135,7 @@ async fn receive_orders(
         // order stops could start first.
         let lease = confirmed.and_then(|sequence| locked(beats).confirmed(sequence));
         if let Some(until) = lease {
-            session.reconciler.confirm(until);
+            session.reconciler.extend_lease(until);
         }
         if let Some(orders) = builds {
             let orders = orders

@@ -204,7 +204,7 @@ impl Worker {
             trust: authority.node(4, &["worker"]),
             paths: paths.clone(),
             refused: watch::Sender::default(),
-            own: None,
+            local_control: None,
         };
         Self {
             node,

@@ -11,11 +11,11 @@ use crate::{
 
 /// Creates or updates the account of a directory. A new contact address needs a new registration.
 pub(super) fn upsert(state: &mut State, new: &NewManaged) -> Result<(), Rejection> {
-    let before = state.accounts.get(&new.directory).cloned();
-    if before.is_none() && state.accounts.len() >= MAX_ACCOUNTS {
+    let before = state.acme_accounts.get(&new.directory).cloned();
+    if before.is_none() && state.acme_accounts.len() >= MAX_ACCOUNTS {
         forget_unused(state);
     }
-    if before.is_none() && state.accounts.len() >= MAX_ACCOUNTS {
+    if before.is_none() && state.acme_accounts.len() >= MAX_ACCOUNTS {
         return Err(Rejection::new(
             Code::LimitReached,
             format!("the limit of {MAX_ACCOUNTS} ACME accounts is reached"),
@@ -26,9 +26,9 @@ pub(super) fn upsert(state: &mut State, new: &NewManaged) -> Result<(), Rejectio
         directory: new.directory.clone(),
         email: String::new(),
         roots: Vec::new(),
-        sealed: None,
+        sealed_credentials: None,
         revision: 0,
-        window: Time::default(),
+        window_start: Time::default(),
         orders_in_window: 0,
     };
     let mut account = before.unwrap_or(fresh);
@@ -39,7 +39,7 @@ pub(super) fn upsert(state: &mut State, new: &NewManaged) -> Result<(), Rejectio
         account.roots = roots;
     }
     account.revision = state.index;
-    state.accounts.insert(new.directory.clone(), account);
+    state.acme_accounts.insert(new.directory.clone(), account);
     if email_changed {
         reset(state, &new.directory);
     }
@@ -49,20 +49,23 @@ pub(super) fn upsert(state: &mut State, new: &NewManaged) -> Result<(), Rejectio
 /// Removes the accounts that no certificate uses.
 fn forget_unused(state: &mut State) {
     let used: BTreeSet<_> = state
-        .managed()
+        .acme_certificates()
         .map(|(_, managed)| managed.directory.clone())
         .collect();
-    let unused = state.accounts.keys().filter(|known| !used.contains(*known));
+    let unused = state
+        .acme_accounts
+        .keys()
+        .filter(|known| !used.contains(*known));
     for directory in unused.cloned().collect::<Vec<_>>() {
-        state.accounts.remove(&directory);
+        state.acme_accounts.remove(&directory);
     }
 }
 
 /// Discards the registration of an account, and its orders in progress, which a new account cannot
 /// continue.
 pub(super) fn reset(state: &mut State, directory: &str) {
-    if let Some(account) = state.accounts.get_mut(directory) {
-        account.sealed = None;
+    if let Some(account) = state.acme_accounts.get_mut(directory) {
+        account.sealed_credentials = None;
     }
     let orders = state.orders();
     let orders = orders.filter(|(_, managed, _)| *managed.directory == *directory);
@@ -83,13 +86,13 @@ pub(super) fn register(
     state: &mut State,
     directory: &str,
     sealed: Arc<[u8]>,
-    assumed: u64,
+    expected_revision: u64,
 ) -> Result<Detail, Rejection> {
     let stale = || Rejection::stale(format_args!("the account with {directory}"));
-    let account = state.accounts.get_mut(directory).ok_or_else(stale)?;
-    if account.revision != assumed || account.sealed.is_some() {
+    let account = state.acme_accounts.get_mut(directory).ok_or_else(stale)?;
+    if account.revision != expected_revision || account.sealed_credentials.is_some() {
         return Err(stale());
     }
-    account.sealed = Some(sealed);
+    account.sealed_credentials = Some(sealed);
     Ok(Detail::Done)
 }

@@ -25,7 +25,7 @@ pub enum Change {
         sealed: Arc<[u8]>,
         /// The account revision that the registration assumed.
         #[wire(3)]
-        assumed: u64,
+        expected_revision: u64,
     },
     /// From the planner: an order is due.
     #[wire(3)]
@@ -130,5 +130,5 @@ pub struct Failed {
     pub unknown_account: bool,
     /// The hosts that failed validation.
     #[wire(6)]
-    pub refused: BTreeSet<String>,
+    pub failed_hosts: BTreeSet<String>,
 }

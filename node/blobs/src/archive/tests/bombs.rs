@@ -71,13 +71,13 @@ fn many_valid_files_stop_at_the_size_limit() {
         .fold(Tar::new(), |tar, n| tar.file(&n.to_string(), &noise))
         .end();
     let limits = Limits {
-        unpacked: 3 << 20,
+        max_unpacked_bytes: 3 << 20,
         ..Limits::default()
     };
     let expected = r#"the archive unpacks to more than 3145728 bytes with entry "2""#;
     assert_eq!(validate(&tar, &limits), Err(expected.to_owned()));
     let exact = Limits {
-        unpacked: tar.len() as u64,
+        max_unpacked_bytes: tar.len() as u64,
         ..Limits::default()
     };
     assert_eq!(validate(&tar, &exact).unwrap().unpacked, tar.len() as u64);
@@ -129,8 +129,8 @@ impl Read for Repeated<'_> {
 #[test]
 fn entries_names_and_records_have_their_limits() {
     let limits = Limits {
-        entries: 100,
-        names: 1000,
+        max_entries: 100,
+        max_total_name_bytes: 1000,
         ..Limits::default()
     };
     let files = |count: usize| (1..count).fold(Tar::new(), |tar, n| tar.file(&n.to_string(), ""));

@@ -40,7 +40,7 @@ pub(crate) struct Adapted {
     /// The stage to build, spelled as in `text`.
     pub target: Option<String>,
     /// Whether the Dockerfile needs a workaround to build with this version of buildah.
-    pub emulated: bool,
+    pub needs_workaround: bool,
     pub warnings: Vec<String>,
 }
 
@@ -80,12 +80,15 @@ pub(crate) fn adapt(spec: &Dockerfile, text: &str, version: Version) -> Result<A
             lines[0] = rewritten;
         }
     }
-    let target = spec.target.as_deref().map(|name| names.spell(name));
+    let target = spec
+        .target
+        .as_deref()
+        .map(|name| names.declared_spelling(name));
     stages::defer_volumes(text, version, target, &mut lines);
     Ok(Adapted {
         text: lines.join("\n") + "\n",
         target: target.map(str::to_owned),
-        emulated: text.lines().ne(&lines) || stages::has_variable_base(text),
+        needs_workaround: text.lines().ne(&lines) || stages::has_variable_base(text),
         warnings: adapter.warnings,
     })
 }
@@ -156,7 +159,7 @@ impl Adapter<'_> {
         let mut rest = vec![instruction.arguments.clone()];
         if keyword == "FROM" {
             let base = syntax::split_word(&instruction.arguments).0;
-            rest[0].replace_range(..base.len(), names.spell(base));
+            rest[0].replace_range(..base.len(), names.declared_spelling(base));
         }
         rest.extend_from_slice(&instruction.heredoc_lines);
         let rest = if rest.len() > 1 && self.version < HEREDOCS_SINCE {

@@ -21,7 +21,7 @@ impl Names {
     }
 
     /// The declared spelling, if `name` is a stage.
-    pub(super) fn spell<'a>(&'a self, name: &'a str) -> &'a str {
+    pub(super) fn declared_spelling<'a>(&'a self, name: &'a str) -> &'a str {
         let declared = self.0.iter().find(|known| known.eq_ignore_ascii_case(name));
         declared.map_or(name, String::as_str)
     }
@@ -29,7 +29,7 @@ impl Names {
     pub(super) fn spell_in_flag(&self, flag: &str) -> String {
         let options = flag.split(',').map(|option| match option.rsplit_once('=') {
             Some((key @ ("--from" | "--mount=from" | "from"), name)) => {
-                format!("{key}={}", self.spell(name))
+                format!("{key}={}", self.declared_spelling(name))
             }
             _ => option.to_owned(),
         });

@@ -42,7 +42,7 @@ pub(super) fn check(
     // misleading errors.
     let mut manifest = report.manifest.clone();
     manifest.services.retain(|name, service| {
-        let lost = |key| report.lost(name, key);
+        let lost = |key| report.is_key_dropped(name, key);
         options.source.is_some()
             || !(has_variable_paths(service) || ["command", "image", "build"].into_iter().any(lost))
     });
@@ -92,10 +92,10 @@ fn promotion_problems(
     // Avoid follow-up errors from keys that failed to parse. Health checks need `port`, and the
     // defaults in `environment` can satisfy required variables.
     let services = &mut manifest.services;
-    services.retain(|name, _| !report.lost(name, "environment"));
+    services.retain(|name, _| !report.is_key_dropped(name, "environment"));
     for (_, service) in services
         .iter_mut()
-        .filter(|(name, _)| report.lost(name, "port"))
+        .filter(|(name, _)| report.is_key_dropped(name, "port"))
     {
         (service.liveness, service.startup) = (None, None);
     }
@@ -104,7 +104,7 @@ fn promotion_problems(
         let problem = Rejection::new(Code::Unsupported, message).hint(MANIFEST_HINT);
         problems.push(to_api(problem, Code::Unsupported.as_str()));
     }
-    let missing = manifest.missing(&environment.variables);
+    let missing = manifest.missing_variables(&environment.variables);
     if !missing.is_empty() {
         let EnvironmentKey { app, name } = key;
         let (names, pairs) = (missing.join(", "), missing.join("=VALUE "));

@@ -80,7 +80,7 @@ pub(super) fn select_valid(state: &State, input: &BuildInput<'_>) -> Selection {
         if let ImageSource::Registry { reference } = &image.source
             && let Err(error) = fleet_images::check_reference(reference)
         {
-            let message = format!("service {}: {error}", image.users().join(", "));
+            let message = format!("service {}: {error}", image.service_labels().join(", "));
             let problem = Rejection::new(Code::InvalidValue, message);
             selection
                 .problems
@@ -93,7 +93,7 @@ pub(super) fn select_valid(state: &State, input: &BuildInput<'_>) -> Selection {
 pub(super) fn to_api(build: &Build) -> Vec<v1::BuildImage> {
     let convert = |entry: &BuildImage| {
         let pending = v1::BuildImage {
-            services: entry.users(),
+            services: entry.service_labels(),
             source: entry.source.to_string(),
             ..v1::BuildImage::default()
         };

@@ -12,7 +12,7 @@ use tonic::Status;
 use super::super::progress::lost_leadership;
 use crate::{
     api::{instant, resolve},
-    builds::log::{Line, Reader, is_logged},
+    builds::log::{Line, Reader, has_log},
     context::Context,
     errors::{leader_changed, rejected},
     forward,
@@ -30,7 +30,7 @@ pub(super) async fn follow(
     let state = context.read(request.stale).await?;
     let app = resolve::app(&state, &request.app)?;
     let build = reference::build(&state, &app, &request.build).map_err(rejected)?;
-    if !is_logged(build) {
+    if !has_log(build) {
         let all = history(&state, build);
         return Ok(Box::pin(futures::stream::iter([Ok(all)])));
     }

@@ -15,7 +15,7 @@ use tonic::Status;
 use crate::{api::instant, errors::invalid};
 
 /// Parses the request. `apply` decides whether to accept it.
-pub(super) fn managed(request: &v1::AddCertificateRequest) -> Result<NewManaged, Status> {
+pub(super) fn parse_managed(request: &v1::AddCertificateRequest) -> Result<NewManaged, Status> {
     let options = request.acme.clone().unwrap_or_default();
     let blocks = [&request.certificate, &request.chain, &request.private_key];
     if request.force || blocks.iter().any(|block| !block.is_empty()) {
@@ -65,8 +65,8 @@ fn roots(pem: &[u8]) -> Result<Option<Vec<Arc<[u8]>>>, Status> {
 /// Returns the ACME status, or `None` for an uploaded certificate.
 pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acme> {
     let managed = certificate.managed.as_deref()?;
-    let account = state.accounts.get(&managed.directory);
-    let (progress, next_order) = match state.progress(certificate)? {
+    let account = state.acme_accounts.get(&managed.directory);
+    let (progress, next_order) = match state.acme_progress(certificate)? {
         Progress::NoDomains => (v1::AcmeState::Unasked, None),
         Progress::Due(at) => (v1::AcmeState::Due, Some(instant(at.max(state.now)))),
         Progress::Placing => (v1::AcmeState::Placing, None),
@@ -77,7 +77,10 @@ pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acm
         Method::Http => v1::AcmeMethod::Http,
         Method::TlsAlpn => v1::AcmeMethod::TlsAlpn,
     };
-    let wanted = state.wanted_names(certificate, state.served_by(&certificate.name));
+    let wanted = state.wanted_names(
+        certificate,
+        state.environments_with_certificate(&certificate.name),
+    );
     Some(v1::Acme {
         directory: managed.directory.to_string(),
         email: account.map(|a| a.email.clone()).unwrap_or_default(),
@@ -87,6 +90,6 @@ pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acm
         state: progress.into(),
         next_order,
         failures: managed.failures,
-        last_error: state.problem_of(certificate),
+        last_error: state.acme_problem(certificate),
     })
 }

@@ -193,8 +193,10 @@ pub(super) fn list(state: &State) -> v1::ListBackupsResponse {
                 keep: schedule.keep,
                 directory: schedule.directory.clone().unwrap_or_default(),
             }),
-        next: backups.due().map(|at| instant(at.max(state.now))),
+        next: backups
+            .next_backup_at()
+            .map(|at| instant(at.max(state.now))),
         failure: or_empty(last.and_then(|last| last.failure.as_ref())),
-        backups: backups.taken.iter().map(taken).collect(),
+        backups: backups.retained.iter().map(taken).collect(),
     }
 }

@@ -53,14 +53,15 @@ pub(super) struct Change<'a> {
 impl Api {
     /// Returns the message of a call, its environment, and the change that commits its command.
     ///
-    /// If this node already knows the app, no quorum read is needed: `apply` checks the names again.
+    /// If this node already knows the app, no quorum read is needed: `apply` checks the names
+    /// again.
     pub(super) async fn begin<T: EnvironmentRequest>(
         &self,
         call: Request<T>,
     ) -> Result<(T, EnvironmentKey, Change<'_>), Status> {
         let request = message(call);
         let (request_id, app, environment) = request.common_fields();
-        let mut state = self.0.snapshot();
+        let mut state = self.0.local_state();
         if !state.apps.keys().any(|name| name.as_str() == app) {
             state = self.0.read(false).await?;
         }

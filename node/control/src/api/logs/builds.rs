@@ -20,7 +20,7 @@ pub(super) const GROUP: &str = "build";
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The releases of an environment that have a build.
-pub(super) fn released<'a>(
+pub(super) fn releases_with_builds<'a>(
     state: &'a State,
     key: &'a EnvironmentKey,
 ) -> impl Iterator<Item = (&'a Release, &'a Build)> {
@@ -29,7 +29,7 @@ pub(super) fn released<'a>(
 }
 
 pub(super) fn groups(state: &State, key: &EnvironmentKey) -> Vec<StoredLogGroup> {
-    let logged = released(state, key).filter(|(_, build)| build.log.is_some());
+    let logged = releases_with_builds(state, key).filter(|(_, build)| build.log.is_some());
     let groups = logged.map(|(release, build)| {
         let loaded = state.loaded.get(&LoadedKey {
             environment: key.clone(),
@@ -59,7 +59,7 @@ pub(super) fn matching(
     let unreleased = ids
         .iter()
         .filter_map(|id| state.builds.get(&BuildId::parse(id)?));
-    released(state, key)
+    releases_with_builds(state, key)
         .filter(|(release, _)| ids.is_empty() || ids.contains(&release.id.to_string()))
         .map(|(_, build)| build)
         .chain(unreleased)
@@ -75,7 +75,7 @@ pub(super) async fn read(
     id: &BuildId,
     request: &ReadLogRequest,
 ) -> Result<LogPage, String> {
-    let state = context.snapshot();
+    let state = context.local_state();
     let build = state.builds.get(id).ok_or("deleted")?;
     let size = build.log.as_ref().map_or(0, |log| log.size);
     let cursor = |segment| {

@@ -64,7 +64,7 @@ fn split_process(name: &str) -> Option<(&str, FrontendId)> {
 }
 
 fn services<'a>(state: &'a State, environment: &'a Environment) -> BTreeSet<&'a str> {
-    builds::released(state, &environment.key)
+    builds::releases_with_builds(state, &environment.key)
         .flat_map(|(_, build)| build.manifest.services.keys())
         .map(|name| name.as_str())
         .collect()
@@ -89,7 +89,7 @@ fn filter(
         filter.release_ids = groups::release_ids(state, environment, stored, &request.release)?;
     }
     let services = services(state, environment);
-    let timers: BTreeSet<_> = builds::released(state, &environment.key)
+    let timers: BTreeSet<_> = builds::releases_with_builds(state, &environment.key)
         .flat_map(|(_, build)| build.manifest.timers.keys())
         .map(|name| format!("timer-{name}"))
         .collect();

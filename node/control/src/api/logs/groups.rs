@@ -62,7 +62,7 @@ pub(super) async fn list(
     }
     let key = |g: &v1::LogGroup| format!("{}\u{1}{}\u{1}{}", g.environment, g.release, g.group);
     let rows = rows.into_iter().map(|group| (key(&group), group));
-    let (groups, next_page_token) = page::cut(rows, request.page_size, &request.page_token);
+    let (groups, next_page_token) = page::paginate(rows, request.page_size, &request.page_token);
     Ok(v1::ListLogsResponse {
         groups,
         next_page_token,

@@ -97,7 +97,7 @@ struct Reader {
 impl Reader {
     /// Updates the sources, because nodes and builds come and go while a client follows.
     fn start_round(&mut self, token: &LogResumeToken) -> Result<(), Status> {
-        let state = self.context.snapshot();
+        let state = self.context.local_state();
         let wanted = self.filter.environment.get_or_insert_default();
         let environment = resolve::existing_environment(&state, &wanted.app, &wanted.name)?;
         let key = &environment.key;
@@ -182,7 +182,11 @@ impl Reader {
         v1::ReadLogsResponse {
             lines,
             resume_token: token.encode_to_vec().into(),
-            missing: self.sources.iter().filter_map(Source::missing).collect(),
+            missing: self
+                .sources
+                .iter()
+                .filter_map(Source::unavailable_reason)
+                .collect(),
             complete,
         }
     }

@@ -73,7 +73,7 @@ impl Source {
         }
     }
 
-    pub(super) fn missing(&self) -> Option<String> {
+    pub(super) fn unavailable_reason(&self) -> Option<String> {
         let (reason, _) = self.failure.as_ref()?;
         Some(match &self.origin {
             Origin::Build(id) => format!("build {id}: {reason}"),

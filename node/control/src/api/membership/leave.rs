@@ -45,7 +45,7 @@ impl Service {
                 .map_err(forward::relayed);
         }
         let node = NodeId(request.node_id);
-        if self.context.snapshot().was_removed(node) {
+        if self.context.local_state().was_removed(node) {
             // A retry after a lost response.
             return Ok(LeaveResponse {});
         }
@@ -102,7 +102,7 @@ impl Service {
         match tokio::time::timeout(DRAIN_TIMEOUT, drained).await {
             Ok(outcome) => outcome,
             Err(_) => {
-                let remaining = drain::remaining(&self.context.snapshot(), node);
+                let remaining = drain::remaining(&self.context.local_state(), node);
                 let remaining = strings::<Vec<_>>(remaining).join("; ");
                 let hint = "stop the remaining frontends after a deadline: fleet node drain NODE --deadline 60";
                 let message = format!("not empty after {DRAIN_TIMEOUT:?}: {remaining}");

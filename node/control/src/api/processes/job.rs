@@ -70,7 +70,7 @@ pub(super) fn command(
 
 /// Like [`process`], but adds the reason why no node can run the job. That is too expensive for
 /// lists.
-pub(super) fn explained(state: &State, job: &Job) -> v1::Process {
+pub(super) fn process_with_reason(state: &State, job: &Job) -> v1::Process {
     let mut process = process(state, job);
     if job.needs_node(state)
         && let Err(refusals) = Tally::of(state, state.now).place_job(job)
@@ -86,7 +86,7 @@ pub(in crate::api) fn process(state: &State, job: &Job) -> v1::Process {
     let node = job.node.and_then(|node| state.nodes.get(&node));
     let exit = end.and_then(|end| end.exit.as_ref());
     let exit_status = exit.and_then(|exit| exit.code.or(exit.signal.map(|signal| 128 | signal)));
-    let reason = end.map(|end| &end.reason).or(job.stopping.as_ref());
+    let reason = end.map(|end| &end.reason).or(job.stop_reason.as_ref());
     let mut command = spec.command.to_string();
     command.truncate(command.floor_char_boundary(MAX_SHOWN_COMMAND));
     let status = match job.status(state) {

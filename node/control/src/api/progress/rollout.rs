@@ -41,8 +41,10 @@ pub(super) fn progress(
         _ => 0,
     };
     Some(RolloutProgress {
-        release: state.label(&key.release),
-        outgoing: old.map(|old| state.label(&old.id)).unwrap_or_default(),
+        release: state.release_label(&key.release),
+        outgoing: old
+            .map(|old| state.release_label(&old.id))
+            .unwrap_or_default(),
         services: roll.targets.iter().map(service).collect(),
         changed_variables: changed.map(ToString::to_string).collect(),
         guard_ms,

@@ -46,7 +46,7 @@ pub(super) async fn send_progress(
 
 fn current_line(context: &Context, route_version: u64) -> ProgressLine {
     let (state, observations, now) = (
-        context.snapshot(),
+        context.local_state(),
         context.observations.snapshot(),
         context.now(),
     );

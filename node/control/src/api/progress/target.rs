@@ -118,7 +118,7 @@ fn restarting(state: &State, key: &LoadedKey) -> Option<Progress> {
     let loaded = state.loaded.get(key)?;
     let outdated = |f: &&fleet_model::frontend::Frontend| {
         let since = loaded.restarts.get(&f.service);
-        since.is_some_and(|since| f.placed < *since)
+        since.is_some_and(|since| f.placed_at < *since)
     };
     let remaining = state.frontends_of(key).filter(outdated).count() as u32;
     let total: u32 = loaded.desired.values().sum();

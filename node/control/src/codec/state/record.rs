@@ -124,7 +124,7 @@ impl Header {
             balance: state.balance.clone(),
             backups: state.backups.clone(),
             tls: state.tls.clone(),
-            accounts: state.accounts.values().cloned().collect(),
+            accounts: state.acme_accounts.values().cloned().collect(),
             registries: state.registries.values().cloned().collect(),
             format_since: state.format_since,
             timers: state.timers.clone().into_iter().collect(),
@@ -145,7 +145,7 @@ impl Header {
         state.balance = self.balance;
         state.backups = self.backups;
         state.tls = self.tls;
-        state.accounts = by_key(self.accounts, |account| account.directory.clone());
+        state.acme_accounts = by_key(self.accounts, |account| account.directory.clone());
         state.registries = by_key(self.registries, |registry| registry.server.clone());
         state.format_since = self.format_since;
         state.timers = self.timers.into_iter().collect();
@@ -190,7 +190,7 @@ pub(super) fn split(state: &State) -> impl Iterator<Item = Record> {
         .chain(each(&state.whitelists, Record::Whitelist))
         .chain(each(&state.certificates, Record::Certificate))
         .chain(each(&state.events, Record::Event))
-        .chain(keyed(&state.requests, Record::Request))
+        .chain(keyed(&state.cached_responses, Record::Request))
         .chain(keyed(&state.route_changes, Record::RouteChange))
 }
 
@@ -252,7 +252,7 @@ impl Record {
             Self::Event(event) => append(&mut state.events, event.sequence, event),
             Self::Request(request, result) => {
                 let duplicate = state.request_order.insert(result.index, request.clone());
-                duplicate.is_none() && append(&mut state.requests, request, result)
+                duplicate.is_none() && append(&mut state.cached_responses, request, result)
             }
             Self::RouteChange(key, version) => append(&mut state.route_changes, key, version),
         }

@@ -65,9 +65,9 @@ fn cluster_command() -> impl Strategy<Value = Command> {
         registration().prop_map(Command::RegisterNode),
         (node(), nodes::change()).prop_map(|(node, change)| Command::ChangeNode { node, change }),
         backups::command(),
-        (node(), lease(), lease(), any::<u64>()).prop_map(|(node, from, to, assumed)| {
+        (node(), lease(), lease(), any::<u64>()).prop_map(|(node, from, to, expected_revision)| {
             Command::MarkNode {
-                assumed,
+                expected_revision,
                 node,
                 from,
                 to,
@@ -102,7 +102,7 @@ fn app_command() -> impl Strategy<Value = Command> {
                     digit,
                     size,
                     manifest,
-                    replica,
+                    stored_on,
                     key,
                     description,
                     (images, layers),
@@ -114,7 +114,7 @@ fn app_command() -> impl Strategy<Value = Command> {
                         digest: digest(digit),
                         size,
                         manifest: Arc::new(manifest),
-                        replica,
+                        stored_on,
                         environment: key.map(|key| key.name),
                         description,
                         images,

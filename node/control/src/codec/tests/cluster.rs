@@ -48,7 +48,7 @@ pub(super) fn setup_commands() -> Vec<Command> {
             services: [(service("web"), web())].into(),
             ..Manifest::default()
         }),
-        replica: NodeId(1),
+        stored_on: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),
@@ -84,7 +84,7 @@ pub(super) fn setup_commands() -> Vec<Command> {
 pub(super) fn observations(state: &State) -> Observations {
     let ingress = IngressObservation {
         last_seen: state.now,
-        applied: state.route_version,
+        applied_route_version: state.route_version,
         ..IngressObservation::default()
     };
     Observations {

@@ -20,7 +20,7 @@ use crate::limit;
 use crate::net::client_stream::ClientStream;
 use crate::net::write_timeout::WriteTimeout;
 use crate::protocol::interim::InterimQueue;
-use crate::proxy::forward::close;
+use crate::proxy::forward::set_connection_close;
 use crate::proxy::response_body::TrackedBody;
 use crate::server::connection_driver::ConnectionDriver;
 use crate::server::context::{ActiveRequest, ConnectionContext};
@@ -79,7 +79,7 @@ fn service(
             // hyper closes the connection after a response to an incomplete request, but does not
             // add `Connection: close`.
             if upload.is_some_and(|upload| !upload.is_done()) {
-                close(&mut response);
+                set_connection_close(&mut response);
             }
             Ok(response)
         })

@@ -142,7 +142,7 @@ async fn send_body(
             }
             None => return stream.send_data(Bytes::new(), true),
         };
-        counters.pieces.fetch_add(1, Ordering::Relaxed);
+        counters.body_chunks_sent.fetch_add(1, Ordering::Relaxed);
         let last = body.is_end_stream();
         // Send only what the flow-control window allows. h2 would queue more, and then no timeout
         // would apply to a client that never opens its window.

@@ -15,7 +15,7 @@ use super::{AttemptError, LIMITS, failed, log_failed, run};
 use crate::{
     artefacts::Source,
     assignment::Invalid,
-    build_runtime::{BuildKey, BuildRuntime, TREE},
+    build_runtime::{BuildKey, BuildRuntime, SOURCE_TREE_DIR},
     builds::{BUILDER_CACHE, Failure, Output, Packed, Shared, directory, log::BuildLog},
     usage,
 };
@@ -31,7 +31,10 @@ pub(super) async fn make<W: BuildRuntime, S: Source>(
     let image = &order.images[number];
     let services = image.services.join(", ");
     let build = directory(&shared.root, key);
-    let (tree, work) = (build.join(TREE), build.join(format!("image-{number}")));
+    let (tree, work) = (
+        build.join(SOURCE_TREE_DIR),
+        build.join(format!("image-{number}")),
+    );
     let (action, source) = match image.input.clone() {
         None => return Err(failed(Invalid::Missing("image source").to_string())),
         Some(ImageInput::Reference(reference)) => (

@@ -26,7 +26,7 @@ use crate::{
     ledger::{Ledger, LedgerFrontend},
     order::{Change, Fence, Item, Order},
     reconcile::{Reconciler, WorkerConfig},
-    runtime::Found,
+    runtime::InventoryState,
 };
 
 pub(crate) fn exit(code: i32) -> ProcessExit {
@@ -97,16 +97,19 @@ impl Machine {
         started_steps.wait_for(was_started).await.unwrap();
     }
 
-    pub(crate) fn inventory(&self) -> BTreeMap<FrontendId, Found> {
+    pub(crate) fn inventory(&self) -> BTreeMap<FrontendId, InventoryState> {
         let steps = self.steps.lock().unwrap();
-        let steps_only = steps
-            .iter()
-            .map(|(_, launch)| (launch.assignment.id, Found::OnlyStep { unobserved: false }));
+        let steps_only = steps.iter().map(|(_, launch)| {
+            (
+                launch.assignment.id,
+                InventoryState::OnlyStep { unobserved: false },
+            )
+        });
         let running = self.running.lock().unwrap();
         let alive = running.iter().map(|(id, pid)| {
             (
                 *id,
-                Found::Running {
+                InventoryState::Running {
                     pid: *pid,
                     started_unix_ms: 5,
                 },
@@ -115,7 +118,7 @@ impl Machine {
         let ended = self.ended.lock().unwrap();
         let dead = ended
             .iter()
-            .map(|(id, exit)| (*id, Found::Exited(exit.clone())));
+            .map(|(id, exit)| (*id, InventoryState::Exited(exit.clone())));
         steps_only.chain(alive).chain(dead).collect()
     }
 }

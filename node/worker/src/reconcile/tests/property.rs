@@ -18,7 +18,7 @@ use crate::{
     reconcile::{
         action::{Action, Next, ProbeKind},
         frontend::Frontend,
-        next::Wanted,
+        next::DesiredState,
         stage::Outcome,
     },
 };
@@ -289,11 +289,11 @@ proptest! {
         }
         simulation.settle();
         let phase = simulation.frontend.phase();
-        match simulation.frontend.wanted() {
-            Wanted::Run if simulation.starts == 1 && simulation.alive => prop_assert_eq!(phase, Phase::Healthy),
-            Wanted::Run => prop_assert_eq!(phase, Phase::Failed),
-            Wanted::Stop => prop_assert!(!simulation.alive && phase >= Phase::Stopped),
-            Wanted::Gone => prop_assert!(!simulation.alive && simulation.forgotten),
+        match simulation.frontend.desired_state() {
+            DesiredState::Run if simulation.starts == 1 && simulation.alive => prop_assert_eq!(phase, Phase::Healthy),
+            DesiredState::Run => prop_assert_eq!(phase, Phase::Failed),
+            DesiredState::Stop => prop_assert!(!simulation.alive && phase >= Phase::Stopped),
+            DesiredState::Gone => prop_assert!(!simulation.alive && simulation.forgotten),
         }
     }
 

@@ -19,7 +19,7 @@ use crate::{
         resume::resume,
         stage::{Stage, StopAttempt},
     },
-    runtime::Found,
+    runtime::InventoryState,
 };
 
 #[tokio::test]
@@ -77,7 +77,7 @@ async fn after_a_power_cut_all_but_singletons_start_again_without_control() {
     let reconciler = node.start().await;
     let orders = full(10, vec![run(1), singleton(2)]);
     reconciler.apply(orders).await.unwrap();
-    reconciler.confirm(in_a_minute());
+    reconciler.extend_lease(in_a_minute());
     let before = wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     drop(reconciler);
@@ -173,7 +173,7 @@ fn the_next_agent_stops_the_step_of_a_stopping_frontend() {
     let stored = entry(run(1), Phase::Stopping);
     let now = fleet_local::clock::now();
     for unobserved in [false, true] {
-        let found = Some(Found::OnlyStep { unobserved });
+        let found = Some(InventoryState::OnlyStep { unobserved });
         let frontend = resume(stored.clone(), found, true, now).unwrap();
         let retried = StopAttempt::RetryAt(now.instant);
         assert!(
@@ -263,7 +263,7 @@ async fn a_singleton_waits_until_control_confirms_this_node() {
         (None, 1)
     );
     // An expired lease, as from a heartbeat that was sent before a long suspend.
-    reconciler.confirm(BootTime(1));
+    reconciler.extend_lease(BootTime(1));
     node.machine
         .lease
         .subscribe()
@@ -272,7 +272,7 @@ async fn a_singleton_waits_until_control_confirms_this_node() {
         .unwrap();
     assert_eq!(node.machine.starts.lock().unwrap().len(), 1);
     let until = in_a_minute();
-    reconciler.confirm(until);
+    reconciler.extend_lease(until);
     wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     assert_eq!(
         *node.machine.lease.borrow(),
@@ -289,7 +289,7 @@ async fn a_singleton_whose_lease_expired_is_stopped_and_not_restarted() {
         .apply(full(10, vec![singleton(1)]))
         .await
         .unwrap();
-    reconciler.confirm(in_a_minute());
+    reconciler.extend_lease(in_a_minute());
     wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     let ended = ProcessExit {
         signal: Some(15),
@@ -306,7 +306,7 @@ async fn a_singleton_whose_lease_expired_is_stopped_and_not_restarted() {
         .apply(full(11, vec![singleton(1)]))
         .await
         .unwrap();
-    reconciler.confirm(in_a_minute());
+    reconciler.extend_lease(in_a_minute());
     reconciler
         .apply(full(12, vec![singleton(1)]))
         .await

@@ -16,7 +16,7 @@ use crate::{
     launch::Step,
     reconcile::{
         action::{Action, Next, ProbeKind, StopReason},
-        next::{Wanted, begin, next},
+        next::{DesiredState, begin, next},
         running::Running,
         stage::{Outcome, Stage},
     },
@@ -165,7 +165,12 @@ impl StartedFrontend {
     }
 
     fn next(&self) -> Next {
-        next(Wanted::Run, &self.stage, &self.assignment, self.now.instant)
+        next(
+            DesiredState::Run,
+            &self.stage,
+            &self.assignment,
+            self.now.instant,
+        )
     }
 
     /// Advances to the next check, which must be `kind`, and completes it.
@@ -186,7 +191,7 @@ fn other_checks_wait_for_the_startup_check() {
     let slow = RepeatedCheck {
         grace: 2 * SECOND,
         interval: SECOND,
-        failure: 200,
+        failure_threshold: 200,
         ..check("/started")
     };
     let mut frontend = StartedFrontend::new(Assignment {

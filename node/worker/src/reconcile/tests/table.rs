@@ -11,7 +11,7 @@ use crate::{
     reconcile::{
         action::{Action, Next, ProbeKind, StopReason},
         end::End,
-        next::{Wanted, next},
+        next::{DesiredState, next},
         running::{ProbeState, Running},
         stage::{Outcome, Stage, StopAttempt},
     },
@@ -35,7 +35,7 @@ fn stopping(attempt: StopAttempt) -> Stage {
 
 #[test]
 fn next_returns_the_expected_action_for_each_stage() {
-    use Wanted::{Gone, Run, Stop};
+    use DesiredState::{Gone, Run, Stop};
     let now = clock::now();
     let assignment = assignment(1);
     let soon = now.instant + SECOND;
@@ -151,9 +151,9 @@ fn a_missed_start_deadline_reports_the_last_check_failure() {
     let late = now.instant + assignment.health.start_deadline;
     let expected = "did not answer GET /health within 60 s of its start: answered with status 503";
     let stop = Next::Do(Action::Stop(StopReason::Failed(expected.into())));
-    assert_eq!(next(Wanted::Run, &stage, &assignment, late), stop);
+    assert_eq!(next(DesiredState::Run, &stage, &assignment, late), stop);
     assert_eq!(
-        next(Wanted::Run, &stage, &assignment, late - SECOND),
+        next(DesiredState::Run, &stage, &assignment, late - SECOND),
         Next::Until(late)
     );
 }
@@ -217,7 +217,7 @@ fn an_exit_during_a_call_takes_effect_after_the_call() {
     let exit_outcome = || Outcome::Exited(super::fake::exit(3));
     let starting = Stage::Starting { exited: None }.after(exit_outcome(), &assignment, now);
     assert_eq!(
-        next(Wanted::Gone, &starting, &assignment, now.instant),
+        next(DesiredState::Gone, &starting, &assignment, now.instant),
         Next::Idle
     );
     let expected = Stage::Ended(End::unrequested(super::fake::exit(3)));
@@ -233,7 +233,7 @@ fn an_exit_during_a_call_takes_effect_after_the_call() {
     });
     let stopping = stopping(StopAttempt::InFlight).after(exit_outcome(), &assignment, now);
     assert_eq!(
-        next(Wanted::Gone, &stopping, &assignment, now.instant),
+        next(DesiredState::Gone, &stopping, &assignment, now.instant),
         Next::Idle
     );
     let lost = Outcome::StopFailed {

@@ -25,8 +25,8 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
             |(environment, all, address, body)| AccessChange::Limit {
                 environment,
                 all,
-                address,
-                body,
+                per_address: address,
+                max_body_bytes: body,
             }
         ),
     ];

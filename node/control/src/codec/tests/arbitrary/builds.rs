@@ -11,15 +11,19 @@ use super::{digest, images, node, text};
 
 pub(super) fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
-        (build(), 0..40_u64, node()).prop_map(|(build, assumed, node)| Command::AssignBuild {
-            build,
-            assumed,
-            node
+        (build(), 0..40_u64, node()).prop_map(|(build, expected_revision, node)| {
+            Command::AssignBuild {
+                build,
+                expected_revision,
+                node,
+            }
         }),
-        (build(), 0..40_u64, text()).prop_map(|(build, assumed, reason)| Command::FailBuild {
-            build,
-            assumed,
-            reason
+        (build(), 0..40_u64, text()).prop_map(|(build, expected_revision, reason)| {
+            Command::FailBuild {
+                build,
+                expected_revision,
+                reason,
+            }
         }),
         images::registry_command(),
         super::git::command(),
@@ -45,11 +49,11 @@ fn report() -> impl Strategy<Value = BuildReport> {
         vec(blob(), 0..3),
     )
         .prop_map(
-            |(build, node, attempt, replica, log, end, images, layers)| BuildReport {
+            |(build, node, attempt, stored_on, log, end, images, layers)| BuildReport {
                 build,
                 node,
                 attempt,
-                replica,
+                stored_on,
                 log,
                 end,
                 images,

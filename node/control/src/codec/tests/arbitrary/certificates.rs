@@ -27,23 +27,23 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
             .prop_map(|(environment, name)| CertificateChange::Choose { environment, name }),
         1 => (key(), any::<bool>())
             .prop_map(|(environment, on)| CertificateChange::Redirect { environment, on }),
-        1 => (text(), issued(), 0..9_u64).prop_map(|(domain, issued, assumed)| {
+        1 => (text(), issued(), 0..9_u64).prop_map(|(domain, issued, expected_version)| {
             CertificateChange::SelfSigned {
                 domain,
                 issued,
-                assumed,
+                expected_route_version: expected_version,
             }
         }),
-        2 => (bytes(), 0..40_u64).prop_map(|(sealed, assumed)| CertificateChange::Ticket {
+        2 => (bytes(), 0..40_u64).prop_map(|(sealed, expected_version)| CertificateChange::Ticket {
             sealed,
-            assumed: if assumed < 20 { 0 } else { assumed },
+            expected_newest_key_id: if expected_version < 20 { 0 } else { expected_version },
         }),
         8 => acme().prop_map(CertificateChange::Acme),
-        1 => (name(), 0..31_u32, 0..40_u64).prop_map(|(name, days, assumed)| {
+        1 => (name(), 0..31_u32, 0..40_u64).prop_map(|(name, days, expected_version)| {
             CertificateChange::Warn {
                 name,
                 days,
-                assumed,
+                expected_route_version: expected_version,
             }
         }),
     ];
@@ -54,10 +54,10 @@ fn acme() -> impl Strategy<Value = AcmeChange> {
     let order = || 0..60_u64;
     prop_oneof![
         4 => managed().prop_map(AcmeChange::Manage),
-        2 => (bytes(), order()).prop_map(|(sealed, assumed)| AcmeChange::Register {
+        2 => (bytes(), order()).prop_map(|(sealed, expected_revision)| AcmeChange::Register {
             directory: "https://ca.test/".into(),
             sealed,
-            assumed,
+            expected_revision,
         }),
         1 => name().prop_map(|name| AcmeChange::Begin { name }),
         4 => (name(), order(), placed())
@@ -75,7 +75,7 @@ fn acme() -> impl Strategy<Value = AcmeChange> {
             |(name, order, problem, not_before, unknown_account)| AcmeChange::Fail(AcmeFailed {
                 name,
                 order,
-                refused: Some(problem.clone()).into_iter().collect(),
+                failed_hosts: Some(problem.clone()).into_iter().collect(),
                 problem,
                 not_before: not_before.map(Time),
                 unknown_account,

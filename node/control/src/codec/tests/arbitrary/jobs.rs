@@ -66,7 +66,7 @@ fn options() -> impl Strategy<Value = JobOptions> {
             node_selector,
             node,
             timeout: timeout.map(Millis),
-            expand: flags[0],
+            expand_variables: flags[0],
             skip_entrypoint: flags[1],
             singleton: flags[2],
         },

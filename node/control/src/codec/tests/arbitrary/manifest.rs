@@ -54,14 +54,16 @@ fn timer() -> impl Strategy<Value = Timer> {
         any::<bool>(),
     )
         .prop_map(
-            |(schedule, (command, service, variables), concurrency, count, expand)| Timer {
-                schedule: Schedule::unchecked(schedule.to_owned()),
-                expand,
-                command,
-                service,
-                concurrency,
-                parallelism: count.map_or(Parallelism::EachNode, Parallelism::Count),
-                variables,
+            |(schedule, (command, service, variables), concurrency, count, expand_variables)| {
+                Timer {
+                    schedule: Schedule::unchecked(schedule.to_owned()),
+                    expand_variables,
+                    command,
+                    service,
+                    concurrency,
+                    parallelism: count.map_or(Parallelism::EachNode, Parallelism::Count),
+                    variables,
+                }
             },
         )
 }
@@ -209,15 +211,15 @@ fn startup() -> impl Strategy<Value = Startup> {
 }
 
 fn timings() -> impl Strategy<Value = Timings> {
-    any::<([u64; 3], [u32; 2])>().prop_map(|([grace, interval, timeout], [success, failure])| {
-        Timings {
+    any::<([u64; 3], [u32; 2])>().prop_map(
+        |([grace, interval, timeout], [success_threshold, failure_threshold])| Timings {
             grace: Millis(grace),
             interval: Millis(interval),
             timeout: Millis(timeout),
-            success,
-            failure,
-        }
-    })
+            success_threshold,
+            failure_threshold,
+        },
+    )
 }
 
 fn scale() -> impl Strategy<Value = Scale> {

@@ -31,7 +31,10 @@ pub(super) fn change() -> impl Strategy<Value = NodeChange> {
 
 pub(super) fn cluster_command() -> impl Strategy<Value = Command> {
     prop_oneof![
-        (frontend(), 0..40_u64).prop_map(|(frontend, assumed)| Command::Move { frontend, assumed }),
+        (frontend(), 0..40_u64).prop_map(|(frontend, expected_revision)| Command::Move {
+            frontend,
+            expected_revision
+        }),
         (0..700_u32).prop_map(|per_minute| Command::SetRebalanceRate { per_minute }),
         (0..40_u64).prop_map(|last| Command::RaiseFormatLevel {
             level: FormatLevel::LATEST,

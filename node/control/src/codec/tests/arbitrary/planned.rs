@@ -4,12 +4,12 @@ use super::*;
 
 pub(super) fn command() -> impl Strategy<Value = Command> {
     let placement = (loaded(), service_name(), 0..4_u32, node(), 0..40_u64).prop_map(
-        |(loaded, service, slot, node, assumed)| Placement {
+        |(loaded, service, slot, node, expected_revision)| Placement {
             loaded,
             service,
             slot,
             node,
-            assumed,
+            expected_revision,
         },
     );
     let action = prop_oneof![
@@ -17,11 +17,12 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         text().prop_map(|why| Action::Stop { why }),
         Just(Action::Forget),
     ];
-    let step = (frontend(), 0..40_u64, action).prop_map(|(frontend, assumed, action)| Step {
-        frontend,
-        assumed,
-        action,
-    });
+    let step =
+        (frontend(), 0..40_u64, action).prop_map(|(frontend, expected_revision, action)| Step {
+            frontend,
+            expected_revision,
+            action,
+        });
     let verdict = prop_oneof![
         Just(LoadResult::Running),
         Just(LoadResult::Gone),
@@ -41,34 +42,38 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         vec(placement, 0..4).prop_map(Command::Place),
         vec(step, 0..4).prop_map(Command::Step),
-        (loaded(), 0..40_u64, verdict).prop_map(|(loaded, assumed, verdict)| {
+        (loaded(), 0..40_u64, verdict).prop_map(|(loaded, expected_revision, verdict)| {
             Command::SettleLoaded {
                 loaded,
-                assumed,
+                expected_revision,
                 verdict,
             }
         }),
-        (key(), 0..40_u64, 0..40_u64, advance).prop_map(|(environment, id, assumed, step)| {
-            Command::AdvanceRollout {
-                environment,
-                rollout: RolloutId(id),
-                assumed,
-                step,
+        (key(), 0..40_u64, 0..40_u64, advance).prop_map(
+            |(environment, id, expected_revision, step)| {
+                Command::AdvanceRollout {
+                    environment,
+                    rollout: RolloutId(id),
+                    expected_revision,
+                    step,
+                }
             }
-        }),
+        ),
         (loaded(), 0..40_u64, service_name(), 0..6_u32).prop_map(
-            |(loaded, assumed, service, count)| Command::Recount {
+            |(loaded, expected_revision, service, count)| Command::Recount {
                 loaded,
-                assumed,
+                expected_revision,
                 service,
                 count,
             }
         ),
         nodes::cluster_command(),
         scaling::rescale(),
-        (key(), 0..40_u64).prop_map(|(environment, assumed)| Command::RemoveEnvironment {
-            environment,
-            assumed
+        (key(), 0..40_u64).prop_map(|(environment, expected_revision)| {
+            Command::RemoveEnvironment {
+                environment,
+                expected_revision,
+            }
         }),
     ]
 }

@@ -55,8 +55,9 @@ pub fn wall() -> Option<Time> {
     Some(Time(unix_ms())).filter(|now| *now >= START_OF_2025)
 }
 
-/// This node's cluster time: the time it was last set to, advanced by the monotonic clock. Until it
-/// is first set, it reads the wall clock. Clones share the time.
+/// This node's copy of the cluster time, with which the leader stamps log entries. It is the time
+/// it was last set to, advanced by the monotonic clock. Until it is first set, it reads the wall
+/// clock. Clones share the time.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterClock {
     last_set: Arc<Mutex<Option<(Time, Instant)>>>,

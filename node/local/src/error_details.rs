@@ -19,7 +19,8 @@ use tower::Service;
 /// The metadata key with which a client chooses a format.
 const FORMAT_METADATA: &str = "fleet-error-format";
 
-/// gRPC libraries drop responses with more than 8 KiB of metadata, and a `Status` repeats the message in base64.
+/// The size limit for the message. gRPC libraries drop responses with more than 8 KiB of metadata,
+/// and a `Status` repeats the message in base64.
 const MAX_MESSAGE_BYTES: usize = 1280;
 /// The size limit for the hint, and separately for all candidates together.
 const MAX_DETAIL_BYTES: usize = 512;
@@ -46,7 +47,8 @@ impl Format {
         match header(FORMAT_METADATA) {
             Some("google.rpc.Status") => Self::Standard,
             Some("fleet.v1.ErrorDetail") => Self::Bare,
-            // prost and protobuf.js cannot skip a field of another wire type. Every fleet and fleetd uses tonic.
+            // These clients get the bare form, because prost and protobuf.js cannot skip a field of
+            // another wire type. `tonic/` covers every version of fleet and fleetd.
             _ if agent.contains("tonic/") || agent.contains("grpc-node") => Self::Bare,
             _ if agent.contains("grpc-python") => Self::CombinedThenBare,
             _ => Self::Combined,

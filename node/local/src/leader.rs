@@ -23,7 +23,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
 const FIRST_DELAY: Duration = Duration::from_millis(100);
 
-/// Short, because the lease of a disconnected node expires after 15 seconds.
+/// The longest pause between attempts. It is short, because the leader declares a worker lost after
+/// 15 seconds without a heartbeat.
 const MAX_DELAY: Duration = Duration::from_secs(2);
 
 /// Opens the connection for a session to the control node at `address` (`host:port`).

@@ -28,7 +28,8 @@ use crate::config::{Endpoint, Node};
 /// The metadata key for the client's IP address on a relayed connection.
 pub const CLIENT_ADDRESS_METADATA: &str = "fleet-client-address";
 
-/// Higher than the limit of the SSH server, which can distinguish users from idle connections.
+/// The limit for open sockets. It is higher than the SSH server's own limit, so that the server,
+/// which can tell users from idle connections, decides which to close.
 const MAX_SOCKETS: usize = 2 * fleet_ssh::MAX_CONNECTIONS;
 const BUFFER_BYTES: usize = 64 << 10;
 const BIND_INTERVAL: Duration = Duration::from_secs(5);

@@ -69,7 +69,8 @@ impl Connection {
     /// Takes the result of a call. After an error, the next call uses a new connection, which
     /// presents the certificate that may have been renewed since.
     pub fn call_ended(&mut self, name: &str, result: Result<(), Status>) {
-        // Version 0.1.0 lacks these services, and a new connection would not change that.
+        // Keep the connection after `Unimplemented`: the control node runs version 0.1.0, which
+        // lacks the service, so reconnecting would not help.
         if let Err(status) = result
             && status.code() != Code::Unimplemented
         {

@@ -1,4 +1,5 @@
-//! A byte stream over the messages of `fleet.internal.Tunnels`. Used by workers and by control.
+//! A byte stream over the messages of `fleet.internal.Tunnels`. Workers have no listening port, so
+//! each opens a tunnel through which a control node makes HTTP/2 calls to the worker.
 
 use std::io;
 
@@ -43,8 +44,8 @@ impl Receiver {
 }
 
 impl Drop for Receiver {
-    /// Shuts the byte stream down, which ends all calls. Only dropping the write half would leave
-    /// it open.
+    /// Shuts the byte stream down, which ends all calls. Dropping the write half alone would leave
+    /// the stream open.
     fn drop(&mut self) {
         let shutdown = tokio::io::AsyncWriteExt::shutdown(&mut self.0);
         let _ = futures::FutureExt::now_or_never(tokio::task::unconstrained(shutdown));

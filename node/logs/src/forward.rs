@@ -160,7 +160,8 @@ impl Forwarder {
     /// Adds lines. If they do not fit, the oldest lines are dropped and counted.
     pub async fn push(&self, records: Vec<Record>) {
         let bytes: usize = records.iter().map(Record::bytes).sum();
-        // A single error must not end the wait: a backlog would be dropped as fast as it is read.
+        // Wait for space, unless an earlier wait timed out and the collector still fails. If a
+        // single error ended the wait, a backlog would be dropped as fast as it is read.
         let is_down = |b: &Buffer| b.stalled && b.progress.error.is_some();
         let ready = |b: &Buffer| b.bytes + bytes <= BUFFER_BYTES || is_down(b);
         let timed_out = timeout(FULL_TIMEOUT, self.0.subscribe().wait_for(ready))

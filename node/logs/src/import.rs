@@ -23,8 +23,8 @@ impl Store {
                 next.insert((time, index), (record, file));
             }
         }
-        // Number by milliseconds: this is below all numbers of the writer, and a repeated import
-        // gets the same numbers.
+        // Number the segments by time in milliseconds. The log writer uses microseconds, so
+        // imported segments sort first, and a repeated import gets the same numbers.
         let mut number = next.keys().next().map_or(0, |(time, _)| time / 1000);
         let mut records = Vec::new();
         while let Some(((_, index), (record, mut file))) = next.pop_first() {

@@ -174,7 +174,8 @@ impl Reader {
         Ok(found.unwrap_or_default())
     }
 
-    /// The groups of the matching sources. Reads only the summaries of sealed segments.
+    /// Returns the log groups (such as a service, a timer or the build) of the matching sources.
+    /// Reads only the summaries of sealed segments.
     pub fn groups(&mut self) -> Result<Vec<Group>, Error> {
         let mut spans = BTreeMap::new();
         for segment in segment::snapshot(&self.dir)?.iter().rev() {

@@ -7,10 +7,11 @@ use crate::segment::{self, Segment};
 use crate::store::{create_dir, if_exists, write_durably};
 use crate::{LogName, Store, micros};
 
-/// Bounds the time to list a log whose lines compress very well.
+/// The most segments of one log. If lines compress very well, the size limit alone would allow so
+/// many files that listing them is slow.
 const MAX_SEGMENTS: usize = 20_000;
-/// A log that is not in the list of environments may belong to one that is newer than the list, so
-/// it is kept this long.
+/// How long the log of an unknown environment is kept. The environment may have been created after
+/// this node received the list of environments.
 const UNLISTED_GRACE_US: u64 = 3600 * 1_000_000;
 const FILE: &str = "retention";
 

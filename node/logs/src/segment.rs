@@ -1,8 +1,9 @@
-//! The files of one log.
+//! The files of one log, called segments.
 //!
-//! `NUMBER.log` is the open segment: plain records. It is sealed before the next one is created.
-//! `NUMBER-FIRST-LAST-SIZE.zst` is a sealed segment: a summary in a skippable zstd frame, and the
-//! same records compressed. With the times in the names, the directory is the time index.
+//! `NUMBER.log` is the open segment: plain records. It is sealed (closed and compressed) before the
+//! next one is created. `NUMBER-FIRST-LAST-SIZE.zst` is a sealed segment: a summary in a skippable
+//! zstd frame, and the same records compressed. FIRST and LAST are the times of its records, so the
+//! directory listing serves as a time index.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -9,15 +9,17 @@ const MAX_FIELD: usize = 128;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Source<'a> {
     pub process: u64,
-    /// When the environment was created; 0 if version 0.1.0 assigned the process.
+    /// When the environment was created; 0 for a process that was started under version 0.1.0.
     pub created_ms: u64,
     pub app: &'a str,
     pub environment: &'a str,
     pub release_id: &'a str,
     pub release_name: &'a str,
     pub service: &'a str,
+    /// The log group of `fleet log list`: the service, `run`, `timer-NAME`, `build` and so on.
     pub group: &'a str,
-    /// Empty for the main process.
+    /// Names the init command or hook that wrote the line, such as `init`. Empty for the main
+    /// process.
     pub step: &'a str,
 }
 

@@ -12,7 +12,8 @@ use crate::segment::{self, SEGMENT_BYTES, Segment};
 use crate::store::{if_exists, sync_parent};
 use crate::{LogName, Record, Store};
 
-/// Retention deletes whole segments, so one holds at most this fraction of the age and size limits.
+/// A segment (one file of a log) covers at most 1/`MIN_SEGMENTS` of the age and size limits,
+/// because retention deletes only whole segments.
 const MIN_SEGMENTS: u64 = 8;
 
 /// Free space on the store's file system.
@@ -28,7 +29,8 @@ pub enum Space {
 pub struct Writer {
     store: Store,
     open: BTreeMap<LogName, OpenSegment>,
-    /// Logs that failed. They drop lines until [`Writer::sync`] can write the notice.
+    /// Logs whose last write failed. They drop lines until [`Writer::sync`] can write a notice with
+    /// the number of dropped lines.
     failed: BTreeMap<LogName, Drops>,
     /// A buffer that is reused for sealing (compressing a finished segment), which avoids page
     /// faults.
@@ -129,7 +131,7 @@ impl Writer {
         if space == Space::Low {
             self.store.evict(added)?;
         }
-        // Numbers follow the clock, so they increase even after all segments were deleted.
+        // Segment numbers are timestamps, so they increase even after all segments were deleted.
         let number = now_us.max(segments.last().map_or(0, |last| last.number + 1));
         let path = Segment::open(number).path(&dir);
         File::create_new(&path)?;

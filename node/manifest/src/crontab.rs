@@ -146,7 +146,8 @@ fn schedule(mut line: &str) -> Result<(Schedule, &str), String> {
         fields.push(field.to_owned());
         line = rest;
     }
-    // Unlike Kubernetes, cron requires both day fields to match if one starts with `*`.
+    // cron requires both day fields to match if one starts with `*`. fleet's schedules, like those
+    // of Kubernetes, do not, so request it with a `+` before the weekday.
     if let [_, _, day, _, weekday] = &mut fields[..]
         && (day != "*" && weekday != "*")
         && (day.starts_with('*') || weekday.starts_with('*'))

@@ -100,7 +100,8 @@ pub fn parse(text: &str) -> Result<Manifest, ManifestError> {
 /// Reads as much as possible of the manifest at `path`. Only a YAML syntax error stops it.
 #[must_use]
 pub fn report(path: &str, text: &str) -> Report {
-    // A manifest at any other path becomes `fleet.yml` in the artefact.
+    // Only the exact path `convox.yml` selects the Convox rules. Every other path is read as a
+    // `fleet.yml`, because the manifest is uploaded under that name.
     let dialect = match path {
         "convox.yml" => Dialect::Convox,
         _ => Dialect::Fleet,

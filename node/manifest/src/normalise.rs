@@ -65,7 +65,8 @@ fn value(node: &mut Node, key: &Key, what: &str, dialect: Dialect, report: &mut 
                 section(item, &what, known, dialect, report);
             }
         }
-        // A container must not run without a restriction that fleet does not know.
+        // Unknown keys in `securityContext` are kept even in a `convox.yml`, so that they cause an
+        // error. Otherwise a container would run without a restriction that its author asked for.
         _ if key.name == "securityContext" => {
             section(node, &what, keys::SECURITY, Dialect::Fleet, report);
         }

@@ -60,8 +60,8 @@ pub(super) fn whole(node: &Node, name: &str, low: u32, high: u32) -> Result<u32,
     })
 }
 
-/// Returns a hint if a variable is used in a value that is not a string. Variables are substituted
-/// too late for those.
+/// Returns a hint if `${NAME}` is used where a number or a boolean is required. Variables work only
+/// in strings, because they are substituted after parsing.
 fn variable_hint(node: &Node) -> &'static str {
     match &node.value {
         Value::Text(text) if text.contains("${") => "; variables can only be used in strings",

@@ -31,8 +31,8 @@ const READINESS: &str = "/readyz";
 /// The content type of the Prometheus text format.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The pause between attempts to bind. A process that is being replaced releases the address when
-/// it drains.
+/// The pause between attempts to bind. The previous process may still hold the address, and
+/// releases it when it drains.
 const RETRY: Duration = Duration::from_millis(200);
 /// The time limit for a whole connection.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);

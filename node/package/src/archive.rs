@@ -21,7 +21,8 @@ pub(super) fn pack(path: &Path, options: &Options) -> Result<Packed, Error> {
         let missing = || manifest::missing(&path.display().to_string(), options, None);
         return pack_manifest(found.ok_or_else(missing)?);
     }
-    // For a damaged archive or a missing manifest, the cluster reports the precise error.
+    // Ignore errors here: the cluster reports a damaged archive or a missing manifest more
+    // precisely.
     let inputs = listing.ok().and_then(|listing| listing.inputs(&wanted));
     let package = writer::package(&file, Location::Existing(path.to_owned()));
     Ok(Packed {

@@ -38,7 +38,8 @@ impl<'a> CommitTree<'a> {
         tree: Option<&str>,
         selection: &Selection,
     ) -> Result<Entries, Error> {
-        // Each link is exported again, so a small push could otherwise fill the disk of a node.
+        // Limit the total size of link targets. Each link is exported separately, so a small push
+        // could otherwise fill the disk of a node.
         let linked = self
             .archives
             .iter()

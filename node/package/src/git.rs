@@ -183,7 +183,8 @@ impl Commit {
 
     /// Writes a tar of the directory, or of the tree object with this id.
     pub(super) fn archive(&self, tree: Option<&str>, to: File) -> Result<(), Error> {
-        // In a subdirectory Git would look for that subdirectory in the tree object.
+        // Export a tree object from the top of the repository. Run in a subdirectory, Git would
+        // look for that subdirectory inside the tree object.
         let top = tree.and_then(|_| top_level(&self.directory));
         let directory = top.as_ref().unwrap_or(&self.directory);
         let arguments = ["archive", "--format=tar", tree.unwrap_or(&self.hash)];

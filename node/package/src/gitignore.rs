@@ -94,7 +94,8 @@ impl GitRules {
 
 /// Whether a pattern, relative to `base`, ignores everything in a directory below `base`.
 fn ignores_all(base: &Path, pattern: &str, directory: &Path) -> bool {
-    // `.*` matches a directory such as `.output`, but is also meant for the `.env` in it.
+    // `.*` never counts: it matches a directory such as `.output`, but must still exclude a `.env`
+    // inside that directory.
     if pattern.trim_end().trim_start_matches("**/") == ".*" {
         return false;
     }

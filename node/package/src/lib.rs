@@ -108,7 +108,8 @@ fn pack_tree(mut tree: impl ListSelected, options: &Options) -> Result<Packed, E
     });
     let modified = tree.modified();
     let write = || {
-        // These bytes must not change between versions: a restore needs the same digest again.
+        // Without a Dockerfile, produce the same bytes as earlier versions did, because a restore
+        // needs an upload with the same digest.
         if !selection.has_dockerfile() {
             if !rewritten && let Some(archive) = tree.into_archive() {
                 return writer::unchanged(archive);

@@ -13,9 +13,9 @@ use crate::error::Error;
 /// The cluster uses the first of these that an archive has.
 const NAMES: [&str; 2] = ["fleet.yml", "convox.yml"];
 
-/// How many parent directories are searched for a hint.
+/// How many parent directories are searched for a manifest to suggest when the source has none.
 const MAX_PARENTS: usize = 8;
-/// How many top-level names are searched for a hint. In a commit, each lookup runs `git`.
+/// How many top-level names are searched for such a manifest. In a commit, each lookup runs `git`.
 const MAX_CHILDREN: usize = 200;
 
 pub(super) struct Manifest {

@@ -22,8 +22,8 @@ pub(super) struct Selection {
     contexts: Vec<Context>,
     /// Applies wherever no Dockerfile has an ignore file.
     root_rules: DockerIgnore,
-    /// Dockerfiles and their ignore files, with content. The builder needs the ignore files,
-    /// because the artefact can contain more than one context.
+    /// Dockerfiles and their ignore files, with content. The ignore files are uploaded because the
+    /// artefact can contain several build contexts, so the builder must apply them again.
     required: BTreeMap<PathBuf, Vec<u8>>,
     /// The sources of COPY and ADD instructions.
     copied: Vec<PathBuf>,
@@ -42,7 +42,8 @@ impl Selection {
             selection.add_context(tree, build, report);
         }
         if !selection.has_dockerfile() {
-            // Following a linked context would change the digest of an existing build.
+            // Without a Dockerfile, forget the contexts so that links to them are not followed.
+            // That would change the digest of a source that an earlier version packed.
             selection.contexts.clear();
         }
         if selection.has_dockerfile() || T::ALWAYS_FILTERED {

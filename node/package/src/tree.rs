@@ -25,7 +25,7 @@ pub(super) trait Tree {
     /// The names in the root directory.
     fn top_level(&self) -> Vec<PathBuf>;
 
-    /// The archive that was listed, if there is one.
+    /// Returns the tar from which the entries were listed, if there is one.
     fn into_archive(self) -> Option<Scratch>;
 
     /// The modification time of all entries, in seconds since the epoch.

@@ -13,8 +13,8 @@ use sha2::{Digest, Sha256};
 
 use super::machine::SnapshotView;
 
-/// The distance between common checkpoints. It is also the largest batch, which bounds how long
-/// readers wait for a new state.
+/// The number of entries between the states that every replica keeps. It is also the largest batch,
+/// which bounds how long readers wait for a new state.
 const INTERVAL: u64 = 512;
 const MAX_CHECKPOINTS: usize = 4;
 
@@ -45,7 +45,7 @@ impl Checkpoint {
     }
 }
 
-/// The latest state and the common ones before it, newest first. Clones share them.
+/// The latest state and earlier ones at multiples of [`INTERVAL`], newest first. Clones share them.
 #[derive(Clone, Default)]
 pub(super) struct Checkpoints(Arc<Mutex<VecDeque<Arc<Checkpoint>>>>);
 

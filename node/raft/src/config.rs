@@ -25,7 +25,8 @@ pub(super) fn raft_config(options: &Options) -> Result<Arc<Config>, OpenError> {
         heartbeat_interval: millis(timers.heartbeat),
         election_timeout_min: millis(timers.election_min),
         election_timeout_max: millis(timers.election_max),
-        // A whole snapshot is sent in one call with its own deadline; see transport/snapshot.rs.
+        // A whole snapshot is sent in one call, so transport/snapshot.rs extends its deadline
+        // according to the size of the file.
         install_snapshot_timeout: 60_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
         max_in_snapshot_log_to_keep: options.keep_entries,

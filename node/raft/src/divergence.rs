@@ -153,8 +153,8 @@ async fn replace(handle: &Handle, index: u64, majority: &[u64]) {
     }
 }
 
-/// Saves a copy of the diverged state. The majority can be wrong too, if one of its nodes has
-/// installed the snapshot of another.
+/// Saves a copy of this replica's state before it is replaced, because it may be the correct one: a
+/// majority can also form when one node installs a wrong snapshot from another.
 async fn keep_own_state(handle: &Handle, index: u64) -> Result<(), Failure> {
     let own = timeout(SNAPSHOT_TIMEOUT, snapshot_including(handle, index)).await??;
     let path = own.path.with_file_name("diverged");
@@ -179,7 +179,8 @@ async fn fetch(handle: &Handle, node: u64) -> Result<(), Failure> {
     let parts = timeout(SNAPSHOT_TIMEOUT, call).await??.into_inner();
     let (_, received) = receive_snapshot(&core.snapshots, parts).await?;
     let end = received.meta.last_log_id.map_or(0, |id| id.index);
-    // The local log must not conflict with the snapshot when the next start loads both.
+    // Apply the log up to the end of the snapshot first, so that the two cannot conflict when the
+    // next start loads both.
     if let Err(error) = handle.wait_applied(end, SNAPSHOT_TIMEOUT).await {
         std::fs::remove_file(&received.snapshot.path)?;
         return Err(error.into());

@@ -142,9 +142,9 @@ impl Handle {
         true
     }
 
-    /// Checks that the leader responds. A follower still names a leader that hangs, and a proposal
-    /// sent to that leader would have an unknown outcome. So a leader that missed two heartbeats
-    /// must first answer a read.
+    /// Checks that the leader responds. A follower does not notice at once that the leader hangs,
+    /// and a proposal sent to that leader would have an unknown outcome. So a leader that missed
+    /// two heartbeats must first answer a read.
     async fn responsive_leader(&self, retry_deadline: Instant) -> Result<(), String> {
         let core = self.core();
         let leader = self.leader().ok_or("no leader is known")?;
@@ -171,8 +171,8 @@ impl Handle {
     }
 
     async fn local_read_index(&self, retry_deadline: Instant) -> Result<u64, String> {
-        // Use ReadIndex, which asks a quorum. A lease is unsafe, because a paused process does not
-        // notice that its lease has expired.
+        // Use ReadIndex, which asks a quorum. A lease read is unsafe, because a paused leader does
+        // not notice that its lease has expired.
         let confirmed = self.core().raft.get_read_linearizer(ReadPolicy::ReadIndex);
         match timeout_at(retry_deadline, confirmed).await {
             Ok(Ok(read)) => Ok(read.read_log_id().index()),

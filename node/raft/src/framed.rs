@@ -60,7 +60,7 @@ const END: &[u8; 8] = b"FLEETEND";
 pub const BLOCK: usize = 256 * 1024;
 /// The fastest zstd level already compresses the state several times.
 const LEVEL: i32 = 1;
-/// A header contains only the members, so a greater length indicates damage.
+/// The size limit for a header. Real headers are far smaller, so a greater length indicates damage.
 const MAX_HEADER: u32 = 1 << 20;
 
 /// Writes a file.

@@ -1,10 +1,10 @@
 //! Detects quickly that the leader's process has died.
 //!
-//! Normally a follower waits for the leader's lease and then for its election timeout, because it
-//! cannot distinguish a dead leader from a slow one. But when a process dies, the kernel closes its
-//! connections and refuses new ones within a millisecond. So if the append stream ends and the
-//! leader's address then refuses connections, the follower releases the lease and starts an
-//! election.
+//! After each message from the leader, a follower refuses to vote for a while (the leader's lease).
+//! Normally it waits for the lease and then for its election timeout, because it cannot distinguish
+//! a dead leader from a slow one. But when a process dies, the kernel closes its connections and
+//! refuses new ones within a millisecond. So if the append stream ends and the leader's address
+//! then refuses connections, the follower releases the lease and starts an election.
 //!
 //! Safety does not depend on this, and a false detection is cheap: the election starts with a
 //! pre-vote, which all nodes that still reach the leader refuse. If a machine loses power or its
@@ -63,7 +63,7 @@ impl LeaderWatch {
 
 impl Drop for LeaderWatch {
     fn drop(&mut self) {
-        // Each heartbeat is a stream of one request.
+        // No probe after a heartbeat: each one is a stream of one request, so its end is normal.
         let heartbeat = self.closed && self.requests == 1;
         if heartbeat || self.handle.is_closing() {
             return;

@@ -133,8 +133,8 @@ impl LogStore {
         let mut mark = io.read_mark()?;
         let summary = summary_of(&log, mark);
         if !summary.lost_data() {
-            // The mark may lag or be missing. The existing entries can be acknowledged without
-            // another write, so the mark must cover them first.
+            // Bring the mark up to date, because it may lag or be missing. The existing entries can
+            // be acknowledged without another write, so nothing else would update it first.
             let current = Mark {
                 index: summary.last_index,
                 term: summary.term,
@@ -164,7 +164,7 @@ impl LogStore {
         ))
     }
 
-    /// Returns the signal that this store is closed. Only the first call gets a working one.
+    /// Returns a [`Closed`] for this store. Only the first call gets one that really waits.
     pub(super) fn closed(&mut self) -> Closed {
         Closed(self.closed.take())
     }
@@ -173,8 +173,8 @@ impl LogStore {
         LogMeter(self.shared.health.clone())
     }
 
-    /// Writes, and poisons the store if that fails: a batch that failed half-way must not be
-    /// followed by another one.
+    /// Writes `ops`. After a failure the store refuses all writes, because a batch that failed
+    /// half-way must not be followed by another one.
     fn write(&self, ops: Vec<Op>) -> Result<()> {
         self.shared.health.check()?;
         self.shared.io.write(ops).inspect_err(|error| {
@@ -225,7 +225,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let Some(committed) = committed else {
             return Ok(());
         };
-        // A hint for the next start: it becomes durable with whatever is synced next.
+        // No fsync: the commit index is only a hint for the next start, and becomes durable with
+        // the next sync.
         let value = codec::to_value(&codec::log_id_to_proto(&committed));
         self.write(vec![Op::PutMeta(MetaKey::Committed, value)])
     }

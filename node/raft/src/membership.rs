@@ -209,8 +209,8 @@ impl Handle {
         if !members.voters.contains_key(&to) {
             return Err(MembershipError::UnknownNode { id: to });
         }
-        // The leader accepts no proposals during a transfer, and a lagging successor would prolong
-        // it.
+        // Refuse a lagging successor: it would prolong the transfer, during which the leader
+        // accepts no proposals.
         members.require_caught_up(to)?;
         self.core()
             .raft

@@ -109,8 +109,8 @@ impl Consensus {
             mut threads,
         } = self;
         threads.stop();
-        // Requests that are queued on a connection hold log readers. They live as long as the
-        // handle, which can still send on the connection.
+        // Drop the handle before waiting for the log to close. It keeps connections alive, and
+        // requests that are queued on them hold log readers.
         drop(handle);
         closed.wait().await;
     }

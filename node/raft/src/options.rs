@@ -49,7 +49,7 @@ pub struct Options {
     /// Cap on the bytes per second of one snapshot being sent, so that it does not starve the
     /// append streams on the same link.
     pub snapshot_bytes_per_second: u64,
-    /// Version of the state machine. Only replicas with the same one compare their states.
+    /// The version of the state's encoding. Replicas compare state hashes only if it is equal.
     pub state_format: u32,
     /// The number of threads of Raft's own runtime. With 0, it uses the caller's runtime.
     pub threads: usize,

@@ -1,7 +1,8 @@
 //! Groups concurrent proposals into batches.
 //!
-//! A batch shares one message, one fsync and one published state on every node, and these are most
-//! of the cost of a commit. A proposal that finds no batch in progress is sent at once.
+//! On every node, a batch needs only one message, one fsync and one update of the state that
+//! readers see. These are most of the cost of a commit. A proposal that finds no batch in progress
+//! is sent at once.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -22,8 +22,8 @@ use super::types::{LeaderId, LogId, Membership, Payload, SnapshotMeta, StoredMem
 use super::{OpenError, Options, applier, salvage, storage};
 
 /// The number of terms that a new log skips. Old nodes that were wrongly considered lost may keep
-/// electing each other. A node that followed the new log must not see their term as newer, and an
-/// operator will notice them long before a thousand elections.
+/// holding elections, and their term must stay below that of the new log. An operator will notice
+/// them long before a thousand elections.
 const TERMS_SKIPPED: u64 = 1_000;
 
 /// A position in the log.

@@ -37,7 +37,7 @@ pub(super) fn is_complete(repair: &RaftRepair, last: Option<LogId>) -> bool {
     last.is_some_and(|last| last.committed_leader_id().term > repair.term)
 }
 
-/// Waits until this node's own log is electable.
+/// Waits until this node's own log satisfies [`is_electable`].
 pub(super) async fn finish(handle: &Handle, repair: &RaftRepair) {
     let core = handle.core();
     loop {
@@ -92,7 +92,8 @@ async fn is_electable(
 async fn is_ahead(handle: &Handle, node: u64, address: &str, last: Option<LogId>) -> Option<bool> {
     let core = handle.core();
     let mut client = core.pool.client(node, address, Purpose::Control).ok()?;
-    // A pre-vote changes nothing, and every version answers it with the end of its log.
+    // Ask with a pre-vote: it changes nothing, and every version of fleet answers it with its last
+    // log id.
     let probe = RaftVoteRequest {
         vote: Some(RaftVote::default()),
         ..RaftVoteRequest::default()

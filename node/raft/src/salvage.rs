@@ -57,7 +57,8 @@ pub(super) fn open(options: &Options) -> Result<Rocks, OpenError> {
 /// The longest intact prefix of this node's log. Changes nothing.
 pub(super) fn longest_prefix(options: &Options) -> Result<Prefix, OpenError> {
     let current = Prefix::read(options, &source(options)?)?;
-    // The files from before the repair reach further if a missing snapshot has been put back.
+    // The files kept from before the last repair can yield a longer log, if a missing snapshot has
+    // been put back since.
     if current.damage.is_some()
         && let Ok(mut earlier) = Prefix::read(options, &options.dir.join(DAMAGED))
         && earlier.last > current.last
@@ -70,7 +71,8 @@ pub(super) fn longest_prefix(options: &Options) -> Result<Prefix, OpenError> {
     Ok(current)
 }
 
-/// The directory with the node's data.
+/// Returns the directory with the node's data: [`REBUILDING`] during an unfinished rebuild,
+/// otherwise the store's own.
 fn source(options: &Options) -> Result<PathBuf, OpenError> {
     [options.dir.join(REBUILDING), options.dir.clone()]
         .into_iter()
@@ -84,8 +86,8 @@ fn open_intact(options: &Options) -> Result<Rocks, OpenError> {
     let found = log_store::summarize(&rocks).map_err(io_failed)?;
     identity::check_tail(&found, &options.dir)?;
     identity::check(identity::read(&rocks).map_err(io_failed)?, options)?;
-    // RocksDB skips zeroed blocks of its write-ahead log silently, and verifies the checksums of a
-    // table only when it is read.
+    // Read the whole log to find damage: RocksDB skips zeroed blocks of its write-ahead log
+    // silently, and verifies the checksums of a table only when it is read.
     let purged = log_store::log_id(&rocks, MetaKey::Purged).map_err(io_failed)?;
     prefix::scan(&rocks, purged, u64::MAX, |_| Ok(())).map_err(io_failed)?;
     open_snapshots(options, found.purged_index)?;

@@ -6,8 +6,8 @@ use std::fmt;
 use bytes::Bytes;
 use openraft::impls::BasicNode;
 
-// The macro uses a re-export that this pre-release deprecates. Its replacement would be one more
-// dependency to pin.
+// Deprecations are allowed because openraft's macro uses a re-export that this pre-release of
+// openraft deprecates. Its replacement would be one more dependency to pin.
 #[allow(deprecated)]
 mod declared {
     use super::{Bytes, Proposal};

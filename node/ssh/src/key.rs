@@ -119,7 +119,8 @@ mod tests {
         for (text, error) in [
             (String::new(), KeyError::Lines(0)),
             (format!("{line}\n{line}"), KeyError::Lines(2)),
-            // Ignoring an option would grant more than its author intended.
+            // An option such as `restrict` is refused: ignoring it would give the key more access
+            // than intended.
             (format!("restrict {line}"), KeyError::Malformed),
             (line[..40].to_owned(), KeyError::Malformed),
             (line.repeat(100), KeyError::TooLong),

@@ -295,7 +295,7 @@ async fn a_release_is_dropped_after_its_last_request_but_stays_in_the_totals() {
     let releases = releases
         .iter()
         .map(|line| line["release"].as_str().unwrap().to_owned());
-    // A line is written after its response, so the next request can overtake it.
+    // Sort the lines: each is written after its response, so they can be out of order.
     let mut releases: Vec<_> = releases.collect();
     releases.sort();
     assert_eq!(releases, ["R1", "R1", "R1", "R1", "R1", "R2", "R2", "R2"]);

@@ -22,7 +22,8 @@ async fn a_dead_upstream_fails_no_request_and_is_ejected() {
         assert_eq!(client.response().await.text(), "5 0");
     }
     assert_eq!(alive.requests().len(), 80);
-    // Ejections are short at first, so only continuous load guarantees that a report shows one.
+    // A failed upstream is ejected only briefly at first, so keep sending requests until a status
+    // report shows the ejection.
     let load = tokio::spawn(async move {
         loop {
             client.get(HOST, "/").await;
@@ -42,11 +43,13 @@ async fn a_held_request_survives_tables_with_only_dead_upstreams() {
     one.kill().await;
     other.kill().await;
     let alive = MockUpstream::start(3).await;
-    // The hold timeout is longer than this test takes on a busy machine.
+    // `hold_ms`, the time that a request waits for a usable upstream, is longer than this test
+    // takes on a busy machine.
     let table = |version, upstreams: &[&MockUpstream]| {
         let mut table = table(version, upstreams);
         table.environments[0].settings = Some(wire::RouteSettings {
-            // A different value each time, because unchanged routes wake no request.
+            // A different value each time, because waiting requests retry only if their route has
+            // changed.
             hold_ms: 20_000 + u32::try_from(version).unwrap(),
             response_timeout_ms: 0,
         });

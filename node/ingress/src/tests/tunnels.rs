@@ -1,4 +1,5 @@
-//! Tunnels are closed when their host is routed elsewhere or the ingress stops.
+//! Tunnels (upgraded connections, such as WebSockets) are closed when their host is routed
+//! elsewhere or the ingress stops.
 
 use std::time::{Duration, Instant};
 

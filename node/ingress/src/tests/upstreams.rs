@@ -38,7 +38,8 @@ pub(super) const FINAL: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn early_hints_reach_http_1_1_clients_before_the_response() {
-    // The request without `TE` takes the fast path, and the one with `TE` is served by hyper.
+    // Cover both HTTP/1.1 implementations: the ingress's own serves the request without `TE`, and
+    // hyper the one with `TE`.
     for extra_header in ["", "TE: trailers\r\n"] {
         let (listener, routes) = manual_upstream(Protocol::Http1).await;
         let (_control, ingress) = start_ingress(routes).await;

@@ -22,8 +22,8 @@ pub enum FirstStart {
     /// Continue as the only voter, with a log that starts from a recovered state.
     #[serde(rename = "anew")]
     Recovery {
-        /// The log epoch that this marker applies to. An interrupted recovery leaves a marker for a
-        /// log that was never created.
+        /// The number of the Raft log that this marker applies to; each recovery creates a new log.
+        /// An interrupted recovery leaves a marker for a log that was never created.
         #[serde(rename = "generation")]
         log_epoch: u64,
     },

@@ -16,7 +16,7 @@ pub struct Identity {
     pub cluster_id: String,
     /// The name of the cluster. Frontends see it as `RACK`.
     pub cluster_name: String,
-    /// Derived from the log. It is never reused, even after the node has left.
+    /// Assigned by the cluster. It is never reused, even after the node has left.
     pub node_id: u64,
     pub name: String,
     /// The domain under which all apps have their host names.

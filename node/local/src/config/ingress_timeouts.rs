@@ -21,7 +21,8 @@ const PROXY_IDLE: u32 = 920;
 const MAX_IDLE: u32 = 86_400;
 /// Long enough for a load balancer to see three failed health checks at intervals of 3 s.
 const STOP_DELAY: u32 = 10;
-/// The delay is part of the 30 s that a stopping ingress has to finish its requests.
+/// Below 30 s, because the delay counts towards the 30 s that a stopping ingress has to finish its
+/// requests.
 const MAX_STOP_DELAY: u32 = 25;
 
 impl IngressTimeouts {

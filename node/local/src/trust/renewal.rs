@@ -59,7 +59,8 @@ pub(super) async fn renew(
     install(node, response.certificate, key)
 }
 
-/// Replaces an expired certificate, authenticated by the key that is committed for this node.
+/// Replaces an expired certificate. The node authenticates with the key that the cluster has on
+/// record for it.
 pub(super) async fn renew_expired(node: &Node, control: &Endpoint) -> Result<(), RenewError> {
     let paths = node.paths();
     let current = CertificateWithKey::read(&paths)?;

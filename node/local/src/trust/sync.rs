@@ -122,11 +122,13 @@ impl ClusterSync<'_> {
         let credentials = node.trust.credentials();
         let trusted = credentials.authorities().iter().map(Fingerprint::of);
         let mut request = wire::TrustRequest {
+            // The fingerprints of the authorities that this node trusts.
             believes: trusted.map(|fingerprint| fingerprint.to_string()).collect(),
             address: String::new(),
         };
-        // A refused copy of this node must not keep overwriting the address of the original.
-        // Only workers learn that they are a copy, so an ingress-only node reports once.
+        // Stop reporting the address once the cluster has refused this process as a copy of another
+        // node, or it would keep overwriting the address of the original. An ingress-only node
+        // never learns that it is a copy, so it reports only until its address is stored.
         let roles = &node.settings.roles;
         let repeats = roles.has(Role::Control) || roles.has(Role::Worker);
         if (self.address_pending || repeats) && self.refused.borrow().is_none() {

@@ -41,7 +41,8 @@ impl Otlp {
             .user_agent(concat!("fleet/", env!("CARGO_PKG_VERSION")))
             .default_headers(headers.ok_or(InvalidDestination::Header)?)
             .tls_backend_preconfigured(tls)
-            // A redirect would send the headers to another server.
+            // Do not follow redirects: that would send the headers, which may contain secrets, to
+            // another server.
             .redirect(Policy::none())
             .no_proxy()
             .build()

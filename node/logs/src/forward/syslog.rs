@@ -15,7 +15,8 @@ use tokio_rustls::TlsConnector;
 use super::{Origin, Record};
 use crate::Stream;
 
-/// A firewall may have dropped an idle connection, and lines written to it would be lost.
+/// A connection that was idle for longer is replaced: a firewall may have dropped it, and lines
+/// written to it would be lost.
 const MAX_IDLE: Duration = Duration::from_secs(60);
 
 trait Connection: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
@@ -55,8 +56,8 @@ impl Syslog {
     }
 
     async fn connection(&mut self) -> io::Result<Box<dyn Connection>> {
-        // The first write to a closed connection succeeds. Servers send no data, so a connection is
-        // open as long as a read blocks.
+        // Check that the connection is open before reusing it, because the first write to a closed
+        // one succeeds. Servers send no data, so it is open as long as a read blocks.
         if let Some((mut connection, since)) = self.idle.take()
             && since.elapsed() < MAX_IDLE
             && timeout(Duration::ZERO, connection.read_u8()).await.is_err()

@@ -115,7 +115,8 @@ fn a_query_reads_only_the_segments_that_it_needs() {
     let mut log = Fixture::new();
     log.write(Source { process: 2, ..WEB }, 0, "job");
     (0..seconds).for_each(|second| log.write(WEB, second, &batch(second)));
-    // Sealing everything keeps the size of the open segment from hiding needless reads.
+    // Restart to compress the last segment. Its uncompressed size would hide needless reads in the
+    // byte counts below.
     log.restart();
     log.write(WEB, seconds, &batch(seconds));
     assert!(log.size() < seconds * 10_000 / 8);

@@ -4,7 +4,7 @@ use fleet_model::manifest::Scheme;
 
 use super::{Key, Kind, key};
 
-/// The names of [`Scheme::ALL`], which a test compares.
+/// The names of [`Scheme::ALL`]. A test checks that the two lists match.
 const SCHEMES: &[&str] = &["http", "https", "grpc", "secure-grpc"];
 
 const _: () = assert!(SCHEMES.len() == Scheme::ALL.len());

@@ -1,5 +1,5 @@
-//! The keys of `securityContext`. They are checked apart from the rest of the manifest, because
-//! any value is valid for a plain process.
+//! The keys of `securityContext`. They are checked apart from the rest of the manifest, because a
+//! service that runs without a container ignores the section and accepts any value.
 
 use super::{Key, Kind, key};
 

@@ -31,7 +31,7 @@ pub(super) fn health(node: &Node, dialect: Dialect) -> Result<Health, ManifestEr
     if let Some(grace) = fields.seconds("grace") {
         health.start_deadline = match dialect {
             Dialect::Fleet => grace,
-            // Convox begins to check after the grace, so an app may need longer than that.
+            // Convox starts checking only after `grace`, so add it to the default deadline.
             Dialect::Convox => Millis(grace.0 + health.start_deadline.0),
         };
     }

@@ -192,7 +192,7 @@ fn build(node: &Node) -> Result<Build, ManifestError> {
     };
     let pair = |arg: String| match arg.split_once('=') {
         Some((name, value)) => (name.to_owned(), value.to_owned()),
-        // Docker takes such an argument from the environment of the same name.
+        // As in Docker, an argument without `=` takes the value of the variable with the same name.
         None => (arg.clone(), format!("${{{arg}}}")),
     };
     Ok(Build {

@@ -27,8 +27,8 @@ use crate::types::{Proposal, TypeConfig};
 /// How long a batch waits for the previous one. Bounds the added latency on slow disks and links.
 const MAX_WAIT: Duration = Duration::from_millis(20);
 
-/// The pause after a batch of several proposals, so that the next batch can fill. A single caller
-/// never waits for it.
+/// The pause after a batch of several proposals, so that the next batch can fill. There is no pause
+/// after a single proposal, so a lone caller is not delayed.
 const GROUP_DELAY: Duration = Duration::from_millis(1);
 
 impl Handle {

@@ -217,9 +217,9 @@ impl FlushThread {
                 }
             }
         }
-        // A mark that is too high must be lowered before the log is truncated. A mark that is too
-        // low is only less useful, except that a repair relies on the term and on the index of the
-        // last membership entry.
+        // Write the mark at once if the term changes, because a repair relies on it, as it does on
+        // the index of the last membership entry. The mark must also be lowered before the log is
+        // truncated. In all other cases it may lag.
         urgent |= self.mark.term != self.written.term;
         let due = self.mark != self.written && self.written_at.elapsed() >= MARK_INTERVAL;
         if urgent || due {

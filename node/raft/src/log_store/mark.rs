@@ -1,10 +1,10 @@
-//! The durable mark: a small file that records how far the log must reach.
+//! The durable mark: a small file with the highest log index and term that were synced.
 //!
 //! Recovery of a write-ahead log silently stops at the first damaged record. For Raft, that revokes
 //! an acknowledgement: a node that restarts with a shorter log may vote for a leader that lacks a
-//! committed entry. So the flusher records the durable index and term in a separate file, at most
-//! once per second, and a store whose log is shorter than its mark is repaired at start. A new term
-//! and a membership entry are marked before they are acknowledged.
+//! committed entry. So the thread that syncs the log also updates this file, at most once per
+//! second, and a store whose log is shorter than its mark is repaired at start. For a new term or a
+//! membership entry, the mark is written before the acknowledgement.
 //!
 //! The file has two slots that are written alternately. Each has a sequence number and a checksum,
 //! so a torn write leaves the older slot intact.

@@ -102,8 +102,8 @@ impl LogIo for Rocks {
             match op {
                 Op::PutEntry(index, value) => batch.put_cf(log, index.to_be_bytes(), value),
                 Op::TruncateEntries(range) => {
-                    // Point deletes: a range tombstone up to the end of the log would overlap every
-                    // later read of the tail.
+                    // Delete the keys one by one: a range tombstone up to the end of the log would
+                    // overlap every later read of the tail.
                     for index in range {
                         batch.delete_cf(log, index.to_be_bytes());
                     }
@@ -185,7 +185,8 @@ fn database_options(create: bool) -> Options {
     options.set_wal_size_limit_mb(0);
     // Every write reaches the page cache: killing the process loses nothing.
     options.set_manual_wal_flush(false);
-    // Range tombstones are looked up per file; closed files would make that slow.
+    // Keep all files open: range tombstones are looked up per file, which is slow if files must be
+    // reopened.
     options.set_max_open_files(-1);
     options.set_max_background_jobs(2);
     options.set_stats_dump_period_sec(0);

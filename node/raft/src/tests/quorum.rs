@@ -38,7 +38,8 @@ async fn a_leader_without_a_quorum_refuses_requests_until_the_quorum_returns() {
         started.elapsed()
     );
 
-    // After its lease has expired, it refuses proposals without appending them.
+    // After its lease has expired (no quorum has responded for `Timers::election_max`), the leader
+    // refuses proposals without appending them.
     let mut attempts = 0;
     let refused = wait_until(|| {
         attempts += 1;

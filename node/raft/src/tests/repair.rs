@@ -115,7 +115,7 @@ async fn a_damaged_voter_does_not_elect_a_node_that_lacks_an_acknowledged_entry(
     // The mark lags, so node 2 cannot tell that it has acknowledged the entry.
     damage_victim(&cluster.fixtures[1], first);
     cluster.restart(3).await;
-    // The restriction must survive a restart.
+    // Restart node 2 twice: its refusal to vote after the repair must survive a restart.
     cluster.restart(2).await;
     cluster.kill(2).await;
     cluster.restart(2).await;

@@ -1,8 +1,8 @@
 //! Replication: one bidirectional stream, with one request in flight.
 //!
-//! Entries that arrive while a request is in flight travel together in the next one. openraft also
-//! matches responses to requests by log id: with several in flight, the response to an earlier
-//! request could count as the response to a later one without entries.
+//! Entries that arrive while a request is in flight travel together in the next one. Pipelining
+//! would be unsafe, because openraft matches responses to requests by log id: the response to an
+//! earlier request could count as the response to a later one without entries.
 
 use std::time::Duration;
 
@@ -23,8 +23,9 @@ use crate::types::TypeConfig;
 /// The pause after a stream cannot be opened. It doubles, up to 32 times this value.
 const FIRST_BACKOFF: Duration = Duration::from_millis(30);
 
-/// How long a request that only announces a commit waits for entries that can carry it. Reads do
-/// not wait for it: their heartbeats carry the commit too.
+/// How long a request without entries, which only announces the commit index, is held back in case
+/// a request with entries can replace it. Reads are not delayed, because their heartbeats carry the
+/// commit index too.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
 type Request = AppendEntriesRequest<TypeConfig>;
@@ -98,7 +99,8 @@ fn one_at_a_time(
             permit_receiver.await.ok()?;
         }
         let mut request = input.next().await?;
-        // The next request starts at the same log id, so it replaces one without entries.
+        // A request without entries can be skipped if another follows soon, because both start at
+        // the same log id.
         if request.entries.is_empty()
             && let Ok(Some(next)) = timeout(COMMIT_DELAY, input.next()).await
         {

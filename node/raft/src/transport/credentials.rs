@@ -14,7 +14,8 @@ const VERSION_KEY: &str = "fleet-raft-version";
 /// The highest version that the caller supports. Version 0.1.0 does not send it.
 const MAX_VERSION_KEY: &str = "fleet-raft-max-version";
 const CLUSTER: &str = "fleet-cluster-id";
-/// The server compares this with the caller's certificate.
+/// The metadata key for the sender's node id, which the server compares with the caller's
+/// certificate.
 pub const FROM_NODE_METADATA: &str = "fleet-from-node";
 const TO: &str = "fleet-to-node";
 const INSTANCE: &str = "fleet-raft-instance";

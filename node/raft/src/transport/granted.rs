@@ -1,9 +1,9 @@
 //! Grants the vote of a term to only one process of a node.
 //!
 //! Raft identifies a candidate by its node id. A cloned machine runs a second process with the same
-//! id, and a voter would elect both in one term. This record is in memory only: after a restart the
-//! voter knows which node it voted for, but not which process. A plain copy of a data directory is
-//! already refused at start.
+//! id, and a voter would elect both in one term. So the voter remembers which process got its vote.
+//! It does so in memory only: after a restart it knows which node it voted for, but not which
+//! process. A plain copy of a data directory is already refused at start.
 
 use tonic::Status;
 

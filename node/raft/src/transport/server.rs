@@ -200,7 +200,8 @@ impl RaftRpc for Service {
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
         let index = self.accept(request)?.index;
         let file = divergence::answer_fetch(&self.handle, index).await?;
-        // The receiver ignores the vote: the sender does not have to be the leader.
+        // Send a placeholder vote. The receiver of a fetched snapshot ignores it, because this node
+        // does not have to be the leader.
         let rate = self.handle.core().snapshot_bytes_per_second;
         let parts = super::snapshot::parts(&Vote::new(0, 0), file, rate);
         Ok(Response::new(Box::pin(parts.map(Ok))))

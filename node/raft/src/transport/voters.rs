@@ -1,4 +1,5 @@
-//! The voters of this node's membership, which a candidate sends with its vote requests.
+//! Adds the list of voters to this node's vote requests. A recipient with a damaged log may have
+//! lost its membership, and needs the list to ask the other voters how far their logs reach.
 
 use std::sync::{Arc, OnceLock};
 

@@ -49,7 +49,7 @@ async fn handshakes_are_counted_by_result() {
     };
     let http1_line = r#""https" "TLSv1.3" "HTTP/1.1""#;
     let http2_line = r#""https" "TLSv1.2" "HTTP/2""#;
-    // A line is written after its response, so the next request can overtake it.
+    // Sort the lines: each is written after its response, so they can be out of order.
     let mut lines: Vec<_> = lines.iter().map(describe).collect();
     lines.sort();
     assert_eq!(lines, [http2_line, http1_line, http1_line]);

@@ -27,7 +27,7 @@ debug_only!(ServedCertificate.name);
 debug_only!(TicketKey.id);
 debug_only!(WebhookRequest.app);
 
-/// The encoded orders contain registry passwords and build secrets.
+/// The encoded build requests contain registry passwords and build secrets.
 impl fmt::Debug for BuildOrders {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "BuildOrders({} builds)", self.builds.len())

@@ -31,7 +31,8 @@ pub struct Authority {
 #[derive(Clone, Debug)]
 pub struct SignedCertificate {
     pub certificate: CertificateDer<'static>,
-    /// Start of the lifetime by which renewal is scheduled. The certificate is also valid before.
+    /// The nominal start of the lifetime, used only to schedule renewal. The certificate itself is
+    /// valid from 1970.
     pub begins: SystemTime,
     pub expires: SystemTime,
 }
@@ -111,8 +112,8 @@ impl Authority {
         let (begins, expires) = (now - BACKDATE_MARGIN, now + LIFETIME);
         let invalid = |_| AuthorityError::Name(name.uri());
         let mut params = CertificateParams::default();
-        // A start date protects nothing here. It would only make the certificate unusable if this
-        // clock is ahead or another is behind.
+        // Valid from 1970: a later start date protects nothing here. It would only make the
+        // certificate unusable if this clock is ahead or another is behind.
         set_validity(&mut params, UNIX_EPOCH, expires)?;
         params.distinguished_name = common_name(&format!("fleet node {id}"));
         params.subject_alt_names = vec![SanType::URI(name.uri().try_into().map_err(invalid)?)];

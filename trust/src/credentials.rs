@@ -136,7 +136,7 @@ fn server(
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain, key.for_tls())?;
     config.alpn_protocols = vec![H2.to_vec()];
-    // A resumed session could outlive its certificate.
+    // Disable session resumption, because a resumed session could outlive its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)

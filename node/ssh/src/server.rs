@@ -17,7 +17,7 @@ use crate::KeyPair;
 
 /// The limit for the authenticated connections of one server.
 pub const MAX_CONNECTIONS: usize = 256;
-/// Includes the time to confirm the host key and to type a passphrase.
+/// Long enough for a user to confirm the host key and to type a passphrase.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Authorises and runs the requests of one connection. Errors are messages for the user.
@@ -31,8 +31,9 @@ pub trait Backend: Send + Sync + 'static {
     /// Called before a forwarding channel is opened, because such a channel cannot carry an error.
     fn may_forward(&self, login: &Login) -> Result<(), String>;
 
-    /// Returns the exit status. The future is dropped when the channel or the connection closes.
-    /// A forward whose channel closes first gets time to deliver its input.
+    /// Returns the exit status. The future is dropped when the channel or the connection closes. As
+    /// an exception, a port forward gets time to deliver its queued input after its channel has
+    /// closed.
     fn run(
         &self,
         login: &Login,
@@ -85,7 +86,7 @@ pub struct Session {
     pub events: mpsc::Receiver<Event>,
 }
 
-/// Shutting down either writer ends both.
+/// The standard streams of a channel. Shutting down stdout or stderr ends both.
 pub struct Stdio {
     pub stdin: Box<dyn AsyncRead + Send + Unpin>,
     pub stdout: Box<dyn AsyncWrite + Send + Unpin>,
@@ -116,7 +117,8 @@ impl Server {
             server_id: SshId::Standard("SSH-2.0-fleet".into()),
             methods: [MethodKind::PublicKey][..].into(),
             keys: vec![host_key.0],
-            // There are no passwords to guess, and clients try their keys one after another.
+            // Reject quickly: there are no passwords to guess, and clients try their keys one after
+            // another.
             auth_rejection_time: Duration::from_millis(20),
             auth_rejection_time_initial: Some(Duration::ZERO),
             window_size: input::WINDOW,

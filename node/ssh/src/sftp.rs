@@ -146,7 +146,8 @@ impl Server {
                 Err(ErrorKind::AlreadyExists.into())
             }
             Packet::Rename(rename) => fs::rename(rename.oldpath, rename.newpath),
-            // Clients follow OpenSSH, which sends the target first, contrary to the specification.
+            // The arguments are swapped on purpose: clients follow OpenSSH, which sends the target
+            // first, contrary to the specification.
             Packet::Symlink(link) => unix::symlink(link.linkpath, link.targetpath),
             Packet::Extended(extended) => self.extension(&extended.request, extended.data.into()),
             _ => Err(ErrorKind::Unsupported.into()),
@@ -233,7 +234,8 @@ fn real_path(path: &str) -> io::Result<PathBuf> {
     )
 }
 
-/// The library's conversion reports devices and pipes with a wrong type.
+/// Converts the metadata by hand, because the SFTP library's conversion reports devices and pipes
+/// with a wrong type.
 fn attributes(metadata: &Metadata) -> FileAttributes {
     FileAttributes {
         size: Some(metadata.len()),

@@ -51,7 +51,7 @@ impl Kind {
     }
 }
 
-/// The cgroups of one process tree. The first is the unified one.
+/// The cgroups of one process tree. The first directory is the v2 cgroup.
 #[derive(Debug)]
 pub(super) struct Cgroup {
     dirs: Vec<(Kind, PathBuf)>,
@@ -127,8 +127,9 @@ impl Cgroup {
             return Ok(());
         };
         match write(&dir.join("cgroup.kill"), "1") {
-            // Kernels before 5.14 have no such file. A tree can fork faster than this loop runs, so
-            // the caller repeats the call until the cgroup is empty.
+            // Kernels before 5.14 have no `cgroup.kill`, so kill the members one by one. A tree can
+            // fork faster than this loop runs, so the caller repeats the call until the cgroup is
+            // empty.
             Err(error) if error.kind() == io::ErrorKind::NotFound && dir.exists() => {
                 for pid in members(dir)? {
                     if let Some(pid) = i32::try_from(pid)
@@ -212,7 +213,7 @@ impl Cgroup {
     fn limit_memory(&self, dir: &Path, bytes: u64) -> io::Result<()> {
         if self.dir(Kind::Memory).is_some() {
             write(&dir.join("memory.limit_in_bytes"), &bytes.to_string())?;
-            // Absent when swap is not accounted.
+            // Errors are ignored, because this file is absent when swap is not accounted.
             let _ = write(&dir.join("memory.memsw.limit_in_bytes"), &bytes.to_string());
         } else {
             write(&dir.join("memory.max"), &bytes.to_string())?;
@@ -257,7 +258,7 @@ fn members(dir: &Path) -> io::Result<Vec<u32>> {
 }
 
 fn write(path: &Path, value: &str) -> io::Result<()> {
-    // Do not create the file: if it is missing, so is the controller.
+    // Do not create the file: a missing file means that the controller is unavailable.
     File::options()
         .write(true)
         .open(path)?

@@ -108,8 +108,9 @@ impl Client {
         }
     }
 
-    /// Extends the lease under which [singletons](ProcessSpec::singleton) may run. A time before
-    /// the current end of the lease has no effect.
+    /// Extends the lease: the time until which [singletons](ProcessSpec::singleton), processes that
+    /// must never run twice in the cluster, may run. A time before the current end of the lease has
+    /// no effect.
     pub async fn renew_lease(&self, until: BootTime) -> Result<(), Error> {
         let until_boot_ms = until.0;
         expect_done(self.call(Request::Renew { until_boot_ms }, TIMEOUT).await?)

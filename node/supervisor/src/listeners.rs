@@ -22,8 +22,8 @@ pub(super) struct Listeners {
     path: PathBuf,
     sockets: BTreeMap<String, Socket>,
     /// Sockets that were replaced, with their names and the time of replacement. They stay open
-    /// until a process that started later is ready. A client may request such an address again, and
-    /// it cannot be bound twice.
+    /// until a process that started after that time is ready. If a client requests such an address
+    /// again, the socket is reused, because an address cannot be bound twice.
     former: Vec<(String, Socket, Instant)>,
     /// Sockets of the previous supervisor that have not been recovered yet.
     lost: Vec<ListenerRecord>,
@@ -273,7 +273,8 @@ fn local_address(fd: &impl AsFd) -> io::Result<SocketAddr> {
     Ok(rustix::net::getsockname(fd)?.try_into()?)
 }
 
-/// Returns the descriptors of a process in ascending order, because listeners start at 3.
+/// Returns the descriptors of a process in ascending order, so that its inherited listeners, which
+/// are numbered from 3, are found early.
 fn descriptors(pid: u32) -> Vec<i32> {
     let entries = fs::read_dir(format!("/proc/{pid}/fd"))
         .into_iter()

@@ -158,7 +158,8 @@ impl Process {
         self.spec.restart == Restart::Always && !self.stop_requested && self.replaces.is_none()
     }
 
-    /// Returns whether the process was replaced and has a separate grace period for that case.
+    /// Returns whether the process was replaced and its spec has a `retire_grace`: a grace period
+    /// that applies only to replacement, and that begins with SIGUSR1 instead of SIGTERM.
     pub(super) fn has_retire_grace(&self) -> bool {
         self.retired && self.spec.retire_grace.is_some()
     }

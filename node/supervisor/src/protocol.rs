@@ -207,7 +207,8 @@ pub enum Refusal {
     Internal,
     #[wire(8)]
     ShuttingDown,
-    /// The process is a singleton, and the lease has expired.
+    /// The process is a singleton (it must never run twice in the cluster), and the node's
+    /// time-limited permission to run singletons has expired.
     #[wire(80)]
     LeaseExpired,
 }

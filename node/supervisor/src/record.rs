@@ -81,8 +81,8 @@ pub(crate) struct ListenerRecord {
     pub(crate) bound: String,
 }
 
-/// The file `run/tenure`, which stores the end of the lease for singleton processes. It is invalid
-/// after a reboot.
+/// The file `run/tenure`, which stores the time until which singletons (processes that must never
+/// run twice in the cluster) may run. It is invalid after a reboot.
 #[derive(Debug, PartialEq, Wire)]
 pub(crate) struct LeaseRecord {
     #[wire(1)]

@@ -130,7 +130,8 @@ impl EventLoop {
             fifos: run_dir.join("fifos"),
             processes: run_dir.join("processes"),
             listeners: run_dir.join("listeners"),
-            // The lease that allows singletons to run. The file keeps its name from version 0.1.0.
+            // The time until which singletons (processes that must never run twice) may run. The
+            // file keeps its name from version 0.1.0.
             lease: run_dir.join("tenure"),
         };
         let mut poll = Poll::new()?;

@@ -96,7 +96,8 @@ pub struct ProcessSpec {
     /// How long the process may take to become ready when it replaces another one.
     #[wire(12)]
     pub ready_within: Duration,
-    /// The process runs only while the lease from [`renew`](super::Client::renew) is valid.
+    /// The process must never run twice in the cluster. It is stopped when the time that was last
+    /// passed to [`renew_lease`](super::Client::renew_lease) is reached.
     #[wire(80)]
     pub singleton: bool,
     /// Ignored unless [`Capabilities::port_redirect`](super::Capabilities::port_redirect) is set.

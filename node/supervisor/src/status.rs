@@ -53,7 +53,7 @@ pub struct ProcessInfo {
     pub spec_hash: Vec<u8>,
     #[wire(9)]
     pub user: Option<User>,
-    /// An earlier supervisor started it, so old kernels do not report its exit status.
+    /// An earlier supervisor started it, so kernels before 6.15 do not report its exit status.
     #[wire(10)]
     pub adopted: bool,
 }
@@ -82,7 +82,8 @@ pub struct ProcessExit {
     /// The last 20 lines of stdout and stderr, oldest first.
     #[wire(5)]
     pub output: Vec<String>,
-    /// The supervisor stopped it because the singleton lease expired.
+    /// The supervisor stopped it because it must never run twice in the cluster, and the node's
+    /// permission to run such processes was not renewed in time.
     #[wire(80)]
     pub lease_expired: bool,
 }

@@ -90,7 +90,8 @@ pub(super) fn exit_status(pidfd: &impl AsFd) -> Option<i32> {
 /// Returns whether the kernel reports the exit status of a process that is not a child (Linux
 /// 6.15).
 ///
-/// Older kernels support the request for live processes only, so this tests it on an exited child.
+/// Older kernels support `PIDFD_GET_INFO` for live processes only, so this tries it on an exited
+/// child.
 pub(super) fn keeps_exit_status() -> bool {
     let Ok(Child { pid, pidfd }) = clone_and_exit(0) else {
         return false;

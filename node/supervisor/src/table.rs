@@ -1,8 +1,9 @@
 //! The table of managed processes and their state transitions.
 //!
-//! The phases are Starting, Running, Stopping (optional), Clearing, and then either Exited or
-//! BackingOff followed by Starting. Each submodule handles one cause of change. No method blocks:
-//! replies go to the outbox, immediately or later.
+//! The phases are Starting, Running, Stopping (optional), Clearing (the main process has exited and
+//! its descendants are being killed), and then either Exited or BackingOff followed by Starting.
+//! Each submodule handles one cause of change. No method blocks: replies go to the outbox,
+//! immediately or later.
 
 mod adopt;
 mod exit;

@@ -19,7 +19,8 @@ use fleet_model::{assignment::Artefact, ids::Digest};
 
 pub(crate) use self::{layers::Layers, replicas::Replicas};
 
-/// How long an unused artefact is kept. A release that was just unloaded is often loaded again.
+/// How long an unused artefact is kept. A release that was just stopped is often started again, for
+/// example by a rollback.
 const UNUSED_RETENTION: Duration = Duration::from_secs(3600);
 
 /// When disk use reaches `DISK_HIGH` percent, unused entries are removed early, until it is below

@@ -23,7 +23,7 @@ pub(crate) const START_DEADLINE: Duration = Duration::from_secs(60);
 /// a check that always fails.
 const MIN_DURATION: Duration = Duration::from_millis(10);
 
-/// Why an assignment or a build order cannot be executed. The message is reported to the user.
+/// Why an assignment or a build request cannot be executed. The message is reported to the user.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Invalid {
     #[error("the assignment is invalid: {0}")]

@@ -1,5 +1,5 @@
-//! The interface for running build steps. A step is isolated like a frontend, but may write to its
-//! source tree.
+//! The interface for running build steps, the individual commands of a build. A step is isolated
+//! like a frontend, but may write to its source tree.
 
 use std::{collections::BTreeMap, collections::BTreeSet, fmt, path::Path, path::PathBuf};
 
@@ -9,8 +9,8 @@ use fleet_wire::Wire;
 
 use super::error::RuntimeError;
 
-/// Identifies one attempt at a build. The field numbers match those of `BuildOrder`, so that the
-/// key can be decoded from an encoded order.
+/// Identifies one attempt at a build. The field numbers match those of `BuildOrder`, the leader's
+/// request to run a build, so that the key can be decoded from that message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub(crate) struct BuildKey {
     #[wire(1)]

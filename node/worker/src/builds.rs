@@ -1,4 +1,4 @@
-//! Runs build steps and packs their result.
+//! Runs the commands of builds (their steps) and packs the result.
 //!
 //! The control plane always sends the complete list of builds. A build that is no longer listed is
 //! stopped and removed. This module keeps no state of its own: after a restart, the agent continues
@@ -53,8 +53,8 @@ pub(crate) struct Builds {
     root: PathBuf,
 }
 
-/// The builds that this node must run. Includes invalid orders, because the control plane waits for
-/// their result too.
+/// The builds that this node must run. Includes invalid build requests, because the control plane
+/// waits for their result too.
 pub(crate) type Orders = Vec<AssignedBuild>;
 
 /// The stage of each build.

@@ -28,7 +28,8 @@ use fleet_supervisor::{ProcessId, ProcessInfo, ProcessSpec};
 
 /// The maximum number of sessions on one node, not counting jobs.
 const MAX_SESSIONS: usize = 256;
-/// The supervisor remembers this many ended sessions, so that a late retry starts nothing.
+/// The supervisor remembers this many ended sessions, so that a client's late retry does not run
+/// the command again.
 const ENDED_SESSIONS: usize = 64;
 const MAX_COMMAND_BYTES: usize = 64 << 10;
 

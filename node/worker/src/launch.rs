@@ -7,7 +7,7 @@ use fleet_model::{
     manifest::Run,
 };
 
-/// A command of a frontend other than its main one.
+/// A command that a frontend runs in addition to its main process: the init command or a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Init,

@@ -1,6 +1,6 @@
 //! The ledger is the worker's state file. It has the assignments that this worker has accepted,
-//! their progress, and the fence (Raft term and index) of the latest order that it has applied.
-//! With it, a restarted agent neither loses a frontend nor starts one twice.
+//! their progress, and the fence (Raft term and index) of the latest message from the leader that
+//! it has applied. With this file, a restarted agent neither loses a frontend nor starts one twice.
 //!
 //! The file is replaced atomically. It consists of an eight-byte magic, the length and the CRC-32C
 //! of the body, and the body. A damaged file is reported differently from a missing one.

@@ -1,15 +1,15 @@
 //! Moves each frontend from its current state to its desired state, one action at a time.
 //!
-//! [`WorkerState`] makes all decisions, as a pure function of the leader's orders, the outcomes of
-//! actions and the time. This file has the loop around it. The loop writes the state to the ledger
-//! (the worker's state file) before it executes actions, acknowledges orders and publishes
-//! statuses. An agent that is killed at any point therefore finds in the ledger everything that it
-//! may have done.
+//! [`WorkerState`] makes all decisions, as a pure function of the leader's orders (messages with
+//! this node's assignments), the outcomes of actions and the time. This file has the loop around
+//! it. The loop writes the state to the ledger (the worker's state file) before it executes
+//! actions, acknowledges orders and publishes statuses. An agent that is killed at any point
+//! therefore finds in the ledger everything that it may have done.
 //!
 //! While the ledger cannot be written, nothing is started. Frontends are still stopped, because one
-//! of them may be filling the disk. Orders are still accepted, because they renew the lease of
-//! singletons (frontends that must never run twice). If the disk is full, health checks and reports
-//! continue too, and new frontends fail.
+//! of them may be filling the disk. Orders are still accepted, because they renew the lease: the
+//! time until which singletons (frontends that must never run twice) may run. If the disk is full,
+//! health checks and reports continue too, and new frontends fail.
 //!
 //! Invariants:
 //! - Each frontend has at most one executor call in flight (a check may overlap a stop).
@@ -97,7 +97,8 @@ pub(crate) enum ApplyError {
 /// The delay between attempts to write the ledger.
 const WRITE_RETRY: Duration = Duration::from_secs(1);
 
-/// The grace period of frontends that have a process but no assignment, and thus no known manifest.
+/// The grace period for stopping a frontend that has a process but no assignment, so that its
+/// configured grace period is unknown.
 const ORPHAN_GRACE: Duration = Duration::from_secs(30);
 
 impl Reconciler {
@@ -302,8 +303,8 @@ impl<H: Executor> EventLoop<H> {
         }
     }
 
-    /// Renews the lease in the runtime first, because the runtime stops singletons even if the
-    /// agent dies.
+    /// Passes the renewed lease to the runtime, which enforces it even if the agent dies. The state
+    /// records the lease only after the runtime has accepted it.
     fn renew(&mut self, until: BootTime) {
         if !self.state.has_singletons() {
             return;

@@ -273,7 +273,7 @@ impl Runtime {
         for name in names::all(id) {
             self.supervisor.forget_exit(&name).await?;
         }
-        // A writable layer is not synced, so it may be damaged.
+        // Remove the container's writable layer: it is not synced, so it may be damaged.
         self.containers.remove(id).await
     }
 
@@ -380,7 +380,8 @@ impl Runtime {
         let uid = self.uids().get(&owner);
         if let Some(uid) = uid {
             let free = move || match directories::is_uid_in_use(uid)? {
-                // Keep the files: another cluster on this machine uses the same uid.
+                // Keep the files: a process still has this uid, such as one of another cluster on
+                // this machine.
                 true => Ok(()),
                 false => directories::remove_owned(Path::new(isolation::SHARED_MEMORY), uid),
             };

@@ -1,9 +1,10 @@
-//! The worker's session with the leader: it receives orders and reports the status of frontends.
+//! The worker's session with the leader: it receives orders (messages with this node's assignments)
+//! and reports the status of frontends.
 //!
 //! The worker finds the leader among the known control nodes, sends its complete state, and
-//! receives a full order followed by deltas. A broken session is replaced by a new one, and running
-//! frontends do not depend on it. Heartbeats are sent independently of orders, so a worker with a
-//! slow disk is not declared lost.
+//! receives all its assignments followed by changes to them. A broken session is replaced by a new
+//! one, and running frontends do not depend on it. Heartbeats are sent independently of orders, so
+//! a worker with a slow disk is not declared lost.
 
 mod connection;
 mod heartbeats;
@@ -70,8 +71,8 @@ impl Session {
             search.replace(self.control_addresses());
             match (&end, &target) {
                 (End::Refused(reason), _) => drop(self.refused.send_replace(Some(reason.clone()))),
-                // The leader has probably failed. Try another node, because the node's lease could
-                // expire while waiting for it.
+                // The leader has probably failed. Try another control node first: waiting for the
+                // failed one could take so long that this worker is declared lost.
                 (End::Broken(_), Some(leader)) => search.continue_after(leader),
                 _ => {}
             }

@@ -16,7 +16,7 @@ use fleet_local::clock;
 use fleet_model::ids::FrontendId;
 
 /// The sampling interval. It is short, because the autoscaler must react to a tenfold load within
-/// its panic window of six seconds.
+/// six seconds (its panic window, as in Knative).
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of frontends per request. The supervisor has one thread and needs 32 µs per frontend,

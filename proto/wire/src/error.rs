@@ -38,7 +38,8 @@ impl Error {
         }
     }
 
-    /// Whether this is [`Self::invalid`]. Any other error can mean that the writer has a newer version.
+    /// Whether this is [`Self::invalid`]. Other errors, such as a missing field or an unknown
+    /// variant, can mean that a newer version wrote the message.
     #[must_use]
     pub fn is_invalid_value(&self) -> bool {
         self.is_invalid_value

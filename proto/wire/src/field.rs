@@ -104,7 +104,8 @@ repeated!(Vec<T>, Vector<T: Clone>, BTreeSet<T: Ord>, OrdSet<T: Ord, Clone>);
 
 macro_rules! maps {
     ($($map:ident),+) => {$(
-        /// Unlike in other messages, prost omits the value of an entry if it is an empty message.
+        /// An entry omits its value if that is an empty message, to match prost. Outside maps, an
+        /// empty message is written.
         impl<K: Value + Ord + Clone, V: Value + Clone> Field for $map<K, V> {
             fn write_field(&self, number: u32, out: &mut Writer) {
                 for (key, value) in self {

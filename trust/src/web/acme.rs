@@ -69,7 +69,8 @@ impl Identity {
             proof.as_bytes(),
         ))];
         let certificate = params.self_signed(key.pair())?;
-        // The verifier would refuse the critical extension, which only ACME servers know.
+        // Skip verification, which would refuse the critical extension, which only ACME servers
+        // know.
         Self::unchecked(&[certificate.der()], &key.to_pkcs8())
             .map_err(|_| AuthorityError::Name(host.to_owned()))
     }

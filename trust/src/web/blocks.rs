@@ -103,7 +103,8 @@ fn key(text: &[u8]) -> Result<Vec<u8>, InvalidCertificate> {
     }
 }
 
-/// Puts each PEM section on its own lines. Concatenating files without a final newline joins them.
+/// Puts each PEM section on its own lines. Concatenating files that lack a final newline puts an
+/// END and a BEGIN marker on one line.
 #[must_use]
 pub fn separate_pem_sections(text: &str) -> String {
     text.replace("----------BEGIN ", "-----\n-----BEGIN ")

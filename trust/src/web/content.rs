@@ -258,7 +258,7 @@ pub(super) fn check_key(chain: &[Vec<u8>], key: &[u8]) -> Result<(), Fault> {
         PrivateKeyDer::Pkcs8(der) => rsa::KeyPair::from_pkcs8(der.secret_pkcs8_der()).err(),
         _ => None,
     };
-    // ring reports a key that is too short only in this text.
+    // Compare the error text, because ring has no other way to report that a key is too short.
     if rsa.is_some_and(|rejected| rejected.to_string() == "TooSmall") {
         return Err(Fault::WeakKey);
     }

@@ -111,7 +111,8 @@ impl InvalidCertificate {
             Fault::Encrypted => {
                 "decrypt it: openssl pkey -in KEY -out plain.key; then use --key plain.key"
             }
-            // The command line repairs these; other clients of the API must do it themselves.
+            // `fleet cert add` repairs these faults before uploading; other clients of the API must
+            // do it themselves.
             Fault::NotPem
             | Fault::Text { .. }
             | Fault::NotFirst

@@ -41,7 +41,8 @@ impl SelfSignedIssuer {
         let key = NodeKey::generate()?;
         let (begins, expires) = (now - BACKDATE_MARGIN, now + LIFETIME);
         let mut params = issuer(domain);
-        // It must be valid even if this clock is ahead. `begins` only schedules its replacement.
+        // Valid from 1970, so that clients accept the certificate even if this clock is ahead.
+        // `begins` only schedules its replacement.
         set_validity(&mut params, SystemTime::UNIX_EPOCH, expires)?;
         let certificate = params.self_signed(key.pair())?;
         Ok(WebCertificate {
@@ -85,8 +86,8 @@ impl SelfSignedIssuer {
             None => vec![self.domain.clone(), format!("*.{}", self.domain)],
         };
         let mut params = CertificateParams::default();
-        // The default serial number is derived from the key, which all hosts share. Firefox refuses
-        // two certificates with the same issuer and serial number.
+        // Use a random serial number. The default is derived from the key, which all hosts share.
+        // Firefox refuses two certificates with the same issuer and serial number.
         params.serial_number = Some(rand::random::<[u8; 16]>().to_vec().into());
         set_validity(&mut params, now - BACKDATE_MARGIN, now + HOST_LIFETIME)?;
         params.distinguished_name = DistinguishedName::new();

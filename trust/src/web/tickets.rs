@@ -96,7 +96,7 @@ mod tests {
             let opened = keys(ids, ids[1]).open(&ticket);
             assert_eq!(opened.as_deref() == Some(b"session"), opens, "{ids:?}");
         }
-        // An ingress that learns of a rotation first encrypts with a key that the others already
+        // The first ingress to learn of a rotation encrypts with a key that the others already
         // have.
         let early = keys(&[1, 2, 3], 2).seal(b"session").unwrap();
         assert!(keys(&[1, 2], 1).open(&early).is_some());

@@ -72,13 +72,15 @@ impl<B: Backend> Handler<B> {
     }
 
     async fn open(&mut self, channel: russh::Channel<Msg>, reply: ChannelOpenHandle) {
-        // russh does not report the end of a channel that the server closed first.
+        // Remove finished channels here, because russh does not report the end of a channel that
+        // the server closed first.
         self.channels
             .retain(|_, channel| channel.task.as_ref().is_none_or(|task| !task.is_finished()));
         if self.channels.len() + self.draining.len() >= MAX_CHANNELS {
             return reply.reject(ChannelOpenFailure::ResourceShortage).await;
         }
-        // The read half would get a copy of each message and block the connection when full.
+        // Drop the read half. It would get a copy of each message, and block the connection once
+        // its queue is full.
         let (_, writer) = channel.split();
         let (stdin, reader) = input::channel();
         let (events, receiver) = mpsc::channel(64);
@@ -372,7 +374,8 @@ impl<B: Backend> server::Handler for Handler<B> {
     }
 
     async fn channel_close(&mut self, id: ChannelId, _: &mut server::Session) -> Result<(), Error> {
-        // A client closes a forwarding channel as soon as it has sent its last byte.
+        // Let a port forward deliver its queued input, because a client closes the channel as soon
+        // as it has sent its last byte.
         let forward = self
             .channels
             .remove(&id)

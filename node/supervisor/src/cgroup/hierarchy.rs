@@ -132,8 +132,8 @@ impl Hierarchy {
     }
 }
 
-/// Returns the v2 parent directory: the own cgroup if it is delegated (systemd marks it), otherwise
-/// the top of the hierarchy if the user is root.
+/// Returns the v2 parent directory: the cgroup of this process if it is delegated (systemd marks
+/// it), otherwise the top of the hierarchy if the user is root.
 fn parent_directory(mount: &Path, own: Option<&str>, root: bool) -> Option<PathBuf> {
     let own = mount.join(own.unwrap_or("/").trim_start_matches('/'));
     let has_xattr = |name| rustix::fs::getxattr(&own, name, &mut [0_u8; 8][..]).is_ok();

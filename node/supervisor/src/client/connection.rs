@@ -31,8 +31,8 @@ const UNREAD_EVENTS: usize = 4096;
 /// The capacity of the send queue.
 const UNSENT_CALLS: usize = 256;
 
-/// A cheap handle. The handles own the event receiver until a subscriber takes it. The connection
-/// closes when that receiver is dropped.
+/// A handle to one connection, cheap to clone. The clones share the event receiver until a
+/// subscriber takes it. The connection closes when that receiver is dropped.
 #[derive(Clone)]
 pub(super) struct Connection {
     calls: mpsc::Sender<VecDeque<Vec<u8>>>,

@@ -45,8 +45,8 @@ impl Launch {
         let start_time = Instant::now();
         loop {
             if let Ok(connection) = Connection::open(run_dir) {
-                // Kill the redundant child. If it starts slowly, it could take the lock after the
-                // other supervisor has shut down.
+                // If another supervisor answered, kill the one that was started here. If it starts
+                // slowly, it could otherwise take the lock after the other has shut down.
                 if connection.peer_pid != child.id() {
                     let _ = child.start_kill();
                 }
@@ -127,8 +127,8 @@ fn in_own_scope(command: &[OsString], root: bool) -> Vec<OsString> {
             "--collect",
             "--slice=fleet",
             "--property=Delegate=yes",
-            // The default task limit, often 4,915, would apply to the threads of all frontends
-            // together.
+            // Lift systemd's default task limit, often 4,915, which would apply to the threads of
+            // all frontends together.
             "--property=TasksMax=infinity",
             "--",
         ]

@@ -51,7 +51,7 @@ impl Sender {
             SocketFlags::CLOEXEC,
             None,
         )?;
-        // The kernel lowers it to its maximum.
+        // The kernel caps this size at `net.core.wmem_max`.
         net::sockopt::set_socket_send_buffer_size(&socket, 1 << 20)?;
         Ok(Self {
             queue: Queue::default(),

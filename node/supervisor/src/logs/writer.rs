@@ -20,14 +20,14 @@ use rustix::{
 /// The subcommand; its argument is the node's `logs` directory.
 pub const LOG_WRITER: &str = "log-writer";
 
-/// A power loss can lose the logs of this period. Shorter intervals compete with the syncs of the
-/// Raft log.
+/// A power loss can lose the logs of this period. More frequent syncs would compete with the syncs
+/// of the Raft log.
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 
 pub fn run_log_writer(dir: &Path) -> io::Result<()> {
-    // Otherwise `top` shows "exe".
+    // Set the name, because `top` would show "exe" for a process started as `/proc/self/exe`.
     let _ = rustix::thread::set_name(c"fleetd");
-    // The writer of a killed supervisor may not have finished yet.
+    // Wait for the lock, because the writer of a killed supervisor may not have finished yet.
     let lock = File::open(dir)?;
     lock.lock()?;
     let mut writer = Writer::new(Store::new(dir));
@@ -57,8 +57,8 @@ pub fn run_log_writer(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Classifies the free disk space. Logs stop growing at twice the free space that the node must
-/// keep, so that they do not prevent deploys.
+/// Classifies the free disk space. Logs stop growing when the free space falls to twice the minimum
+/// that the node must keep, so that they do not prevent deploys.
 fn space(dir: &Path) -> Space {
     match fleet_images::space::measure(dir) {
         Ok(disk) if disk.is_full() => Space::Full,

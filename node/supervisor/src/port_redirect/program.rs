@@ -73,7 +73,7 @@ pub(super) fn assemble(ports: PortRedirect, confined: bool, flags: RawFd) -> Vec
 
     let mut program = vec![
         assign(RESULT, ALLOW),
-        // A wide load takes two slots.
+        // A 64-bit load is encoded as two instructions.
         encode(LOAD_WIDE, FLAGS, PSEUDO_MAP_VALUE, 0, flags),
         Instruction::default(),
         encode(LOAD_U32, SCRATCH, ARGUMENT, SOCKET_TYPE, 0),

@@ -51,7 +51,8 @@ const DENIED: &[libc::c_long] = &[
     libc::SYS_process_vm_writev,
     libc::SYS_pidfd_getfd,
     libc::SYS_kcmp,
-    // Keys are not bound to a process, and file handles bypass path rules.
+    // Kernel keyrings are shared between processes, and opening by file handle bypasses the rules
+    // on paths.
     libc::SYS_add_key,
     libc::SYS_request_key,
     libc::SYS_keyctl,

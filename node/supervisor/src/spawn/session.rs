@@ -60,8 +60,8 @@ pub fn start(
     let node = own_mark.rsplit_once('/').map(|(node, _)| node);
     let mut env = spec.env.clone();
     env.extend(node.map(|node| (tree::MARKER_VARIABLE.into(), tree::mark(node, &spec.id))));
-    // The command may signal its frontend only if it has a separate uid, which protects all other
-    // processes.
+    // Restrict signals to the command's own tree, unless it joins a frontend that has a separate
+    // uid. It may then signal that frontend, and the uid protects all other processes.
     let scope_signals = join.is_none() || spec.user.is_none();
     let processes = spec.limits.pids.map(u64::from);
     let setup = ChildSetup {

@@ -68,7 +68,8 @@ impl Table {
     }
 
     pub(super) fn main_exited(&mut self, id: &ProcessId, status: ExitStatus, now: Now) {
-        // waitpid cannot distinguish a failed exec from a program that exited immediately.
+        // Read the result of the exec first, because waitpid cannot distinguish a failed exec from
+        // a program that exited immediately.
         self.exec_outcome(id, now);
         let Some(process) = self.processes.get_mut(id) else {
             return;

@@ -1,5 +1,6 @@
 //! Stops singletons (processes that must never run twice in the cluster) when the node's lease
-//! expires.
+//! expires. The lease is the time until which they may run, and the agent renews it while it
+//! reaches the leader.
 
 use std::time::Duration;
 

@@ -17,7 +17,8 @@ use super::{
 /// The maximum size of one read, so that one stream cannot starve the others.
 const READ_SIZE: usize = 64 << 10;
 
-/// The maximum size of one read if the output goes to the log store, which has no cost per line.
+/// The maximum size of one read if the output goes to the log store, which takes whole chunks and
+/// so, unlike the text log, has no cost per line.
 pub(super) const LABELLED_READ_SIZE: usize = 256 << 10;
 
 /// Input on the notify FIFO beyond this size is ignored.
@@ -60,8 +61,8 @@ impl Table {
             return;
         };
         let labelled = process.log.is_labelled();
-        // Pause only if the FIFO has its full capacity. With a small FIFO, a pause would block the
-        // process.
+        // Pause reading from a process that exceeds its read rate, but only if its FIFO could be
+        // enlarged to `fifos::CAPACITY`. A smaller FIFO would fill up and block the process.
         let pause = labelled
             && !process.read_budget.take(1, now.mono)
             && rustix::pipe::fcntl_getpipe_size(fd) == Ok(fifos::CAPACITY);
@@ -72,7 +73,7 @@ impl Table {
         };
         match rustix::io::read(fd, &mut self.buffer[..size]) {
             Ok(0) => {
-                // No writer is left, and epoll would keep reporting that.
+                // Stop watching the FIFO: no writer is left, and epoll would keep reporting that.
                 self.poll.forget(fd, *token);
                 process.outputs[stream as usize] = None;
             }

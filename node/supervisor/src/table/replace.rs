@@ -56,8 +56,8 @@ impl Table {
         Ok(())
     }
 
-    /// Retires the old process now that the new one is ready, along with any process that the old
-    /// one was still waiting to replace.
+    /// Stops the old process now that the new one is ready, along with any process that the old one
+    /// was still waiting to replace.
     pub(super) fn complete_replacement(&mut self, id: &ProcessId, now: Now) {
         let replaced = |process: &mut Process| process.replaces.take();
         let mut next = self.processes.get_mut(id).and_then(replaced);

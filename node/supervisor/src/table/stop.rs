@@ -1,5 +1,7 @@
-//! Stops processes: SIGTERM to the main process, then SIGKILL to the tree after the grace period. A
-//! replaced process with a retire grace gets SIGUSR1 instead, and SIGTERM if it is stopped later.
+//! Stops processes: SIGTERM to the main process, then SIGKILL to the tree after the grace period.
+//! When a process is replaced by a new one and its spec sets `retire_grace`, it gets SIGUSR1
+//! instead, and has that long to finish its work. It still gets SIGTERM if a stop is requested
+//! meanwhile.
 //!
 //! Only the main process gets SIGTERM. Servers such as nginx, gunicorn and puma drain their workers
 //! themselves, and signalling all workers at once would drop the requests that the grace period
@@ -35,8 +37,8 @@ impl Table {
         self.reply_when(id, caller, Until::Exited);
     }
 
-    /// Stops all processes with `grace`, or each with its own grace period. This also applies to
-    /// retiring processes.
+    /// Stops all processes with `grace`, or each with its own grace period. This includes processes
+    /// that were replaced and are still finishing their work.
     pub(in super::super) fn shut_down(
         &mut self,
         grace: Option<Duration>,
@@ -76,6 +78,7 @@ impl Table {
         };
         process.stop_requested = true;
         match process.phase {
+            // `Clearing`: the main process has exited, and its descendants are being killed.
             Phase::Exited | Phase::Clearing => {}
             Phase::BackingOff => self.exited(id),
             Phase::Starting | Phase::Running | Phase::Stopping => {

@@ -37,7 +37,8 @@ impl Layers {
 }
 
 impl Source for Layers {
-    /// Names are shortened, because those of 127 layers must fit into one page of mount options.
+    /// Directory names are shortened, because the names of an image's layers (up to 127) must fit
+    /// into the mount options of overlayfs, which are limited to one memory page.
     const NAME_LENGTH: usize = 26;
     /// Layers are kept for a day, so that a rollback on the same day downloads nothing.
     const UNUSED_RETENTION: Duration = Duration::from_secs(24 * 3600);

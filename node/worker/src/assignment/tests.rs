@@ -236,7 +236,8 @@ fn the_worker_state_file_has_a_stable_encoding() {
          00820100f20100120408071804180120a19c01280130e8073801",
     );
 
-    // An entry without an assignment is skipped, and the others are kept.
+    // In the worker's state file (the ledger), an entry without an assignment is skipped, and the
+    // others are kept.
     let bytes = [&ledger.encode()[..], b"\x32\x00"].concat();
     assert_eq!(WorkerLedger::decode(&bytes).unwrap(), ledger);
 }

@@ -16,7 +16,7 @@ use std::{
 
 use tokio::task::JoinHandle;
 
-/// Twice the size that the supervisor keeps of one step.
+/// The maximum size of a build's log: twice what the supervisor keeps for one build command.
 const MAX_BYTES: u64 = 16 << 20;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -112,7 +112,8 @@ impl Follower {
             };
         }
         while let Some(file) = &mut self.file {
-            // Open before reading, because a file is complete once it has been rotated.
+            // Open `current` before reading `file`. If they differ, `file` was already rotated and
+            // cannot grow, so switching to `current` after this read loses no output.
             let current = open(&self.directory.join("current"))?;
             let mut data = std::mem::take(&mut self.partial);
             file.read_to_end(&mut data)?;

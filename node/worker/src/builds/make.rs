@@ -129,8 +129,9 @@ async fn prepare<W: BuildRuntime, S: Source>(
         }
         Ok(()) | Err(_) => {}
     }
-    // Synchronous, so that a cancelled build cannot recreate its directory. Steps can traverse the
-    // directory but not change it, so they cannot replace their tree with a link.
+    // Create the directory synchronously: a background thread could recreate it after a cancelled
+    // build was removed. Steps can traverse the directory but not change it, so they cannot replace
+    // their tree with a link.
     let created = std::fs::DirBuilder::new().mode(0o711).create(directory);
     created.map_err(directory_error)?;
     let tree = directory.join(SOURCE_TREE_DIR);

@@ -18,7 +18,8 @@ use fleet_supervisor::{ProcessId, ProcessSpec, Sandbox, User};
 /// [`Settings`] needs a new version in this name.
 const SETTINGS_VARIABLE: &str = "FLEET_SESSION_V1";
 
-/// Prevents the app's variables, such as `LD_PRELOAD`, from affecting the session process.
+/// The app's variables get this prefix, so that those such as `LD_PRELOAD` do not affect the
+/// session process.
 const APP_PREFIX: &str = "FLEET_SESSION_ENV_";
 
 pub(super) struct Config {

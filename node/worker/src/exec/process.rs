@@ -36,7 +36,8 @@ use super::{
 use fleet_supervisor::{ProcessSpec, session as child, session::StartError};
 
 const EXEC_RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Shorter, because a job can block on its output, and cannot end, while it waits for its client.
+/// Shorter than [`EXEC_RECONNECT_TIMEOUT`], because a job can block on its output, and so cannot
+/// end, while it waits for its client to reconnect.
 const JOB_RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a session, if that is the subcommand. The process must still be single-threaded.
@@ -52,7 +53,8 @@ fn run() -> anyhow::Result<ExitStatus> {
     let terminate = child::catch_sigterm()?;
     let config = Config::of_this_process()?;
     let path = super::directory(&config.data_dir, &config.id);
-    // The supervisor does not sync its records, so after a power cut only the directory may be left.
+    // Refuse to start if the session's directory exists. After a power cut it may be the only sign
+    // of an earlier run, because the supervisor does not sync its records.
     anyhow::ensure!(
         !path.exists(),
         "the command may have run before the node restarted, and is not started again"

@@ -32,7 +32,8 @@ use crate::{
 /// milliseconds.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// The time between SIGTERM and SIGKILL if the preStop hook has used up a longer grace period.
+/// The time that a frontend still gets between SIGTERM and SIGKILL if its preStop hook has used up
+/// the grace period. It never exceeds the configured grace period.
 const MIN_GRACE: Duration = Duration::from_secs(2);
 
 pub(crate) struct NodeExecutor {

@@ -11,7 +11,8 @@ pub(crate) enum Action {
     Fetch,
     /// Clears the runtime's record of the previous run.
     Reset,
-    /// Runs the init step, or waits for the one that was already started.
+    /// Runs the init step (a command that precedes the main process), or waits for the one that was
+    /// already started.
     Init,
     Start,
     /// Runs the postStart hook.

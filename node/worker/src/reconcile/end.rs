@@ -27,8 +27,9 @@ impl End {
         }
     }
 
-    /// Returns the end of a frontend that the control plane did not stop. A singleton whose lease
-    /// expired counts as stopped, not as a failure of the release.
+    /// Returns the end of a frontend that the control plane did not stop. A singleton (a frontend
+    /// that must never run twice) that the supervisor stopped because the node lost contact with
+    /// the leader counts as stopped, not as a failure of the release.
     pub(crate) fn unrequested(exit: ProcessExit) -> Self {
         Self {
             requested: exit.lease_expired,

@@ -144,7 +144,7 @@ impl<H: Executor> EventLoop<H> {
         }
     }
 
-    /// Executes pending stops although they are not in the ledger. This is safe because the runtime
+    /// Executes pending stops when the ledger cannot be written. This is safe because the runtime
     /// keeps the exit for the next agent. Drops all other pending actions of these frontends.
     pub(super) fn execute_stops(&mut self) {
         let (stops, mut others): (Vec<_>, Vec<_>) = std::mem::take(&mut self.pending)
@@ -157,11 +157,12 @@ impl<H: Executor> EventLoop<H> {
         }
     }
 
-    /// Fails new frontends, checks running ones and reports both, so that the control plane can
-    /// replace the failed ones.
+    /// Keeps working while the disk is too full to write the ledger: fails new frontends, checks
+    /// running ones and reports both, so that the control plane can replace the failed ones.
     ///
     /// After a restart, the outdated ledger may start a frontend that was reported as ended. The
-    /// next order from the leader stops it, and a singleton does not start before that order.
+    /// next message from the leader stops it, and a singleton (a frontend that must never run
+    /// twice) does not start before that message.
     pub(super) fn continue_on_full_disk(&mut self, reason: &str) {
         for (id, action) in std::mem::take(&mut self.pending) {
             match action {
@@ -196,7 +197,7 @@ impl<H: Executor> EventLoop<H> {
         }
     }
 
-    /// Returns the launch of a step, if the frontend has that step.
+    /// Returns the launch of an init command or a hook, if the frontend has it.
     fn step_launch(&self, frontend: &Frontend, step: Step) -> Option<Launch> {
         Some(self.launch(frontend, Some(step))).filter(|launch| launch.command().is_some())
     }
@@ -224,9 +225,9 @@ impl<H: Executor> EventLoop<H> {
         });
     }
 
-    /// Removes unused artefacts, at most once per interval. It is called for each order, and the
-    /// leader sends one each second. It is not called on a timer, because before the first order
-    /// the state may not include everything that runs.
+    /// Removes unused artefacts, at most once per interval. It is called for each message from the
+    /// leader, which sends one each second. It is not called on a timer, because before the first
+    /// message the state may not include everything that runs.
     pub(super) fn remove_unused_artefacts(&mut self) {
         let now = Instant::now();
         if now < self.collect_at {

@@ -27,7 +27,7 @@ pub(crate) struct Frontend {
     since_unix_ms: u64,
     /// When its process was started, or 0.
     started_unix_ms: u64,
-    /// The Raft log index of the last order from the leader that mentioned this frontend.
+    /// The Raft log index of the last message from the leader that mentioned this frontend.
     based_on_index: u64,
 }
 
@@ -120,7 +120,8 @@ impl Frontend {
         self.started_unix_ms
     }
 
-    /// Returns the next step. `lease` is the end of the singleton lease.
+    /// Returns what to do next. `lease` is the time until which this node may run singletons
+    /// (frontends that must never run twice).
     pub(crate) fn next(&self, lease: Option<Instant>, now: Now) -> Next {
         let Self {
             wanted,

@@ -19,7 +19,8 @@ pub(crate) enum DesiredState {
 }
 
 /// Returns whether a singleton (a frontend that must never run twice) has to wait for the node's
-/// lease. Without a valid lease, a replacement may be running on another node.
+/// lease, the leader's time-limited permission to run singletons. Without a valid lease, a
+/// replacement may be running on another node.
 pub(crate) fn waits_for_lease(
     wanted: DesiredState,
     stage: &Stage,

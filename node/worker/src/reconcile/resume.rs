@@ -83,8 +83,8 @@ fn stage(
             exit,
         });
     }
-    // Whether the whole node went down. A singleton may have been replaced since, so only the
-    // control plane restarts it.
+    // If the whole node went down, the frontend restarts in place. A singleton (a frontend that
+    // must never run twice) does not, because it may have been replaced since.
     let node_was_down = match &found {
         Some(InventoryState::Exited(exit)) => exit.is_unobserved() || !same_boot,
         Some(InventoryState::OnlyStep { unobserved }) => *unobserved || !same_boot,
@@ -93,7 +93,7 @@ fn stage(
     };
     let was_interrupted =
         node_was_down && (requested.init || requested.start) && phase != Phase::Stopping;
-    // A job may have run even if the runtime has no record of it.
+    // Do not restart a job: it may have run even if the runtime has no record of it.
     if was_interrupted && assignment.job.is_some() {
         return Stage::Ended(match found {
             Some(InventoryState::Exited(exit)) if !exit.is_unobserved() => End::unrequested(exit),
@@ -118,12 +118,13 @@ fn stage(
             started_unix_ms,
         }) => running(pid, started_unix_ms, phase, &status.reason, assignment, now),
         Some(InventoryState::Exited(exit)) => Stage::Ended(ended(phase, &status.reason, exit)),
-        // A frontend that was stopping still has a step to stop.
+        // The frontend was stopping, and its init step or a hook still has to be stopped.
         Some(InventoryState::OnlyStep { .. }) if phase == Phase::Stopping => {
             stopping(None, &status.reason, now)
         }
-        // The runtime keeps every started process until it is removed, so the start never arrived.
-        // If the request is still in flight, repeating it is harmless.
+        // The start request never reached the runtime, which would otherwise still list the
+        // process. Start from the beginning. If the request is still in flight, repeating it is
+        // harmless.
         None | Some(InventoryState::OnlyStep { .. })
             if !requested.seen_running && phase != Phase::Stopping =>
         {

@@ -97,7 +97,7 @@ impl Running {
         }
     }
 
-    /// Returns the next step for a frontend that should keep running.
+    /// Returns what to do next for a frontend that should keep running.
     pub(super) fn next(&self, assignment: &Assignment, now: Instant) -> Next {
         if let Some(reason) = &self.failure {
             return Next::Do(Action::Stop(StopReason::Failed(reason.clone())));

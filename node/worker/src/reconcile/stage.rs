@@ -42,7 +42,8 @@ pub(crate) enum Stage {
     },
     /// The artefact is unpacked in the cache.
     Fetched,
-    /// Its init step is running. `in_flight` is false if the previous agent started the step.
+    /// Its init step, a command that precedes the main process, is running. `in_flight` is false if
+    /// the previous agent started the step.
     Initialising {
         in_flight: bool,
     },

@@ -1,6 +1,6 @@
-//! The state of the worker. It is pure: it takes the leader's orders, the outcomes of actions and
-//! the time, and returns actions. The event loop executes these after it has written the state to
-//! the ledger, the worker's state file.
+//! The state of the worker. It is pure: it takes the leader's orders (messages with this node's
+//! assignments), the outcomes of actions and the time, and returns actions. The event loop executes
+//! these after it has written the state to the ledger, the worker's state file.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,10 +41,11 @@ pub(crate) struct WorkerState {
     invalid: BTreeMap<FrontendId, Arc<FrontendStatus>>,
     /// Frontends that the runtime has, but that are in neither the ledger nor an order yet.
     unrecorded: BTreeMap<FrontendId, InventoryState>,
-    /// Unrecorded frontends that the first full order did not list.
+    /// Unrecorded frontends that the leader's first complete list of assignments did not include.
     orphans: Vec<FrontendId>,
     statuses: BTreeMap<FrontendId, Arc<FrontendStatus>>,
-    /// The end of the lease that lets singletons run. `None` until the leader confirms this node.
+    /// The time until which singletons (frontends that must never run twice) may run. `None` until
+    /// the leader confirms this node.
     lease: Option<Instant>,
     dirty: bool,
 }

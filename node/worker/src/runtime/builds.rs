@@ -1,5 +1,6 @@
-//! Runs build steps as sandboxed processes without a container. For example, the second step of the
-//! first attempt at a build has the process id `b-babcdefghij-1.1`.
+//! Runs build steps (the individual commands of a build) as sandboxed processes without a
+//! container. For example, the second step of the first attempt at a build has the process id
+//! `b-babcdefghij-1.1`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

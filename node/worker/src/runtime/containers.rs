@@ -52,14 +52,14 @@ pub(super) struct Containers {
     port_sockets: PathBuf,
     fleetd: String,
     network: network::Settings,
-    /// Range N begins at id N × [`IDS_PER_CONTAINER`].
+    /// The allocated ranges of user ids, by number. Range N begins at id N × [`IDS_PER_CONTAINER`].
     ranges: Mutex<Uids>,
 }
 
 impl Containers {
     pub(super) fn open(data_dir: &Path, settings: ContainerSettings) -> Result<Self, RuntimeError> {
         let root = data_dir.join("worker/containers");
-        // Range 0 has the users of the host.
+        // Skip range 0, which has the users of the host.
         let first = settings.ids.start.div_ceil(IDS_PER_CONTAINER).max(1);
         let mut ranges = Uids::new(first..settings.ids.end / IDS_PER_CONTAINER);
         if root.exists() {

@@ -6,7 +6,8 @@ use tokio::time::{Instant, sleep};
 
 use fleet_supervisor::{Phase, ProcessInfo};
 
-/// Longer than the supervisor waits for the status of an adopted process.
+/// How long [`list`] waits. It exceeds the 5 s for which the supervisor waits for the exit status
+/// of a process that an earlier supervisor started.
 const CLEARING_TIMEOUT: Duration = Duration::from_secs(6);
 const POLL: Duration = Duration::from_millis(50);
 

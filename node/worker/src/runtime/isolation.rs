@@ -12,8 +12,9 @@ use crate::build_runtime::BuildKey;
 /// Programs and libraries of the machine.
 const EXECUTE: &[&str] = &["/usr", "/lib", "/lib64", "/lib32", "/bin", "/sbin", "/opt"];
 
-/// On some machines `/etc/resolv.conf` points into `/run/systemd/resolve` or `/run/resolvconf`. Do
-/// not add `/proc/self`, which would resolve to the supervisor.
+/// The paths that a process may read. On some machines `/etc/resolv.conf` points into
+/// `/run/systemd/resolve` or `/run/resolvconf`. Do not add `/proc/self`, which would resolve to the
+/// supervisor.
 const READ: &[&str] = &[
     "/etc",
     "/proc",
@@ -62,7 +63,8 @@ pub(super) enum Owner {
 }
 
 impl Owner {
-    /// Returns a number that differs between consecutive ids.
+    /// Returns the offset at which the search for a free uid starts. It differs between consecutive
+    /// ids.
     fn number(&self) -> u64 {
         match self {
             Self::Frontend(id) => id.0,

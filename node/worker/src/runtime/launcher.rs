@@ -7,8 +7,8 @@ use tokio::sync::{Mutex, Semaphore, broadcast};
 use super::EXIT_CHANNEL_CAPACITY;
 use fleet_supervisor::{Client, Error, EventKind, ProcessInfo, ProcessSpec, Refusal};
 
-/// The supervisor has one thread and handles calls in order. A long queue of starts would delay stops
-/// and the renewal of singleton leases.
+/// The supervisor has one thread and handles calls in order. A long queue of starts would delay
+/// stops, and the renewals that keep singletons (frontends that must never run twice) running.
 const CONCURRENT_STARTS: usize = 16;
 
 pub(super) struct Launcher {

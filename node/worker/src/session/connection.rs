@@ -1,4 +1,5 @@
-//! One session, from the first message to its end.
+//! One session of the worker with the leader, from the first message to its end. The leader sends
+//! orders (messages with this node's assignments and builds), and the worker sends reports.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -21,7 +22,7 @@ use fleet_local::clock::BootTime;
 use fleet_local::config::{Endpoint, Peers};
 use fleet_local::leader::{self, Backoff};
 
-/// The node's lease expires after 15 seconds without a report.
+/// The interval of heartbeats. The leader declares a node lost after 15 seconds without a report.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// The timeouts for the connection and for the response to the hello.
@@ -83,8 +84,9 @@ async fn open(
     let channel = leader::connect(&session.trust, &target.to_string(), CONNECT_TIMEOUT)
         .await
         .map_err(|error| End::Failed(chain(&error)))?;
-    // The first order contains every frontend of this node with its variables. Control is
-    // authenticated, and an order that was rejected for its size would be resent indefinitely.
+    // No size limit: the leader's first message lists every frontend of this node with its
+    // variables, and would be resent indefinitely if rejected. This is safe because the leader is
+    // authenticated.
     let mut client = WorkerSessionsClient::new(channel).max_decoding_message_size(usize::MAX);
     match timeout(RESPONSE_TIMEOUT, client.session(reports)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
@@ -131,8 +133,9 @@ async fn receive_orders(
                 return error.to_string();
             }
         }
-        // Renew the singleton lease only after applying the order. Otherwise a singleton that this
-        // order stops could start first.
+        // The lease lets this node run singletons (frontends that must never run twice). Renew it
+        // only after applying the order. Otherwise a singleton that is waiting for the lease could
+        // start although this order stops it.
         let lease = confirmed.and_then(|sequence| locked(beats).confirmed(sequence));
         if let Some(until) = lease {
             session.reconciler.extend_lease(until);

@@ -303,7 +303,7 @@ async fn a_new_leader_gets_the_full_state_and_nothing_restarts() {
         "the addresses are stored for the next start"
     );
 
-    // The leader fails. The worker knows the other node only from the order.
+    // The leader fails. The worker knows the other node only from the leader's message.
     drop((connection, first));
     let (mut connection, hello) = second.accept().await;
     assert_eq!(hello.applied, Some(wire::Fence { term: 2, index: 20 }));
@@ -376,7 +376,8 @@ async fn a_confirmed_heartbeat_lets_singletons_run_for_ten_seconds() {
         confirmed,
         ..wire::WorkerOrder::default()
     };
-    // Confirming a heartbeat that was never sent does not renew the singleton lease.
+    // Confirming a heartbeat that was never sent does not extend the time for which singletons
+    // (frontends that must never run twice) may run.
     connection.orders.send(Ok(order(Some(77)))).await.unwrap();
     connection.wait_for_phase(1, Phase::Starting).await;
     assert_eq!(*lease.borrow_and_update(), BootTime::default());

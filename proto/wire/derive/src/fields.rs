@@ -44,7 +44,8 @@ impl Message {
                 #member: #read(#argument fields).map_err(|error| error.in_field(#label))?
             });
         }
-        // Saves the writer from sorting, except for flattened fields.
+        // Write the fields in ascending order, so that only messages with flattened fields need
+        // sorting at run time.
         writes.sort_by_key(|(order, _)| *order);
         Ok(Self {
             pattern: quote!({ #(#bindings),* }),

@@ -91,8 +91,8 @@ pub(super) async fn make<W: BuildRuntime, S: Source>(
         Some(Err(reason)) if !exit.out_of_memory => format!("{services}: {reason}"),
         Some(Err(_)) | None => format!("{name} {exit}"),
     };
-    // The error message of a pull is sufficient. If a RUN instruction fails, the cause is in its
-    // output.
+    // Report the last output lines only for a Dockerfile, where they show why a RUN instruction
+    // failed. For a pull, the error message is sufficient.
     let last_lines = match job.source {
         JobSource::Registry { .. } => Vec::new(),
         JobSource::Dockerfile(_) => exit.output,
@@ -110,7 +110,7 @@ fn registry(access: RegistryAccess) -> Registry {
 }
 
 /// Returns the limits of an image build. Compilers and bundlers in Dockerfiles often need more
-/// memory than a build step gets.
+/// memory than the limit for a manifest's build commands.
 fn limits() -> Limits {
     Limits {
         memory_bytes: LIMITS.memory_bytes.max(Some(usage::memory_bytes() / 2)),

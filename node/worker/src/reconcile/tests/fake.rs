@@ -47,14 +47,15 @@ pub(crate) struct Machine {
     pub(crate) taken_ports: Mutex<BTreeSet<u16>>,
     pub(crate) ledger_at_start: Mutex<Vec<bool>>,
     pub(crate) ledger: Mutex<Option<Ledger>>,
-    /// The end of the singleton lease.
+    /// The time until which singletons (frontends that must never run twice) may run.
     pub(crate) lease: watch::Sender<BootTime>,
     /// While this is `Some`, starts never complete and are counted here.
     pub(crate) lost_starts: watch::Sender<Option<usize>>,
     /// The number of garbage collections.
     pub(crate) collected: watch::Sender<usize>,
     pub(crate) steps: Mutex<Vec<(Step, Launch)>>,
-    /// The exits of steps. An unlisted step succeeds, and `None` keeps a step running.
+    /// The exits of steps (init commands and hooks). An unlisted step succeeds, and `None` keeps a
+    /// step running.
     step_ends: watch::Sender<Vec<(Step, Option<ProcessExit>)>>,
     /// The number of started steps.
     started_steps: watch::Sender<usize>,

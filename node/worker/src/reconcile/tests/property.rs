@@ -1,5 +1,5 @@
-//! For any sequence of orders and outcomes, a frontend has at most one process and one call in
-//! flight, and eventually reaches its desired state.
+//! For any sequence of messages from the leader and outcomes of actions, a frontend has at most one
+//! process and one call in flight, and eventually reaches its desired state.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ enum Event {
     Complete(u8),
     /// The pending checks complete.
     Check(bool),
-    /// The running step exits with this status.
+    /// The running step (the init command or a hook) exits with this status.
     Step(u8),
     /// The process exits.
     Dies(u8),

@@ -42,7 +42,7 @@ pub struct Environment {
     /// The variables of the next release.
     #[wire(6)]
     pub variables: Variables,
-    /// The release that provides the build of the next release, unless that has a new build.
+    /// The release whose build is reused when a change of variables creates the next release.
     #[wire(7)]
     pub newest_release: Option<ReleaseId>,
     #[wire(8)]

@@ -46,7 +46,8 @@ pub struct Branch {
     /// The pushes after `head`, oldest first.
     #[wire(2)]
     pub pending: Vec<Push>,
-    /// Log index of the last webhook, until a fetch that began after it has ended.
+    /// Log index of the last webhook call. It is cleared when a fetch that began after it has
+    /// ended.
     #[wire(3)]
     pub fetch_request: Option<u64>,
     /// What the remote had at the last fetch.
@@ -166,7 +167,7 @@ impl Branch {
         self.head.iter().chain(pending)
     }
 
-    /// The commit that the next push continues.
+    /// The branch's newest commit, whether or not it has been built.
     #[must_use]
     pub fn tip(&self) -> Option<&Commit> {
         self.commits().last()

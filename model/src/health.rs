@@ -2,14 +2,14 @@
 
 use crate::time::Millis;
 
-/// The number of consecutive failed starts in one slot after which a LOADING release is FAILED. A
-/// single failure may be caused by the machine.
+/// The number of consecutive failed starts of one frontend and its replacements after which a
+/// LOADING release is FAILED. It is above 1 because a single failure may be caused by the machine.
 pub const START_ATTEMPTS: u32 = 3;
 
 /// A release that is still LOADING after this time is FAILED.
 pub const LOAD_DEADLINE: Millis = Millis::seconds(600);
 
-/// The failure count of a slot is reset once its frontend has been healthy for this time.
+/// The count of consecutive failures is reset once a frontend has been healthy for this time.
 pub const STABLE_AFTER: Millis = Millis::seconds(60);
 
 /// Returns the delay before a failed frontend is replaced: 1 s, doubled with each consecutive

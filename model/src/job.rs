@@ -117,8 +117,8 @@ pub struct JobOptions {
     /// ENTRYPOINT of the image does not precede the command.
     #[wire(12)]
     pub skip_entrypoint: bool,
-    /// A worker that loses contact with control kills the job, so it counts as ended once its node
-    /// is lost.
+    /// A worker that loses contact with the control nodes kills the job, so the job counts as ended
+    /// once its node is lost.
     #[wire(13)]
     pub singleton: bool,
 }

@@ -24,7 +24,7 @@ pub struct Node {
     pub architecture: String,
     #[wire(7)]
     pub joined: Time,
-    /// The worker's lease, as last committed.
+    /// The worker's liveness status according to its heartbeats, as last committed.
     #[wire(8)]
     pub lease: Lease,
     #[wire(9)]
@@ -152,7 +152,7 @@ pub const MAX_QUARANTINE: Millis = Millis::seconds(1_800);
 /// [`Node::flap_count`] is reset once a node has not been lost for this time.
 pub const FLAP_RESET_AFTER: Millis = Millis::seconds(1_800);
 
-/// Workers send a heartbeat every second.
+/// A worker without a heartbeat for this time is suspect. Workers send one every second.
 pub const SUSPECT_AFTER: Millis = Millis::seconds(3);
 pub const LOST_AFTER: Millis = Millis::seconds(15);
 
@@ -160,8 +160,9 @@ pub const LOST_AFTER: Millis = Millis::seconds(15);
 /// confirmed heartbeat.
 pub const SINGLETONS_STOP_AFTER: Millis = Millis::seconds(10);
 
-/// The worker then kills the remaining singletons, regardless of their grace period. The margin to
-/// [`LOST_AFTER`] covers a slow kill and clock drift.
+/// This long after its last confirmed heartbeat, a worker kills its remaining singletons,
+/// regardless of their grace period. The margin to [`LOST_AFTER`] covers a slow kill and clock
+/// drift.
 pub const SINGLETONS_KILLED_AFTER: Millis = Millis::seconds(13);
 
 const _: () = assert!(

@@ -117,14 +117,16 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
     trust::plan(state, &mut draft);
     certificates::plan(state, &mut draft);
     acme::plan(state, &ingresses, &mut draft);
-    // Rebalancing would keep trying to fill the nodes that placement avoids.
+    // Skip rebalancing while a disk is full: it would keep trying to fill the nodes that placement
+    // avoids.
     if !disks::any_worker_full(state, &observations.full_disks) {
         balance::plan(state, &mut draft);
     }
     scaling::plan(state, observations, &ingresses, &mut draft);
     disks::report(state, &observations.full_disks, &mut draft);
     if leases > 0 {
-        // A lease change invalidates the other decisions, so they wait for the next plan.
+        // A worker's liveness status has changed, which invalidates the other decisions. Keep only
+        // the status changes, and leave the rest to the next plan.
         draft.commands.truncate(leases);
         draft.steps.clear();
         draft.placements.clear();
@@ -157,7 +159,7 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Adds a step. Only the first step for each frontend is kept.
+    /// Adds a shutdown step (withdraw, stop or forget). Only the first for each frontend is kept.
     pub(crate) fn step(&mut self, step: Step) {
         self.steps.entry(step.frontend).or_insert(step);
     }
@@ -171,7 +173,8 @@ impl Draft {
     fn finish(self) -> Plan {
         let steps: Vec<Step> = self.steps.into_values().collect();
         let mut commands = self.commands;
-        // Steps come before placements, so that a failed frontend frees its slot first.
+        // Shutdown steps come before placements, so that a failed frontend is removed before its
+        // replacement is placed.
         commands.extend(
             steps
                 .chunks(BATCH)

@@ -57,7 +57,7 @@ pub enum Reason {
     },
     /// The incoming release has not reached the count of the outgoing one.
     Warming { healthy: u32, wanted: u32 },
-    /// Frontends are being replaced; the outgoing release still has `left`.
+    /// Frontends are being replaced. `left` is the number that the outgoing release still has.
     Rolling {
         healthy: u32,
         wanted: u32,
@@ -77,8 +77,8 @@ pub enum Reason {
         route_version: u64,
         nodes: Vec<NodeName>,
     },
-    /// An ingress does not report. The rollout continues, but the ingress may still use its last
-    /// table.
+    /// An ingress does not report. The rollout continues, but `held` old frontends keep running
+    /// because the ingress may still use its last table.
     SilentIngress { nodes: Vec<NodeName>, held: u32 },
     /// Requests in flight are draining.
     InFlight { frontends: u32, remaining: Millis },

@@ -18,9 +18,10 @@ use crate::{
 /// The maximum number of builds without a release that are kept per app.
 pub const KEPT_BUILDS: usize = 20;
 
-/// Follows the state to learn which builds have lost their last release.
+/// Tracks which builds have lost their last release, so that they can be deleted sooner.
 ///
-/// It is not stored. After a restart such a build counts as never released, and is kept longer.
+/// This is kept only in memory. After a restart such a build counts as never released, and is kept
+/// longer.
 #[derive(Debug, Default)]
 pub struct Retention {
     released: BTreeSet<BuildId>,
@@ -36,8 +37,8 @@ impl Retention {
         for build in state.builds.values() {
             apps.entry(&build.app).or_default().push(build);
         }
-        // A build step skips the upload of layers that the cluster already has. So keep all builds
-        // with layers while a step runs, because it may depend on them.
+        // A running build skips the upload of layers that the cluster already has. So keep all
+        // builds with layers while any build runs, because it may depend on them.
         let step_running = state
             .builds
             .values()

@@ -91,7 +91,7 @@ pub struct Roll {
     /// The counts of the outgoing release at the start.
     #[wire(2)]
     pub outgoing: OrdMap<ServiceName, u32>,
-    /// The part of both counts that autoscaling has added since the start.
+    /// How much autoscaling has added to `targets` and `outgoing` since the start.
     #[wire(flatten)]
     pub autoscaled: AutoscaledCounts,
     /// The counts of the incoming release if it was already loaded; it is RUNNING again after a
@@ -118,10 +118,10 @@ pub struct Roll {
 /// keep old frontends for them, so that a full cluster does not block it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct AutoscaledCounts {
-    /// The part of [`Roll::targets`].
+    /// The number of added frontends included in [`Roll::targets`].
     #[wire(300)]
     pub targets: OrdMap<ServiceName, u32>,
-    /// The part of [`Roll::outgoing`].
+    /// The number of added frontends included in [`Roll::outgoing`].
     #[wire(301)]
     pub outgoing: OrdMap<ServiceName, u32>,
 }

@@ -86,7 +86,7 @@ pub struct State {
     pub events: OrdMap<u64, Event>,
     /// The cached responses to requests, so that a retry takes effect once.
     pub cached_responses: OrdMap<RequestId, Arc<CachedResponse>>,
-    /// The keys of `requests` by log index, for evicting the oldest.
+    /// The keys of `cached_responses` by log index, for evicting the oldest.
     pub request_order: OrdMap<u64, RequestId>,
     /// The route version in which each environment's routes last changed. A removed environment
     /// stays listed, so that ingresses receive the removal.

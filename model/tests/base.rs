@@ -148,7 +148,7 @@ fn a_release_that_is_rolled_back_automatically_is_not_the_base() {
     shop.0.crash_one(&bad);
     shop.succeed();
     assert_eq!(shop.status(&bad), Status::Ended(Outcome::Reverted));
-    // The release with LATER also has FAIL, so `promote` must create a new release.
+    // The release that set LATER also has FAIL, so `promote` must create a new one without FAIL.
     let promoted = shop.begin(None);
     assert_eq!(shop.content(&promoted), "aaaa111 LATER=1");
 }

@@ -1,4 +1,5 @@
-//! Steps of cluster time, and what they do to each stored time (docs/operating.md).
+//! Adjusts the stored times when the cluster's clock is set forward or back (a "step", as in NTP).
+//! See docs/operating.md.
 //!
 //! Times that are only displayed, such as those of events, stay as they were recorded.
 
@@ -36,7 +37,8 @@ struct Shift {
 }
 
 impl Shift {
-    /// Keeps the distance of each time from the present. Zero means "not set" and stays.
+    /// Shifts each time so that its distance from the present is unchanged. Zero means "not set"
+    /// and is not shifted.
     fn apply<'a>(self, times: impl IntoIterator<Item = &'a mut Time>) {
         let (forward, back) = (self.to.since(self.from), self.from.since(self.to));
         for time in times.into_iter().filter(|time| time.0 != 0) {
@@ -105,7 +107,7 @@ fn shift_loaded(loaded: &mut Loaded, shift: Shift) {
     });
 }
 
-/// The deadline of a running build counts from its creation.
+/// Shifts the creation time of running builds, because their deadline counts from it.
 fn shift_build_deadlines(state: &mut State, shift: Shift) {
     update(&mut state.builds, |build| {
         if build.pending_step().is_some() {
@@ -114,8 +116,9 @@ fn shift_build_deadlines(state: &mut State, shift: Shift) {
     });
 }
 
-/// Expiries and schedules move only back. A step forward may be time that really passed, while the
-/// machine was suspended, and must not extend the life of a token or a key.
+/// Shifts expiries and schedules, but only when the clock is set back. A step forward may be time
+/// that really passed, while the machine was suspended, and must not extend the life of a token or
+/// a key.
 fn shift_schedules(state: &mut State, shift: Shift) {
     update(&mut state.trust.tokens, |token| {
         shift.apply([&mut token.created, &mut token.expires]);
@@ -137,7 +140,8 @@ fn shift_schedules(state: &mut State, shift: Shift) {
     update(&mut state.certificates, |certificate| {
         // Renewal is never scheduled before `uploaded`, so a future value would delay it.
         certificate.uploaded = certificate.uploaded.min(shift.to);
-        // A premature expiry warning must not suppress the real one.
+        // Clear an expiry warning that the wrong clock caused, so that it does not suppress the
+        // real one.
         if let Some(warned) = certificate.last_warning_days.take() {
             certificate.last_warning_days =
                 certificate.warning(shift.to).map(|due| due.max(warned));

@@ -34,7 +34,7 @@ pub(super) fn init(
         created: state.now,
         ..Cluster::default()
     };
-    // The domain is part of every host name.
+    // Update all routes, because the domain is part of every generated host name.
     let environments: Vec<_> = state.environments.keys().cloned().collect();
     for environment in &environments {
         state.reroute(environment);
@@ -60,7 +60,8 @@ pub(super) fn raise_format_level(
     state.format = level;
     state.format_since = state.index;
     super::base::discard_known_failures(state);
-    // A new cluster gets its level before its first node. That is not an upgrade.
+    // Record no upgrade event for a new cluster, whose level is set before its first node
+    // registers.
     if !state.nodes.is_empty() {
         let message = format!(
             "format level raised to {level}; older versions can no longer run control nodes"

@@ -28,7 +28,8 @@ pub struct Entry {
     pub index: u64,
     /// Stamped by the leader that proposed it.
     pub time: Time,
-    /// `None` for system commands, which carry the revision that they assume instead.
+    /// The idempotency key. `None` for commands that fleet itself issues: a repeated one is
+    /// rejected because the revision that it expects has changed.
     pub request: Option<RequestId>,
     /// The user; `fleet` for system commands.
     pub actor: Arc<str>,
@@ -61,7 +62,7 @@ pub enum Command {
     RaiseFormatLevel {
         #[wire(1)]
         level: FormatLevel,
-        /// The control nodes that confirmed that they support it.
+        /// The control nodes that confirmed that they support this version of the stored format.
         #[wire(2)]
         confirmed: BTreeSet<NodeId>,
     },
@@ -90,7 +91,7 @@ pub enum Command {
         #[wire(flatten)]
         change: NodeChange,
     },
-    /// From the planner: a lease expired, or a worker reconnected.
+    /// From the planner: a worker missed its heartbeats, or reconnected.
     #[wire(14)]
     MarkNode {
         #[wire(1)]
@@ -156,7 +157,7 @@ pub enum Command {
     CreateBuild(NewBuild),
     #[wire(1140)]
     Git(#[wire(1)] AppName, #[wire(flatten)] Box<GitChange>),
-    /// A control node verified its copy.
+    /// A control node has stored and verified its copy of a blob.
     #[wire(24)]
     RecordCopy {
         #[wire(1)]
@@ -171,7 +172,7 @@ pub enum Command {
         #[wire(2)]
         reference: String,
     },
-    /// From the planner: assigns a build step to a worker.
+    /// From the planner: assigns a build to a worker.
     #[wire(27)]
     AssignBuild {
         #[wire(1)]
@@ -181,7 +182,7 @@ pub enum Command {
         #[wire(3)]
         node: NodeId,
     },
-    /// From the planner: a build step timed out or lost too many workers.
+    /// From the planner: a build timed out or lost too many workers.
     #[wire(28)]
     FailBuild {
         #[wire(1)]
@@ -191,7 +192,7 @@ pub enum Command {
         #[wire(3)]
         reason: String,
     },
-    /// From a worker: the step of a build has ended.
+    /// From a worker: its work on a build has ended.
     #[wire(29)]
     ReportBuild(BuildReport),
 
@@ -338,7 +339,7 @@ pub enum Command {
     #[wire(1080)]
     Job(Box<JobCommand>),
 
-    // From the planner; each item carries the revision it assumed.
+    // From the planner. An item is ignored if its object has changed since it was planned.
     #[wire(50)]
     Place(#[wire(1)] Vec<Placement>),
     #[wire(51)]
@@ -378,7 +379,7 @@ pub enum Command {
         #[wire(2)]
         expected_revision: u64,
     },
-    /// Steps cluster time. Running timeouts keep their remaining time.
+    /// Sets cluster time forward or back. Running timeouts keep their remaining time.
     #[wire(710)]
     SetClock {
         #[wire(1)]
@@ -390,7 +391,7 @@ pub enum Command {
         #[wire(1)]
         per_minute: u32,
     },
-    /// Sets the count of an agent service to the number of nodes that it can run on.
+    /// Sets the count of an agent service (one frontend per node) to the number of eligible nodes.
     #[wire(55)]
     Recount {
         #[wire(1)]

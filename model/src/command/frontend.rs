@@ -124,8 +124,8 @@ fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
             || state.is_moving(frontend)
             || restarted.is_some_and(|since| frontend.placed_at < *since)
     };
-    // The node may have been lost since the plan. It would not be marked as lost again, so the slot
-    // would be blocked permanently.
+    // Check the node again, because it may have been lost since the plan. A frontend placed on it
+    // would never be marked as lost, and would block its slot permanently.
     let admits = placement::admits(state, &placement.loaded, &placement.service, placement.node);
     let occupied = state
         .group(&placement.loaded, &placement.service)

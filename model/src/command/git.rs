@@ -65,7 +65,7 @@ pub enum GitChange {
         #[wire(flatten, with = fetch_result)]
         result: Result<CommitId, String>,
     },
-    /// From the planner: the builds of a pending push have ended.
+    /// From the planner: the builds of a pending push have ended, so update the branch's head.
     #[wire(12)]
     Settle(BranchName),
     /// From the planner: load or deploy the queued build.

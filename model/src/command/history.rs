@@ -1,4 +1,7 @@
 //! The bookkeeping of commands: cached responses, events and route versions.
+//!
+//! The format level is the version of the stored format. At level 1, the state must be exactly what
+//! fleet 0.1.0 would store.
 
 use std::sync::Arc;
 
@@ -125,7 +128,8 @@ impl State {
         }
     }
 
-    /// Puts `earlier` before the events of one command, and removes the oldest above the limit.
+    /// Inserts the `earlier` events before those that the current command recorded, and removes the
+    /// oldest events above the limit.
     pub(super) fn prepend_events(&mut self, earlier: OrdMap<u64, Event>) {
         let recorded = std::mem::replace(&mut self.events, earlier);
         self.events.extend(recorded);

@@ -246,7 +246,8 @@ pub(super) fn observe(state: &mut State, mut job: Job, report: Report) {
         output: Vec::new(),
         ..exit
     });
-    // Workers report every exit that they did not cause as `Failed`, whatever its status.
+    // `Failed` need not mean failure: workers report it for every exit that they did not cause,
+    // even with status 0.
     let reason = match (report.phase, &exit) {
         (Phase::Stopped, _) => {
             format!(

@@ -1,4 +1,5 @@
-//! Loads and unloads releases.
+//! Loads and unloads releases. A loaded release runs frontends in an environment, whether or not it
+//! receives traffic.
 //!
 //! `expected_revision` is the revision on which the sender based a command. If it has changed, the
 //! command is rejected as stale.
@@ -109,7 +110,8 @@ fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded
     }
 }
 
-/// From the planner: sets the count of an agent service to the number of its nodes.
+/// From the planner: sets the count of an agent service (one frontend per node) to the number of
+/// eligible nodes.
 pub(super) fn recount(
     state: &mut State,
     key: &LoadedKey,
@@ -187,7 +189,8 @@ pub(super) fn unload(
     let loaded = state.loaded.get(&loaded_key);
     let loaded = loaded.ok_or_else(|| Rejection::stale("the release"))?;
     let (name, build) = (loaded.name.clone(), loaded.build.clone());
-    // Code that was only tried out must not be deployed by the next change of a variable.
+    // Stop basing new releases on this build. Otherwise the next change of a variable would deploy
+    // code that was only tried out.
     base::remove_build(state, key, &build);
     let label = state.stored_label(&loaded_key.release, &name);
     let message = format!("release {label} is being unloaded from {}", key.name);

@@ -1,5 +1,5 @@
-//! Registers nodes and updates their leases. [`change`](self::change()) applies the other node
-//! commands.
+//! Registers nodes and updates their leases. A lease is a worker's liveness status, which follows
+//! from its heartbeats. [`change`](self::change()) applies the other node commands.
 
 mod change;
 mod forget;
@@ -193,7 +193,7 @@ pub(super) fn mark(
     Ok(Detail::Done)
 }
 
-/// Counts the returns of a lost node, and resets the count after a stable period.
+/// Counts how often a lost node has returned, and resets the count after a stable period.
 fn count_flap(node: &mut Node, from: Lease, now: Time) {
     match (from, node.lease) {
         (Lease::Lost, Lease::Ready) => {

@@ -54,7 +54,8 @@ pub(super) fn release_of(
     )
 }
 
-/// Returns the entry for a release that is not loaded yet, without counts.
+/// Builds the [`Loaded`] record for a release that is about to start. Its frontend counts are not
+/// set yet.
 pub(super) fn prepare(
     state: &State,
     environment: &Environment,

@@ -90,7 +90,8 @@ fn resolve_release(
     }
 }
 
-/// Returns the release with all pending changes. After a failure, it may have to be created.
+/// Returns the release with all pending changes. Creates it if it does not exist, which can happen
+/// after another release has failed.
 fn pending(state: &mut State, environment: &Environment, actor: &Arc<str>) -> Option<ReleaseId> {
     if let Some(release) = state.next_release(environment) {
         return Some(release.id.clone());
@@ -315,8 +316,8 @@ fn refuse_if_stuck(
 }
 
 /// Returns the longest time that replacements may wait for frontends of the `ending` release to
-/// stop. It is added to the deadline. The percentages are those of the incoming release, also in a
-/// rollback.
+/// stop. It is added to the deadline. The `deployment` bounds are those of the incoming release,
+/// also in a rollback.
 fn max_stop_time(
     incoming: &Loaded,
     targets: &OrdMap<ServiceName, u32>,

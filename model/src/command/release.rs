@@ -16,7 +16,7 @@ use crate::{
 /// that have not. Releases in use are kept in addition.
 pub const KEPT_RELEASES: usize = 20;
 
-/// Creates a release and makes it the base of the next one.
+/// Creates a release. The next release starts from its build and variables.
 pub(super) fn create(
     state: &mut State,
     key: &EnvironmentKey,
@@ -121,8 +121,8 @@ pub(super) fn copy(
     if !state.is_v2() {
         set_base(state, key, &copy);
     } else if let Some(copy) = state.releases.get_mut(&copy) {
-        // The copy becomes the base of the next release only when it becomes active. The pending
-        // changes are then applied on top of it.
+        // Later releases start from the copy only once it is active. The pending changes are then
+        // applied on top of it.
         copy.rollback_of = Some(source.clone());
     }
     delete_old(state, key);

@@ -20,8 +20,8 @@ use crate::{
     time::Millis,
 };
 
-/// A new value for one of the [`Settings`] of an environment. The numbers are those of
-/// [`super::Command`], into which this enum is flattened.
+/// A new value for one of the [`Settings`] of an environment. The `wire` field numbers are shared
+/// with [`super::Command`], into which this enum is flattened.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Setting {
     #[wire(34)]
@@ -167,7 +167,8 @@ fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
     }
 }
 
-/// Returns the autoscaled part of counts after clamping. That part is removed first.
+/// Returns how many of the frontends that autoscaling added remain when the counts are clamped from
+/// `before` to `after`. Clamping removes those frontends first.
 fn autoscaled_part(
     autoscaled: &OrdMap<ServiceName, u32>,
     before: &OrdMap<ServiceName, u32>,
@@ -230,7 +231,7 @@ pub(super) fn desired(
         .desired
         .keys()
         .filter(|s| loaded.scaled_by_environment(s))
-        // The number of nodes determines the count of an agent.
+        // Skip agent services, which run one frontend per node.
         .filter(|s| !loaded.manifest.services.get(*s).is_some_and(|s| s.agent))
         .cloned()
         .collect();
@@ -267,7 +268,7 @@ fn refuse_if_promoting(state: &State, key: &EnvironmentKey) -> Result<(), Reject
     }
 }
 
-/// Sets the guard period.
+/// Sets the guard period: the time after a rolling update in which a failure causes a rollback.
 fn guard(
     state: &mut State,
     key: &EnvironmentKey,
@@ -300,7 +301,7 @@ fn drain(
         return Err(Rejection::new(Code::InvalidValue, message));
     }
     change(state, key, |settings| settings.drain = time)?;
-    // Ingresses close WebSockets after the drain time, so the routes contain it.
+    // Send new routes, because ingresses need the drain time to close WebSockets.
     state.reroute(key);
     record(state, key, format!("drain time set to {time}"), actor);
     Ok(Detail::Done)

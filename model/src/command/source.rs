@@ -1,4 +1,5 @@
-//! Assigns build steps to workers and records their results.
+//! Assigns build steps to workers and records their results. The step of a build is the work that a
+//! worker does for it: running build commands, and building or pulling images.
 //!
 //! `expected_revision` is the revision on which the sender based a command. If it has changed, the
 //! command is rejected as stale.
@@ -36,7 +37,8 @@ pub struct BuildReport {
     /// One for each of [`Build::pending_images`], unless the step failed.
     #[wire(9)]
     pub images: Vec<Image>,
-    /// Digest and size of the layers that were sent to `replica`. Other builds provide the rest.
+    /// Digest and size of the layers that were sent to `stored_on`. The remaining layers are
+    /// already stored for other builds.
     #[wire(10)]
     pub layers: Vec<(Digest, u64)>,
 }

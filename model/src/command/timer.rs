@@ -39,7 +39,7 @@ pub enum TimerCommand {
     },
 }
 
-/// Both variants are one message. `Fire` has field 3, with the first and the last time.
+/// Encodes both variants as one message. Only `Fire` has field 3, with its first and last time.
 impl Wire for TimerCommand {
     fn write_fields(&self, out: &mut Writer) {
         let (Self::Fire {
@@ -111,7 +111,8 @@ fn fire(
         && let Err(rejection) = start(state, key, name, Some(last), &system_actor())
     {
         let reason = rejection.message;
-        // Skipping is routine with Forbid, and would displace other events.
+        // Record no event for a run that `Concurrency::Forbid` skips. That is routine, and would
+        // displace other events.
         if rejection.code != Code::InUse {
             record(
                 state,

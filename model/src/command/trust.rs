@@ -77,7 +77,7 @@ pub enum Change {
         #[wire(1)]
         authority: NewAuthority,
     },
-    /// From the planner: every live node has confirmed this stage.
+    /// From the planner: every live node has confirmed stage `from` of the authority's rotation.
     #[wire(8)]
     Advance { from: Stage },
 }
@@ -388,7 +388,7 @@ fn rotate(
 
 fn advance(state: &mut State, from: Stage) -> Result<Detail, Rejection> {
     let stage = state.trust.rotation.as_ref().map(|rotation| rotation.stage);
-    // A node may have joined or returned since the plan.
+    // Check the confirmations again, because a node may have joined or returned since the plan.
     if stage != Some(from) || !state.rotation_awaits().is_empty() {
         return Err(Rejection::stale("the rotation of the authority"));
     }

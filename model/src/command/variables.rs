@@ -84,8 +84,9 @@ pub(super) fn set(
 }
 
 impl VariableChange {
-    /// Checks the size limit before the change is proposed. This covers format level 1, and changes
-    /// that are too large for a log entry. Other rejections are left to `apply`.
+    /// Checks the size limit before the change is proposed. `apply` does not check it while the
+    /// cluster uses the format of fleet 0.1.0, and never sees a change that is too large for a log
+    /// entry. Other rejections are left to `apply`.
     ///
     /// # Errors
     /// The new release would exceed the limit.
@@ -283,7 +284,7 @@ fn invalid_name(name: &str, problem: &str) -> Rejection {
 }
 
 fn name_problem(name: &str) -> Option<&'static str> {
-    // No shell can name `spring.profiles.active`, but frameworks read such settings.
+    // Allow names such as `spring.profiles.active`: shells cannot use them, but frameworks do.
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
     if name.is_empty() {
         Some("is empty")

@@ -14,7 +14,7 @@ use crate::{
     scaling::ScalingHistory,
 };
 
-/// A release that is loaded into an environment and has frontends there.
+/// A release that runs frontends in an environment, whether or not it receives traffic.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 #[wire(finish = count_failures)]
 pub struct Loaded {
@@ -202,7 +202,7 @@ impl Loaded {
     pub fn bounds(&self, service: &ServiceName, settings: &Settings) -> Limits {
         let spec = self.manifest.services.get(service);
         if spec.is_some_and(|service| service.agent) {
-            // The number of workers determines the count.
+            // An agent service runs one frontend per worker, so the configured bounds do not apply.
             return Limits {
                 min: 0,
                 max: MAX_FRONTENDS,

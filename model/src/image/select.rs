@@ -28,7 +28,7 @@ pub trait SourceTree {
 }
 
 pub struct BuildInput<'a> {
-    /// Its variables fill in `${NAME}` and provide the build secrets.
+    /// The environment whose variables fill in `${NAME}` and provide the build secrets.
     pub environment: &'a EnvironmentKey,
     pub manifest: &'a Manifest,
     pub tree: &'a dyn SourceTree,
@@ -188,7 +188,8 @@ impl Selector<'_> {
                     .hint("add a Dockerfile, or set `image` or `command` in the manifest"),
             ),
         };
-        // The directory of a step is not checked: an earlier step may create it.
+        // Do not check that the directory of a build command exists: an earlier command may create
+        // it.
         if build.command.is_some() {
             return plain("build.command makes it a plain process");
         }

@@ -123,7 +123,7 @@ fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), Strin
         variables,
         check::network,
     )?;
-    // An empty whitelist would allow all clients.
+    // Reject a whitelist that expands to nothing, because an empty one allows all clients.
     if restricted && service.whitelist.is_empty() {
         return Err(format!(
             "whitelist {template:?} contains no network with the variables of \

@@ -105,7 +105,8 @@ pub struct Service {
     pub unsupported_keys: BTreeSet<String>,
 }
 
-/// The command of a service is a `oneof` with the numbers 2 and 3, unlike every other [`Run`].
+/// Encodes a service's command as a `oneof` with the field numbers 2 and 3 in the service's own
+/// message. Every other [`Run`] is a nested message.
 mod inline_command {
     use fleet_wire::{Field, Fields, Result, Value, Writer, with::wrapped};
 

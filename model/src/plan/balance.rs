@@ -24,7 +24,8 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     if balance.interval().is_none() || state.nodes.len() < 2 {
         return;
     }
-    // The search scans all frontends, which would slow down the plans of a rollout.
+    // Do not rebalance during a rollout: the search scans all frontends, which would slow down the
+    // rollout's plans.
     if state
         .rollouts
         .values()

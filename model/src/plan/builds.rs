@@ -1,4 +1,5 @@
-//! Assigns build steps to workers and enforces their limits.
+//! Assigns builds to workers, and fails those that time out or lose too many workers. A build's
+//! "step" is the part that runs on a worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 

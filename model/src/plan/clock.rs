@@ -11,8 +11,9 @@ use crate::{
     scaling::Signals, time::Millis,
 };
 
-/// Smaller differences between cluster time and the wall clock are not corrected. It is well above
-/// the error of NTP and the duration of a commit, and well below the leases.
+/// Cluster time is corrected only if it differs from the wall clock by more than this. The value is
+/// well above the error of NTP and the duration of a commit, and well below the heartbeat timeout
+/// after which a worker is lost.
 pub const TOLERANCE: Millis = Millis::seconds(2);
 
 /// What the leader must do before it plans. In both cases it then calls [`Observations::restart`].
@@ -69,8 +70,8 @@ pub fn follower_time(stamp: Time, wall: Option<Time>) -> Time {
 }
 
 impl Observations {
-    /// Restarts leases and measurement windows, as after an election: times from before an
-    /// adjustment cannot be compared with later ones.
+    /// Restarts heartbeat timeouts and measurement windows, as after an election: times from before
+    /// an adjustment cannot be compared with later ones.
     pub fn restart(&mut self, now: Time) {
         self.since = now;
         self.workers.clear();

@@ -18,7 +18,7 @@ use crate::{
 /// node that lacks it does, because a chosen node may have a full disk or hang undetected.
 pub const FETCH_TIMEOUT: Millis = Millis::seconds(30);
 
-/// Reports the builds that have no step left to run as waiting for replication.
+/// Reports the builds that are finished on their worker as waiting for replication.
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     for build in state
         .builds
@@ -148,7 +148,8 @@ pub fn layers(state: &State) -> BTreeMap<&Digest, &Blob> {
     stored.map(|layer| (&layer.digest, layer)).collect()
 }
 
-/// The [`layers`] that `node` can obtain: `on_disk` finds them, or another reachable node holds them.
+/// The [`layers`] that `node` can obtain: from its own disk (`on_disk`) or from another reachable
+/// node.
 #[must_use]
 pub fn available_layers(
     state: &State,

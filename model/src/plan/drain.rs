@@ -36,7 +36,8 @@ pub enum WaitReason {
     Replacing { by: String, on: String },
     /// Its replacement waits for a backoff or for capacity in a rollout.
     Waiting,
-    /// An agent stops after all other frontends and jobs on its node.
+    /// It belongs to an agent service (one frontend per node), and stops after all other frontends
+    /// and jobs on its node.
     Agent,
     /// A job cannot move.
     Job,

@@ -1,9 +1,9 @@
-//! Compares a promoted release with the one that it replaces, during the rolling update and the
-//! guard period that follows it.
+//! Compares a promoted release with the one that it replaces, during the rolling update and for a
+//! set time afterwards (the guard period).
 //!
-//! The new release is rolled back if more of its frontends fail than those of the old release did in
-//! the same time, or if its share of failed responses is clearly higher. Responses that this leader
-//! has not counted are no evidence.
+//! The new release is rolled back if more of its frontends fail than those of the old release did
+//! in the same time, or if its share of failed responses is clearly higher. Only responses that
+//! were reported to the current leader count.
 
 use super::{Observations, loading};
 use crate::{
@@ -20,8 +20,9 @@ const MIN_RESPONSES: u64 = 20;
 /// Percentage points by which the share of failed responses may exceed the old release's.
 const TOLERANCE: u64 = 5;
 
-/// The window of the test for sudden failure. Ingresses report every second, so it holds two reports
-/// of each, and a release that starts to fail all requests is detected within this time.
+/// The time window for detecting a sudden rise in failures. Ingresses report every second, so it
+/// holds up to two reports of each, and a release that starts to fail all requests is detected
+/// within this time.
 const WINDOW: Millis = Millis(1_500);
 /// The minimum number of failures in the window. Fewer may occur by chance.
 const WINDOW_FAILURES: u64 = 10;
@@ -97,8 +98,8 @@ impl Responses {
     }
 
     /// Returns the counts that a successor is compared with: the recent ones if this release was
-    /// failing when it was replaced, else the total. Such failures are probably not caused by the
-    /// code, so a rollback would not help.
+    /// failing when it was replaced, else the total. Failures that began before the deploy are
+    /// probably not caused by the new code, so a rollback would not help.
     fn baseline(&self, start: Time) -> ResponseCounts {
         let last = self.since(start);
         match last.failed >= WINDOW_FAILURES && last.exceeds(self.total, 0) {

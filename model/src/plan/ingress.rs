@@ -1,8 +1,8 @@
-//! Tracks which route version each ingress has confirmed.
+//! Tracks which version of the route table each ingress has confirmed.
 //!
 //! The planner waits for live ingresses. An ingress without a report for [`LOST_AFTER`] is
-//! "silent". A switch does not wait for it, but it may still use its last table, so the frontends
-//! in that table keep running for a limited time.
+//! "silent". A switch to another release does not wait for it, but it may still use its last table,
+//! so the frontends in that table keep running for a limited time.
 
 use super::{IngressObservation, Observations};
 use crate::{

@@ -1,4 +1,5 @@
-//! Updates the leases of workers from their heartbeats.
+//! Updates the lease (liveness status) of each worker from its heartbeats: `Ready`, then `Suspect`,
+//! then `Lost`.
 
 use super::{Draft, Observations};
 use crate::{
@@ -11,7 +12,8 @@ use crate::{
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
     for node in state.nodes_with(Role::Worker) {
         let seen = observations.workers.get(&node.id).copied();
-        // A new leader grants every worker a full lease period.
+        // Without a heartbeat, count from this leader's election, so every worker gets the full
+        // timeout.
         let silence = draft
             .now
             .since(seen.unwrap_or(observations.since).max(observations.since));

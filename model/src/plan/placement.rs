@@ -121,8 +121,9 @@ const FILTERS: [Filter; 12] = [
     (|c| !c.occupied, "already run this agent"),
 ];
 
-/// Returns the count of an agent service: one per eligible worker. Lost workers count, because
-/// their agent may still run and must not displace another one when the node returns.
+/// Returns the count of an agent service, which runs one frontend per eligible worker, like a
+/// DaemonSet. Lost workers count, because their agent may still run and must not displace another
+/// one when the node returns.
 pub(crate) fn agents(state: &State, loaded: &Loaded, service: &ServiceName) -> u32 {
     u32::try_from(agent_nodes(state, loaded, service).count()).unwrap_or(u32::MAX)
 }
@@ -197,8 +198,8 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
     FILTERS.iter().all(|(admits, _)| admits(&candidate))
 }
 
-/// Whether a slot of a singleton has a live frontend, which must end before the next one is placed.
-/// Always false for other services.
+/// Whether a slot (numbered position) of a singleton service has a live frontend, which must end
+/// before the next one is placed. Always false for other services.
 #[must_use]
 pub fn singleton_is_live(
     state: &State,

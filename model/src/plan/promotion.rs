@@ -167,7 +167,7 @@ fn guarding(
         draft.wake(until);
         let remaining = until.since(draft.now);
         wait(rollout, Reason::Guarding { remaining }, draft);
-        // Frontends on standby must stop when the new release scales up.
+        // Continue the rolling update: standby frontends must stop when the new release scales up.
         let standby = rollout.roll().is_some_and(|roll| !roll.standby.is_empty());
         return (standby && !rolling::step(state, rollout).is_empty()).then_some(Advance::Roll);
     }

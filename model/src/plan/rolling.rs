@@ -60,7 +60,8 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
         let target = direction.to.target(&service);
         let mut retained = direction.from.target(&service);
         if displaced > 0 {
-            // Stopping frontends count, so that no more are stopped than needed.
+            // Stop old frontends to free CPU and memory for new ones. Those already stopping are
+            // included in `live`, so that no more are stopped than needed.
             retained = retained.min(from.live.saturating_sub(displaced));
         }
         if target > 0 {
@@ -149,7 +150,7 @@ impl<'a> Direction<'a> {
         let roll = rollout.roll()?;
         let incoming = rollout.incoming_key();
         let outgoing = rollout.outgoing_key();
-        // The percentages are those of the incoming release, also in a rollback.
+        // The `deployment` bounds are those of the incoming release, also in a rollback.
         let incoming_release = incoming.as_ref().and_then(|key| state.loaded.get(key));
         let empty = OrdMap::new;
         let reverting = matches!(rollout.phase, Phase::Reverting { .. });

@@ -58,7 +58,7 @@ fn warming(state: &State, rollout: &Rollout, draft: &mut Draft) -> Option<Advanc
         });
     };
     if loaded.status == LoadedStatus::Loading {
-        // Loading has its own deadline, and reports what it waits for.
+        // Only wait: loading has its own deadline, and reports what it waits for.
         return None;
     }
     if loaded.status != LoadedStatus::Activating {

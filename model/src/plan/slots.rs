@@ -258,8 +258,8 @@ impl Surplus {
         Self(i64::from(group.healthy()) - i64::from(wanted))
     }
 
-    /// Whether the frontend may be withdrawn. `stuck` returns the number of slots without a
-    /// healthy frontend that it need not wait for.
+    /// Whether the frontend may be withdrawn. `stuck` returns the number of slots that will not get
+    /// a healthy frontend soon; the withdrawal does not wait for those.
     fn allows(&mut self, frontend: &Frontend, stuck: impl FnOnce() -> u32) -> bool {
         if !frontend.healthy() {
             return true;
@@ -405,7 +405,8 @@ fn place(
     }
 }
 
-/// Withdraws a frontend that may have requests in flight, and stops any other immediately.
+/// Withdraws a frontend from the route table if it may have requests in flight. Otherwise stops it
+/// immediately.
 fn shut_down(frontend: &Frontend, why: &str, draft: &mut Draft) {
     let never_served = frontend.observed.phase < Phase::Healthy && !frontend.observed.served;
     let why = why.to_owned();

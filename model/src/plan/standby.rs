@@ -15,8 +15,9 @@ use crate::{
     state::Group,
 };
 
-/// [`Roll::standby`] of a new promotion. Services without a public port are left out: a queue
-/// worker cannot be cut off from its work, and would keep running the old code.
+/// Returns [`Roll::standby`] for a new promotion: the services whose old frontends stay on standby.
+/// Services without a public port are left out: a queue worker cannot be cut off from its work, and
+/// would keep running the old code.
 pub(crate) fn services(
     outgoing: &Loaded,
     targets: &OrdMap<ServiceName, u32>,

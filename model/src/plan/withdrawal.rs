@@ -18,8 +18,8 @@ use crate::{
     time::Millis,
 };
 
-/// After the drain time, ingresses close open-ended connections gracefully. They count from when
-/// they received the withdrawal, so they get this extra time.
+/// Extra time after the drain time, in which ingresses close open-ended connections such as
+/// WebSockets. Their drain time starts only when they receive the withdrawal.
 const CLOSE_TIME: Millis = Millis::seconds(3);
 
 pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) {
@@ -61,8 +61,8 @@ fn wait(
     }
     let unconfirmed = ingresses.unconfirmed(route_version);
     let silent = stays_up_for(state, ingresses, frontend, route_version);
-    // This also applies to a lost frontend: its worker may return and stop it while an ingress
-    // still sends to it.
+    // Wait for the ingresses even if the frontend is lost: its worker may return and stop it while
+    // an ingress still sends to it.
     if !(unconfirmed.is_empty() && silent.is_empty()) {
         ingresses
             .next_change()

@@ -52,7 +52,7 @@ pub struct Gates {
 pub enum Gate {
     /// A rollout is in progress in the environment.
     Rollout,
-    /// The release is kept at its count for an immediate switch.
+    /// The release is inactive, but keeps its count so that traffic can be switched back to it.
     Warm { until: Time },
     /// The release has been active for less than the lookback time of its policy.
     RecentlyActivated { until: Time },

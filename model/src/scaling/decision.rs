@@ -65,10 +65,10 @@ pub enum Hold {
     /// A rollout prevents scaling down.
     #[wire(13)]
     Rollout,
-    /// The release is kept at its count for an immediate switch.
+    /// The release is inactive, but keeps its count so that traffic can be switched back to it.
     #[wire(14)]
     Warm { remaining: Millis },
-    /// The windows are not filled, because the leader or the service is new.
+    /// The metrics windows are not filled yet, because the leader or the service is new.
     #[wire(15)]
     Filling { remaining: Millis },
     /// Some frontends have no recent report.

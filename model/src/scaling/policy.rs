@@ -25,7 +25,8 @@ pub struct Autoscaling {
 pub enum PolicyKind {
     #[wire(1)]
     Step,
-    /// The default. In simulations, `step` is short of capacity twenty times as long (ADR 0011).
+    /// The default. In simulations, `step` lacks capacity for twenty times as long as this policy
+    /// (ADR 0011).
     #[default]
     #[wire(2)]
     Target,

@@ -180,7 +180,7 @@ impl Signals {
             cpu_usec: usage.cpu_usec,
             max_usec: before.map_or(0, |b| b.max_usec).max(usage.cpu_usec),
             memory_bytes: usage.memory_bytes,
-            // Once set, the flag stays set, which saves the lookup.
+            // Once `ready` is set, it stays set, which saves a lookup in the state.
             ready: before.is_some_and(|before| before.ready) || is_ready(state, usage.frontend),
         };
         let Some(known) = self.services.get_mut(&service) else {
@@ -276,7 +276,8 @@ impl Signals {
     fn mark_traffic_missing(&mut self, at: Time) {
         let first = *self.first_traffic.get_or_insert(at);
         if at.since(first) <= CONNECT_TIME {
-            // Ingresses connect to a new leader one by one. The windows begin with the last.
+            // Ingresses connect to a new leader one by one, so start the windows when the last one
+            // has connected.
             self.first_traffic = Some(first.max(at));
         }
         self.traffic_complete_since = self.traffic_complete_since.max(Some(at));

@@ -209,7 +209,7 @@ impl ServiceSignals {
             .map(|number| (Time(number * TEN), self.tens.at(number)))
     }
 
-    /// Returns the sum of both, for the two releases of a promotion.
+    /// Returns the sum of `self` and `other`, to combine the two releases of a rolling update.
     #[must_use]
     pub fn with(&self, other: &Self) -> Self {
         let mut sum = self.clone();

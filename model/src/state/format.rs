@@ -10,7 +10,7 @@ impl State {
         self.format
     }
 
-    /// Whether behaviour that 0.1.0 does not have is in effect.
+    /// Whether the cluster is at level 2 or higher, so it need not behave exactly like fleet 0.1.0.
     #[must_use]
     pub fn is_v2(&self) -> bool {
         self.format >= FormatLevel::V2

@@ -16,7 +16,8 @@ use crate::{
 /// Reports that are older than this are ignored.
 const REPORT_LIFETIME: Millis = Millis::seconds(10);
 
-/// A problem that returns within this time keeps its age, as it does after a change of leader.
+/// A problem that disappears and returns within this time keeps its age. That happens, for example,
+/// during a change of leader.
 const RECURRENCE: Millis = Millis::seconds(10);
 
 /// A clock that is off by this much is a problem. It is far more than the error of NTP or the

@@ -56,8 +56,9 @@ impl Schedule {
         let fields: Vec<&str> = text.split_whitespace().collect();
         let cron = match fields[..] {
             [word] if word.starts_with('@') => compile(&fields).ok_or(InvalidSchedule::Shortcut),
-            // A sixth field is accepted as the year of AWS cron syntax, which requires a `?`.
-            // Without one, the author probably meant seconds in the first field, so it is rejected.
+            // A sixth field is accepted only as the year of AWS cron syntax, which requires a `?`
+            // in a day field. Without the `?`, the author probably meant seconds in the first
+            // field.
             [_, _, _, _, _] | [_, _, "?", _, _, "*"] | [_, _, _, _, "?", "*"] => {
                 compile(&fields[..5]).ok_or_else(|| invalid_field(&fields))
             }

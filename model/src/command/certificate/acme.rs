@@ -1,5 +1,5 @@
-//! Changes ACME certificates. Operators request them, the planner begins orders and allows
-//! validation, and the leader reports the results.
+//! Changes ACME certificates. Operators request them, the planner begins ACME orders and allows
+//! their validation, and the leader reports the results.
 
 mod account;
 mod change;
@@ -275,7 +275,8 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
     let refused = &updated.failed_hosts & &wanted;
     let omitted_host = refused.iter().find(|host| !issued.covers(host));
     match omitted_host {
-        // Order all hosts again later, with the same backoff as after a failure.
+        // The certificate omits a host that failed validation. Order all hosts again later, with
+        // the same backoff as after a failure.
         Some(_) => updated.not_before = Managed::retry_at(name, updated.failures, now),
         None => {
             updated.failures = 0;

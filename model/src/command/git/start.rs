@@ -1,4 +1,4 @@
-//! Loads or deploys the queued build of a tracking environment.
+//! Loads or deploys the queued build of an environment that tracks a Git branch.
 
 use std::sync::Arc;
 

@@ -55,7 +55,8 @@ impl JobSpec {
         Ok(())
     }
 
-    /// Takes unset resources from the service. Requests change limits as they do with `fleet scale`.
+    /// Takes unset resources from the service. A job's resource requests affect its inherited
+    /// limits in the same way as values set with `fleet scale`.
     pub(super) fn inherit(
         &mut self,
         loaded: &Loaded,

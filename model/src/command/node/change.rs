@@ -124,7 +124,7 @@ fn drain(state: &mut State, node: &Node, deadline: Option<Millis>) -> String {
     let until = deadline.map(|deadline| state.now.plus(deadline));
     edit(state, node.id, |node| {
         node.draining = true;
-        // `node leave` drains again without a deadline, which keeps an earlier one.
+        // Keep an existing deadline if none is given, as when `node leave` follows `node drain`.
         node.drain_until = until.or(node.drain_until);
     });
     let name = &node.name;
@@ -346,7 +346,7 @@ fn refuse_if_it_may_vote_alone(state: &State, node: &Node, force: bool) -> Resul
         Lease::Ready => true,
         Lease::Suspect => !force,
         Lease::Lost => false,
-        // Only workers have a lease, so any other node may be alive.
+        // Only workers send heartbeats. A node without that role stays `New` even if it is alive.
         Lease::New => !force && !node.has(Role::Worker),
     };
     let votes = node.has(Role::Control) && !node.leaving && node.vote != Vote::Never;

@@ -85,7 +85,7 @@ fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Reje
         false => a.id == b.id,
     };
     let all = || state.releases.values().filter(|r| r.environment == *key);
-    // A rollback from a release also rules out the earlier releases with the same content.
+    // If a release was rolled back, also skip earlier releases with the same build and variables.
     let rejected = |release: &Release| {
         all().any(|later| {
             later.outcome == Some(Outcome::Reverted)

@@ -1,6 +1,7 @@
-//! The special cases of draining a node: singletons, agents and the deadline.
+//! The special cases of draining a node: the deadline, singletons (which stop before their
+//! replacement starts) and agents (one frontend per node).
 //!
-//! Other frontends are withdrawn once their replacement on another node is healthy
+//! Other frontends leave the route table once their replacement on another node is healthy
 //! (`reconcile_slot`).
 
 use super::{Draft, Reconciler, shut_down};

@@ -50,8 +50,8 @@ pub(super) fn current_slot(
     })
 }
 
-/// Returns the next slot of a service that stops first. The previous replacement must be healthy,
-/// and a node must be able to take the next one.
+/// Returns the next slot to restart, for a service whose old frontend must stop before the new one
+/// starts. The previous replacement must be healthy, and a node must be able to take the next one.
 fn next_to_stop(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,

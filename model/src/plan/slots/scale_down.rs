@@ -1,7 +1,8 @@
 //! Scales a release down during a rolling update.
 //!
-//! A frontend's slot, its numbered position in the service, need not be below the count here.
-//! Unhealthy frontends stop first, so a healthy one is never stopped while a broken one remains.
+//! Unhealthy frontends stop first, so a healthy one is never stopped while a broken one remains. A
+//! remaining frontend may therefore have a slot number (its position in the service) above the
+//! count, unlike in normal scaling.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The `step` policy: CPU thresholds, fixed rates and a grace period.
+//! The `step` policy: adds or removes frontends at fixed rates when CPU use crosses a threshold,
+//! with a minimum time between changes (the grace period).
 
 use super::{Decision, DecisionInput, Hold};
 use crate::{

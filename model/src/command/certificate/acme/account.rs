@@ -1,4 +1,4 @@
-//! ACME accounts, one for each directory in use.
+//! ACME accounts, one for each directory URL (ACME server) in use.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -23,7 +23,8 @@ pub enum Change {
         directory: Arc<str>,
         #[wire(2)]
         sealed: Arc<[u8]>,
-        /// The account revision that the registration assumed.
+        /// The account's revision when the registration began. If it has changed, the command is
+        /// stale.
         #[wire(3)]
         expected_revision: u64,
     },
@@ -67,7 +68,8 @@ pub enum Change {
     SetRenewalWindow {
         #[wire(1)]
         name: Arc<str>,
-        /// The route version of the certificate that was queried.
+        /// The `route_version` of the queried certificate, to detect that another has replaced
+        /// it.
         #[wire(2)]
         route_version: u64,
         #[wire(3)]

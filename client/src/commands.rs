@@ -1,4 +1,5 @@
-//! The implementation of the commands, with one module for each noun.
+//! The implementation of the commands, with one module for each noun (the first word of a command,
+//! such as `apps`).
 
 mod apps;
 mod build;
@@ -36,7 +37,7 @@ use crate::session::Session;
 
 /// Runs a parsed command.
 pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
-    // The futures are boxed because each is large and only one runs.
+    // The futures are boxed to keep this function's future small: each is large, and only one runs.
     match noun {
         Noun::Status => Box::pin(overview::status(session)).await,
         Noun::Top(options) => Box::pin(overview::top(session, options)).await,

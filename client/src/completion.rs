@@ -20,7 +20,7 @@ pub const COMPLETE: &str = "__complete";
 /// Printed instead of candidates if the shell must complete a file name.
 const FILES: &str = ":files";
 
-/// Short, because the shell is blocked while names are looked up.
+/// The time limit for looking up names. It is short, because the shell is blocked meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the script that `fleet completion` prints.
@@ -62,7 +62,8 @@ pub(crate) async fn run(words: &[String], mut invocation: Invocation) -> Exit {
     Exit::Done
 }
 
-/// Bash inserts a candidate without quoting it, so it must have no meaning to a shell.
+/// Returns whether `name` has no characters that are special to a shell. Bash inserts a candidate
+/// without quoting it.
 fn is_shell_safe(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name

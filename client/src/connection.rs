@@ -2,8 +2,8 @@
 //!
 //! Every node serves the API. A call goes to the current address, and moves to the next one if the
 //! node is unreachable, too slow or unavailable. All attempts carry the same request id, so a
-//! repeated write takes effect once. If the response to a write is lost, its outcome is unknown:
-//! that is exit code 6, never 5.
+//! repeated write takes effect once. If the response to a write is lost, the client exits with code
+//! 6 (outcome unknown), never with 5 (unreachable, nothing changed).
 
 mod attempt;
 mod dial;
@@ -35,8 +35,8 @@ pub(crate) use upload::Artefact;
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time that one node has to respond before the next one is tried.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The default time within which a new round over the addresses may start. It is short because a
-/// node already waits for an election before it reports that it is unavailable.
+/// The default time from the start of a call within which failed addresses are tried again. It is
+/// short because a node already waits for an election before it reports that it is unavailable.
 const RETRY_WINDOW: Duration = Duration::from_secs(2);
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_millis(800);

@@ -1,4 +1,4 @@
-//! Selects the cluster for a command.
+//! Selects the cluster for a command. A context is a cluster's saved addresses and credentials.
 //!
 //! The first of these applies: `-r NAME`, FLEET_ADDRESSES, FLEET_CONTEXT, the current context, the
 //! local daemon. The daemon returns the addresses and the token to any process that can open its

@@ -170,7 +170,8 @@ pub(crate) fn write(variables: &BTreeMap<String, String>) -> String {
 pub(crate) fn line(name: &str, value: &str) -> String {
     let plain = format!("{name}={value}");
     let round_trips = |file: File| file.variables.get(name).is_some_and(|read| read == value);
-    // An opening quote could be closed by a later line.
+    // Quote a value that starts with a quote character. Otherwise the parser could read it as a
+    // quoted value that ends on a later line.
     if !value.starts_with(['"', '\'', '`'])
         && !is_base64_end(&plain)
         && File::parse(&plain).is_ok_and(round_trips)
@@ -225,8 +226,8 @@ fn is_comment(text: &str) -> bool {
     matches!(text.trim_start().chars().next(), None | Some('#'))
 }
 
-/// The padded last line of wrapped base64 is a valid assignment. It must be rejected, because part
-/// of a secret would appear in events as a variable name.
+/// Returns whether a line looks like the padded last line of wrapped base64. Such a line parses as
+/// an assignment, but must be rejected: part of a secret would appear in events as a variable name.
 fn is_base64_end(line: &str) -> bool {
     let data = line.trim_end_matches('=');
     line.len().is_multiple_of(4)

@@ -3,8 +3,8 @@
 //! fleet accepts the commands of two other platforms. `env` means environments in Anchor Fleet and
 //! variables in Convox, and a name can stand before or after the verb. This module resolves that
 //! without contacting a cluster, so the meaning of a line does not depend on which environments
-//! exist. The result uses the nouns `envs` and `vars`, with global flags first and the verb before
-//! the name.
+//! exist. The result uses `envs` or `vars` instead of `env`, with global flags first and the verb
+//! before the name.
 //!
 //! Invariants: [`canonical`] never panics, it never supplies a default environment for a verb that
 //! needs one, and an unknown word is always an error.

@@ -67,8 +67,8 @@ fn correct(argv: &[String], corrections: u32) -> Option<Suggestion> {
     let command_length = command_of(&words.positionals).len();
     let translated = |match_mode| {
         let suggestion = translate::command(&words, command_length, match_mode)?;
-        // If the only fault is an unknown flag, accept a translation only if that flag is valid in
-        // it.
+        // If the only fault is an unknown flag, suggest another command only if it accepts that
+        // flag.
         match &fault {
             Fault::Flag { flag, .. } => suggestion.argv.contains(flag).then_some(suggestion),
             _ => Some(suggestion),

@@ -31,8 +31,8 @@ pub(crate) async fn wait(session: &mut Session, target: WaitTarget) -> Result<Pr
 /// step. Otherwise it prints a [`Summary`].
 ///
 /// # Errors
-/// As for [`wait`]. Ctrl-C, a lost connection and `--timeout` detach from the rollout with exit
-/// code 6, and the hint shows `reattach`. The rollout continues.
+/// As for [`wait`]. Ctrl-C, a lost connection and `--timeout` end the wait with exit code 6, and
+/// the hint shows `reattach`, the command that resumes waiting. The rollout continues.
 pub(crate) async fn rollout(
     session: &mut Session,
     target: WaitTarget,
@@ -144,8 +144,8 @@ impl<'a> Printer<'a> {
     /// Advances `target` past `line`, for a stream that must be reopened.
     fn set_resume_position(&self, target: &mut WaitTarget, line: &ProgressLine) {
         let index = match self.style {
-            // One log entry can produce several steps, of which only some may have arrived.
-            // So the entry is requested again, and `steps` suppresses the repeated ones.
+            // One Raft log entry can produce several steps, of which only some may have arrived. So
+            // the entry is requested again, and `steps` suppresses the repeated ones.
             Style::Steps => line.log_index.saturating_sub(1),
             _ => line.log_index,
         };
@@ -224,7 +224,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// Returns the source of a line followed by its text.
+/// Returns the subject of a line, such as `system/web`, followed by its text.
 fn source_and_text(line: &ProgressLine) -> String {
     if line.source.is_empty() {
         line.text.clone()

@@ -99,7 +99,8 @@ pub(crate) fn label(id: &str, name: &str) -> String {
     }
 }
 
-/// Returns both names of a release for a wide table, and otherwise `narrow`, which scripts expect.
+/// Returns the id and commit name of a release for a wide table. Otherwise returns `narrow`, the
+/// one value that scripts expect.
 fn release_cell(id: &str, name: &str, wide: bool, narrow: &str) -> String {
     if wide {
         label(id, name)

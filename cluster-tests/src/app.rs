@@ -90,14 +90,16 @@ pub async fn create_release(cli: &Cli, commit: &str) -> Result<()> {
         .map(drop)
 }
 
-/// Loads a release into `prod` and waits until all of its frontends are healthy.
+/// Starts a release in `prod` without routing traffic to it, and waits until all of its frontends
+/// are healthy.
 pub async fn load(cli: &Cli, release: &str) -> Result<()> {
     cli.ok(&["env", "prod", "load", release, "-a", APP, "--wait"])
         .await
         .map(drop)
 }
 
-/// Activates a loaded release and waits until every ingress has confirmed.
+/// Switches traffic to a release that [`load`] has started, and waits until every ingress has
+/// confirmed.
 pub async fn activate(cli: &Cli, release: &str) -> Result<()> {
     cli.ok(&["env", "prod", "activate", release, "-a", APP, "--wait"])
         .await

@@ -76,7 +76,8 @@ async fn create(session: &mut Session, options: BuildArgs, purpose: Purpose) -> 
     receipt.notices.extend(uploaded.notices);
     print_notices(session, receipt);
     if let Some(target) = receipt.wait.clone() {
-        // A release may be promoted only once its artefact can survive the loss of a machine.
+        // Wait for the build: its release may be promoted only once enough nodes store the artefact
+        // to survive the loss of a machine.
         progress::log(session, target, verbose).await?;
     }
     session.console.end_task("OK");

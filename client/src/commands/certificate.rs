@@ -66,7 +66,7 @@ async fn add(session: &mut Session, options: CertificateAdd) -> Result {
     session.console.print(&view, |_| text)
 }
 
-/// Returns the ACME order. The cluster validates it.
+/// Returns the settings for ordering a certificate with ACME. The cluster validates them.
 fn acme_order(session: &mut Session, options: &CertificateAdd) -> Result<OrderedCertificate> {
     let directory_ca = match &options.directory_ca {
         Some(path) => input::read_ca_certificates(session, path)?,
@@ -95,7 +95,7 @@ async fn show(session: &mut Session, name: String) -> Result {
     let certificate = response.certificate.unwrap_or_default();
     let view = CertificateView::new(&certificate, session.invocation.now_ms);
     let order = view.order_status();
-    // The state of an order is useful even before the certificate exists.
+    // Print JSON even before the certificate is issued, to show the state of its ACME order.
     if session.console.is_json() && (order.is_some() || !response.chain.is_empty()) {
         return session.console.print_json(&view.with_chain(response.chain));
     }

@@ -1,4 +1,4 @@
-//! The verbs of `env` that manage environments.
+//! The subcommands of `env` that manage environments.
 
 mod autoscaling;
 mod release;

@@ -32,7 +32,7 @@ pub(super) async fn run(session: &mut Session, options: EventArgs) -> Result {
     follow(session, &connection, filter, log_index).await
 }
 
-/// Returns the newest `limit` events, oldest first, and the log index at which they were read.
+/// Returns the newest `limit` events, oldest first, and the Raft log index at which they were read.
 async fn newest(
     connection: &Connection,
     filter: &EventFilter,
@@ -71,8 +71,8 @@ async fn follow(
     filter: EventFilter,
     after_index: u64,
 ) -> Result {
-    // The log index and the position within that entry of the last printed event. A reopened stream
-    // skips the events up to this one.
+    // The last printed event, as its Raft log index and its position among the events of that log
+    // entry. A reopened stream skips the events up to this one.
     let mut last = (after_index, u32::MAX);
     let receive = |request: &mut WatchEventsRequest, event: Event| {
         if (event.log_index, event.ordinal) > last {

@@ -69,7 +69,7 @@ pub(super) fn terminal(session: &Session) -> Option<TerminalSize> {
     (session.console.stdin_is_terminal && session.console.stdout_is_terminal).then(tty::size)
 }
 
-/// A single word with shell syntax is a command line. Several words are passed on unchanged.
+/// Wraps a single word that contains shell syntax in `sh -c`. Other commands are unchanged.
 pub(super) fn argv(words: Vec<String>) -> Vec<String> {
     let is_syntax = |c: char| c.is_whitespace() || "|&;<>()$`*?".contains(c);
     match &words[..] {

@@ -52,7 +52,7 @@ pub(super) async fn report_with(
     finish(session, receipt, message, session.globals.wait).await
 }
 
-/// Like [`report`], after [`Session::write_step`] has printed `step`.
+/// Like [`report`], when [`Session::write_step`] has already printed the status line `step`.
 pub(super) async fn report_step(
     session: &mut Session,
     receipt: Option<Receipt>,

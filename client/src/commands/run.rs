@@ -61,7 +61,8 @@ pub(super) async fn attach(session: &mut Session, id: &str) -> Result {
 async fn create(session: &mut Session, options: RunArgs) -> Result<Process> {
     let default = (!options.detach).then_some(ATTACHED_TIMEOUT);
     let timeout = session.globals.timeout.or(default);
-    // `--timeout` limits the job here, so it is not a suitable limit for a request.
+    // In this command, `--timeout` is the time limit of the job. It also applies to API requests,
+    // so clamp it to a range that suits them.
     let (shortest, longest) = (Duration::from_secs(10), Duration::from_secs(30));
     session.globals.timeout = session
         .globals
@@ -126,8 +127,8 @@ async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Res
         Err(failure) => match failure.exit {
             Exit::Command(code) => code,
             Exit::NotFound => {
-                // The session has replaced the default actions of these signals, so they must be
-                // handled here too.
+                // The exec session has disabled the default actions of `INTERRUPTS`, so Ctrl-C must
+                // be handled here too.
                 let mut signals = signals::catch(&INTERRUPTS)?;
                 let job = tokio::select! {
                     job = wait(session, app, id, has_ended) => job?,
@@ -138,7 +139,8 @@ async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Res
             _ => return Err(failure.hint(hint)),
         },
     };
-    // The session has only the exit status. The cluster knows about timeouts and memory limits.
+    // Ask the cluster why the job has ended. The exec session reports only the exit status, and not
+    // a timeout or an exceeded memory limit.
     let is_ending = |status| has_ended(status) || status == ProcessStatus::Stopping;
     if let Ok(Ok(job)) =
         tokio::time::timeout(REPORT_TIMEOUT, wait(session, app, id, is_ending)).await

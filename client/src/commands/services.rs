@@ -14,7 +14,7 @@ use crate::view::ServiceList;
 
 const MIB: u64 = 1 << 20;
 
-/// The cluster's limit for one service.
+/// The maximum number of frontends that the cluster allows for one service.
 const MAX_FRONTENDS: u32 = 10_000;
 
 pub(super) async fn run(session: &mut Session, verb: ServiceVerb) -> Result {
@@ -65,7 +65,8 @@ pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result {
         let step = session.write_step(&text, ServicesClient::scale, request);
         receipts.extend(step.await?.receipt);
     }
-    // Merge the receipts. One wait target is enough, because each covers the whole environment.
+    // Merge the responses. `--wait` needs only one of their wait targets, because each target
+    // covers the whole environment.
     let receipt = receipts.into_iter().reduce(|earlier, later| Receipt {
         unchanged: earlier.unchanged && later.unchanged,
         notices: [earlier.notices, later.notices].concat(),
@@ -77,7 +78,8 @@ pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result {
     receipt::report_step(session, receipt, &step).await
 }
 
-/// The API scales one service per call, so all targets are checked before the first change.
+/// Checks all requested counts before the first change. The API scales one service per call, so a
+/// later error would leave the command half applied.
 fn check_counts(response: &ListServicesResponse, targets: &[&ScaleTarget]) -> Result {
     let check = |(index, target): (usize, &&ScaleTarget)| {
         let name = &target.name;

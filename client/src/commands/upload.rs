@@ -16,7 +16,7 @@ use crate::session::Session;
 /// The refresh interval of the progress bar.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Smaller uploads get no progress bar, because they end too quickly.
+/// The minimum size of an upload that gets a progress bar. Smaller ones end too quickly.
 const MIN_BYTES_FOR_BAR: u64 = 1_000_000;
 
 /// Where the steps of an upload are printed.

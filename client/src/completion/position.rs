@@ -20,7 +20,7 @@ pub(super) struct Position {
     pub(super) prefix: String,
 }
 
-/// The state after the words before the cursor.
+/// The parser's state after it has read the words before the cursor.
 struct Cursor<'a> {
     command: &'a Command,
     path: Vec<&'a str>,

@@ -1,4 +1,4 @@
-//! The connections of an exec session. Each attempt after the first uses the next node.
+//! Opens the connections of an exec session. Each reconnect uses the next node.
 
 use std::sync::Arc;
 

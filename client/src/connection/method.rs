@@ -4,7 +4,8 @@ use fleet_proto::v1;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-/// The default of gRPC is 4 MiB, but a release stored by fleet 0.1.0 can have 32 MiB of variables.
+/// The size limit of a response. gRPC's default of 4 MiB is too small: a release stored by fleet
+/// 0.1.0 can have 32 MiB of variables.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// A method of the client `C` that takes the request `Q` and returns the response `A`.

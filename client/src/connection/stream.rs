@@ -9,8 +9,8 @@ use super::attempt::{AttemptError, FailedAttempts, with_deadline};
 use super::{Connection, MAX_BACKOFF, MIN_BACKOFF, Method};
 use crate::failure::{Failure, Result};
 
-/// The time after the last message for which a broken stream is reopened. It covers an election
-/// and the restart of a control process.
+/// How long after its last message the client keeps trying to reopen a broken stream. This covers
+/// an election and the restart of a node's control plane.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether to keep reading a stream.

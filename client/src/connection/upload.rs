@@ -61,7 +61,7 @@ impl Connection {
             failed.record(error)?;
             attempts_without_progress += 1;
             match interrupted_at {
-                // This node may have more of the file than any other, so resume there.
+                // Retry on the same node, which may have more of the file than any other node.
                 Some(offset)
                     if previous_offset.is_none_or(|previous_offset| offset > previous_offset) =>
                 {

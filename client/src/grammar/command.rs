@@ -49,7 +49,8 @@ pub(super) fn separate(argv: &[String]) -> Vec<String> {
     .concat()
 }
 
-/// Returns the noun and the position of the third positional, if no `--` precedes it.
+/// Returns `exec` or `run`, and the index at which the remote command starts: the third positional,
+/// as in `exec web bash`. Returns `None` for other commands, or if `--` comes first.
 fn find_command(argv: &[String]) -> Option<(&str, usize)> {
     let mut words = argv.iter().take_while(|word| *word != "--").enumerate();
     let mut positional = || {

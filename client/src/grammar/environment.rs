@@ -30,7 +30,8 @@ pub(super) fn dispatch(line: Line, flags: &mut GlobalFlags) -> Result<Vec<String
     }
 }
 
-/// A verb that is also a valid name is read as a name if it stands alone or before another verb.
+/// Returns whether `verb` is meant as the name of an environment. A verb that is also a valid name
+/// is read as a name if it stands alone or before another verb.
 fn is_used_as_name(verb: &str, line: &Line, flags: &GlobalFlags) -> bool {
     let alone = || line.clone().into_tokens().len() == 1 && flags.environment().is_none();
     !is_reserved_verb(verb) && line.positional(1).map_or_else(alone, is_reserved_verb)
@@ -182,8 +183,8 @@ fn check_same_environment(name: &str, flags: &GlobalFlags) -> Result<(), SyntaxE
     }
 }
 
-/// The first word after a verb must be an environment name. A common mistake is to put the release
-/// there.
+/// Checks that the first word after a verb is an environment name. A common mistake is to put the
+/// release there.
 fn check_order(verb: &Verb, typed: &str, line: &Line) -> Result<(), SyntaxError> {
     let Some(first) = line.first().filter(|_| verb.min > 0) else {
         return Ok(());

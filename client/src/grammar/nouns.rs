@@ -42,7 +42,7 @@ const UNAVAILABLE_NOUNS: &[&str] = &[
     "updates",
 ];
 
-/// The same for single verbs, listed by noun.
+/// Verbs that this version does not implement, listed by noun.
 const UNAVAILABLE_VERBS: &[(&str, &[&str])] = &[
     ("apps", &["params", "export", "import", "wait"]),
     ("builds", &["export", "import", "import-image"]),

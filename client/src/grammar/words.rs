@@ -92,8 +92,8 @@ pub(super) const DESCRIBE: Verb = Verb::new("describe", 1..=1, "ENV");
 /// Words other than verbs that cannot be the name of an environment.
 const RESERVED_NAMES: &[&str] = &["active", "previous", "none", "all", "help"];
 
-/// The setting verbs of version 0.1.0, which are reserved words. Do not add newer ones: an
-/// environment may already have that name.
+/// The verbs for settings that version 0.1.0 had. They cannot be names of environments. Do not add
+/// newer verbs: an environment may already have that name.
 const RESERVED_SETTINGS: &[&str] = &[
     "cert",
     "guard",
@@ -107,7 +107,7 @@ const RESERVED_SETTINGS: &[&str] = &[
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Verb {
     pub(super) word: &'static str,
-    /// Differs from `word` for an alias.
+    /// The verb that clap parses. It differs from `word` for an alias.
     pub(super) canonical: &'static str,
     /// The minimum and maximum number of positional arguments.
     pub(super) min: usize,
@@ -170,7 +170,8 @@ pub fn is_environment_name(word: &str) -> bool {
     has_name_syntax(word) && !is_reserved_verb(word) && !RESERVED_NAMES.contains(&word)
 }
 
-/// `logs` and `track` are not reserved: version 0.1.0 allowed them as names of environments.
+/// Returns whether `word` is a verb that cannot be the name of an environment. `logs` and `track`
+/// are not reserved: version 0.1.0 allowed them as names.
 pub(super) fn is_reserved_verb(word: &str) -> bool {
     let verb = find(VARIABLE_VERBS, word).or(find(OPERATIONS, word));
     (verb.is_some() && !matches!(word, "logs" | "track")) || RESERVED_SETTINGS.contains(&word)
@@ -182,7 +183,8 @@ pub(super) fn has_name_syntax(word: &str) -> bool {
     is_label(word) && word.len() <= 31 && !is_git_name(word)
 }
 
-/// Applies the cluster's rule for app names, which may also look like a verb or a commit.
+/// Returns whether `word` is a valid app name. Unlike the name of an environment, it may look like
+/// a verb or a commit hash.
 pub(crate) fn is_app_name(word: &str) -> bool {
     is_label(word) && word.len() <= 63 && !word.ends_with('-')
 }

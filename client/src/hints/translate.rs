@@ -66,15 +66,15 @@ fn is_own_flag(options: &[String], flag: &str) -> bool {
     }
 }
 
-/// Returns the first row that fits the user's arguments, or else the first row with its
-/// placeholders. The first `command_length` words of the line are a valid fleet command, so shorter
-/// patterns do not apply.
+/// Returns a suggestion from the first matching row of `COMMANDS` that fits the user's arguments,
+/// or else from the first matching row, with its placeholders left in. The first `command_length`
+/// words of the line are a valid fleet command, so patterns with fewer words do not apply.
 pub(super) fn command(
     words: &Words,
     command_length: usize,
     match_mode: Match,
 ) -> Option<Suggestion> {
-    // A word in the table is not a typo: `domains` is not `drains`.
+    // Do not treat a word that occurs in `COMMANDS` as a typo: `domains` is not `drains`.
     let is_listed = |word: &str| {
         let mut listed = COMMANDS
             .iter()

@@ -47,7 +47,8 @@ struct SharedWriter {
 }
 
 impl Tasks {
-    /// Writes steps to `lines`, and replaces both streams by writers that keep steps readable.
+    /// Shows steps on the stream `lines`. Replaces `lines` and `other` with writers that suspend
+    /// the current step while they write, so that the two outputs do not mix.
     pub(super) fn attach(lines: &mut Stream, other: &mut Stream, terminal: bool) -> Self {
         let take = |stream: &mut Stream| std::mem::replace(stream, Box::new(io::sink()));
         let tasks = Self(Arc::new(Mutex::new(Screen {

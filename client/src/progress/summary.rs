@@ -8,7 +8,8 @@ use fleet_proto::v1::{
 use crate::failure::Result;
 use crate::output::Console;
 
-/// Keeps the output of `fleet deploy`, which has seven other lines, within ten lines.
+/// The maximum number of lines about services. It keeps the output of `fleet deploy`, which has
+/// seven other lines, within ten lines.
 const MAX_SERVICE_LINES: usize = 3;
 /// The maximum number of URLs or variables in one line.
 const MAX_NAMES: usize = 3;

@@ -16,6 +16,7 @@ pub(crate) struct AppView {
     release: String,
     environments: Vec<String>,
     locked: bool,
+    /// Always 3: the generation of the manifest format in Convox, whose output fleet reproduces.
     generation: u32,
     builds: u32,
     created: Time,

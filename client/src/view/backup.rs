@@ -201,7 +201,7 @@ pub(crate) struct RecoveredView {
     cluster_id: String,
     node_id: u64,
     name: String,
-    /// The log epoch, which every recovery increments.
+    /// The number of restores and recoveries, each of which has started a new Raft log.
     generation: u64,
     last_index: u64,
     index: u64,

@@ -18,7 +18,7 @@ pub(crate) struct BuildView {
     id: String,
     /// CREATING, AVAILABLE, FAILED.
     status: String,
-    /// The same status as `fleet builds` prints it: running, complete or failed.
+    /// `status` in the words that `fleet builds` prints: running, complete or failed.
     state: &'static str,
     reason: String,
     message: String,

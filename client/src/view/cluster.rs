@@ -23,8 +23,9 @@ pub(crate) struct ClusterView {
     /// The version of the stored and replicated data that the cluster writes.
     format_level: u32,
     ca_fingerprints: Vec<String>,
+    /// The progress of replacing the cluster's CA. Empty if no replacement is in progress.
     rotation: String,
-    /// The log epoch, which every `cluster recover` increments.
+    /// The number of restores and recoveries, each of which has started a new Raft log.
     generation: u64,
     restored_from: String,
     members: Vec<MemberView>,

@@ -22,16 +22,19 @@ pub(crate) struct DescriptionView {
     pub(super) settings: SettingValues,
     #[serde(skip)]
     whitelist: String,
+    /// Whether unhealthy frontends are replaced. It is printed as `health check`.
     #[serde(skip)]
     recycling: bool,
     #[serde(skip)]
     setting_rows: Vec<(&'static str, String)>,
     requests: Option<LimitView>,
+    /// The request limit for each client address. `requests` limits all clients together.
     address_requests: Option<LimitView>,
     /// The maximum size of a request body.
     body_bytes: Option<u64>,
     tracked_branches: Vec<String>,
-    /// `never`, `none` or `release`.
+    /// `never`: no release was ever activated. `none`: the active release is the first. `release`:
+    /// `previous_release` is set.
     previous_release_state: &'static str,
     previous_release: Option<String>,
     previous_release_id: Option<String>,

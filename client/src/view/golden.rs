@@ -124,6 +124,7 @@ fn previous_release_has_three_states() {
             .unwrap()
             .to_owned()
     };
+    // `Never`: no release was ever activated. `None`: the active release is the first one.
     assert_eq!(row(PreviousReleaseState::Never, ""), "previous release");
     assert_eq!(
         row(PreviousReleaseState::None, ""),
@@ -141,6 +142,7 @@ fn describe_adds_rows_for_unusual_states() {
     let environment = description.environment.as_mut().unwrap();
     environment.protected = true;
     environment.status = EnvironmentStatus::Updating.into();
+    // `recycling` replaces unhealthy frontends. It is printed as "health check".
     description.recycling = true;
     description.maintenance = true;
     description.rollout = Some(Rollout {
@@ -153,6 +155,8 @@ fn describe_adds_rows_for_unusual_states() {
     description.releases[1].status = LoadedStatus::Failed.into();
     description.releases[1].reason =
         "frontend 12 exited with status 1:\npanic\x1b[31m: no database".to_owned();
+    // Sample text. A route generation is a version of the route table. When the lease (heartbeat
+    // timeout) of a node ends, the node counts as lost.
     description.waiting = vec![Waiting {
         text: "node 3 has not acknowledged route generation 12".to_owned(),
         since: at("2015-06-09 02:49:21Z"),
@@ -225,6 +229,7 @@ fn apps_and_processes() {
     let app = App {
         name: "shop".to_owned(),
         status: AppStatus::Running.into(),
+        // The generation of the manifest format in Convox, whose output fleet reproduces.
         generation: 3,
         release_id: "RABCDEFGHIJ".to_owned(),
         environments: vec!["prod".to_owned(), "qa".to_owned()],
@@ -273,6 +278,7 @@ fn nodes() {
         frontends: 4,
         version: "0.1.0".to_owned(),
         labels: [("zone".to_owned(), "a".to_owned())].into(),
+        // "promoted" or "demoted" if an operator has set whether the node votes in Raft.
         vote: String::new(),
         ..Node::default()
     };
@@ -302,6 +308,7 @@ fn nodes() {
             },
         ],
         ingress: Some(IngressState {
+            // The version of the route table that the ingress serves.
             applied_generation: 12,
             connected: false,
             listen: vec!["0.0.0.0:80".to_owned()],
@@ -309,6 +316,7 @@ fn nodes() {
         }),
         problems: vec!["the disk is 95 % full".to_owned()],
         advertise_host: "10.0.0.2".to_owned(),
+        // The frontends that remain on a draining node, and what each waits for.
         left: Vec::new(),
         drain_until: None,
         certificate_expires: at("2015-09-07 02:05:25Z"),
@@ -345,6 +353,7 @@ fn cluster_status() {
         committed_index: 120,
         applied_index: 120,
         snapshot_index: 100,
+        // The version of the stored and replicated data.
         format_level: 2,
         state_hash: "deadbeef".to_owned(),
         route_generation: 12,
@@ -362,10 +371,13 @@ fn cluster_status() {
             message: "node c: disk full".to_owned(),
             since: at("2015-06-09 01:55:25Z"),
         }],
+        // The number of restores and recoveries, each of which has started a new Raft log.
         generation: 0,
         restored_from: String::new(),
         version: "0.1.0".to_owned(),
+        // The fingerprints of the trusted CAs.
         authorities: vec!["mfrgg".to_owned(), "orsxg".to_owned()],
+        // The progress of replacing the CA. In the stage "dual", nodes trust both CAs.
         rotation: "dual: waiting for b".to_owned(),
     };
     assert_snapshot!("cluster_status", ClusterView::from(&status).text());

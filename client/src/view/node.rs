@@ -21,7 +21,8 @@ pub(crate) struct NodeView {
     frontends: u32,
     version: String,
     labels: BTreeMap<String, String>,
-    /// "promoted" or "demoted" if an operator has set whether the node votes, and otherwise empty.
+    /// "promoted" or "demoted" if an operator has set whether the node votes in Raft, and otherwise
+    /// empty.
     vote: String,
     last_seen: Time,
     joined: Time,
@@ -77,6 +78,7 @@ pub(crate) struct NodeDescriptionView {
     kernel: String,
     advertise_host: String,
     cpu_millicores: u32,
+    /// The `_placed` fields are the sums of what the frontends on this node request.
     cpu_millicores_placed: u32,
     memory_bytes: u64,
     memory_bytes_placed: u64,
@@ -98,6 +100,7 @@ struct CapabilityView {
 
 #[derive(Debug, Serialize)]
 struct IngressView {
+    /// The version of the route table that the ingress serves.
     applied_generation: u64,
     connected: bool,
     listen: Vec<String>,

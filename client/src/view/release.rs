@@ -58,7 +58,7 @@ impl From<&Release> for ReleaseRow {
 }
 
 impl ReleaseRow {
-    /// `since 5 minutes ago`, or `2 hours ago for 1h3m`.
+    /// Formats when the release was active: `since 5 minutes ago`, or `2 hours ago for 1h3m`.
     fn active(&self, format: impl Fn(Time) -> String) -> String {
         let (start, end) = (self.activated, self.deactivated);
         match (start.0, end.0) {
@@ -70,7 +70,8 @@ impl ReleaseRow {
 }
 
 impl ReleaseList {
-    /// Scripts read the description as the rest of the line, so only `wide` has columns after it.
+    /// Returns the table of `fleet releases`. Scripts read the description as the rest of the line,
+    /// so the columns after it appear only if `wide` is set.
     pub(crate) fn text(&self, now_ms: u64, wide: bool) -> String {
         Table::plain(&self.0)
             .column("ID", |release| &release.id)

@@ -36,8 +36,9 @@ impl From<&ListVariablesResponse> for VariablesView {
 }
 
 impl VariablesView {
-    /// A terminal gets the running values, with pending changes marked. A pipe gets the values after
-    /// these changes in the format that `env set` reads: scripts expect to find what they have set.
+    /// Returns the variables as text. A terminal gets the values of the active release, with
+    /// pending changes marked. A pipe gets the values after these changes in the format that `env
+    /// set` reads: scripts expect to find what they have set.
     pub(crate) fn text(&self, masking: &Masking, on_terminal: bool) -> String {
         if !on_terminal {
             return dotenv::write(&self.variables);

@@ -61,7 +61,7 @@ pub(crate) struct LimitView {
 }
 
 impl LimitView {
-    /// `100 in flight, 50 a second (100 at once)`.
+    /// Formats as `100 in flight, 50 a second (100 at once)`.
     pub(crate) fn text(&self) -> String {
         let mut parts = Vec::new();
         parts.extend(self.in_flight.map(|max| format!("{max} in flight")));

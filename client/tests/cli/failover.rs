@@ -9,7 +9,7 @@ use crate::fake::{Fake, refusing_address, resetting_address, status, unresponsiv
 use crate::run::fleet;
 
 const LOAD: &str = "env load prod 8ef9d2f -a shop";
-/// Shorter than the default timeout of a call.
+/// The time within which a command must end. It is shorter than the 15 s timeout of a call.
 const TIME_LIMIT: Duration = Duration::from_secs(12);
 const LOADED: &str = "Release 8ef9d2f is now being loaded into environment prod\n";
 

@@ -45,7 +45,7 @@ async fn run(
     (outcome, fake.script.lock().unwrap().log_reads.clone())
 }
 
-/// fleet accepts the commands of these two platforms.
+/// Convox and Anchor Fleet are two other platforms whose commands fleet accepts.
 #[tokio::test]
 async fn the_options_of_convox_and_anchor_fleet_work() {
     let ago = |seconds: u64| {

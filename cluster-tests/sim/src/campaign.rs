@@ -13,7 +13,7 @@ use crate::world;
 /// the parameters of fleet's `target` policy were tuned.
 pub const SEED: u64 = 101;
 
-/// Ten times as many other seeds, to show how much the results vary.
+/// Thirty more seeds, to show how much the results vary between seeds.
 pub const VARIANCE_SEEDS: std::ops::RangeInclusive<u64> = 401..=430;
 
 /// Returns the three seeds of a campaign. One seed is not enough, because the number of minutes
@@ -29,7 +29,7 @@ pub struct RunResult {
     pub trace: &'static str,
     pub contender: Contender,
     pub run: Run,
-    /// Seconds from the step in the load until the first scale-up, if the trace has a step.
+    /// Seconds from the sudden rise of the load until the first scale-up, if the trace has one.
     pub reaction: Option<u32>,
 }
 
@@ -104,7 +104,7 @@ impl Campaign {
             .sum()
     }
 
-    /// Returns the longest reaction time to the step over all seeds, or `None` if one run never
+    /// Returns the longest [`RunResult::reaction`] over all seeds, or `None` if one run never
     /// scaled up.
     pub fn reaction(&self, contender: Contender) -> Option<u32> {
         let results = self.results.iter();

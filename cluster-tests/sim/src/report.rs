@@ -1,4 +1,4 @@
-//! Formats the results of a campaign as Markdown.
+//! Formats the results of a campaign (all simulation runs) as Markdown.
 
 pub mod goals;
 pub mod plot;
@@ -109,8 +109,9 @@ pub fn ratio(campaign: &Campaign, one: Contender, other: Contender) -> Ratio {
         .iter()
         .map(|name| (campaign.score(name, one), campaign.score(name, other)))
         .collect();
-    // A trace in which neither missed a minute is skipped. If only one of them missed none, a
-    // minute is added to both, to avoid a zero in the ratio.
+    // A minute is missed if it violates the latency goal. A trace in which neither autoscaler
+    // missed a minute is skipped. If only one of them missed none, a minute is added to both, to
+    // avoid a zero in the ratio.
     let missed: Vec<f64> = pairs
         .iter()
         .map(|(one, other)| (one.violated_minutes, other.violated_minutes))

@@ -73,8 +73,8 @@ fn target_reacts_to_a_step_within_three_seconds() {
     );
 }
 
-/// The load oscillates at the control periods. Twenty changes per hour do not count as flapping.
-/// The KPA shows that this trace can cause flapping.
+/// The `on-off` load is a square wave that provokes flapping, as the KPA's count of changes
+/// confirms. Up to twenty changes per hour do not count as flapping.
 #[test]
 fn target_does_not_flap() {
     let seeds = CAMPAIGN.seeds.len() as u64;

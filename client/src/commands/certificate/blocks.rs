@@ -11,7 +11,7 @@ use crate::failure::{Failure, Result};
 use crate::output::EchoOff;
 use crate::session::Session;
 
-/// The three inputs in PEM format. The cluster validates their content.
+/// The certificate, chain and key in PEM format. The cluster validates their content.
 #[derive(Default)]
 pub(super) struct Blocks {
     pub(super) certificate: String,

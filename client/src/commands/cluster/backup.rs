@@ -48,7 +48,7 @@ async fn create_backup(session: &mut Session, file: &Path, with_artefacts: bool)
     let request = BackupRequest { with_artefacts };
     let result = tokio::select! {
         result = connection.follow(ClusterClient::backup, request, receive) => result,
-        // The default action of SIGINT would leave a temporary file with secrets behind.
+        // Handle SIGINT, whose default action would leave a temporary file with secrets behind.
         Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(
             Exit::TimedOut,
             "INTERRUPTED",

@@ -55,8 +55,8 @@ pub(super) async fn activate(
     receipt::report_with(session, receipt, |r| message(r, "activated for")).await
 }
 
-/// With `--wait`, treats the rejection `already_done_reason` as success. `--wait` attaches to an
-/// operation in progress, which may have just ended.
+/// With `--wait`, treats an error with the reason `already_done_reason` as success. Users repeat a
+/// command with `--wait` to wait for an operation in progress, which may have just ended.
 fn accept_already_done(
     session: &Session,
     result: Result<EnvironmentResponse>,

@@ -74,7 +74,7 @@ async fn transfer(
     });
     let messages = pipe::spawn(move || {
         let mut messages = Messages::default();
-        // Fails only if `local` has failed.
+        // The error is ignored: a write fails only if `local` has failed, which is reported below.
         drop(pipe::write_output(from_output, stdout, &mut messages));
         messages
     });

@@ -25,7 +25,7 @@ use crate::connection::ExecTransport;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 
-/// Further connections wait in the listen queue.
+/// The maximum number of forwarded connections. Further ones wait in the listen queue.
 const MAX_CONNECTIONS: usize = 64;
 
 pub(crate) async fn run(session: &mut Session, options: ProxyArgs) -> Result {

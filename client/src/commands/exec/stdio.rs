@@ -88,8 +88,8 @@ async fn forward(
     session: &mpsc::Sender<Input>,
     terminal: bool,
 ) -> Option<Signal> {
-    // With a terminal, Ctrl-C is sent as a key, so a signal is meant for the client. Without one,
-    // the first signal is passed on and the second ends the client.
+    // With a terminal, Ctrl-C is sent as a key, so a signal is meant for the client. Without a
+    // terminal, the first signal is passed on and the second ends the client.
     let mut pass_on = !terminal;
     // Start with a resize, because the terminal size may have changed since the command started.
     let mut signal = Signal::WINCH;
@@ -105,7 +105,8 @@ async fn forward(
     }
 }
 
-/// A read error ends the session, so that the command does not take truncated input as complete.
+/// Forwards standard input to the remote command. A read error ends the session, so that the
+/// command does not take truncated input as complete.
 fn read_input(mut stdin: impl Read, mut remote: RemoteInput, mut escape: Option<Escape>) -> Result {
     let mut buffer = vec![0; MAX_CHUNK];
     loop {

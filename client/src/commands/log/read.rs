@@ -69,7 +69,8 @@ pub(super) async fn print(
     let receive = |request: &mut ReadLogsRequest, response: ReadLogsResponse| {
         let text: String = response.lines.iter().map(&mut format).collect();
         session.console.write(&text)?;
-        // Without --follow the warning comes last, where it does not scroll away.
+        // Without --follow, a warning is printed after the last line, where it does not scroll
+        // away.
         if request.follow || response.complete {
             for source in response.missing.iter().filter(|s| !missing.contains(*s)) {
                 warn_missing(&mut session.console, source);

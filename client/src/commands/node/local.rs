@@ -1,4 +1,4 @@
-//! The verbs of `node` that the local daemon performs.
+//! The subcommands of `node` that the local daemon performs.
 
 use fleet_proto::v1::local_client::LocalClient;
 use fleet_proto::v1::{

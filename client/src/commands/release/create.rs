@@ -45,8 +45,8 @@ pub(super) async fn run(session: &mut Session, options: ReleaseCreate) -> Result
     receipt::report(session, Some(receipt), &message).await
 }
 
-/// The name must look like an abbreviated commit hash. Other commands would not recognise it as a
-/// release otherwise.
+/// Checks that the name looks like an abbreviated commit hash. Other commands would not recognise
+/// it as a release otherwise.
 fn check_name(name: &str) -> Result {
     let hex = name.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
     if hex && (7..=40).contains(&name.len()) {

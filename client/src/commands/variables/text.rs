@@ -32,7 +32,8 @@ fn pair(text: &str) -> Option<(String, String)> {
     dotenv::is_name(name).then(|| (name.to_owned(), value.to_owned()))
 }
 
-/// Reports only the position, because the argument may be part of a secret.
+/// Returns the error for a malformed argument. It names the argument by position and does not quote
+/// it, because it may be part of a secret.
 fn invalid_pair(index: usize, word: &str) -> Failure {
     let failure = Failure::usage(format!("pair {} is not NAME=VALUE", index + 1));
     match index {

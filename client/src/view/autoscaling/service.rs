@@ -1,4 +1,5 @@
-//! The autoscaling state of one service: counts, signals, history and the next step.
+//! The autoscaling state of one service: counts, signals (load measurements such as CPU usage),
+//! history and the next expected action.
 
 use fleet_proto::v1::{
     AutoscalingDecision, AutoscalingPoint, AutoscalingSignal, ScaledService, SignalAim,
@@ -39,7 +40,9 @@ struct SignalView {
     unit: String,
     value: Option<f64>,
     target: Option<f64>,
-    /// `near`, `above` or `below`. Absent for a signal that does not affect scaling.
+    /// How `target` is used. `near`: the count is adjusted to keep the value close to it. `above`:
+    /// a higher value scales up. `below`: a lower value scales down. Absent for a signal that does
+    /// not affect scaling.
     aim: Option<&'static str>,
     window: u32,
     age_ms: Option<u64>,

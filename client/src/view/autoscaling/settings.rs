@@ -15,9 +15,10 @@ pub(in crate::view) struct SettingsView {
     scale_down_rate: u32,
     /// The percentage of the current count that one step adds.
     scale_up_rate: u32,
-    /// In seconds, as is `cooldown`.
+    /// The seconds for which the `step` policy keeps the count unchanged after a change.
     grace_period: u32,
     targets: TargetsView,
+    /// The `target` policy scales down only to the highest load of this many past seconds.
     cooldown: u32,
     #[serde(skip)]
     is_default: bool,

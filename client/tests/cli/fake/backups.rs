@@ -154,6 +154,7 @@ pub(super) fn recover() -> RpcResult<RecoverResponse> {
         last_index: 99,
         index: 98,
         state_hash: "abc123".to_owned(),
+        // The number of restores and recoveries so far.
         generation: 1,
         removed: vec!["1 at a:7400".to_owned(), "2 at b:7400".to_owned()],
         set_aside: vec!["/var/lib/fleet/raft".to_owned()],

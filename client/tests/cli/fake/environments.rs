@@ -95,8 +95,8 @@ impl Rpc {
         .boxed()
     }
 
-    /// Records a mutation and returns a receipt. `main_argument` returns the value for
-    /// `Call::release`.
+    /// Records a mutation and returns a `Receipt`, the API's response to every mutation.
+    /// `main_argument` returns the value for `Call::release`.
     fn mutation<Q: prost::Message + Default + 'static>(
         self,
         main_argument: fn(&Fake, Q) -> String,

@@ -7,15 +7,16 @@ use crate::campaign::Campaign;
 use crate::contender::Contender;
 use crate::load;
 
-/// The number of seeds in a normal campaign.
+/// The number of seeds on which a normal report is based.
 const GROUP_SIZE: usize = 3;
 
 /// Fleet's `target` policy, the Kubernetes HPA and the Knative KPA, all aiming at the same CPU
 /// utilisation.
 pub const ALL: [Contender; 3] = [Contender::TARGET, Contender::HPA, Contender::KPA];
 
-/// Returns the sums over all seeds, the number of groups in which `target` has both more missed
-/// minutes and more instance-hours than another autoscaler, and the range of its ratios to the HPA.
+/// Returns the sums over all seeds, the number of groups in which `target` has both more minutes
+/// over the latency goal and more instance-hours than another autoscaler, and the range of its
+/// ratios to the HPA.
 pub fn variance(campaign: &Campaign) -> String {
     let groups: Vec<Campaign> = campaign
         .seeds

@@ -68,7 +68,8 @@ impl Fleet {
 
     /// Updates the frontends in the leader's state.
     fn observe(&mut self, view: &View<'_>) {
-        // Removed frontends stay in the signals, which are deleted with their release.
+        // Removed frontends are deleted only from the state. Their measurements stay in the store,
+        // which drops them together with their release.
         let still_exists = |id: &FrontendId| {
             view.frontends
                 .iter()

@@ -1,4 +1,5 @@
-//! An autoscaler that knows the future load, but has the same start-up delay as the others.
+//! An autoscaler that knows the future load. Its frontends take as long to start as those of the
+//! other autoscalers.
 //!
 //! It requests enough frontends for the highest load between now and the latest time at which a new
 //! frontend is ready. The load is averaged over a few seconds, because the queues absorb shorter

@@ -1,4 +1,5 @@
-//! Build steps: assignment to workers, lost workers, and results.
+//! Build steps (the commands that workers run for a build): their assignment, lost workers, and
+//! results.
 
 mod images;
 
@@ -67,8 +68,8 @@ impl Shop {
         self.checked.commit(self.now, command).unwrap();
     }
 
-    /// Plans with heartbeats from all nodes that are not silent, and returns the reasons for
-    /// waiting.
+    /// Plans with heartbeats from all nodes that are not in `silent`, and returns why the planner
+    /// has to wait.
     fn settle(&mut self) -> Vec<String> {
         let nodes = self.checked.state.nodes.keys().copied();
         let heartbeats = nodes.map(|node| match self.silent.contains(&node) {

@@ -252,7 +252,8 @@ fn ticket_keys_rotate_and_the_oldest_is_removed() {
     let mut newest = 0;
     for byte in 1..=4 {
         let outcome = change(&mut checked, 100, ticket(byte, newest)).unwrap();
-        // The same rotation from another leader is stale.
+        // A second leader that proposes the same rotation of the TLS ticket key is rejected as
+        // stale.
         let late = change(&mut checked, 100, ticket(99, newest)).unwrap_err();
         assert_eq!(late.code, Code::Stale);
         newest = outcome.index;

@@ -1,5 +1,5 @@
 //! Steps (jumps) of cluster time: which deadlines keep their remaining time, what expires, and what
-//! keeps its order. Format level 1, that of fleet 0.1.0, cannot record a step.
+//! keeps its order. Format level 1, the stored format of fleet 0.1.0, cannot record a step.
 
 use fleet_model::{
     Command, Time,

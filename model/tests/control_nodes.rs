@@ -1,4 +1,5 @@
-//! Control nodes that fail, leave or are removed: the effect on replicas and voters.
+//! Control nodes that fail, leave or are removed: the effect on the replicas of artefacts and on
+//! the Raft voters.
 
 use std::collections::BTreeSet;
 

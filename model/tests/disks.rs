@@ -21,7 +21,7 @@ fn cluster(nodes: u64) -> Fleet {
     Fleet::at_level_1(nodes, &[("web", count(1, |_| ()))])
 }
 
-/// Creates the build `bNUMBER`, which needs no step.
+/// Creates the build `bNUMBER`, which has nothing for a worker to build.
 fn build(fleet: &mut Fleet, number: u64, with_release: bool) {
     let Command::CreateBuild(new) = source(&format!("b{number}"), 100 + number) else {
         unreachable!()

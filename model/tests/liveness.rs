@@ -300,7 +300,7 @@ fn a_failure_during_the_restart_of_an_agent_keeps_the_other_agents_running() {
     let mut fleet = Fleet::at_level_1(3, &[("agent", agent())]);
     let before = fleet.healthy("agent");
     fleet.restart("agent");
-    // No ingress has confirmed the withdrawal yet.
+    // No ingress has confirmed yet that it stopped routing to the first agent.
     fleet.checked.settle(&fleet.observations, fleet.now);
     fleet.commit(report(&before[0], frontend::Phase::Failed));
     fleet.checked.settle(&fleet.observations, fleet.now);
@@ -326,7 +326,8 @@ fn a_failure_during_the_restart_of_an_agent_keeps_the_other_agents_running() {
 
 #[test]
 fn a_singleton_is_restarted_only_if_its_replacement_can_be_placed() {
-    // It requests the whole node, so its replacement fits only after it has stopped.
+    // The singleton requests all CPU of its node, so its replacement fits only after it has
+    // stopped.
     let pinned = count(1, |service| {
         *service = singleton();
         service.requests.cpu_millicores = Some(1_000);
@@ -399,8 +400,8 @@ fn the_count_of_an_agent_cannot_be_set() {
     assert!(rejection.to_string().starts_with("agent is an agent: "));
 }
 
-/// A node has two ingress processes while one is replaced, and the old one may report last. Until
-/// every process must have reported, a frontend without known requests may still be busy.
+/// A node has two ingress processes while one is replaced, and the old one may report last. A new
+/// leader therefore waits for `LOST_AFTER` before it assumes that a frontend has no requests.
 #[test]
 fn a_new_leader_waits_for_all_ingresses_before_it_stops_a_frontend() {
     let mut fleet = Fleet::at_level_1(2, &[("web", count(1, |_| {}))]);

@@ -163,7 +163,8 @@ fn the_quarantine_of_a_flapping_node_doubles() {
             .push(until.map_or(0, |until| until.since(node.returned_at.unwrap()).0 / 1_000));
     }
     assert_eq!(quarantine_seconds, [0, 30, 60, 120]);
-    // The drain of the other node must wait until the quarantine ends.
+    // A node that was lost repeatedly is quarantined: it gets no new frontends for a while. So the
+    // drain of node 1 must wait until the quarantine of node 2 ends.
     fleet.commit(drain(NodeId(1), true));
     fleet.advance(100);
     assert_eq!(fleet.spread("web"), [1, 0]);
@@ -174,7 +175,7 @@ fn the_quarantine_of_a_flapping_node_doubles() {
     );
     fleet.advance(30);
     assert_eq!(fleet.spread("web"), [0, 1]);
-    // A long stable period resets the count.
+    // A long stable period resets `flap_count`, the number of times that the node was lost.
     fleet.now = fleet.now.plus(fleet_model::node::FLAP_RESET_AFTER);
     fleet.advance(1);
     fleet.silence(2);

@@ -170,7 +170,8 @@ fn a_recovery_keeps_the_frontends_of_the_survivor_and_of_worker_only_nodes() {
         (state.cluster.id.as_str(), state.cluster.log_epoch),
         ("c1", 1)
     );
-    // Numbers that the lost nodes may have assigned are skipped.
+    // Frontend ids and route versions jump ahead, because the lost nodes may have assigned higher
+    // ones than the survivor knows.
     assert!(state.next_frontend > RECOVERY_ID_GAP && state.route_version > RECOVERY_ID_GAP);
     let slots = state
         .loaded

@@ -1,6 +1,7 @@
 //! A request id that arrives again: a retry, or a different request.
 //!
-//! A fingerprint is a hash of the request. Format level 1, that of fleet 0.1.0, does not store it.
+//! A fingerprint is a hash of the request. Format level 1, the stored format of fleet 0.1.0, does
+//! not include it.
 
 use fleet_model::{
     Command, Entry, Outcome, Rejection, State, Time, command::Code, format::FormatLevel,

@@ -1,4 +1,5 @@
-//! Which process a session uses, and how it is recorded.
+//! Interactive sessions, such as `fleet exec`: which process a session uses, and how it is
+//! recorded.
 
 use fleet_model::{
     Command, Detail,

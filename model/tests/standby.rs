@@ -36,7 +36,8 @@ fn incoming(fleet: &Fleet) -> ReleaseId {
         .unwrap()
 }
 
-/// Promotes a second release up to its guard period. Returns the first one's frontends of `web`.
+/// Promotes a second release up to its guard period. Returns the first release's frontends of
+/// `web`.
 fn promote_until_guarding(fleet: &mut Fleet, services: &[(&str, Service)]) -> Vec<FrontendId> {
     let old = ids(fleet, "web");
     fleet.promote("bbbb222", services);
@@ -135,7 +136,7 @@ fn a_later_rollback_is_complete_when_traffic_has_switched() {
     fleet.settle();
     assert!(matches!(fleet.phase(), Phase::Complete { .. }));
     assert!(routed(&fleet).len() == 2 && routed(&fleet).iter().all(|id| !bad.contains(id)));
-    // Its frontends are still stopping, but it can be promoted again.
+    // The release's frontends are still stopping, but it can be promoted again.
     fleet.commit(Command::Promote {
         environment: prod(),
         reference: Some("previous".to_owned()),

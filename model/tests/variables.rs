@@ -1,5 +1,5 @@
-//! The size limit of the variables of a release. At format level 1, that of fleet 0.1.0, `apply`
-//! does not enforce it.
+//! The size limit of the variables of a release. At format level 1, the stored format of fleet
+//! 0.1.0, `apply` does not enforce the limit.
 
 use fleet_model::{
     Command, Time,

@@ -1,7 +1,8 @@
 //! A state that checks all invariants after every command.
 //!
 //! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
-//! incarnation counts the frontends that were placed in it.
+//! incarnation counts the frontends that were placed in it. A node's lease is its liveness status,
+//! such as ready or lost. A withdrawn frontend has been removed from the route table.
 
 mod rolling;
 
@@ -48,7 +49,7 @@ impl Checked {
         self.request(time, None, command)
     }
 
-    /// Raises the format level to the latest.
+    /// Raises the format level (the version of the stored format) to the latest.
     pub fn raise(&mut self, time: Time) {
         let confirmed = self.state.nodes.keys().copied().collect();
         let level = FormatLevel::LATEST;
@@ -346,8 +347,8 @@ fn statuses_follow_their_table(before: &State, after: &State, context: &str) {
     }
 }
 
-/// The planner's steps never reduce the healthy frontends of a service below its count. The
-/// exception is a frontend that has been replaced while other slots are stuck.
+/// The planner never reduces the healthy frontends of a service below the desired count, except in
+/// the case that [`only_replaced`] describes.
 fn counts_are_kept(before: &State, after: &State, context: &str) {
     let healthy = |state: &State, key: &LoadedKey, service: &ServiceName| {
         state
@@ -384,8 +385,9 @@ fn counts_are_kept(before: &State, after: &State, context: &str) {
     }
 }
 
-/// Whether each withdrawn healthy frontend has a healthy successor in its slot, and one remains for
-/// each slot that is not stuck.
+/// Whether each withdrawn healthy frontend has a healthy successor in its slot, and at least as
+/// many healthy frontends remain as there are slots that can have one. A slot cannot have one if
+/// its frontend is unhealthy, cannot be placed or keeps failing to start.
 fn only_replaced(before: &State, after: &State, key: &LoadedKey, service: &ServiceName) -> bool {
     let wanted_frontends = |state: &State| -> Vec<Frontend> {
         let all = state.frontends_of(key).filter(|f| f.service == *service);

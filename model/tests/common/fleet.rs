@@ -30,7 +30,8 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Creates a cluster at format level 1, which behaves like fleet 0.1.0.
+    /// Creates a cluster that uses the stored format of fleet 0.1.0 (format level 1), and so
+    /// behaves like that version.
     pub fn at_level_1(nodes: u64, services: &[(&str, Service)]) -> Self {
         let mut fleet = Self {
             checked: Checked::new(),
@@ -62,7 +63,7 @@ impl Fleet {
         fleet
     }
 
-    /// Builds a release, and begins to load it.
+    /// Builds a release, and begins to start its frontends without sending them traffic.
     pub fn load(&mut self, name: &str, services: &[(&str, Service)]) {
         self.build(name, services);
         self.commit(Command::Load {
@@ -191,7 +192,7 @@ impl Fleet {
         }
     }
 
-    /// Plans, with ingresses that confirm each new table immediately.
+    /// Plans, with ingresses that confirm each new route table immediately.
     pub fn plan(&mut self) {
         loop {
             let route_version = self.checked.state.route_version;

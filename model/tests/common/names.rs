@@ -31,7 +31,7 @@ pub fn digest(number: u64) -> Digest {
     Digest::parse(&format!("{number:064x}")).unwrap()
 }
 
-/// A service with a port that uses its environment's bounds.
+/// A service with a port and no count of its own, so that the environment's scaling limits apply.
 pub fn web() -> Service {
     Service {
         port: Some(Port {

@@ -30,9 +30,10 @@ pub enum Move {
     Command(Command),
     /// A command with one of a few request ids, so that some are retries.
     CommandWithId(u8, Command),
-    /// A lease change that assumes the node's current revision.
+    /// A change of a node's liveness status, from the first value to the second. It expects the
+    /// node's current revision.
     Mark(NodeId, Lease, Lease),
-    /// A user command for one of the loaded releases.
+    /// A user command for one of the releases that are running in an environment.
     OnLoaded(Index, LoadedCommand),
     Report(Index, Phase, u8),
     /// A report of a build step, possibly from an earlier attempt.
@@ -40,7 +41,7 @@ pub enum Move {
     Decide(Index, PlannerCommand),
     /// Plans and commits all commands.
     Plan,
-    /// Plans, then commits one of its commands and one from an older plan.
+    /// Plans, then commits one command of the new plan and one of an older plan.
     PlanLate(Index, Index),
     /// Plans until a plan is empty.
     Settle,

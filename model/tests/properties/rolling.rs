@@ -1,5 +1,5 @@
-//! Promotions with random counts, bounds, report orders and failures. The bounds must hold
-//! ([`Checked`]), and every promotion and rollback must end.
+//! Rolling updates with random counts, `deployment` bounds, orders of reports and failures. The
+//! bounds must hold ([`Checked`]), and every promotion and rollback must end.
 
 use fleet_model::{
     Command, Time,
@@ -146,11 +146,12 @@ impl World {
         world
     }
 
-    /// Promotes the second release and runs until the rollout ends. Returns `false` if it was
-    /// rejected, which must happen exactly when the bounds allow no step.
+    /// Promotes the second release and runs until the rollout ends. Returns `false` if the
+    /// promotion was rejected, which must happen exactly when the bounds allow no frontend to be
+    /// replaced.
     fn promote(&mut self, health: Health) -> bool {
         let result = self.checked.commit(self.now, promote("bbbb222"));
-        // The manifest fixes both counts, so the environment's bounds do not apply.
+        // The manifest fixes both counts, so the environment's scaling limits do not apply.
         let possible = bounds(self.shape.deployment, self.shape.next).allow_replacement();
         match result {
             Ok(_) => assert!(possible, "{:?}", self.shape),
@@ -181,7 +182,7 @@ impl World {
         panic!("no end of phase {:?} for {:?}", self.phase(), self.shape);
     }
 
-    /// All workers send a heartbeat, and all ingresses confirm the newest table.
+    /// All workers send a heartbeat, and all ingresses confirm the newest route table.
     fn send_heartbeats(&mut self) {
         let state = &self.checked.state;
         for node in state.nodes.keys() {

@@ -88,7 +88,8 @@ fn the_maximum_timestamp_does_not_overflow() {
 fn the_id_of_the_first_node_is_never_reused() {
     let mut checked = Checked::new();
     let chosen = Command::RegisterNode(registration(1, Some(3)));
-    // The log is at index 1, so the id 3 could be assigned again later.
+    // A node's id is the index of its log entry. The log is at index 1, so a later node could also
+    // get the id 3.
     let result = checked.commit(Time(1), chosen);
     assert!(result.is_err(), "{result:?}");
     for number in 2..5 {

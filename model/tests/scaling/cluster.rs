@@ -41,7 +41,8 @@ pub fn prod() -> EnvironmentKey {
 }
 
 impl Cluster {
-    /// Three nodes, limits 2 to 20, and `aaaa111` active with two healthy frontends.
+    /// Three nodes, scaling limits of 2 to 20 frontends, and `aaaa111` active with two healthy
+    /// frontends.
     pub fn new() -> Self {
         Self::with_service(web())
     }
@@ -83,7 +84,7 @@ impl Cluster {
         cluster
     }
 
-    /// Simulates a new leader, which has no observations.
+    /// Simulates a new leader, which has received no heartbeats or load samples yet.
     pub fn elect_leader(&mut self) {
         self.signals = Signals::new(self.now);
         self.observations = Observations {

@@ -70,7 +70,7 @@ fn amount() -> impl Strategy<Value = u64> {
     prop_oneof![Just(0), 0..2_000_000_u64, any::<u64>(), Just(u64::MAX)]
 }
 
-/// Most generated times are within ten minutes before this; the others simulate clock jumps.
+/// Most generated times are within the ten minutes before `NOW`; the others simulate clock jumps.
 const NOW: u64 = 1_000_000_000;
 
 fn time_value() -> impl Strategy<Value = Time> {
@@ -151,7 +151,7 @@ fn coverage() -> impl Strategy<Value = Coverage> {
         })
 }
 
-/// Generates complete coverage, which scaling down requires.
+/// Generates a state in which all expected sources have reported, which scaling down requires.
 fn complete_coverage() -> impl Strategy<Value = Coverage> {
     (0..12_u32).prop_map(|expected| Coverage {
         fresh: expected,
@@ -252,7 +252,8 @@ proptest! {
         match input.policy {
             Policy::Step(_) => prop_assert!(complete(input.frontends, all, Step::DOWN_WINDOW)),
             Policy::Target(target) => {
-                // The lookback time is limited to the five minutes of stored peaks.
+                // The autoscaler stores the peaks of only five minutes, so a longer cooldown needs
+                // no more reports than that.
                 let window = target.cooldown.min(Millis::seconds(300)).max(Target::SLOW_WINDOW);
                 let memory = target.memory_percent.is_some() && input.size.memory_bytes.is_some();
                 if target.cpu_percent.is_some() || memory {

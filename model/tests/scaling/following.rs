@@ -32,9 +32,9 @@ fn a_tenfold_load_is_scaled_for_within_three_seconds_plus_startup() {
     assert!(elapsed <= 10, "{elapsed} s: {:#?}", cluster.lines());
 }
 
-/// The load needs 9.3 frontends at the target. Two saturated frontends cannot show that, and
-/// waiting clients send no more requests, so the demand becomes visible only as frontends are
-/// added.
+/// The load needs 9.3 frontends at the CPU target. The CPU use of two saturated frontends does not
+/// reveal that, and waiting clients send no more requests, so the demand becomes visible only as
+/// frontends are added.
 #[test]
 fn saturated_frontends_are_scaled_up_in_quick_steps() {
     let mut cluster = Cluster::new();
@@ -61,7 +61,7 @@ fn a_low_load_scales_down_to_the_minimum_after_the_cooldown() {
     cluster.demand = 100;
     let elapsed = cluster.run_until(900, |cluster| cluster.count() < 4);
     assert!((290..=370).contains(&elapsed), "{elapsed} s");
-    // The peak of the cooldown decays over the length of one window.
+    // The load is averaged over a window, so the count takes one more window to reach the minimum.
     let elapsed = cluster.run_until(900, |cluster| cluster.count() == 2);
     assert!(elapsed <= 60, "{elapsed} s");
     let last = cluster.decisions().pop().unwrap();
@@ -237,7 +237,8 @@ fn missing_ingress_reports_prevent_scaling_down_by_requests() {
         })
     );
     cluster.muted_ingresses.clear();
-    // The ingress has reported before, so the pause is a gap and does not restart the windows.
+    // The ingress has reported before, so its pause counts as missing samples and the earlier
+    // samples are kept.
     cluster.run_until(5, |cluster| {
         let last = cluster.decisions().pop().unwrap();
         matches!(last.cause, Cause::Held(Hold::Gap { .. }))

@@ -81,7 +81,8 @@ fn a_full_cluster_does_not_block_a_promotion() {
     assert_eq!(cluster.healthy(), 3, "the capacity is used");
 }
 
-/// The same, but old frontends must stop before new ones start.
+/// The cluster is full, and `deployment.maximum` requires old frontends to stop before new ones
+/// start.
 #[test]
 fn autoscaling_does_not_block_a_promotion_without_surge() {
     let mut spec = web();
@@ -197,7 +198,7 @@ fn a_warming_release_scales_up_with_the_active_one() {
         reference: "bbbb222".to_owned(),
     });
     cluster.seconds(30);
-    // Raise the count, so that the activation needs a slow warm-up.
+    // Raise the count, so that the activation must wait for more frontends to start.
     cluster.commit(Command::Scale(Scale {
         environment: prod(),
         service: "web".to_owned(),

@@ -97,7 +97,7 @@ fn cpu_use_during_startup_is_not_load() {
     for at in 10..20 {
         fixture.receive(at, at, 18 * CORE + at * CORE / 10);
     }
-    // The second in which it became ready is excluded.
+    // The second in which the frontend became ready is excluded.
     assert_eq!(fixture.cpu_usec(20, 20), 9 * CORE / 10);
 }
 
@@ -124,13 +124,13 @@ fn a_counter_that_falls_and_comes_back_is_not_load() {
     fixture.receive(2, 2, 0);
     fixture.receive(3, 3, 3_003 * CORE);
     assert_eq!(fixture.cpu_usec(10, 4), 3 * CORE);
-    // It still counts as a gap, which prevents scaling down.
+    // The wrong sample still counts as missing data, which prevents scaling down.
     let signals = fixture.signals.of(&fixture.key, &service("web")).unwrap();
     assert_eq!(signals.usage_since().unwrap().1, second(2));
 }
 
-/// The last valid sample is too old to be the baseline, so the CPU use is unknown. It is not the
-/// increase of the counter.
+/// The last valid sample is too old to be the baseline. So the CPU use in between is unknown, and
+/// the increase of the counter must not count as load.
 #[test]
 fn a_counter_that_falls_after_a_silence_and_comes_back_is_not_load() {
     let mut fixture = Fixture::new();
@@ -228,7 +228,8 @@ fn decision_with(
     })
 }
 
-/// One minute in which `frontends` gives the number that report in each second, each at 80 % CPU.
+/// One minute of samples at 80 % CPU. `frontends` returns how many frontends report in a given
+/// second.
 fn samples_of(frontends: impl Fn(u64) -> u64) -> ServiceSignals {
     let mut signals = ServiceSignals::default();
     signals.mark_usage_reported(second(0));
@@ -273,7 +274,8 @@ fn extrapolation_at_most_doubles_the_reported_load() {
     assert_eq!(to, 4, "{line}");
 }
 
-/// A frontend that stopped reporting within the window is extrapolated only for the rest of it.
+/// If a frontend stops reporting within the averaging window, its load is extrapolated only for the
+/// rest of that window.
 #[test]
 fn only_the_missing_time_is_extrapolated() {
     let history = ScalingHistory::default();

@@ -155,7 +155,7 @@ impl Runner {
         self.checked.settle(&self.observations, self.now).waiting
     }
 
-    /// All ingresses confirm the newest table.
+    /// All ingresses confirm the newest route table.
     fn confirm(&mut self) {
         let ingress = IngressObservation {
             last_seen: self.now,

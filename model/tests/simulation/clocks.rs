@@ -25,7 +25,7 @@ pub struct Clocks {
     faulty: bool,
     /// True time at which the leader's machine resumes.
     pub suspended_until: Time,
-    /// True time at which each frontend was withdrawn.
+    /// True time at which each frontend was removed from the route table.
     withdrawn: BTreeMap<FrontendId, Time>,
 }
 

@@ -98,7 +98,7 @@ impl World {
         self.machines[&node].off_until <= self.now
     }
 
-    /// Returns how long the leader cannot have received anything from a node.
+    /// Returns for how long the node has been unable to reach the current leader.
     pub fn silence(&self, node: NodeId) -> Millis {
         let machine = &self.machines[&node];
         self.now
@@ -122,7 +122,7 @@ impl World {
             if let Some(machine) = self.machines.get_mut(&node) {
                 machine.last_seen = self.now;
             }
-            // Sessions reconnect after a random delay.
+            // Workers and ingresses reconnect to the leader after a random delay.
             if self.workers[&node].session.is_none() && self.random.one_in(10) {
                 self.open_worker(node);
             }

@@ -125,7 +125,7 @@ impl Ingress {
         }
     }
 
-    /// Returns the first report of a new session.
+    /// Returns the first report on a new connection to the leader.
     pub fn first_report(&mut self, now: Time) -> IngressObservation {
         let observation = self.observation();
         self.last_report = Some((now, observation.clone()));

@@ -55,7 +55,7 @@ impl Leader {
         self.leads_from <= now
     }
 
-    /// A heartbeat triggers a plan only if it could change the lease.
+    /// A heartbeat triggers a plan only if it could change the node's liveness status.
     pub fn on_worker_message(&mut self, node: NodeId, now: Time) {
         let before = self.observations.workers.insert(node, now);
         let silence = before.map(|at| now.since(at));
@@ -141,8 +141,8 @@ impl World {
         }
     }
 
-    /// Checks that a worker is marked as lost only after a whole lease period of true time.
-    /// Singletons rely on this.
+    /// Checks that a worker is marked as lost only after the whole heartbeat timeout has passed in
+    /// true time. Otherwise a singleton could be replaced while it still runs.
     fn check_lease_expiry(&self, command: &Command) {
         if let Command::MarkNode { node, to, .. } = command
             && *to == Lease::Lost
@@ -195,7 +195,8 @@ impl World {
         }
     }
 
-    /// When a rollout reports the switch, every live ingress has the new table.
+    /// When a rollout reports that traffic has switched, every live ingress has the new route
+    /// table.
     fn check_switch_confirmed(&self, command: &Command) {
         let Command::AdvanceRollout {
             environment,

@@ -34,7 +34,7 @@ pub enum Message {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     pub desired: Desired,
-    /// It fails whenever it is started.
+    /// Whether the frontend fails at every start.
     pub fails: bool,
 }
 

@@ -26,7 +26,7 @@ const TICK: Millis = Millis(50);
 /// The duration of the phase with user commands and faults.
 pub const ACTIVE_PHASE: Millis = Millis::seconds(240);
 /// The time limit for convergence: the longest wait for an ingress that does not respond (15 min),
-/// then the loading deadline (10 min), plus one minute.
+/// then the deadline for starting a release (10 min), plus one minute.
 const CONVERGE_WITHIN: Millis = Millis::seconds(26 * 60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,8 @@
 //! One-minute timers for 30 days, with failing leaders and nodes. The checks use the processes
 //! that workers start, not the history in the state.
 //!
-//! It has no frontends and ingresses, and longer ticks than `World`, to finish in seconds.
+//! This simulation has no frontends and ingresses, and longer ticks than `World`, so that it
+//! finishes in seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -126,7 +127,8 @@ impl Simulation {
         }
     }
 
-    /// One step of the workers and one plan, so a fault can occur between any two steps of a run.
+    /// Advances each worker once and plans once, so a fault can occur between any two phases of a
+    /// job.
     fn tick(&mut self) {
         let (index, minute) = (self.state.index, self.now.0 / MINUTE);
         if self.now.0.is_multiple_of(MINUTE) && self.is_running("forbid") {

@@ -163,7 +163,8 @@ impl World {
         }
     }
 
-    /// The loaded release that `reference` names, if it could carry the traffic now.
+    /// Returns the release that `reference` names, if it is running and could carry the traffic
+    /// now.
     fn warm_release(&self, key: &EnvironmentKey, reference: &str) -> Option<LoadedKey> {
         let state = &self.checked.state;
         let environment = state.environments.get(key)?;

@@ -120,7 +120,7 @@ impl Worker {
         }
     }
 
-    /// Returns the reports of all frontends, for a new session.
+    /// Returns the reports of all frontends, for a new connection to the leader.
     pub fn all(&mut self) -> Vec<Report> {
         self.changes = self.assigned.keys().copied().collect();
         self.changes()

@@ -28,7 +28,7 @@ const KINDS: [(&str, &[&str]); 11] = [
     ("other", &[""]),
 ];
 
-/// Blocks until it has visited every file.
+/// Returns the disk usage below `root`. Blocks until it has visited every file.
 pub(super) fn measure(root: &Path) -> io::Result<v1::DiskUsageResponse> {
     let space = space::measure(root)?;
     let used = allocated_by_kind(root)?;

@@ -17,8 +17,8 @@ pub(super) fn path() -> anyhow::Result<PathBuf> {
         .map_or(exe.clone(), PathBuf::from))
 }
 
-/// Whether the executable of a process differs from the agent's. Versions are not enough: two builds
-/// can have the same one. False if the process has exited or cannot be inspected.
+/// Whether the executable of a process differs from the agent's. It compares the contents, because
+/// two builds can have the same version. False if the process has exited or cannot be inspected.
 pub(super) async fn runs_other_build(pid: Option<u32>) -> bool {
     let Some(pid) = pid else { return false };
     // These links lead to the running file even after it was replaced on disk.

@@ -12,8 +12,8 @@ use tonic::{
 
 use super::{Agent, membership::MembershipError, progress::Progress};
 
-/// The cluster first moves the frontends (up to 300 s) and copies the artefacts that only this node
-/// has (up to 200 s).
+/// Long enough for the cluster to move the frontends (up to 300 s) and to copy the artefacts that
+/// only this node has (up to 200 s).
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(530);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -45,7 +45,7 @@ pub(super) async fn leave(
         Err(error) => return Err(error),
     }
     progress.report("stopping the processes of this node").await;
-    // Ends the worker and the task that would restart the stopped processes.
+    // Clearing the identity ends the worker and the task that would restart the stopped processes.
     agent.node.send_replace(None);
     agent.processes.stop_all().await?;
     stop_frontends(agent).await?;

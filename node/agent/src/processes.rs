@@ -18,7 +18,7 @@ use fleet_supervisor::{
     EventKind, Limits, ProcessEvent, ProcessId, ProcessInfo, ProcessSpec, Refusal, Restart,
 };
 
-/// The time for control to transfer leadership and close its log.
+/// The time for the control process to transfer Raft leadership and close its log.
 const CONTROL_GRACE: Duration = Duration::from_secs(10);
 
 /// The time for an ingress to finish its requests when the node stops or leaves: its 30 s drain
@@ -31,8 +31,8 @@ const INGRESS_RETIRE_GRACE: Duration = Duration::from_secs(62 * 60);
 /// The time for a new ingress to receive a route table and start serving.
 const INGRESS_READY: Duration = Duration::from_secs(30);
 
-/// Ten times the weight of a frontend, because all requests pass through the ingress, and a slow
-/// Raft leader loses its leadership.
+/// The CPU weight of the ingress and the control process. It is ten times that of a frontend,
+/// because all requests pass through the ingress, and a slow Raft leader loses its leadership.
 const CPU_WEIGHT: u32 = 10 * Limits::CPU_WEIGHT;
 
 /// The names under which the ingress receives the public sockets.
@@ -163,7 +163,7 @@ impl ManagedProcesses {
         futures::future::try_join_all(stops).await.map(drop)
     }
 
-    /// Stops control without restarting it, which releases its log.
+    /// Stops the control process without restarting it, so that the caller can open its Raft log.
     pub(super) async fn stop_control(&self) -> Result<(), fleet_supervisor::Error> {
         let _lock = self.change_lock.lock().await;
         let processes = self.supervisor.list().await?;
@@ -215,7 +215,8 @@ impl ManagedProcesses {
         Ok(())
     }
 
-    /// Starts a process unless it is running. Returns whether it has this spec and the agent's build.
+    /// Starts a process unless it is running. Returns whether the process has this spec and runs
+    /// the same binary as the agent.
     async fn start_or_check(&self, spec: ProcessSpec) -> Result<bool, fleet_supervisor::Error> {
         match self.supervisor.start(spec).await {
             Ok(process) => Ok(!runs_other_build(process.pid).await),

@@ -14,7 +14,8 @@ use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
 
-/// An election takes a second, and opening a large log takes several more.
+/// Long enough for an election, which takes a second, and for opening a large Raft log, which takes
+/// several more.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Long enough for a busy node. A node that takes longer counts as down.
@@ -58,7 +59,8 @@ async fn is_serving(node: &Node) -> bool {
         == Some(ServingStatus::Serving)
 }
 
-/// Sends no certificate: with an expired one, running nodes would appear to be down.
+/// Calls the gRPC health service. It sends no client certificate, because an expired one would make
+/// running nodes appear to be down.
 async fn health(
     trust: &Trust,
     address: &Endpoint,

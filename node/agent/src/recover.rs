@@ -49,7 +49,7 @@ pub(super) async fn recover(agent: &Agent) -> Result<Recovered, MembershipError>
     let others = known.into_iter().filter(|address| address != own);
     let intact = ready::can_vote(&node.trust, own).await;
     ensure_quorum_is_lost(&node.trust, others.collect(), 1, intact).await?;
-    // Ends the task that would restart the control process.
+    // Clearing the identity ends the task that would restart the control process.
     agent.node.send_replace(None);
     let result = start_new_epoch(agent, &node).await;
     let next = match &result {

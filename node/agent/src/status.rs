@@ -19,8 +19,8 @@ pub(super) async fn publish(node: &Node, alarms: &Alarms) {
     status::publish(&node.trust, Source::Agent, next).await;
 }
 
-/// Raises an alarm when the supervisor restarts the control process or the ingress. It restarts no
-/// other process.
+/// Raises an alarm when the supervisor restarts a process. It restarts only the control process and
+/// the ingress.
 pub(super) fn record(alarms: &Alarms, event: &ProcessEvent) {
     let (EventKind::Restarting, Some(exit)) = (event.kind, &event.process.exit) else {
         return;

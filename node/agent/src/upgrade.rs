@@ -1,4 +1,5 @@
-//! Replaces a supervisor that runs a different build than the agent.
+//! Replaces the supervisor (`fleetd hold`, the parent of the node's other processes) if it runs a
+//! different build than the agent.
 
 use std::{os::fd::OwnedFd, path::Path, time::Duration};
 
@@ -15,8 +16,8 @@ const SUPERVISOR_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replaces a supervisor of a different build. Must be called before anything else uses the
 /// supervisor.
 ///
-/// The supervisor is killed, and the next one adopts its processes as after a crash. That works
-/// with every version; SIGTERM would stop the frontends.
+/// The supervisor gets SIGKILL, because SIGTERM would make it stop the frontends. The next one
+/// adopts its processes as after a crash, which works with every version.
 pub(super) async fn replace_supervisor(
     supervisor: &fleet_supervisor::Client,
     paths: &Paths,
@@ -65,7 +66,8 @@ fn check_adoption(
             run_dir.join("processes").join(id).exists(),
             "process {id} has no record and would be killed"
         );
-        // Only build and lifecycle steps have a dot in their id. Their exit status is their result.
+        // Only one-off commands of builds and lifecycle hooks ("steps") have a dot in their id.
+        // Their exit status is their result, so it must not be lost.
         ensure!(
             capabilities.exit_status_after_adoption || !id.contains('.'),
             "step {id} is running, and this kernel would lose its exit status"

@@ -1,9 +1,9 @@
 //! Reads artefacts: tar archives, plain or compressed with gzip or zstd.
 //!
-//! An archive is untrusted input. One walker ([`walk`]) reads it and accepts only directories,
+//! An archive is untrusted input. One parser ([`walk`]) reads it and accepts only directories,
 //! regular files and links that stay inside the archive. It is strict wherever two parsers could
-//! disagree, so the inspected content is also the unpacked content. [`inspect`] and [`unpack`] are
-//! two sinks of that walker, so they refuse the same archives.
+//! disagree, so the inspected content is also the unpacked content. [`inspect`] and [`unpack`] both
+//! use that parser, so they refuse the same archives.
 //!
 //! The manifest must be at the root of the archive. An archive with everything in one top directory
 //! is refused with a hint, because stripping that directory would change the meaning of relative

@@ -1,4 +1,4 @@
-//! Fetches an artefact from its replicas into a store.
+//! Fetches an artefact from its replicas (the nodes that store it) into the local store.
 //!
 //! The replicas are tried in the caller's order, nearest first. If a transfer breaks, the next
 //! replica continues at the same offset. The result is verified as a whole. If it is damaged, the
@@ -214,8 +214,8 @@ impl Client {
             if chunk.data.is_empty() {
                 continue;
             }
-            // The digest of a layer does not determine its compressed size, which depends on the
-            // zstd version.
+            // Accept the replica's size for an image layer. Its digest covers the uncompressed
+            // content, and its compressed size depends on the zstd version.
             if incoming.written() == 0 && chunk.data.starts_with(&layer::MARKER) {
                 expected = found;
             }

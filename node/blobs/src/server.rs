@@ -22,7 +22,8 @@ use super::{
 /// The maximum number of digests in one `Has` request.
 const MAX_DIGESTS: usize = 1000;
 
-/// The gRPC service for a store. The server must authorise the callers.
+/// The gRPC service for a store. It has no access control: the server that hosts it must authorise
+/// the callers.
 #[derive(Clone)]
 pub struct Service {
     store: Store,

@@ -13,7 +13,7 @@ use fleet_images::space;
 use crate::error::{At as _, Error};
 
 const MAX_IDLE: Duration = Duration::from_hours(14 * 24);
-/// Pruning starts above the first disk usage, in percent, and stops at the second.
+/// Pruning starts when the disk is more than `HIGH_USAGE` percent full, and stops at `LOW_USAGE`.
 const HIGH_USAGE: u64 = 85;
 const LOW_USAGE: u64 = 80;
 const TRASH: &str = "trash";

@@ -1,10 +1,10 @@
 //! Runs a command in a running container, through the unix socket of its keeper (the `fleetd keep`
 //! process that runs the container).
 //!
-//! The client sends one byte, the protocol version, with the descriptor for the command's output, and
-//! then the arguments as a line of JSON. The keeper replies with the wait status or an error. It kills
-//! the command if the client disconnects first. Keepers outlive upgrades, so clients must keep
-//! supporting every version.
+//! The client sends one byte, the protocol version, with the descriptor for the command's output,
+//! and then the arguments as a line of JSON. The keeper replies with the wait status or an error.
+//! It kills the command if the client disconnects first. Keepers outlive upgrades, so clients must
+//! keep supporting every version.
 
 use std::{
     ffi::OsString,
@@ -137,16 +137,16 @@ async fn call(directory: &Path, argv: &[String], output: BorrowedFd<'_>) -> io::
     Ok(serde_json::from_slice(&reply)?)
 }
 
-/// Returns the keeper's pid once the container has started. The caller must be in the keeper's cgroup,
-/// so that it is killed if the keeper fails.
+/// Returns the keeper's pid once the container has started. The caller must be in the keeper's
+/// cgroup, so that it is killed if the keeper fails.
 pub(crate) fn wait_for_keeper(directory: &Path) -> io::Result<Pid> {
     while !is_available(directory) {
         std::thread::sleep(START_POLL);
     }
     let directory = File::open(directory)?;
     let mut stream = UnixStream::connect(short_path(&directory).join(SOCKET))?;
-    // The keeper rejects this empty request, but only after the container has started, so the reply
-    // serves as a wait.
+    // Wait for the reply to an empty request. The keeper rejects it, but only after the container
+    // has started.
     stream.shutdown(Shutdown::Write)?;
     io::copy(&mut stream, &mut io::sink())?;
     Ok(rustix::net::sockopt::socket_peercred(&stream)?.pid)

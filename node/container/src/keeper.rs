@@ -73,7 +73,7 @@ pub(crate) fn dry_run(spec: &Spec) -> Result<ExitStatus, Error> {
 
 /// Writes the status that [`recorded_status`] reads.
 pub fn record_status(directory: &Path, status: ExitStatus) {
-    // The disk may be full; the caller's own exit status carries the same information.
+    // An error, such as a full disk, is ignored: the caller also exits with this status.
     let _ = fs::write(directory.join(STATUS_FILE), status.into_raw().to_string());
 }
 
@@ -163,8 +163,8 @@ fn configure_process() -> io::Result<()> {
     allow_reopening(io::stderr().as_fd())
 }
 
-/// Lets every user of the container open `/dev/stdout` and `/dev/stderr`. The supervisor's FIFOs are in a
-/// directory that only root can enter.
+/// Lets every user of the container open `/dev/stdout` and `/dev/stderr`. The supervisor's FIFOs
+/// are in a directory that only root can enter.
 fn allow_reopening(output: BorrowedFd<'_>) -> io::Result<()> {
     if FileType::from_raw_mode(rustix::fs::fstat(output)?.st_mode) == FileType::Fifo {
         rustix::fs::fchmod(output, Mode::from(0o666))?;

@@ -20,8 +20,8 @@ use crate::{
 
 pub(crate) const SUBCOMMAND: &str = "keep-probe";
 
-/// Describes how the node runs containers, or why it cannot. Blocks; `scratch` is a directory on the
-/// file system of the layers.
+/// Describes how the node runs containers, or why it cannot. Blocks; `scratch` is a directory on
+/// the file system of the layers.
 pub fn probe(fleetd: &Path, scratch: &Path) -> Result<String, String> {
     if !rustix::process::geteuid().is_root() {
         return Err("containers need root: run fleetd as root".into());

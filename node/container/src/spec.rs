@@ -15,11 +15,11 @@ use crate::{Error, error::Context as _, network};
 /// The size of a container's range of user and group ids.
 pub const IDS_PER_CONTAINER: u32 = 65_536;
 
-/// During an upgrade, an old agent can start a new keeper. An incompatible change of [`Spec`] needs a
-/// new version in this name.
+/// The variable that carries the spec. An incompatible change of [`Spec`] needs a new version in
+/// this name, because during an upgrade an old agent can start a new keeper.
 const SPEC_VARIABLE: &str = "FLEET_KEEPER_SPEC_V1";
 
-/// Prevents the app's variables, such as `LD_PRELOAD`, from affecting the keeper.
+/// The prefix for the app's variables, so that those such as `LD_PRELOAD` do not affect the keeper.
 const APP_PREFIX: &str = "FLEET_KEEPER_ENV_";
 
 /// One container.
@@ -27,8 +27,8 @@ const APP_PREFIX: &str = "FLEET_KEEPER_ENV_";
 pub struct Spec {
     /// The supervisor's name for the keeper and its cgroups.
     pub name: String,
-    /// Holds the writable layer, the exec socket and the exit status. The keeper creates it; the caller
-    /// removes it.
+    /// Holds the writable layer, the exec socket and the exit status. The keeper creates it; the
+    /// caller removes it.
     pub directory: PathBuf,
     /// The directory of all unpacked layers.
     pub layer_store: PathBuf,

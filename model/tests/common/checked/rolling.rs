@@ -1,4 +1,5 @@
-//! Checks the bounds of a promotion, using only the manifest and the frontends.
+//! Checks the bounds of a rolling update (`deployment.minimum` and `deployment.maximum`), using
+//! only the manifest and the frontends.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +57,8 @@ pub(super) fn bounds_hold(before: &State, after: &State, context: &str) {
                 is.healthy,
                 was.healthy
             );
-            // A release that was already loaded with a higher count may replace its lost frontends.
+            // If the new release was already running with a higher count before the promotion, it
+            // may replace its lost frontends.
             let previous = roll
                 .incoming
                 .as_ref()

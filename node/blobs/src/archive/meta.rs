@@ -63,8 +63,9 @@ impl Meta {
             return Err(Refusal::Sparse);
         }
         match self.size {
-            // A size that does not fit in the header exceeds every limit. So a different size can
-            // only serve to make two parsers see different archives.
+            // A pax size that differs from the header's is refused. Its only valid use is a size
+            // too large for the header, which exceeds every limit. Any other would make two parsers
+            // see different archives.
             Some(extended) if extended != header.size => Err(Refusal::TwoSizes {
                 header: header.size,
                 extended,

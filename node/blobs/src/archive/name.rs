@@ -82,8 +82,9 @@ impl Name {
 
 /// Refuses a symbolic link unless its target stays below the root.
 ///
-/// `..` is allowed only at the start. There it climbs real directories, because entries below a
-/// link are refused. After a name it could climb from the target of another link.
+/// `..` is allowed only at the start of the target. There it refers to real parent directories,
+/// because entries below a link are refused. In `a/..`, `a` could be another link, and its parent
+/// could be outside the root.
 pub(super) fn check_target(name: &Name, target: &[u8]) -> Result<(), Refusal> {
     let printable_target = || printable(target);
     if target.is_empty() || target.starts_with(b"/") {

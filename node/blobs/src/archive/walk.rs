@@ -32,7 +32,7 @@ pub(super) struct Mode {
 /// The size of an archive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Entries, not counting the root and records about other entries.
+    /// The number of entries, without the root, pax headers and GNU long names.
     pub entries: u64,
     /// Bytes of the tar stream after decompression.
     pub unpacked: u64,

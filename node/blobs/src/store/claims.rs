@@ -36,7 +36,7 @@ impl Default for ClaimState {
 }
 
 impl Claims {
-    /// Takes the right from the current writer, after its write in progress has finished.
+    /// Takes the right to write from the current writer, after its write in progress has finished.
     pub(super) fn take(&self, digest: &Digest) -> Claim {
         let state = {
             let mut claims = lock(&self.0);
@@ -61,7 +61,7 @@ impl Claims {
 }
 
 impl Claim {
-    /// Keeps the right for as long as the guard lives.
+    /// Prevents a takeover for as long as the guard lives. Fails if another writer has taken over.
     pub(super) fn hold(&self) -> Result<MutexGuard<'_, ClaimState>, Error> {
         let mut guard = lock(&self.state);
         if guard.number == self.number {

@@ -18,7 +18,7 @@ pub struct Upload {
     written: u64,
     /// Set for a resumable upload.
     claim: Option<Claim>,
-    /// Set after an error other than a takeover. The partial file must then be removed.
+    /// Set after any error except [`Error::TakenOver`]. The partial file must then be removed.
     failed: bool,
 }
 
@@ -135,8 +135,9 @@ impl Upload {
         })
     }
 
-    /// Replaces an existing object with the same bytes. This repairs a damaged copy and resets its
-    /// age, so that it is not collected before anything refers to it.
+    /// Renames the file to its final name, even if the object already exists. This repairs a
+    /// damaged copy and resets the object's age, so that it is not collected before anything refers
+    /// to it.
     fn publish(&self, digest: &Digest) -> Result<bool, Error> {
         let _names = self.store.names();
         let already_stored = self.store.has(digest);

@@ -147,7 +147,8 @@ fn run_steps(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Vec<String
         }
     });
     if let (Err(Error::Program { .. }), Some(image)) = (&outcome, pulling) {
-        // Repeating the request yields a specific error without parsing buildah's message.
+        // The build failed while pulling an image. Repeat the registry request, which yields a
+        // specific error without parsing buildah's message.
         pull::check(inputs.job, &image)?;
     }
     outcome.map(|()| images)

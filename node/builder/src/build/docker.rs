@@ -39,8 +39,8 @@ pub(super) fn build(inputs: &Inputs) -> Result<Built, Error> {
             .args(arguments);
         command
     };
-    // The tag is specific to this node, because several nodes can share an engine. Each runs one
-    // job at a time.
+    // The tag is specific to this node, because several nodes can share an engine. One tag is
+    // enough, because a node runs one job at a time.
     let tag = format!(
         "fleet-build:{:.16}",
         sha256(job.cache.as_os_str().as_encoded_bytes())

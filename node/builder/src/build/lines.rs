@@ -1,6 +1,7 @@
 //! Splits the output of a builder into lines and masks secrets in them.
 
-/// Masking shorter values would damage the log and reveal them by their context.
+/// The length of the shortest secret that is masked. Masking shorter ones would damage the log, and
+/// the surrounding text would reveal them.
 const MIN_SECRET: usize = 4;
 const MAX_LINE: usize = 16 << 10;
 

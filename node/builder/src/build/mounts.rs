@@ -18,8 +18,8 @@ pub(super) fn enter_namespace() -> Result<(), Error> {
     .at("/")
 }
 
-/// Keeps runc from moving `RUN` steps to new cgroups, where the job's limits and its kill would
-/// not reach them.
+/// Keeps runc from moving `RUN` steps to new cgroups, where they would escape the job's limits and
+/// survive when the job is killed.
 pub(super) fn make_cgroups_read_only() -> Result<(), Error> {
     let table = "/proc/thread-self/mounts";
     for line in String::from_utf8_lossy(&fs::read(table).at(table)?).lines() {

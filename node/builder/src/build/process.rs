@@ -51,7 +51,7 @@ pub(super) fn capture(program: &'static str, mut command: Command) -> Result<Str
 }
 
 /// Copies the output of a command to the log and to `observe`, with secrets masked. Kills the
-/// command when the disk has only the space left that is kept free for the Raft log.
+/// command when free disk space falls to the reserve for the Raft log.
 pub(super) fn stream(
     program: &'static str,
     command: Command,
@@ -89,7 +89,8 @@ fn check_status(program: &'static str, status: ExitStatus, text: &str) -> Result
     Err(Error::Program { program, message })
 }
 
-/// Calls `check` with each piece of output, and at intervals with none. An error kills the command.
+/// Calls `check` with each piece of output, and periodically with an empty slice. If `check` fails,
+/// the command is killed.
 fn supervise(
     mut command: Command,
     mut check: impl FnMut(&[u8]) -> Result<(), Error>,

@@ -64,7 +64,8 @@ fn escape_character(text: &str) -> char {
     }
 }
 
-/// Moves the heredocs that `arguments` opens from `lines` to `body`. Fails with a missing delimiter.
+/// Moves the heredocs that `arguments` opens from `lines` to `body`. If a heredoc does not end, the
+/// error is its delimiter.
 fn read_heredocs<'a>(
     mut arguments: &str,
     lines: &mut impl Iterator<Item = &'a str>,

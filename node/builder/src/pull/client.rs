@@ -103,7 +103,8 @@ impl Client {
             }
         };
         let mut response = self.send(request()).await?;
-        // The target of a redirect must not choose where the password is sent.
+        // Ignore a challenge from another origin, so that the target of a redirect cannot choose
+        // where the password is sent.
         if response.status() == StatusCode::UNAUTHORIZED && response.url().origin() == url.origin()
         {
             self.authorization.replace(self.authorize(&response).await?);

@@ -51,7 +51,8 @@ pub(super) async fn download(
         length,
         hash,
     };
-    // The bytes of an earlier job may be damaged, so a mismatch is not yet the server's fault.
+    // If a resumed download has the wrong digest, try once more from the start: the bytes of the
+    // earlier job may be damaged.
     let attempts = if length > 0 { 2 } else { 1 };
     for _ in 0..attempts {
         download.complete().await?;

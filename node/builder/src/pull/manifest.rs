@@ -95,7 +95,7 @@ fn choose_platform(entries: &[Descriptor]) -> Result<&Descriptor, Error> {
         .or_else(|| entries.iter().find(|entry| entry.platform().is_none()))
         .ok_or_else(|| {
             let mut found: BTreeSet<_> = entries.iter().filter_map(name).collect();
-            // Attestations are listed under this name.
+            // Attestations, which are not images, are listed with this platform.
             found.remove("unknown/unknown");
             Error::Platform {
                 found: Vec::from_iter(found).join(", "),

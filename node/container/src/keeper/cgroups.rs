@@ -12,8 +12,9 @@ use crate::sys;
 
 pub(super) const CGROUPS: &str = "/sys/fs/cgroup";
 
-/// Lets the container read its limits. The supervisor creates cgroups with mode 0700, named after the
-/// process. In the hierarchies that it does not use, the keeper is in other cgroups, which stay unchanged.
+/// Lets the container read its limits, by making the cgroups called `name` readable. The supervisor
+/// creates them with mode 0700. With cgroup v1, the keeper also belongs to cgroups that the
+/// supervisor did not create; those stay unchanged.
 pub(super) fn allow_reading(name: &str) -> io::Result<()> {
     for line in fs::read_to_string("/proc/self/cgroup")?.lines() {
         let membership = line

@@ -121,7 +121,7 @@ fn mounts(spec: &Spec, bundle: &Bundle, volumes: &[PathBuf]) -> Vec<Value> {
     let mut etc_options = "nosuid,nodev";
     if spec.security.read_only_root {
         etc_options = READ_ONLY;
-        // A mount of its own keeps a VOLUME writable.
+        // Each VOLUME gets its own mount, so that it stays writable under a read-only root.
         let volumes = spec.volumes.iter().zip(volumes);
         mounts.extend(volumes.map(|(target, source)| bind(target, source, "nodev")));
     }

@@ -1,4 +1,5 @@
-//! A terminal in the container's `/dev/pts`. The OCI runtime creates it and sends its master to a socket.
+//! A terminal in the container's `/dev/pts`. The OCI runtime creates it and sends its master to a
+//! socket.
 
 use std::{
     env, io,
@@ -33,7 +34,8 @@ impl Console {
         Ok((VARIABLE.into(), serde_json::to_string(self)?))
     }
 
-    /// Waits for the master on the socket. Returns `None` if the child `sender` fails before sending it.
+    /// Waits for the master on the socket. Returns `None` if the child `sender` fails before
+    /// sending it.
     pub fn receive(listener: &UnixListener, sender: Pid) -> io::Result<Option<OwnedFd>> {
         let exit = pidfd_open(sender, PidfdFlags::empty())?;
         let mut events = [

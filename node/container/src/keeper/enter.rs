@@ -47,8 +47,8 @@ struct User {
 }
 
 impl RunningContainer {
-    /// Moves the calling process, which must have one thread, to the namespace of the keeper with this
-    /// [directory](Spec::directory).
+    /// Moves the calling process, which must have one thread, to the namespace of the keeper with
+    /// this [directory](Spec::directory).
     pub fn open(directory: &Path) -> Result<Self, Error> {
         let keeper = exec::wait_for_keeper(directory)
             .map_err(|_| Error::Runtime("the container is not running".into()))?;
@@ -66,8 +66,8 @@ impl RunningContainer {
         })
     }
 
-    /// Starts a command in the caller's cgroup, with `console` or else the caller's standard streams. It
-    /// becomes a child of the nearest subreaper.
+    /// Starts a command in the caller's cgroup, with `console` or else the caller's standard
+    /// streams. It becomes a child of the nearest subreaper.
     pub fn exec(
         mut self,
         argv: &[String],
@@ -97,9 +97,9 @@ impl RunningContainer {
         }
     }
 
-    /// Gives the calling process the files, network, user and capabilities of the container's program.
-    /// It stays outside the pid namespace, so the container cannot see or trace it, or open `fleetd`
-    /// through `/proc`. The caller must not load code afterwards.
+    /// Gives the calling process the files, network, user and capabilities of the container's
+    /// program. It stays outside the pid namespace, so the container cannot see or trace it, or
+    /// open `fleetd` through `/proc`. The caller must not load code afterwards.
     pub fn enter(&self) -> Result<(), Error> {
         let mut state = self.runtime.command("state", None);
         let state = state.arg(ID).output().context("run the OCI runtime")?;

@@ -37,7 +37,7 @@ struct EventLoop<'a> {
     commands: HashMap<Pid, UnixStream>,
     /// Yields a command when its connection closes.
     disconnects: JoinSet<Pid>,
-    /// The signal that PID 1 would have discarded, so that the keeper sent SIGKILL instead.
+    /// The signal in whose place the keeper sent SIGKILL, because PID 1 would have discarded it.
     replaced_signal: Option<i32>,
 }
 

@@ -101,7 +101,8 @@ fn create_writable_layer(spec: &Spec) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    // The container can create set-user-id files, which no user of the host may reach.
+    // Mode 0700, because the container can create set-user-id files, which no user of the host may
+    // reach.
     fs::DirBuilder::new().mode(0o700).create(&spec.directory)?;
     for name in ["upper", "work"] {
         let path = spec.directory.join(name);
@@ -146,9 +147,11 @@ fn mount_overlay(spec: &Spec) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the options of the overlay. They must fit in one page, so they name short links.
+/// Returns the mount options of the overlay. They must fit in one memory page, so they refer to the
+/// layers through short symbolic links.
 fn link_layers(spec: &Spec) -> Result<String, Error> {
-    // overlayfs refuses a repeated layer. Its highest occurrence hides the others completely.
+    // overlayfs refuses a repeated layer, so only the topmost occurrence is kept. It hides the
+    // lower ones completely.
     let mut unique_layers = BTreeSet::new();
     let mut links = Vec::new();
     for layer in spec
@@ -163,8 +166,8 @@ fn link_layers(spec: &Spec) -> Result<String, Error> {
             .context(format!("open layer {}", layer.display()))?;
         links.push(link);
     }
-    // The writable layer is never mounted twice, so it needs no sync. Without `volatile`, the end of
-    // each container would sync the whole file system of the data directory.
+    // The writable layer is never mounted twice, so it needs no sync. Without `volatile`, the end
+    // of each container would sync the whole file system of the data directory.
     Ok(format!(
         "lowerdir={},upperdir=upper,workdir=work,index=off,metacopy=off,volatile",
         links.join(":")

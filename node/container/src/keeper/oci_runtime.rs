@@ -25,7 +25,7 @@ const PID_FILE: &str = "pid";
 
 pub(crate) struct OciRuntime {
     program: PathBuf,
-    /// The option with which it leaves the container in the caller's cgroup.
+    /// The option that makes the runtime leave the container in the caller's cgroup.
     inherit_cgroup: &'static str,
 }
 

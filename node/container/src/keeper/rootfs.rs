@@ -72,7 +72,8 @@ impl Rootfs {
                 Mode::empty(),
                 resolve,
             ) {
-                // A rename or mount anywhere on the machine interrupts the resolution of "..".
+                // Retry, because a rename or mount anywhere on the machine interrupts the
+                // resolution of "..".
                 Err(Errno::AGAIN) => {}
                 result => return Ok(result?.into()),
             }

@@ -34,7 +34,8 @@ struct State {
     has_legacy: bool,
 }
 
-/// Adds what is missing if the machine has containers, and removes everything otherwise.
+/// Adds missing firewall rules and enables forwarding if the machine has containers, and undoes
+/// both otherwise.
 pub(super) fn reconcile() -> Result<(), Error> {
     let _lock = lock().map_err(Error::io(format!("lock {LOCK}")))?;
     let forwarding = Forwarding::read()?;

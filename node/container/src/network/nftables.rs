@@ -12,7 +12,8 @@ const FIREWALLD_TABLE: &str = "inet firewalld";
 /// Replaces the table in one transaction, unless it is complete.
 pub(super) fn ensure_table(ruleset: &Ruleset, restricted: &BTreeSet<String>) -> Result<(), Error> {
     let chains = chains(restricted);
-    // Versions of nft print rules differently, so only the simplest are compared as text.
+    // Versions of nft print rules differently. So only the per-interface restrictions, which are
+    // simple, are compared as text, and the other rules are counted.
     let present: Vec<&str> = ruleset.rules(TABLE).collect();
     let expected: usize = chains.iter().map(|(_, _, rules)| rules.len()).sum();
     let is_restricted = |name: &String| present.contains(&restriction(name).as_str());

@@ -17,8 +17,9 @@ pub(super) fn select(configured: Option<&str>, routes: &[Route]) -> Result<Netwo
     let check = |text| {
         let range = parse(text)?;
         let conflicts = |route: &&Route| {
-            // Shorter prefixes are default routes, which VPNs split into halves. An operator may
-            // also take the range out of a larger network behind a gateway.
+            // Two kinds of route may contain the whole range. A prefix shorter than /8 is a default
+            // route, or a part of one, as VPNs add them. And an operator may configure a range that
+            // is part of a larger network behind a gateway.
             let may_cover =
                 route.prefix_length < 8 || (configured.is_some() && route.gateway.is_some());
             let overlaps = range.covers(&route.destination)

@@ -2,7 +2,8 @@
 //!
 //! The client connects to a unix socket named after the node port and sends nothing. The reply is
 //! one byte, the protocol version, with a connected TCP socket as `SCM_RIGHTS`. If the program does
-//! not accept, the proxy closes without a reply. The client is `node/ingress/src/proxy/upstream/handoff.rs`.
+//! not accept, the proxy closes without a reply. The client is
+//! `node/ingress/src/proxy/upstream/handoff.rs`.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, IoSlice};
@@ -28,7 +29,8 @@ impl Handoff {
         let path = directory.join(node_port.to_string());
         // A killed proxy leaves its socket file behind.
         let _ = fs::remove_file(&path);
-        // A socket address holds 108 bytes, and the directory's path may be longer.
+        // Bind through `/proc`, because a socket address holds 108 bytes and the directory's path
+        // may be longer.
         let directory = File::open(directory)?;
         let short_path = format!("/proc/self/fd/{}/{node_port}", directory.as_raw_fd());
         let listener = UnixListener::bind(short_path)?;

@@ -24,7 +24,8 @@ pub(super) struct Readiness {
     target: Option<SocketAddr>,
     last_change: Instant,
     other_ports_since: Option<Instant>,
-    /// False after the warning, and after the program has listened on the right port.
+    /// Whether to warn about a wrong port. False after one warning, and once the program has
+    /// listened on the right port.
     may_warn: bool,
 }
 

@@ -76,8 +76,8 @@ impl Future for Relay {
 }
 
 impl Drop for Relay {
-    /// Sends a reset to the receiver of a truncated stream. After a normal close, it would assume
-    /// that the stream is complete.
+    /// Sends a TCP reset to the receiver of a truncated stream. After a normal close, the receiver
+    /// would assume that the stream is complete.
     fn drop(&mut self) {
         for (from, to) in [(&self.client, &self.program), (&self.program, &self.client)] {
             if !from.ended {

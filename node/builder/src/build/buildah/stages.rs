@@ -6,7 +6,7 @@ use super::Version;
 use crate::build::syntax::{self, Instruction};
 use crate::log;
 
-/// Earlier versions discard what `RUN` writes to a volume.
+/// The first version of buildah that keeps what `RUN` writes to a volume.
 const KEEPS_VOLUME_WRITES: Version = Version(1, 37, 0);
 
 /// The stage names so far. BuildKit ignores their case; buildah does not.

@@ -90,8 +90,9 @@ impl<'a> Storage<'a> {
         command.env("TMPDIR", self.path.join("tmp"));
         command.arg("--root").arg(self.path.join("root"));
         command.arg("--runroot").arg(self.path.join("run"));
-        // No device cgroup guards the device nodes in layers, hence `nodev`. The option also
-        // replaces the `metacopy=on` of some distributions, with which a commit scans all layers.
+        // `nodev` is needed because no device cgroup guards the device nodes in layers. The option
+        // also overrides the `metacopy=on` of some distributions, with which a commit scans all
+        // layers.
         command.args([
             "--storage-driver=overlay",
             "--storage-opt=overlay.mountopt=nodev",
@@ -100,7 +101,8 @@ impl<'a> Storage<'a> {
         command
             .arg("--registries-conf")
             .arg(inputs.join(registries::FILE));
-        // The machine's aliases would send some short names to other registries than docker.io.
+        // Ignore the machine's short-name aliases, which would resolve some image names to
+        // registries other than docker.io.
         command
             .arg("--registries-conf-dir")
             .arg(inputs.join("none"));
@@ -132,7 +134,8 @@ impl<'a> Storage<'a> {
             }
         }
         self.capture(&["rm", "--all"])?;
-        // `rm` skips a half-created container, and the listing fails on a half-written image.
+        // `buildah rm` skips a half-created container, and listing the images fails if one is
+        // half-written. Both cases count as damage.
         if !self
             .capture(&["containers", "--all", "--quiet"])?
             .is_empty()

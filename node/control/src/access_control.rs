@@ -135,7 +135,7 @@ fn access_for(path: &str) -> Access {
         ("fleet.internal.IngressSessions", _) => Access::Nodes(&[Ingress]),
         ("fleet.internal.SshRelay" | "fleet.internal.Webhooks", _) => Access::Nodes(&[Ingress]),
         ("fleet.internal.Blobs", _) => Access::Nodes(&[Control, Worker]),
-        // Raft, and any new internal service until it gets its own rule.
+        // Only control nodes may call Raft, or a new internal service that has no rule yet.
         (service, _) if service.starts_with("fleet.internal.") => Access::Nodes(&[Control]),
         // Workers upload the results of builds by digest, as operators upload sources.
         ("fleet.v1.Blobs", "Has" | "Upload") => Access::Operators(&[Control, Worker]),
@@ -166,7 +166,8 @@ fn authorize(
             }
             match peer {
                 Some(peer) => check_node(state, peer, roles),
-                // The local state is still empty, or is that of the backed-up cluster.
+                // No token can be checked yet: the local state is still empty or, during a restore,
+                // is that of the backed-up cluster.
                 None if !has_state => Err(Status::unavailable(
                     "this node does not have its cluster's state yet; try again in a moment",
                 )),

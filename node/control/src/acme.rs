@@ -25,7 +25,7 @@ use tokio::{
 use self::error::AcmeError;
 use crate::{context::Context, errors::CommandError, periodic::RETRY_DELAY};
 
-/// The state that all orders of one term share.
+/// The state that all ACME orders of one Raft term share.
 struct AcmeClient {
     context: Arc<Context>,
     /// Held while an account is created, so that concurrent orders share one account.
@@ -76,7 +76,7 @@ async fn process_orders(client: Arc<AcmeClient>) {
             changed = state.changed() => if changed.is_err() { return },
             Some(ended) = tasks.join_next() => match ended {
                 Ok(order) => drop(running.remove(&order)),
-                // The order is not retried in this term. The model times it out.
+                // The order is not retried in this Raft term. The model times it out.
                 Err(error) => tracing::error!(%error, "the task of an ACME order panicked"),
             },
         }

@@ -189,8 +189,8 @@ fn service_assignment(
     })
 }
 
-/// Lists all control nodes as replicas, starting with those known to have the blob. The others may
-/// have copied it by the time the worker asks.
+/// Describes a blob and where a worker can download it. Lists all control nodes, starting with
+/// those known to have the blob. The others may have copied it by the time the worker asks.
 pub(super) fn artefact(
     state: &State,
     digest: &Digest,
@@ -224,7 +224,7 @@ fn image_health_check(service: &Service, image: &Image) -> Option<HealthCheck> {
     let check = ImageConfig::parse(image.config.as_bytes())
         .ok()?
         .healthcheck?;
-    // Docker marks a container unhealthy when this time has passed without a success.
+    // Docker marks a container unhealthy after this time without a successful check.
     let unhealthy_after = check
         .interval
         .saturating_mul(check.retries)

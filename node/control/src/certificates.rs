@@ -71,7 +71,7 @@ impl KeyDecryptor {
         }
     }
 
-    /// Returns the changes since route version `base`, if there are any.
+    /// Returns the changes since version `base` of the route table, if there are any.
     pub(super) fn delta(&self, state: &State, base: u64) -> Option<TlsChange> {
         if state.tls.route_version <= base {
             return None;
@@ -97,6 +97,7 @@ impl KeyDecryptor {
             key: self
                 .open(TLS_KEY_PURPOSE, &issued.sealed_key, &certificate.name)?
                 .into(),
+            // If set, the ingress uses this certificate as a CA for the hosts below the domain.
             own_domain: match self_signed {
                 true => state.cluster.domain.clone(),
                 false => String::new(),
@@ -115,6 +116,7 @@ impl KeyDecryptor {
         };
         TicketKeys {
             keys: tickets.keys.iter().filter_map(key).collect(),
+            // The id of the key that encrypts new tickets.
             present: tickets.current().map_or(0, |key| key.id),
             lifetime_seconds: u32::try_from(TICKET_PERIOD.0 / 1000).unwrap_or(u32::MAX),
         }
@@ -155,13 +157,14 @@ fn due(state: &State, now: Time) -> Option<Time> {
     }
 }
 
-/// Returns the time for certificate dates. Clients check a certificate against their wall clock,
-/// and cluster time can be ahead of it.
+/// Returns the wall clock time for certificate dates, or `now` if it is unavailable. Clients check
+/// a certificate against their wall clock, and cluster time (`now`) can be ahead of it.
 fn date(now: Time) -> Time {
     fleet_local::clock::wall().unwrap_or(now)
 }
 
-/// Returns the delay before the next check.
+/// Generates and commits the certificate or key that is due. Returns the delay before the next
+/// check.
 async fn commit_due_change(context: &Context, state: State, now: Time) -> Duration {
     let change = match due_change(context, &state, now) {
         Ok(Some(change)) => change,

@@ -18,19 +18,20 @@ use crate::{context::Context, errors::CommandError, format::raise};
 /// The interval of comparisons with the wall clock, and of retries.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the leader checks whether the format level (the version of the replicated data format)
-/// is too low for a step.
+/// How often the leader checks whether it must raise the format level (the version of the
+/// replicated data format). Level 1 cannot set cluster time back.
 const LEVEL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Sets the clock from the leader's entries, so that time is continuous if this node is elected.
 pub(super) async fn follow(context: &Context) {
     let before = context.local_state().now;
-    // Entries that are replayed at the start do not carry the current time.
+    // Wait until this node has caught up, because the entries that are replayed at startup have old
+    // timestamps.
     while context.consensus.read_barrier().await.is_err() {
         tokio::time::sleep(INTERVAL).await;
     }
     let mut state = context.state.clone();
-    // A step back that was applied meanwhile still counts as a change.
+    // Start from the later time, so that a backward step during the wait above counts as a change.
     let mut last = state.borrow().now.max(before);
     while let Ok(stamp) = state.wait_for(|s| s.now != last).await.map(|s| s.now) {
         context
@@ -82,14 +83,15 @@ fn adjustment(context: &Context) -> Option<Adjustment> {
     rules::adjustment(&context.state.borrow(), context.now(), clock::wall())
 }
 
-/// Steps cluster time to `to`. Other entries get timestamps meanwhile. `apply` ignores a timestamp
-/// that is too low, but one that is too high expires timers. So the clock is set back before the
-/// commit, but forward only after it.
+/// Steps cluster time to `to`. Other entries get timestamps meanwhile. The state machine ignores a
+/// timestamp that is too low, but one that is too high expires timers. So the clock is set back
+/// before the commit, but forward only after it.
 async fn step(context: &Context, to: Time) {
     let target = ClusterClock::new();
     target.set(to);
-    // The step is measured from the last entry, which is old in an idle cluster. So commit an empty
-    // batch first: `apply` rejects it, but records its timestamp.
+    // The step is measured from the last entry, which is old in an idle cluster. So commit a no-op
+    // first. `Command::Step` is a batch of planned changes, unrelated to clock steps. The state
+    // machine rejects an empty batch, but records its timestamp.
     let no_op = || Command::Step(Vec::new());
     commit(context, no_op).await;
     if target.now() < context.now() {

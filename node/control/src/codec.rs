@@ -39,8 +39,8 @@ pub enum DecodeError {
     Read(#[from] std::io::Error),
 }
 
-/// The first field of every envelope. It is checked first, because the rest of a newer envelope may
-/// not decode.
+/// The version, which is the first field of every envelope. It is checked before the other fields
+/// are decoded, because those of a newer version may not decode.
 #[derive(Wire)]
 struct Versioned {
     #[wire(1)]
@@ -57,7 +57,7 @@ struct CommandEnvelope {
     request: Option<RequestId>,
     #[wire(3)]
     actor: Arc<str>,
-    /// Ignored at format level 1.
+    /// A hash of the API request, to detect a reused request id. Ignored at format level 1.
     #[wire(4)]
     fingerprint: Option<RequestFingerprint>,
     #[wire(flatten)]

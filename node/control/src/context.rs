@@ -49,7 +49,8 @@ pub(crate) struct Context {
     pub(crate) workers: Workers,
     /// Problems of this process. Each makes `/readyz` fail.
     pub(crate) alarms: Alarms,
-    /// What the leader's last plan waits for. Empty on followers.
+    /// What rollouts, builds and frontends are waiting for, according to the planner's last run.
+    /// Empty on followers.
     pub(crate) waiting: watch::Sender<Arc<Vec<Waiting>>>,
     pub(super) git_cache_locks: CacheLocks,
     pub(crate) blobs: fleet_blobs::Store,
@@ -102,8 +103,8 @@ impl Context {
         NodeId(self.node.identity.node_id)
     }
 
-    /// Returns whether `state` belongs to this node's cluster. It does not right after a start,
-    /// when it is empty, or at the start of a restored log, when it is that of the backed-up
+    /// Returns whether `state` belongs to this node's cluster. It does not in two cases: right
+    /// after a start the state is empty, and early in a restore it is still that of the backed-up
     /// cluster.
     pub(crate) fn is_own_cluster(&self, state: &State) -> bool {
         let identity = &self.node.identity;
@@ -187,7 +188,7 @@ impl Context {
         self.clock.now()
     }
 
-    /// Returns the fencing token for an order that is derived from `state`.
+    /// Returns the fencing token for a message to a worker or ingress that is derived from `state`.
     pub(crate) fn fence(&self, state: &State) -> Fence {
         let (term, index) = (self.term(), state.index);
         Fence { term, index }
@@ -196,7 +197,7 @@ impl Context {
 
 /// Returns the addresses of all control nodes, for workers and ingresses.
 ///
-/// Raft's address takes precedence, because the record of a node lags after a move. Receivers
+/// Raft's address takes precedence, because the address in `state` lags after a change. Receivers
 /// replace their list with this one, so an old address could disconnect them permanently.
 pub(crate) fn control_addresses(context: &Context, state: &State) -> Vec<String> {
     state

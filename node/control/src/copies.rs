@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// How often the store is compared with the state, starting at startup. This needs a timer, because
 /// neither an unused upload nor a damaged copy changes the state.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
-/// An upload younger than this may still become a build.
+/// An unreferenced upload younger than this is kept, because a build may still be created from it.
 const GRACE: Duration = Duration::from_secs(3600);
 
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
@@ -36,7 +36,8 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
         let snapshot = state.borrow_and_update().clone();
         let full_disks = context.monitor.full_disks(&snapshot);
         let due = missing_copies.due(&snapshot, context.id(), &full_disks, context.now());
-        // A copy that another node fails to fetch can be reassigned to this node.
+        // Also poll while another node lacks a copy, because that copy can be reassigned to this
+        // node.
         let missing = fetch_all(&context, &snapshot, due).await || !missing_copies.is_empty();
         // Replace lost copies one at a time, so that the copies of new builds are not delayed.
         if let Some(digest) = lost.pop() {
@@ -131,6 +132,7 @@ async fn size_at(
         let response = BlobsClient::new(peer).has(request).await;
         let stored = response
             .ok()
+            // `held` lists the requested objects that the node has.
             .and_then(|response| response.into_inner().held.pop());
         if let Some(stored) = stored {
             return Ok(stored.size);

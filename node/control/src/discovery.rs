@@ -19,7 +19,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Long enough that a busy member is not mistaken for one that has left its address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Includes the time in which the other node verifies the addresses.
+/// The time limit of an address exchange, including the time in which the other node verifies the
+/// addresses.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The result of probing an address for a member.

@@ -43,7 +43,7 @@ pub(super) struct Request {
     pub(super) environment: EnvironmentKey,
     /// A service, frontend or job. Empty selects a service.
     pub(super) target: String,
-    /// The protocol, for the event. Empty for the API.
+    /// The protocol (`ssh`) to name in the event that records the session. Empty for the API.
     pub(super) via: &'static str,
     /// A random id. Requests with the same id and command are recorded as one event.
     pub(super) id: String,
@@ -102,8 +102,8 @@ pub(super) fn tool(open: &SessionOpen) -> Option<Tool> {
     }
 }
 
-/// Selects the process of a new session and records the event. The caller has brought the local
-/// state up to date.
+/// Selects the frontend or job of a new session, and records the session as an event. The caller
+/// has brought the local state up to date.
 pub(super) async fn admit(
     context: &Context,
     request: &Request,
@@ -115,8 +115,8 @@ pub(super) async fn admit(
     }
     let state = context.local_state();
     let process = select(&state, request, open)?;
-    // Check before proposing. A rejection in `apply` would be cached under the request id, and so
-    // fail all later connections of a port forward.
+    // Check before proposing. A rejection by the Raft state machine would be cached under the
+    // request id, and so fail all later connections of a port forward.
     locate(&state, process).map_err(rejected)?;
     let id = request_id(request, open, process);
     let detail = match state
@@ -176,8 +176,8 @@ pub(super) fn locate(state: &State, id: FrontendId) -> Result<ExecProcess, Rejec
 /// Derives the request id. It includes the command, so that reusing an id cannot hide a session
 /// from the events.
 fn request_id(request: &Request, open: &SessionOpen, selected: FrontendId) -> RequestId {
-    // A port forward switches to another frontend when its own is replaced. A command must not,
-    // because it could run twice.
+    // Only the id of a port forward includes the frontend, so that it switches to another frontend
+    // when its own is replaced. A command must not switch, because it could run twice.
     let frontend = matches!(tool(open), Some(Tool::Connect { .. })).then_some(selected);
     let mut fields = Vec::new();
     if let Some(mode) = &open.mode {

@@ -1,5 +1,6 @@
-//! Computes the fingerprint (a keyed hash) of the current API request. `apply` compares it when it
-//! sees a request id again, to detect an id that is reused for a different request.
+//! Computes the fingerprint (a keyed hash) of the current API request. The Raft state machine
+//! compares it when it sees a request id again, to detect an id that is reused for a different
+//! request.
 
 use std::cell::Cell;
 
@@ -28,13 +29,15 @@ pub(super) fn scope<F: Future>(uri: Uri, handler: F) -> Scoped<F> {
 
 /// Records the request message of the current call.
 ///
-/// The message is encoded again, because clients may order fields and map entries differently in each attempt.
+/// The message is encoded again, because clients may order fields and map entries differently in
+/// each attempt.
 pub(super) fn record(message: &impl prost::Message) {
-    // A Git push calls a handler outside any call, with a request id that the cluster generates.
+    // Record nothing outside a gRPC call. That happens for a Git push, which calls a handler
+    // directly, with a request id that the cluster generates.
     let _ = CALL.try_with(|call| {
         let method = call.uri.path();
-        // `Leave` is the only internal method that takes its request id from a client and does not
-        // verify a signature.
+        // Of the internal methods, only `Leave` needs a fingerprint: it alone takes its request id
+        // from a client and does not verify a signature.
         if method.starts_with("/fleet.v1.") || method == "/fleet.internal.Membership/Leave" {
             let hash = Sha256::new().chain_update(method).chain_update([0]);
             let hash = hash.chain_update(message.encode_to_vec());

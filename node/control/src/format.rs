@@ -37,7 +37,8 @@ pub(super) async fn raise_for(
     })?;
     let level = command.format_level();
     if state.format_level() < level {
-        // Raising cannot be undone, so a command that would be rejected must not cause it.
+        // Try the command on a copy of the state first. Raising the level cannot be undone, so a
+        // command that would be rejected must not cause it.
         let mut trial = state.clone();
         trial.format = level;
         trial.apply(Entry {
@@ -76,7 +77,8 @@ async fn supported_level(context: &Context, node: &Node) -> Option<(NodeId, Form
     if node.id == context.id() {
         return Some((node.id, FormatLevel::LATEST));
     }
-    // Recording a changed address needs level 2, so the state may still have the old one.
+    // Prefer Raft's address. A changed address is recorded only from level 2 on, so the state may
+    // still have the old one.
     let addresses = context.consensus.addresses();
     let address = addresses.get(&node.id.0).unwrap_or(&node.address);
     let call = async {
@@ -92,8 +94,9 @@ async fn supported_level(context: &Context, node: &Node) -> Option<(NodeId, Form
     ))
 }
 
-/// Version 0.1.0 skips entries that it cannot decode, but it refuses a newer protocol version and a
-/// newer snapshot. With both in place it can neither receive nor replay such entries.
+/// After the level is raised, raises the Raft protocol version and takes a snapshot. Version 0.1.0
+/// would skip entries that it cannot decode, but it refuses a newer protocol version and a newer
+/// snapshot, so it can then neither receive nor replay such entries.
 pub(super) async fn exclude_older_versions(context: Arc<Context>) {
     let consensus = &context.consensus;
     let mut states = context.state.clone();

@@ -41,7 +41,7 @@ async fn read(context: &Context) -> anyhow::Result<State> {
     retry(|| async { context.read(false).await.map_err(Status::from) }).await
 }
 
-/// Returns the log index of the change.
+/// Commits a change, and returns its log index.
 async fn propose(
     context: &Context,
     user: &str,
@@ -63,7 +63,7 @@ fn request_id() -> RequestId {
     RequestId(exec::random_id().into())
 }
 
-/// Git clients do not retry as the command line does, so the node does it for them.
+/// Retries a call after transient errors, because Git clients, unlike `fleet`, do not retry.
 async fn retry<T, F: Future<Output = Result<T, Status>>>(
     call: impl Fn() -> F,
 ) -> anyhow::Result<T> {

@@ -1,7 +1,7 @@
 //! The control process: Raft, the replicated state, the API and the sessions of other nodes.
 //!
 //! This crate does the I/O. It feeds reports and API calls into `fleet_model`, whose `apply` and
-//! `plan` make all decisions, and sends the resulting orders and responses.
+//! `plan` make all decisions. It then sends the results to workers, ingresses and API clients.
 
 mod access_control;
 mod acme;
@@ -73,7 +73,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
     let clock = clock::ClusterClock::new();
     let paths = node.paths();
     descriptors::raise_limit();
-    // Any file that this process writes can contain the variables of environments.
+    // Make all new files private, because any of them can contain the variables of environments.
     umask(Mode::from_raw_mode(0o077));
     restrict_permissions(&paths, node.identity.log_epoch)
         .context("failed restricting the permissions of the log and the artefacts")?;

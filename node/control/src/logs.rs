@@ -15,7 +15,7 @@ use crate::{context::Context, periodic::RETRY_DELAY, workers::Connected};
 
 const PURPOSE: &str = "fleet log collector headers";
 
-/// The shortest time between two passes; each reads all environments.
+/// The shortest time between two checks for changed settings. Each check reads all environments.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 type Settings = (LogRetention, LogForwarders);
@@ -50,7 +50,8 @@ async fn distribute(context: &Context) {
     }
 }
 
-/// Sends the settings through the tunnels that are not in `up_to_date`. Returns all that have them.
+/// Sends the settings to the connected workers that are not in `up_to_date`. Returns all workers
+/// that have the settings now.
 async fn update(connected: &Connected, up_to_date: &Connected, settings: &Settings) -> Connected {
     let calls = connected
         .clone()
@@ -96,7 +97,8 @@ fn settings(context: &Context, state: &State) -> Settings {
     let mut forwarders = Vec::new();
     for environment in state.environments.values() {
         for (protocol, collector) in environment.settings.logs.collectors() {
-            // `fleet env logs` reports this error.
+            // Skip a collector whose headers cannot be decrypted. `fleet env logs` reports the
+            // error.
             let Ok(headers) = decrypt_headers(context, collector) else {
                 continue;
             };

@@ -16,7 +16,7 @@ use crate::context::Context;
 /// Raft does not notify about a learner's progress, so it is polled while a change is pending.
 const PENDING_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The poll interval otherwise, to detect unresponsive members.
+/// The poll interval while no change is pending, to detect unresponsive members.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a stopping leader tries to transfer leadership. Without a transfer, the election takes
@@ -129,7 +129,7 @@ fn current(context: &Context, since: Instant) -> Membership {
     let all = members.voters.keys().chain(members.learners.keys());
     let others = all.map(|id| NodeId(*id)).filter(|id| *id != own);
     let silent = others.map(|id| {
-        // A new leader restarts the timeout of every member.
+        // Count silence only since the election, so a new leader restarts every member's timeout.
         let last_response = members.since_last_response.get(&id.0).copied();
         let silence = last_response.unwrap_or(Duration::MAX).min(since.elapsed());
         let millis = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);

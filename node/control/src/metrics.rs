@@ -63,7 +63,7 @@ const PHASES: [Phase; 9] = [
     Phase::Lost,
 ];
 
-/// The Raft values on the page.
+/// The Raft values on the metrics page.
 #[derive(Clone, Debug, Default)]
 struct Consensus {
     leadership: Leadership,
@@ -75,7 +75,7 @@ struct Consensus {
 /// Returns the metrics address of the control process: the port after that of the ingress.
 pub(super) fn address(ingress: SocketAddr) -> SocketAddr {
     let mut address = ingress;
-    // The settings reject the highest port.
+    // Never saturates, because the settings reject port 65535 for the ingress's metrics.
     address.set_port(ingress.port().saturating_add(1));
     address
 }

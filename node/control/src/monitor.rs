@@ -31,7 +31,8 @@ pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
     async move {
         let next = || {
             let mut report = status::report(&context.node, &context.alarms);
-            // Followers evaluate the problems too, because each evaluation updates their ages.
+            // Only the leader publishes these problems, but followers evaluate them too, because
+            // each evaluation updates how long a problem has existed.
             let found = problems(&context).into_iter();
             if context.is_leader() {
                 report

@@ -71,7 +71,7 @@ impl ObservationStore {
         };
     }
 
-    /// Called after cluster time has changed; see [`Observations::restart`]. Sessions stay open.
+    /// Called after cluster time has jumped; see [`Observations::restart`]. Sessions stay open.
     pub(crate) fn restart(&self, now: Time) {
         self.lock().data.restart(now);
     }
@@ -80,8 +80,8 @@ impl ObservationStore {
         self.lock().data.clone()
     }
 
-    /// Returns the observations for a plan at `now`. Each new measurement is marked as due for
-    /// autoscaling in exactly one call.
+    /// Returns the observations for a planner run at `now`. Only the first call after a new
+    /// measurement marks it as due for autoscaling.
     pub(crate) fn take_for_plan(&self, now: Time) -> Observations {
         let mut reports = self.lock();
         let signals = reports.data.signals.snapshot(now);
@@ -150,8 +150,8 @@ impl ObservationStore {
     }
 
     /// Registers a worker session. It is rejected as a duplicate if another incarnation of the node
-    /// has a session that is open and responsive. An unresponsive session has lost its connection,
-    /// and a closed one means that the agent was restarted.
+    /// has a session that is open and responsive. An unresponsive session does not count, because
+    /// it has lost its connection. Neither does a closed one, because its agent was restarted.
     pub(crate) fn worker_opened(
         &self,
         node: NodeId,
@@ -160,7 +160,7 @@ impl ObservationStore {
     ) -> Result<(), DuplicateNode> {
         let mut reports = self.lock();
         let last = reports.data.workers.get(&node).copied();
-        // After `restart`, an open session has no heartbeat yet.
+        // After `restart`, an open session has no heartbeat yet, so count from the restart.
         let alive = now.since(last.unwrap_or(reports.data.since)) < SUSPECT_AFTER;
         let other = reports.workers.get(&node);
         if alive && other.is_some_and(|other| other != incarnation) {
@@ -183,8 +183,9 @@ impl ObservationStore {
         self.lock().data.workers.get(&node).copied()
     }
 
-    /// Registers an ingress session. A new process replaces the disconnected processes of its node,
-    /// because the supervisor starts an ingress only after one has died or next to a connected one.
+    /// Registers an ingress session. For a new process, drops the disconnected processes of its
+    /// node. They must be dead: the supervisor starts an ingress only if the previous one has died
+    /// or is still connected.
     pub(crate) fn ingress_opened(
         &self,
         node: NodeId,
@@ -211,7 +212,7 @@ impl ObservationStore {
     }
 
     /// Records the status of an ingress process, and drops the processes of its node that have been
-    /// disconnected for longer than the lease.
+    /// disconnected for longer than `LOST_AFTER`.
     pub(crate) fn record_ingress_status(
         &self,
         node: NodeId,
@@ -222,8 +223,8 @@ impl ObservationStore {
         let Reports {
             data, connected, ..
         } = &mut *reports;
-        // The end of an earlier session of the same process can be detected after the next one has
-        // begun.
+        // Mark the process as connected again. The end of its previous session, which removes the
+        // mark, can be detected after this session has begun.
         connected.insert((node, process));
         let processes = data.ingresses.entry(node).or_default();
         let known = processes.len();
@@ -250,8 +251,8 @@ impl ObservationStore {
         }
     }
 
-    /// Adds an ingress's response counts for loaded releases, and drops the counts of other
-    /// releases.
+    /// Adds an ingress's response counts for the releases that are loaded (started in an
+    /// environment), and drops the counts of other releases.
     pub(crate) fn record_responses(
         &self,
         state: &State,
@@ -290,9 +291,9 @@ impl ObservationStore {
     }
 
     /// Records the end of an ingress session. A process that stopped with no requests in flight is
-    /// dropped. Otherwise its last status stays until its lease expires or a new process of the
-    /// node connects. An already known process does not replace it: an ingress that is being
-    /// replaced keeps serving, and may have lost only its connection.
+    /// dropped. Otherwise its last status stays for `LOST_AFTER`, or until a new process of the
+    /// node connects. A known process that reconnects does not cause the drop, because during an
+    /// ingress replacement the old process keeps serving and may have lost only its connection.
     pub(crate) fn ingress_closed(&self, node: NodeId, process: u64, clean_exit: bool) {
         let mut reports = self.lock();
         reports.connected.remove(&(node, process));

@@ -10,10 +10,11 @@ use crate::context::Context;
 /// The delay after a failed attempt.
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The longest sleep. The clock can be changed, and the machine can be suspended.
+/// The longest sleep. It is limited because the clock can be changed, and the machine can be
+/// suspended.
 const MAX_SLEEP: Duration = Duration::from_secs(20);
 
-/// Runs `task` whenever it is due while this node is the leader. `due` returns the next time.
+/// Runs `task` whenever it is due while this node is the leader. `due` returns when it is due next.
 /// `task` gets a state that a quorum has confirmed, and returns the delay before the next check.
 pub(super) async fn run_when_due(
     context: Arc<Context>,

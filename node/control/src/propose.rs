@@ -28,8 +28,8 @@ impl Context {
     /// Commits a command that the cluster itself issues.
     pub(crate) async fn propose(&self, command: &Command) -> Result<CommandOutcome, CommandError> {
         let outcome = self.propose_as(None, "fleet", command).await?;
-        // Callers continue from the local state, which a follower updates later. The command has
-        // taken effect even if this wait fails.
+        // Wait until this node has applied the command, because callers continue from the local
+        // state, which lags on a follower. The command has taken effect even if this wait fails.
         let _ = self
             .consensus
             .wait_applied(outcome.index, APPLY_TIMEOUT)

@@ -1,8 +1,8 @@
 //! Runs the planner on the leader when the state or the observations change, and at the wake-up
 //! time of the last plan.
 //!
-//! Measurements arrive constantly and rarely change a count. They trigger only the autoscaler, at
-//! most once per second, and only if a service is autoscaled.
+//! Load measurements arrive constantly and rarely change a frontend count. They trigger only the
+//! autoscaler, at most once per second, and only if a service is autoscaled.
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,8 +39,8 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
         context.clock.set(context.now());
         context.observations.reset(context.now());
         tokio::select! {
-            // Check leadership first. A former leader must not forward its clock change to the next
-            // one.
+            // Check leadership first. Otherwise a former leader could forward its pending change of
+            // cluster time to the new leader.
             biased;
             _ = stopped.changed() => return,
             _ = leadership.wait_for(|l| !l.is_self || l.term != term) => {}

@@ -122,8 +122,8 @@ impl SurvivingLog {
             self.last_index
         );
         let hash = hex(&codec::hash(&self.state));
-        // Ids are derived from log indices, and the lost nodes may have assigned ids that this node
-        // never received.
+        // Skip ahead in the log, so that no id is assigned twice. Ids are derived from log indices,
+        // and the lost nodes may have assigned ids that this node never received.
         let at = Position {
             index: self.at.index + RECOVERY_ID_GAP,
             ..self.at

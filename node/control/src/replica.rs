@@ -7,8 +7,9 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::context::Context;
 
-/// The name in the gRPC health service. It is NOT_SERVING while the node recovers from a damaged
-/// log. Until then, the node votes only for a candidate that provably has all committed entries.
+/// The name under which the gRPC health service reports on this voter. The status is NOT_SERVING
+/// while the node recovers from a damaged log. During that time, the node votes only for a
+/// candidate that provably has all committed entries.
 pub const VOTER_SERVICE: &str = "fleet.internal.Raft";
 
 /// The calls that a diverged replica still serves, because they repair it or report the fault.

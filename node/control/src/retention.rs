@@ -12,10 +12,11 @@ use tokio::{sync::watch, time::sleep};
 
 use crate::{context::Context, periodic::RETRY_DELAY};
 
-/// The shortest time between two passes; each reads all builds and releases.
+/// The shortest time between two cleanups. Each cleanup reads all builds and releases.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// An object that was uploaded or confirmed this recently may be about to join a new build.
+/// An object that was uploaded or looked up this recently is kept, because a new build may be about
+/// to use it.
 const GRACE: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {

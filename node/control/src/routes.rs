@@ -32,7 +32,7 @@ pub(super) fn is_current(table: &RouteTable, version: u64, digest: &[u8]) -> boo
     version == table.generation && Sha256::digest(table.encode_to_vec()).as_slice() == digest
 }
 
-/// Returns the changes since route version `base`, if there are any.
+/// Returns the changes since version `base` of the route table, if there are any.
 pub(super) fn delta(state: &State, base: u64, decryptor: &KeyDecryptor) -> Option<Routes> {
     if state.route_version == base {
         return None;
@@ -58,7 +58,8 @@ pub(super) fn delta(state: &State, base: u64, decryptor: &KeyDecryptor) -> Optio
     }))
 }
 
-/// Returns the release of a target, or an empty string if it includes both releases of a promotion.
+/// Returns the release that a host routes to, or an empty string if it routes to both the old and
+/// the new release during a promotion.
 fn release_of(target: &route::Target) -> String {
     target
         .release
@@ -100,6 +101,7 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
                 true => sticky_key(state, key, &target),
                 false => Bytes::new(),
             },
+            // The client networks that each whitelist allows.
             admitted: options.whitelists.iter().map(|one| networks(one)).collect(),
         }
     });

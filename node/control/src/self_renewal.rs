@@ -40,7 +40,8 @@ fn renew_if_invalid(context: &Context) -> anyhow::Result<()> {
     let state = context.local_state();
     let node = state.nodes.get(&context.id());
     let node = node.context("the local state has no record of this node")?;
-    // If this clock is behind, the certificate must still be valid for the other nodes.
+    // Do not date the new certificate before the current one. If this node's clock is behind, the
+    // certificate must still be valid for the other nodes.
     let (begins, _) = trust.validity();
     let issued = now.max(begins);
     let key = NodeKey::generate()?;

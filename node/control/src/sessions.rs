@@ -23,7 +23,7 @@ use crate::{
     limits::MAX_MESSAGE_BYTES,
 };
 
-/// The number of orders buffered for a slow receiver.
+/// The number of messages buffered for a slow worker or ingress.
 const QUEUE: usize = 16;
 
 /// A worker's first report lists all its frontends, each failed one with up to 24 KiB of output.
@@ -60,7 +60,8 @@ async fn open<H, R>(
     if !leadership.is_self {
         return Err(not_leader(&leadership));
     }
-    // Waits until the entries of earlier leaders are applied, so that no order reverts theirs.
+    // Wait until the entries of earlier leaders are applied. Otherwise this leader could send
+    // outdated assignments or routes that undo what those leaders have sent.
     let term = leadership.term;
     let confirmed = context.consensus.confirm_leadership(term).await;
     confirmed.map_err(|error| Status::unavailable(error.to_string()))?;

@@ -65,7 +65,7 @@ pub(super) async fn open(
         Some(FirstStart::Bootstrap | FirstStart::Join) => {
             Consensus::create(options, machine).await?
         }
-        // The agent has already written the log of a new epoch.
+        // After a restore or recovery, the agent has already written the new log.
         Some(FirstStart::Recovery { .. }) | None => Consensus::open(options, machine).await?,
     };
     Ok((consensus, first))

@@ -32,7 +32,8 @@ pub(super) fn scope<F: Future>(user: Arc<str>, call: F) -> Scoped<F> {
     USER.scope(user, call)
 }
 
-/// The user of the current call. Read it in the handler: response streams and spawned tasks have none.
+/// Returns the user of the current call. Call it in the handler, because response streams and
+/// spawned tasks have no user.
 pub(super) fn actor() -> Arc<str> {
     USER.try_with(Arc::clone).unwrap_or_else(|_| UNKNOWN.into())
 }

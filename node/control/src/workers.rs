@@ -14,7 +14,7 @@ use crate::errors::unavailable;
 /// How long a call waits for a worker that is reconnecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The open tunnels. The pointer identifies a tunnel when a node opens a second one.
+/// The open tunnels. The `Arc` pointer tells two tunnels of the same node apart.
 pub(crate) type Connected = OrdMap<NodeId, Arc<Channel>>;
 
 #[derive(Default)]

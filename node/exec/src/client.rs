@@ -44,7 +44,8 @@ pub enum Output {
 pub struct Streams {
     /// Closing this channel ends the session, so keep a sender after [`Input::Eof`].
     pub input: mpsc::Receiver<Input>,
-    /// Signals and sizes that must not wait behind input that the command does not read.
+    /// Signals and terminal resizes, which must not wait behind input that the command does not
+    /// read.
     pub urgent: mpsc::Receiver<Input>,
     /// Closing this channel ends the session.
     pub output: mpsc::Sender<Output>,
@@ -114,7 +115,7 @@ pub trait Transport {
 }
 
 struct Connection {
-    /// Bounded by the windows of the protocol.
+    /// The channel needs no bound, because the protocol's flow control (`WINDOW`) limits it.
     requests: UnboundedSender<SessionRequest>,
     responses: Responses,
     opened: SessionOpened,
@@ -192,8 +193,8 @@ impl<T: Transport> Client<T> {
             mode: Some(mode),
             output_offset: 0,
         };
-        // After this timeout the node may have forgotten the session, and a retry would start the
-        // command again.
+        // Limit the retries. After `RECONNECT_TIMEOUT` the node may have forgotten the session, and
+        // a retry would start the command again.
         let within = within.min(RECONNECT_TIMEOUT);
         let connection = Connection::open(&mut transport, &open, within).await?;
         open.output_offset = connection.opened.output_offset;
@@ -221,8 +222,8 @@ impl<T: Transport> Client<T> {
         matches!(self.resume.mode, Some(Mode::Attach(_)))
     }
 
-    /// Passes input and output until the command exits. Call [`Self::close`] afterwards, also if the
-    /// future was cancelled.
+    /// Passes input and output until the command exits. Call [`Self::close`] afterwards, also if
+    /// the future was cancelled.
     ///
     /// # Errors
     /// If the session ends before the exit status has arrived.
@@ -235,8 +236,8 @@ impl<T: Transport> Client<T> {
             self.connection.requests.close_channel();
             self.connection =
                 Connection::open(&mut self.transport, &self.resume, RECONNECT_TIMEOUT).await?;
-            // A job keeps running without its client, so output may be lost. A gap would corrupt
-            // redirected output.
+            // A job keeps running without its client, so output may be lost. Without a terminal
+            // that is an error, because a gap would corrupt redirected output.
             let next = self.connection.opened.output_offset;
             if next > self.resume.output_offset && !self.has_terminal() {
                 return Err(Error::MissedOutput(next - self.resume.output_offset));
@@ -250,8 +251,8 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Releases the session: hangs up a command that still runs, or detaches from a job. Waits at most
-    /// `within` for the node to confirm.
+    /// Releases the session: hangs up a command that still runs, or detaches from a job. Waits at
+    /// most `within` for the node to confirm.
     pub async fn close(self, within: Duration) {
         self.connection.send(Request::Close(SessionMarker {}));
         self.connection.requests.close_channel();
@@ -262,7 +263,7 @@ impl<T: Transport> Client<T> {
     /// acknowledgements of input arrive in the same stream.
     async fn exchange(&mut self, streams: &mut Streams) -> Result<SessionExit, Error> {
         let mut received = self.connection.opened.output_offset;
-        // Output and the offset of its end. The node sends at most one window.
+        // Chunks of output with their end offsets. The node sends at most `WINDOW` bytes ahead.
         let mut undelivered = VecDeque::new();
         let mut exit = None;
         loop {
@@ -339,7 +340,8 @@ impl<T: Transport> Client<T> {
         self.unacknowledged.push_back(input);
     }
 
-    /// The end of the input is never acknowledged, so it stays for the next connection.
+    /// Drops the input before `offset`. The end-of-input marker is never acknowledged, so it is
+    /// sent again on the next connection.
     fn acknowledge(&mut self, offset: u64) {
         let done =
             |input: &SessionInput| !input.end && input.offset + input.data.len() as u64 <= offset;

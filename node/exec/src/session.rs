@@ -1,7 +1,7 @@
 //! The event loop of a session process: one command, and at most one client at a time.
 //!
-//! `fleet/v1/session.proto` describes the protocol. The client's input is limited by the window, so
-//! the socket is always read, and a signal never waits behind input.
+//! `fleet/v1/session.proto` describes the protocol. A client may send at most `WINDOW` bytes of
+//! unacknowledged input, so the socket can always be read, and a signal never waits behind input.
 
 mod buffers;
 mod command;
@@ -222,7 +222,8 @@ impl Session {
         }
     }
 
-    /// Closes the previous connection. A replaced client gets the reason when it reconnects.
+    /// Makes `connection` the current one, and closes the previous one. If that belonged to another
+    /// client, the client gets `Replaced` when it reconnects.
     fn open(&mut self, mut connection: Connection, open: SessionOpen) {
         let terminal = self.command.streams.terminal.is_some();
         match self.clients.iter().position(|id| *id == open.id) {
@@ -265,7 +266,8 @@ impl Session {
                     self.client = Client::Gone;
                     return Ok(());
                 }
-                // A session outlives upgrades, so it can get requests of a later version.
+                // Ignore unknown requests. A session outlives upgrades, so they can come from a
+                // later version.
                 Some(Request::Open(_)) | None => {}
             }
         }

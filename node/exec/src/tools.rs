@@ -1,4 +1,5 @@
-//! Tools that are built into fleetd, so that `fleet cp` and `fleet proxy` need no program in the image.
+//! Tools that are built into fleetd, so that `fleet cp` and `fleet proxy` need no program in the
+//! image.
 
 mod connect;
 mod pack;

@@ -18,8 +18,8 @@ const VERSION: &str = match option_env!("FLEET_BUILD_VERSION") {
 };
 
 fn main() -> ExitCode {
-    // These internal subcommands fork or enter namespaces, which needs a single thread. None of
-    // them reads the node's settings.
+    // Run these internal subcommands before anything starts a thread, because they fork or enter
+    // namespaces. None of them reads the node's settings.
     if let Some(status) = fleet_container::dispatch()
         .or_else(fleet_worker::exec::process::dispatch)
         .or_else(build_image)

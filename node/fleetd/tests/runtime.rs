@@ -220,7 +220,7 @@ async fn a_start_repeated_by_a_new_agent_has_no_effect() {
     let prepared = new_runtime.prepare(&launch).unwrap();
     let second = new_runtime.start(prepared).await.unwrap();
     assert_eq!((second.pid, second.starts), (first.pid, 1));
-    // A different command starts nothing either, because the id has been used.
+    // A different command starts nothing either, because the frontend id has been used.
     let prepared = new_runtime
         .prepare(&spec(3, line("sleep 1001"), code.clone()))
         .unwrap();
@@ -337,7 +337,7 @@ async fn a_step_runs_once_with_the_directories_of_its_frontend_and_its_own_log()
     let again = node.runtime.run_step(&step).await.unwrap();
     assert_eq!(again.status(), ExitStatus::Code(3));
 
-    // The frontend has the same directories, and its log lacks the output of the step.
+    // The frontend has the same directories as its init step, but its log lacks that step's output.
     let lines = node.run(7, line("cat $HOME/steps"), code).await.unwrap();
     assert_eq!(lines, ["step"], "it ran once");
     node.runtime.remove(FrontendId(7)).await.unwrap();
@@ -372,7 +372,7 @@ async fn a_running_step_is_found_and_stops_with_its_frontend() {
             InventoryState::OnlyStep { unobserved: false }
         )
     );
-    // There is no main process, but the step is killed.
+    // The main process has not started, but stopping the frontend kills its init step.
     let stopped = node.runtime.stop(FrontendId(8), Duration::ZERO).await;
     assert!(
         matches!(stopped, Err(RuntimeError::UnknownFrontend(FrontendId(8)))),

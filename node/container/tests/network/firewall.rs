@@ -12,7 +12,8 @@ use crate::harness::{
     wait_until_no_container_is_left,
 };
 
-/// A name, a script that loads the rules from scratch, and the firewall's command to list them.
+/// For each firewall: its name, a script that loads its rules from scratch, and the command that
+/// lists them.
 const FIREWALLS: [(&str, &str, &str); 7] = [
     ("none", "true", "nft list ruleset"),
     (
@@ -148,7 +149,7 @@ fn maintenance_starts_no_process_while_nothing_changes() {
         sh("iptables-nft -P FORWARD DROP");
         let _container = container();
         sh("iptables-nft-save | iptables-nft-restore; nft flush chain inet fleet postrouting");
-        // The first call repairs, and the second verifies the ruleset that the first has changed.
+        // The first call repairs the ruleset, and the second verifies the repaired ruleset.
         maintain(&AUTOMATIC).unwrap();
         assert!(sh("nft list ruleset").contains("masquerade"));
         assert_eq!(sh("iptables-nft -S").matches("vfleet+").count(), 2);

@@ -168,7 +168,8 @@ fn a_program_on_another_port_is_reported_once() {
     });
 }
 
-/// Calls `test` with the client first and with the program first, then checks for leaks.
+/// Calls `test` twice with both ends of a connection, as (client, program) and as (program,
+/// client). Then checks for leaks.
 fn in_both_directions(test: impl Fn(TcpStream, TcpStream, &TcpListener)) {
     isolated(|| {
         let container = Namespace::new();

@@ -109,7 +109,8 @@ impl AcmeClient {
     }
 }
 
-/// A key that cannot be decrypted is treated like an unknown account, so a new account is created.
+/// Decrypts the credentials of an account. If that fails, the account is treated as unknown to the
+/// CA, so a new one is created.
 fn credentials(
     cluster_key: &ClusterKey,
     sealed: &Arc<[u8]>,

@@ -30,7 +30,7 @@ pub(super) enum AcmeError {
 
 const UNKNOWN_ACCOUNT: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
 
-/// This error does not mean that the hosts are invalid.
+/// The problem type of a rate limit. It does not mean that the hosts are invalid.
 const RATE_LIMITED: &str = "urn:ietf:params:acme:error:rateLimited";
 
 /// The nonce was rejected in every retry, for example because the CA has restarted (RFC 8555, 6.5).

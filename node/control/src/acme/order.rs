@@ -129,8 +129,9 @@ async fn new_order(
     if let Some(replaced) = renewal_info::identifier(certificate) {
         let order = NewOrder::new(identifiers).replaces(replaced);
         match client.account.new_order(&order).await {
-            // The server may not know `replaces`, an earlier order may have named the certificate,
-            // or the account or all hosts may have changed. These cases must not prevent a renewal.
+            // Retry without `replaces`, so that this error does not prevent a renewal. The server
+            // may not know the field, an earlier order may have named the certificate, or the
+            // account or all hosts may have changed.
             Err(error) if !is_temporary(&error) => {
                 tracing::debug!(%error, "ordering again without `replaces`");
             }

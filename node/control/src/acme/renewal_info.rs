@@ -1,4 +1,5 @@
-//! Queries renewal information (RFC 9773) and commits windows that have changed.
+//! Asks the CA when each certificate should be renewed (RFC 9773), and commits the suggested time
+//! window if it has changed.
 //!
 //! The schedule is in the leader's memory, so an unchanged window costs no log entry. A new leader
 //! queries at once.

@@ -56,7 +56,8 @@ impl Apps for Api {
         let request = message(call);
         let id = request_id(&request.request_id)?;
         let state = self.0.read(false).await?;
-        // On a retry the app is already gone, but the state still has the first result.
+        // Accept the name of an unknown app: on a retry the app is already gone, but the state
+        // still has the result of the first request.
         let name = match AppName::parse(&request.app) {
             Ok(name) => name,
             Err(_) => resolve::app(&state, &request.app)?,

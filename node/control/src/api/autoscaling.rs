@@ -160,6 +160,7 @@ pub(super) fn settings(autoscaling: &Autoscaling) -> v1::AutoscalingSettings {
             concurrency: target.concurrency,
         }),
         cooldown_seconds: seconds(target.cooldown),
+        // Whether all settings have their default values.
         as_created: *autoscaling == Autoscaling::default(),
     }
 }

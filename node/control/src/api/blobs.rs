@@ -36,8 +36,8 @@ impl Blobs for Api {
             }
         };
         let digest = parse(&header.sha256)?;
-        // `confirm` restarts the grace period of garbage collection, so the blob is not deleted
-        // before its build exists.
+        // `touch_if_present` restarts the grace period of garbage collection, so the blob is not
+        // deleted before its build exists.
         loop {
             if self.0.blobs.touch_if_present(&digest).map_err(to_status)? {
                 let size = self.0.blobs.size(&digest).map_err(to_status)?;
@@ -90,7 +90,8 @@ impl Blobs for Api {
     async fn has(&self, call: Request<v1::HasBlobRequest>) -> Reply<v1::HasBlobResponse> {
         let digest = parse(&message(call).sha256)?;
         let to_status = |error| store_status(&self.0, &error);
-        // The client skips the upload, so the object must stay until its build is created.
+        // Restart the grace period of garbage collection. The client will skip the upload, so the
+        // blob must stay until its build is created.
         self.0.blobs.touch_if_present(&digest).map_err(to_status)?;
         let size = self.0.blobs.size(&digest).map_err(to_status)?;
         let received = match size {

@@ -1,5 +1,5 @@
-//! `fleet.v1.Certificates`. The handlers parse certificates; `apply` decides whether to accept
-//! them.
+//! `fleet.v1.Certificates`. The handlers parse certificates; the Raft state machine decides whether
+//! to accept them.
 
 mod acme;
 

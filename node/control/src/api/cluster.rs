@@ -99,6 +99,7 @@ impl Cluster for Api {
             supported_format_level: FormatLevel::LATEST.0,
             authorities: strings(fingerprints(&state).map(|(_, fingerprint)| fingerprint)),
             rotation: rotation(&state),
+            // The number of times that a restore or recovery has started a new Raft log.
             generation: state.cluster.log_epoch,
             restored_from: or_empty(state.cluster.origin.map(|origin| origin.cluster)),
         })

@@ -65,6 +65,7 @@ pub(super) fn description(
     v1::EnvironmentDescription {
         environment: Some(self::environment(state, environment)),
         whitelist: environment.settings.whitelist.clone(),
+        // Whether unhealthy frontends are replaced.
         recycling: environment.settings.recycling,
         maintenance: environment.settings.maintenance,
         no_redirect: !environment.settings.redirect,
@@ -75,6 +76,7 @@ pub(super) fn description(
             .request_limits
             .max_body_bytes
             .unwrap_or_default(),
+        // The time after a promotion in which a failure causes a rollback.
         guard_seconds: u32::try_from(environment.settings.guard.0 / 1000).unwrap_or(u32::MAX),
         drain_seconds: u32::try_from(environment.settings.drain.0 / 1000).ok(),
         previous_release: Some(previous(state, environment)),
@@ -128,8 +130,9 @@ fn loaded(
         .iter()
         .map(|(name, n)| service(state, key, loaded, name, *n))
         .collect();
-    // Version 0.1.0 leaves services with a fixed count out of the totals. While a node may still
-    // run it, all nodes do the same, so that their responses agree.
+    // Version 0.1.0 leaves services with a fixed count (`pinned`) out of the totals. Until the
+    // cluster is upgraded (`is_v2`), a node may still run that version, so all nodes leave them out
+    // and their responses agree.
     let counted = || services.iter().filter(|s| state.is_v2() || !s.pinned);
     let public = loaded
         .manifest

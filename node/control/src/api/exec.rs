@@ -103,8 +103,8 @@ async fn relay(
     });
     tokio::select! {
         () = &mut forward => {}
-        // Clients exit right after sending `close`. Cancelling the call now could discard that
-        // message.
+        // Keep the call to the worker open for a while. A client exits right after sending `close`,
+        // and cancelling the call now could discard that message.
         () = client.closed() => drop(timeout(exec::CLOSE_TIMEOUT, forward).await),
     }
 }

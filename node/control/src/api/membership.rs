@@ -75,8 +75,8 @@ impl Membership for Service {
         let Detail::Node(node) = outcome.detail else {
             return Err(Status::internal("unexpected result of registering a node"));
         };
-        // The format level (the version of the replicated data format) may have been raised between
-        // the first check and the registration.
+        // Check again: the cluster's format level (the version of the replicated data format) may
+        // have been raised between the first check and the registration.
         check_level(&context.read_after_commit().await).map_err(|rejection| {
             rejected(rejection.hint(format!("first: fleet node remove {}", request.name)))
         })?;
@@ -96,12 +96,13 @@ impl Membership for Service {
     async fn trust(&self, call: Request<TrustRequest>) -> Reply<TrustResponse> {
         let peer = calling_node(&call)?;
         let request = message(call);
-        // A replica that lags would return outdated authorities and addresses.
+        // Use a quorum read, because a lagging follower would return outdated CAs and addresses.
         let state = self.context.read(false).await?;
         let node = NodeId(peer.name.node);
         let issuer = fingerprints(&state).find(|(_, fingerprint)| *fingerprint == peer.authority);
         let issuer = issuer.map_or(0, |(number, _)| number);
         let is_trusted = |(_, fingerprint): &(u64, Fingerprint)| {
+            // `believes` lists the fingerprints of the CAs that the node trusts.
             request.believes.contains(&fingerprint.to_string())
         };
         let trusted = fingerprints(&state).filter(is_trusted);
@@ -204,8 +205,8 @@ impl Service {
         caller.is_some_and(|caller| self.rate_limit.allow(caller.address.ip(), Instant::now()))
     }
 
-    /// Returns whether the record of the node has this address now. If not, the node reports it
-    /// again.
+    /// Commits the address of a node if it has changed. Returns whether the state has this address
+    /// now. If not, the node reports it again.
     async fn record_address(&self, id: NodeId, address: &str) -> bool {
         let (state, members) = (self.context.local_state(), self.context.consensus.members());
         let Some(node) = state.nodes.get(&id) else {
@@ -221,8 +222,8 @@ impl Service {
         result.is_ok()
     }
 
-    /// Rejects an unknown token before it costs a log entry. `apply` makes the final decision, and
-    /// returns the first result for a known request id.
+    /// Rejects an unknown token before it costs a log entry. The Raft state machine makes the final
+    /// decision. A retry with a known request id passes, and gets the first result.
     async fn check_token(&self, id: &RequestId, token: &PresentedToken) -> Result<(), Status> {
         let state = self.context.read(false).await?;
         let known = state.trust.tokens.get(&token.id);
@@ -257,6 +258,7 @@ impl Service {
             domain: state.cluster.domain.clone(),
             control_addresses: control_addresses(context, &state),
             cluster_name: state.cluster.name.clone(),
+            // The number of times that a restore or recovery has started a new Raft log.
             generation: state.cluster.log_epoch,
             certificate: Some(certificate),
             authorities: authorities(&state),

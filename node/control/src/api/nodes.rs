@@ -164,8 +164,8 @@ impl Api {
         let degraded = own_problems().any(|problem| problem.kind.degrades_node());
         let build = |source| Some(self.0.monitor.report(node.id, source)?.build);
         let build = build(Source::Control).or_else(|| build(Source::Agent));
-        // Only workers have a lease (a liveness state based on heartbeats). Any other node is ready
-        // if it sends status reports.
+        // Only workers have a `lease`, a liveness state based on heartbeats. A node without the
+        // worker role is ready if it sends status reports.
         let lease = match build.is_some() && !node.has(Role::Worker) {
             true => Lease::Ready,
             false => node.lease,
@@ -221,6 +221,7 @@ impl Api {
                 listen: Vec::new(),
                 last_seen: Some(instant(facts.last_seen)),
             }),
+            // What is still on a draining node.
             left: match node.draining {
                 true => strings(drain::remaining(state, node.id)),
                 false => Vec::new(),

@@ -1,5 +1,5 @@
-//! `fleet.v1.Overview`. Only the leader has request rates and reasons for waiting, but every node
-//! responds even without a leader.
+//! `fleet.v1.Overview`. Only the leader knows the request rates and what each environment is
+//! waiting for. If it is unreachable, this node responds without them.
 
 use std::time::Duration;
 

@@ -99,7 +99,7 @@ impl Processes for Api {
             Detail::Placed(ids) => ids.first().and_then(|id| state.jobs.get(*id)),
             _ => None,
         };
-        // Not UNAVAILABLE, which would mean that nothing has changed.
+        // Not UNAVAILABLE, which would tell the client that the command had no effect.
         let job = job.ok_or_else(|| Status::deadline_exceeded("this node lacks the new job"))?;
         reply(v1::RunProcessResponse {
             receipt: Some(receipt::of_environment(&outcome, &key)),
@@ -150,7 +150,8 @@ fn find(
     })
 }
 
-/// Sorts by environment, release, service and slot. The id makes the key unique.
+/// Sorts by environment, release, service and slot (the number of a frontend within its service).
+/// The id makes the key unique.
 fn sort_key(frontend: &Frontend) -> String {
     format!(
         "{}\u{1}{}\u{1}{}\u{1}{:05}\u{1}{}",

@@ -32,7 +32,7 @@ impl progress_server::Progress for Api {
 
     async fn wait(&self, call: Request<v1::WaitRequest>) -> Reply<Self::WaitStream> {
         let request = message(call);
-        // Only the leader's last plan has the reasons for waiting.
+        // Forward the call, because only the leader's planner knows what a rollout is waiting for.
         if let Some(peer) = forward::leader(&self.0).await? {
             let lines = ProgressClient::new(peer).wait(request).await;
             let lines = lines.map_err(forward::relayed)?.into_inner();
@@ -88,7 +88,8 @@ async fn send_progress(
             .map(|event| event_line(event, &goal, &progress))
             .collect();
         new_lines.extend(start_steps.new_lines(&state, &progress));
-        // Events and steps can have equal times. The stable sort keeps the cause before the effect.
+        // An event and a frontend's start step can have equal times. The stable sort keeps the
+        // event, which is the cause, first.
         new_lines.sort_by_key(|line| line.at.map(|at| at.unix_ms));
         since = state.index;
         for line in new_lines {
@@ -96,7 +97,7 @@ async fn send_progress(
                 return;
             }
         }
-        // The output of a build step must precede the final line.
+        // The output of a build must precede the final line.
         if let Some(log) = &mut log
             && send_build_output(log, &state, &lines).await.is_err()
         {
@@ -127,7 +128,7 @@ async fn send_progress(
     }
 }
 
-/// Sends the new output of a build step. Returns an error if the client has disconnected.
+/// Sends the new output of a build. Returns an error if the client has disconnected.
 async fn send_build_output(
     log: &mut Reader,
     state: &State,

@@ -60,7 +60,8 @@ pub(super) fn of_release(
     }
 }
 
-/// Returns the log index before a command, so that its own events are part of the progress.
+/// Returns the log index before a command. Progress that is streamed from this index includes the
+/// command's own events.
 pub(super) fn index_before(outcome: &CommandOutcome) -> u64 {
     outcome.index.saturating_sub(1)
 }

@@ -110,7 +110,8 @@ impl Releases for Api {
         let since = receipt::index_before(&outcome);
         let mut wait = promotion_wait(&key, copy, *rollout, since);
         if source == copy {
-            // A promotion is being rolled back, so its failure is the expected outcome.
+            // The command cancels a running promotion, so the client must treat the failure of that
+            // promotion as success.
             wait.set_goal(WaitGoal::RolloutOver);
         }
         reply(v1::RollbackResponse {

@@ -95,7 +95,8 @@ pub(super) fn node(state: &State, name_or_id: &str) -> Result<NodeId, Status> {
     })
 }
 
-/// Resolves a loaded release. An id is accepted even if the release is no longer loaded.
+/// Resolves a release that is loaded (started) in an environment. An id is accepted even if the
+/// release is no longer loaded.
 pub(super) fn loaded(
     state: &State,
     key: &EnvironmentKey,

@@ -95,7 +95,7 @@ impl Api {
     }
 }
 
-/// Returns the active release, or else the one that was loaded last.
+/// Returns the active release, or else the one that was loaded (started) last.
 fn current_release<'a>(
     state: &'a State,
     environment: &'a Environment,

@@ -58,7 +58,8 @@ impl Trust for Api {
         let about = state.trust.tokens.get(token.id.as_str());
         reply(v1::CreateTokenResponse {
             about: about.map(|about| to_api(&token.id, about)),
-            // On a retry, the token of the first request was stored instead of this one.
+            // Empty on a retry, because the token of the first request was stored instead of this
+            // one.
             token: match about {
                 Some(_) => token.reveal(),
                 None => String::new(),

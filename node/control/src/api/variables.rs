@@ -132,7 +132,8 @@ impl Api {
     ) -> Reply<v1::ChangeVariablesResponse> {
         let id = request_id(id)?;
         let state = self.0.local_state();
-        // A retry must get its first result, even if other variables were set since.
+        // Skip the size check on a retry. It must get the result of the first request, even if
+        // other variables were set since.
         if !state.cached_responses.contains_key(&id) {
             change.check_size(&state, &key).map_err(rejected)?;
         }

@@ -123,6 +123,7 @@ fn to_api(state: &State, whitelist: &Whitelist) -> v1::Whitelist {
     v1::Whitelist {
         name: whitelist.name.clone(),
         rules: strings(&whitelist.rules),
+        // The maximum number of rules.
         most_rules: MAX_RULES as u32,
         read_only: whitelist.read_only,
         environments: users.map(ToString::to_string).collect(),

@@ -14,8 +14,8 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
     let (build, manifest) = (job.build(state)?, job.manifest(state)?);
     let variables = &state.releases.get(&job.release)?.variables;
     let mut base = service_assignment(state, &key, build, &manifest, variables, &spec.service)?;
-    // As in the command of a service, a variable used as `${NAME}` is passed without being
-    // declared.
+    // A variable that the command uses as `${NAME}` is passed even if the manifest does not declare
+    // it. The command of a service follows the same rule.
     for name in spec.command.names() {
         if let Some(value) = variables.get(name) {
             base.variables.insert(name.to_owned(), value.to_string());

@@ -1,4 +1,5 @@
-//! Commits the result of a build step after its objects have been uploaded to this node.
+//! Commits the result of a build step (the part of a build that runs on a worker) after its
+//! artefact, log and image layers have been uploaded to this node.
 
 use std::time::Duration;
 
@@ -59,8 +60,8 @@ pub(crate) async fn commit_result(
     Ok(())
 }
 
-/// Adds the layers that the worker skipped because they belonged to a build that has since been
-/// destroyed.
+/// Adds the layers that the worker did not upload because another build had them, if that build has
+/// since been destroyed.
 fn with_orphaned_layers(context: &Context, mut report: BuildReport) -> BuildReport {
     let state = context.local_state();
     let stored = copies::layers(&state);

@@ -102,7 +102,7 @@ fn read_chunk(mut file: File, offset: u64) -> std::io::Result<Vec<u8>> {
     Ok(data)
 }
 
-/// Returns whether the build has a step, and therefore a log.
+/// Returns whether the build runs or has run on a worker, and therefore has a log.
 pub(crate) fn has_log(build: &Build) -> bool {
     build.pending_step().is_some() || build.log.is_some()
 }

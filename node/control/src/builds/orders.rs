@@ -1,4 +1,5 @@
-//! Derives the build orders of a worker from the state.
+//! Derives build orders from the state. An order is the leader's message that tells a worker to run
+//! the commands and build the images of one build.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +16,8 @@ use fleet_wire::Wire as _;
 
 use crate::{Context, assignments::artefact, copies, registries};
 
-/// The builds and attempts last sent to a worker. The rest of an order does not change, except for
-/// the order of its replicas.
+/// The builds and attempts last sent to a worker. The rest of a `BuildOrder` does not change,
+/// except for how its download addresses are sorted.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct SentBuilds(Option<BTreeSet<(BuildId, u32)>>);
 

@@ -1,4 +1,5 @@
-//! Buffers the latest output of running build steps in the leader's memory.
+//! Buffers the latest output of running build steps (the part of a build that runs on a worker) in
+//! the leader's memory.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ pub(crate) struct Output {
     /// The position of `data` in the log of the attempt.
     pub(crate) offset: u64,
     pub(crate) data: Bytes,
-    /// The first chunk of a session. It replaces the buffered output.
+    /// Whether this is the first chunk since the worker connected. It replaces the buffered output.
     pub(crate) first: bool,
 }
 

@@ -1,7 +1,8 @@
 //! The state as a stream of records: a header, the entries of every map, and an end marker.
 //!
-//! Each record follows its length as a varint. Records are written one at a time, so a snapshot does
-//! not need a second copy of the state. Their order is fixed, so equal states have equal streams.
+//! Each record follows its length as a varint. Records are written one at a time, so a snapshot
+//! does not need a second copy of the state. Their order is fixed, so equal states have equal
+//! streams.
 
 pub(super) mod record;
 
@@ -91,7 +92,7 @@ pub(crate) fn read_delimited(input: &mut dyn Read) -> Result<Option<Vec<u8>>, De
     if length > MAX_RECORD {
         return Err(fleet_wire::Error::invalid(length).in_field("length").into());
     }
-    // The buffer grows with the input, because a damaged length can be too large.
+    // Do not allocate `length` bytes in advance, because a damaged length can be too large.
     let mut bytes = Vec::new();
     let found = input.take(length as u64).read_to_end(&mut bytes)?;
     Ok((found == length).then_some(bytes))

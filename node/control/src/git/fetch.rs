@@ -21,8 +21,8 @@ const USER: &str = "webhook";
 const MAX_CONCURRENT: usize = 4;
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// The SSH command, which runs in the repository's directory. With the alias, the stored host key
-/// does not depend on how the URL spells the host.
+/// The SSH command, which runs in the repository's directory. With `HostKeyAlias`, the stored host
+/// key does not depend on how the URL spells the host.
 const SSH: &str = "ssh -F /dev/null -i deploy-key -o IdentitiesOnly=yes -o BatchMode=yes \
     -o UserKnownHostsFile=known-hosts -o GlobalKnownHostsFile=/dev/null -o HostKeyAlias=remote \
     -o CheckHostIP=no -o UpdateHostKeys=no -o LogLevel=ERROR \
@@ -109,13 +109,14 @@ impl Fetch<'_> {
         if let Err(error) = propose(self.context, USER, &self.app, fetched).await {
             tracing::warn!(%error, app = %self.app, "cannot record a fetch");
         }
-        // Until the result is applied here, the request would be served again.
+        // Wait until this node has applied the result. Otherwise it would serve the request again.
         let _ = read(self.context).await;
         (self.app, self.branch)
     }
 
     async fn attempt(&self) -> Result<CommitId> {
-        // Read first: if the branch moves during the fetch, the cluster refuses this older result.
+        // Read the state before fetching. If the branch moves during the fetch, the cluster then
+        // refuses the outdated commit.
         let state = read(self.context).await?;
         let app = state.apps.get(&self.app).context("the app was deleted")?;
         let repo = self.download(&state).await?;

@@ -153,7 +153,8 @@ impl Client {
         Ok(request)
     }
 
-    /// Shows text to the user. Errors are ignored: the SSH server cancels a push whose client is gone.
+    /// Shows text to the user. Errors are ignored: the SSH server cancels a push whose client is
+    /// gone.
     pub(super) async fn print(&mut self, text: &str) {
         for line in text.lines() {
             let line = escape(line) + "\n";

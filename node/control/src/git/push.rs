@@ -165,7 +165,8 @@ impl Session<'_> {
             return Ok(None);
         };
         // Git checks for a fast-forward in the client, and does not send `--force` to the server.
-        // That check proves nothing if the current tip was not advertised to the client.
+        // Repeat the check here if the current tip was not advertised, because the client then
+        // could not compare with it.
         if let Some(tip) = expected.filter(|tip| !force && update.old.as_ref() != Some(tip)) {
             let is_ancestor = ["merge-base", "--is-ancestor", tip.as_str(), new.as_str()];
             ensure!(

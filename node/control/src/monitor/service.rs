@@ -39,7 +39,7 @@ impl NodeReports for Service {
             last: None,
         };
         while let Some(message) = reports.message().await? {
-            // Access control checks only the start of a stream.
+            // The node may have been removed, and access control checks only the start of a stream.
             let state = self.0.local_state();
             if !state.is_authorized_peer(node) {
                 return Err(not_a_member(&state, node));

@@ -22,8 +22,8 @@ use crate::{context::Context, errors::CommandError};
 /// The delay before a batch that found no quorum is proposed again.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// A batch ends when it reaches this size. The rest of the entry is for its last report and
-/// framing.
+/// A batch ends when it reaches this size. The other half of the log entry is left for the report
+/// that crosses the limit, and for framing.
 const BATCH_BYTES: usize = MAX_PROPOSAL_BYTES / 2;
 
 /// The size limit of a reason or a line of output, which can quote a command or path of any length.
@@ -62,7 +62,8 @@ async fn commit(context: &Context, node: NodeId, mut reports: Vec<Report>) {
             Err(error) => tracing::debug!(%error, %node, "an observation waits for a quorum"),
         }
         tokio::time::sleep(RETRY).await;
-        // A proposal that timed out may have been committed.
+        // Drop the reports that no longer change anything, because a proposal that timed out may
+        // have been committed.
         match next_batch(&context.local_state(), node, &mut reports.into()) {
             Some(rest) => reports = rest,
             None => return,

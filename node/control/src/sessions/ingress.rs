@@ -191,7 +191,7 @@ fn status_observation(context: &Context, status: &IngressStatus) -> IngressObser
     }
 }
 
-/// Returns the response counts of each loaded release since the last status.
+/// Returns the response counts of each release since the previous status report.
 fn response_counts<'a>(
     state: &'a State,
     status: &'a IngressStatus,

@@ -1,4 +1,5 @@
-//! The session of a worker: commits its reports and sends it the orders derived from the state.
+//! The session of a worker. The leader commits the worker's reports and sends it orders: messages
+//! that list the frontends, jobs and builds that it must run.
 
 use std::sync::Arc;
 
@@ -124,7 +125,7 @@ async fn reject_duplicate(
 struct Queues {
     observations: mpsc::UnboundedSender<Vec<Bytes>>,
     build_results: mpsc::UnboundedSender<BuildEnded>,
-    /// The sequence of the latest heartbeat.
+    /// The sequence number of the latest heartbeat.
     heartbeat: watch::Sender<u64>,
 }
 
@@ -167,7 +168,8 @@ async fn receive_reports(
             Some(worker_report::Report::Hello(_)) => {
                 return Some(Status::invalid_argument("unexpected second hello"));
             }
-            // The lease was renewed above, so a confirmation never precedes the renewal.
+            // `record_worker_message` has already marked the worker as alive, so a heartbeat is
+            // never confirmed before it is recorded.
             Some(worker_report::Report::Heartbeat(beat)) => {
                 queues.heartbeat.send_replace(beat.sequence);
             }
@@ -265,13 +267,13 @@ async fn confirm(
             Err(error) => tracing::debug!(%error, "cannot confirm a heartbeat"),
         }
     }
-    // The worker ended its stream; `receive_reports` sees that, too.
+    // The worker ended its stream. Leave it to `receive_reports` to end the session.
     std::future::pending().await
 }
 
-/// Sends all orders first and then the changes. A heartbeat is confirmed together with everything
-/// committed before it, and only if the worker's lease is `Ready`. Otherwise a pending command
-/// might declare the worker lost.
+/// Sends all assignments and builds of the worker, and then their changes. A heartbeat is confirmed
+/// together with everything committed before it, and only if the worker's liveness state (`lease`)
+/// is `Ready`. In any other state, a pending command might declare the worker lost.
 async fn send_orders(
     context: &Context,
     node: NodeId,

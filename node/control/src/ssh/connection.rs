@@ -17,7 +17,7 @@ use crate::{context::Context, exec, git};
 pub(super) struct Connection {
     context: Arc<Context>,
     client: IpAddr,
-    /// Shared by all port forwards, so that each destination is recorded once.
+    /// The session id of all port forwards, so that each destination is recorded as only one event.
     forward_id: String,
     caught_up: OnceCell<()>,
 }
@@ -50,8 +50,8 @@ impl Connection {
 
 impl Backend for Connection {
     async fn accepts(&self, fingerprint: &str) -> bool {
-        // A follower may not have applied a key that was just added. Without a leader the login
-        // still succeeds, so that `run` can report the problem.
+        // Catch up first, because a follower may not have applied a key that was just added.
+        // Without a leader the login still succeeds, so that `run` can report the problem.
         self.caught_up
             .get_or_init(|| async { drop(self.context.read(false).await) })
             .await;

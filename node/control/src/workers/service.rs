@@ -40,7 +40,7 @@ impl Tunnels for Service {
             tokio::select! {
                 _ = receiver.receive(request.into_inner()) => {}
                 () = context.workers.register(node, &channel) => {}
-                // Access control checks only the start of a stream.
+                // Close the tunnel of a removed node. Access control checks only a stream's start.
                 _ = state.wait_for(|state| !state.is_authorized_peer(node)) => {}
             }
             context.workers.remove(node, &channel);

@@ -34,7 +34,8 @@ impl Input {
         Ok(())
     }
 
-    /// Prepares for a new client. Complete input for a pipe is still delivered.
+    /// Prepares for a new client, and discards pending input. The exception is input for a pipe
+    /// that has already ended, which is still delivered.
     pub(super) fn restart(&mut self, terminal: bool) {
         self.received = 0;
         if terminal || !self.ended {
@@ -50,7 +51,7 @@ impl Input {
 #[derive(Default)]
 pub(super) struct Output {
     chunks: VecDeque<Chunk>,
-    /// The first chunk may begin before this offset.
+    /// The offset of the oldest unacknowledged byte. The first chunk may begin before it.
     start: u64,
     end: u64,
 }

@@ -16,8 +16,9 @@ use rustix::{
 
 use super::buffers::Input;
 
-/// Background processes may keep the output open after the command has exited. It is then read for
-/// this time, and afterwards until it is empty, up to the capacity of a pipe.
+/// Background processes may keep the output open after the command has exited. The output is then
+/// read for `DRAIN_TIME`, and afterwards until it is empty or `DRAIN_BYTES` (the capacity of a
+/// pipe) have been read.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 const DRAIN_BYTES: usize = 1 << 20;
 

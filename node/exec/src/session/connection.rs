@@ -99,8 +99,8 @@ impl Connection {
         }
     }
 
-    /// Returns whether everything is written. Only reading detects a closed connection, because the
-    /// client's last requests may still be unread.
+    /// Returns whether everything is written. Write errors are ignored, and `receive` detects a
+    /// closed connection instead, because the client's last requests may still be unread.
     fn flush(&mut self) -> bool {
         if !self.outgoing.is_empty()
             && let Ok(length) = self.socket.write(&self.outgoing)

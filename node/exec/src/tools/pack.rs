@@ -76,7 +76,8 @@ impl<W: Write> Packer<'_, W> {
     }
 
     fn file(&mut self, path: &Path, metadata: &Metadata) -> io::Result<()> {
-        // A growing log must not make the copy endless. Pipes and files in /proc report size 0.
+        // Copy only the current size, so that a growing log does not make the copy endless. Pipes
+        // and files in /proc report size 0, and are read to their end.
         let limit = match metadata.len() {
             0 => u64::MAX,
             size => size,

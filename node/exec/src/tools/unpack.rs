@@ -1,7 +1,7 @@
 //! Creates a file or a directory tree from records.
 //!
-//! The records can come from a compromised app. So the caller names the top entry, every other name is
-//! one component relative to an open directory, and no link below the destination is followed.
+//! The records can come from a compromised app. So the caller names the top entry, every other name
+//! is one component relative to an open directory, and no link below the destination is followed.
 
 use std::{
     ffi::OsStr,

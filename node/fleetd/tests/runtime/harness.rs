@@ -30,7 +30,7 @@ pub(crate) const FLEETD: &str = env!("CARGO_BIN_EXE_fleetd");
 const BUSYBOX: &str = "/bin/busybox";
 const PASSWD: &str = "root:x:0:0::/root:/bin/sh\napp:x:1000:1001::/home/app:/bin/sh\n";
 
-/// Returns settings with ids for four containers.
+/// Returns settings with uid ranges for four containers.
 pub(crate) fn settings() -> ContainerSettings {
     ContainerSettings {
         ids: 100 << 16..104 << 16,
@@ -61,7 +61,8 @@ pub(crate) fn new_launch(id: FrontendId, artefact: Artefact) -> Launch {
     }
 }
 
-/// Turns the command of `launch` into a step.
+/// Turns the command of `launch` into a step: a command that runs for a frontend in addition to its
+/// main process, such as a lifecycle hook.
 pub(crate) fn as_step(step: Step, mut launch: Launch) -> Launch {
     let command = launch.assignment.command.take();
     match step {

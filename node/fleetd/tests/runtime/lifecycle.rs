@@ -1,4 +1,5 @@
-//! Steps, health checks, signals and crashes of containers. A keeper is the `fleetd keep` process
+//! Steps, health checks, signals and crashes of containers. A step is a command that runs in
+//! addition to the main process, such as a lifecycle hook. A keeper is the `fleetd keep` process
 //! that runs a container.
 
 use std::{fs, os::unix::fs::symlink, time::Duration};

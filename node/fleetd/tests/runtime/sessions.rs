@@ -157,7 +157,7 @@ impl Client {
     }
 }
 
-/// Checks the behaviour that both kinds of frontend share, and stops the frontend.
+/// Checks the behaviour that frontends with and without a container share, and stops the frontend.
 async fn check_commands(frontend: &Frontend<'_>) {
     frontend
         .check(command(&["missing"]), 127, "\"missing\" not found")

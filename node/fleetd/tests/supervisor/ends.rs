@@ -45,7 +45,8 @@ async fn exit_codes_signals_and_last_lines_are_reported() {
 async fn descendants_are_killed_and_reaped_when_the_main_process_exits() {
     let supervisor = Supervisor::start().await;
     let mut events = supervisor.client.events().await.unwrap();
-    // The grandchild has its own session and its parent has exited, so only the tree tracks it.
+    // The grandchild has its own session and its parent has exited, so it can be found only as a
+    // member of the supervised process tree.
     let script = "(setsid sh -c 'echo grandchild $$; sleep 1000 & echo great $!; wait' &); sleep 0.01; \
                   while ! read -r _ < \"$GO\"; do :; done 2>/dev/null; exit 5";
     let go = supervisor.dir.path().join("go");

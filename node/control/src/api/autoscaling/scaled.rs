@@ -57,7 +57,7 @@ impl View<'_> {
     }
 }
 
-/// Returns the signals that drive the count, followed by the other measured ones.
+/// Returns the signals that determine the frontend count, followed by the other measured ones.
 fn signals(explanation: &Explanation, now: Time) -> Vec<v1::AutoscalingSignal> {
     let readings = || explanation.decision.iter().flat_map(|d| &d.readings);
     let is_used = |signal| readings().any(|reading| reading.signal == signal);
@@ -139,6 +139,7 @@ impl Source {
             value: self.last.map(|_| value),
             window_seconds: seconds(window),
             age_ms: self.last.map(|last| now.since(last).0),
+            // The number of reporters with a recent measurement.
             heard: self.reporters.fresh,
             expected: self.reporters.expected,
             ..v1::AutoscalingSignal::default()

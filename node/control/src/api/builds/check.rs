@@ -123,7 +123,8 @@ fn promotion_problems(
     problems
 }
 
-/// The client cannot resolve paths with variables. `Builds.Create` checks them in the archive.
+/// Returns whether a build path contains variables. The client cannot resolve such a path, so
+/// `Builds.Create` checks it later, in the archive.
 fn has_variable_paths(service: &Service) -> bool {
     let builds = service.build.iter();
     let mut names = builds.flat_map(|build| names_in(&build.path).chain(names_in(&build.manifest)));
@@ -134,6 +135,7 @@ fn to_api(problem: Rejection, code: &str) -> v1::BuildProblem {
     v1::BuildProblem {
         message: problem.message,
         hint: problem.hint.unwrap_or_default(),
+        // If set, the input is valid, but a promotion would be refused for this reason.
         refusal: code.to_owned(),
     }
 }

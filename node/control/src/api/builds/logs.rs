@@ -47,7 +47,8 @@ pub(super) async fn follow(
     Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
-/// Returns the events of a build. They replace the log of a build that ran nothing on a worker.
+/// Returns the events of a build as log lines. Used for a build that has no log because it ran
+/// nothing on a worker.
 fn history(state: &State, build: &Build) -> v1::BuildLogsResponse {
     let lines = state
         .events

@@ -14,7 +14,7 @@ use tonic::Status;
 
 use crate::{api::instant, errors::invalid};
 
-/// Parses the request. `apply` decides whether to accept it.
+/// Parses the request. The Raft state machine decides whether to accept it.
 pub(super) fn parse_managed(request: &v1::AddCertificateRequest) -> Result<NewManaged, Status> {
     let options = request.acme.clone().unwrap_or_default();
     let blocks = [&request.certificate, &request.chain, &request.private_key];

@@ -94,7 +94,7 @@ async fn fetch_artefacts(context: &Context, state: &State) -> Result<Vec<Object>
             let fetched = copies::fetch(context, state, &object.digest).await;
             fetched.map_err(|error| missing(object, &error))?;
         }
-        // Copies of a layer can differ in size.
+        // Use the size of the local copy, because copies of an image layer can differ in size.
         if let Ok(Some(size)) = context.blobs.size(&object.digest) {
             object.size = size;
         }

@@ -53,8 +53,8 @@ pub(super) struct Change<'a> {
 impl Api {
     /// Returns the message of a call, its environment, and the change that commits its command.
     ///
-    /// If this node already knows the app, no quorum read is needed: `apply` checks the names
-    /// again.
+    /// If this node already knows the app, no quorum read is needed: the Raft state machine checks
+    /// the names again when it applies the command.
     pub(super) async fn begin<T: EnvironmentRequest>(
         &self,
         call: Request<T>,

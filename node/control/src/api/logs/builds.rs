@@ -1,5 +1,4 @@
-//! Serves the log of a finished build in the same format as the logs from worker nodes. A release
-//! is "loaded" while an environment runs frontends of it.
+//! Serves the log of a finished build in the same format as the logs from worker nodes.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

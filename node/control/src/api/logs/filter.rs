@@ -1,5 +1,6 @@
-//! Resolves the names in a request. Logs outlive frontends and releases, so a name that the state
-//! does not know is looked up in the groups that the workers store.
+//! Resolves the names in a request for logs. Logs outlive frontends and releases, so a name that
+//! the state does not know is looked up in the log groups that the workers store. A log group is a
+//! named log of a release, such as that of one service.
 
 use std::collections::BTreeSet;
 

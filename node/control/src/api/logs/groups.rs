@@ -1,4 +1,5 @@
-//! Lists the log groups of an app.
+//! Lists the log groups of an app. A log group is a named log of a release, such as that of one
+//! service, its build or its autoscaling.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ use crate::{
     logs::to_wire,
 };
 
-/// The groups of one environment. A group appears once for each source that has it.
+/// The groups of one environment. A group appears once for each worker or build that has it.
 pub(super) struct Groups {
     pub(super) groups: Vec<StoredLogGroup>,
     pub(super) missing: Vec<String>,

@@ -58,8 +58,8 @@ pub(super) enum Step {
     EndOfRound,
 }
 
-/// Returns what the reader must do next. With `follow`, the last page of a source waits for the
-/// next round, because another source may have written an earlier line since it was read.
+/// Returns what the reader must do next. With `follow`, the last page of a source is held until the
+/// next round, because another source may have written an earlier line after it was last read.
 pub(super) fn next<'a>(queues: impl Iterator<Item = &'a Queue> + Clone, follow: bool) -> Step {
     if queues.clone().any(Queue::needs_page) {
         return Step::Fetch;
@@ -88,7 +88,8 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// Keeps one line more than `count`, because its cursor is where the next line starts.
+    /// Moves the lines of `queue` into the tail, and keeps the last `count + 1`. The position after
+    /// the extra line is where the last `count` lines start.
     pub(super) fn add(&mut self, queue: &mut Queue, count: u32) {
         while let Some(line) = queue.pop() {
             if self.lines.len() > count as usize {

@@ -1,5 +1,5 @@
-//! Streams the merged logs of an environment. A round reads every source to its end, and following
-//! repeats rounds.
+//! Streams the merged logs of an environment. A round reads every source (a worker or a build) to
+//! its end. With `follow`, rounds are repeated.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -87,7 +87,7 @@ struct Reader {
     context: Arc<Context>,
     filter: ReadLogRequest,
     follow: bool,
-    /// Set until the start of the tail is located.
+    /// The requested number of last lines. `None` once their start has been located.
     tail: Option<u32>,
     remaining: Option<u32>,
     sources: Vec<Source>,

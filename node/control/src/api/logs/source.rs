@@ -24,7 +24,8 @@ use crate::{context::Context, logs::call};
 const PAGE_TIMEOUT: Duration = Duration::from_secs(25);
 
 const RETRY_NODE: Duration = Duration::from_secs(1);
-/// Long, because each attempt asks the other control nodes for the log, which delays all sources.
+/// The delay before the log of a build is read again after a failure. It is long because each
+/// attempt asks the other control nodes for the log, which delays all sources.
 const RETRY_BUILD: Duration = Duration::from_secs(60);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -158,7 +159,8 @@ impl Source {
             tail.add(&mut self.queue, count);
         }
         if self.failure.is_some() {
-            // Otherwise the node's whole history would be sent when it is reachable again.
+            // Skip the lines from before this call. Otherwise the node's whole history would be
+            // sent when it is reachable again.
             self.since_us = started.0 * 1_000;
         }
         tail

@@ -41,8 +41,9 @@ pub(super) async fn issue(
     Ok(certificate)
 }
 
-/// The certificate names the node, and the committed key authenticates it. The new certificate is
-/// for that same key, so a replayed request is of no use without the private key.
+/// Renews an expired certificate. That certificate names the node, and the node's public key in the
+/// state authenticates the caller. The new certificate is for that same key, so a replayed request
+/// is of no use without the private key.
 pub(super) async fn renew_expired(
     context: &Context,
     request: RenewExpiredRequest,

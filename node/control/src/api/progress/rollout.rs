@@ -1,4 +1,5 @@
-//! The state of a promotion by service, for clients that do not print every step.
+//! Summarizes the progress of a promotion for each service, for clients that do not print every
+//! event.
 
 use fleet_local::config::Settings;
 use fleet_model::{

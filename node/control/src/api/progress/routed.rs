@@ -1,4 +1,4 @@
-//! Waits until every live ingress has applied a route version.
+//! Waits until every live ingress has applied a given version of the route table.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,8 +9,8 @@ use tonic::Status;
 
 use crate::{api::instant, context::Context, errors::leader_changed};
 
-/// Ingresses confirm within milliseconds. Their reports wake only the planner, so this module
-/// polls.
+/// Ingresses confirm a route table within milliseconds. This module polls, because a confirmation
+/// notifies only the planner.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Reports which ingresses have not confirmed yet, until all have or this node loses leadership. An

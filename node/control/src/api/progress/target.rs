@@ -1,4 +1,5 @@
-//! Resolves the wait target of a request to a goal.
+//! Converts the wait target of a request to a `Goal`: the condition that the client waits for, such
+//! as a completed rollout.
 
 use fleet_model::{
     State,
@@ -26,11 +27,11 @@ pub(super) struct Target {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Plain,
-    /// Reports the steps of each frontend.
+    /// Also reports how each frontend starts: fetching the artefact, starting the process.
     Steps,
     /// A failed rollout also counts as reaching the goal.
     AnyEnd,
-    /// Reports steps, and waits until all frontends from before a restart are gone.
+    /// Like `Steps`, and waits until all frontends from before a restart are gone.
     Restart,
 }
 
@@ -59,8 +60,8 @@ impl Target {
         }
     }
 
-    /// For a drain, returns what is still on the node. Other goals take their reasons from the
-    /// plan.
+    /// For a drain, returns what is still on the node. Returns `None` for other goals, for which
+    /// the planner reports what they are waiting for.
     pub(super) fn remaining(&self, state: &State) -> Option<Vec<String>> {
         let Goal::Drained(node) = self.goal else {
             return None;
@@ -102,7 +103,7 @@ impl Target {
             Goal::Drained(_) => event.kind == Kind::Node,
             _ => event.environment.is_some() && event.environment.as_ref() == self.environment(),
         };
-        // The first event of a promotion only repeats the request.
+        // Skip the first event of a promotion, which only repeats the request.
         let is_first_event = match &self.goal {
             Goal::RolloutComplete(_, id, _) => {
                 event.kind == Kind::Rollout && event.index == id.0 && event.subject != "app"

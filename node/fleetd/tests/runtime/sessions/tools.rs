@@ -64,7 +64,7 @@ async fn a_tool_loads_no_library_of_the_image() {
     let spec = node.spec(main, |c| c.layers.push(layer));
     let keeper = node.launch(spec.clone()).await.pid.unwrap();
     node.wait_for_output(spec.assignment.id, "ready").await;
-    // The name is in upper case, because the tool does not call the resolver for `localhost`.
+    // Upper case forces a lookup by the resolver, which the tool skips for `localhost`.
     let connect = tool(&["connect", "LOCALHOST", "8000"]);
     let mut proxy = Frontend(&node.runtime, &spec).start(connect).await;
     proxy.write("echo\n", false).await;

@@ -1,6 +1,6 @@
 //! Tests a worker with a real supervisor, real processes and agents that are killed. The test acts
-//! as the control node, over gRPC. An order is a message that sets the worker's assignments, and a
-//! hello is the worker's first message.
+//! as the control node, over gRPC. An order is a message that lists the frontends that the worker
+//! must run (its assignments), and a hello is the worker's first message.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
@@ -106,7 +106,8 @@ async fn an_agent_killed_at_any_moment_starts_nothing_twice() {
         ..control.assignment(2)
     };
     let wanted = vec![control.assignment(1), with_step];
-    // The delays range from before the download to after the start.
+    // The delays before the kill range from before the build is downloaded to after the frontend
+    // has started.
     for kill_after in [0, 1, 5, 20, 50, 100, 200] {
         let agent = node.agent();
         let (session, _) = control.accept().await;

@@ -139,7 +139,8 @@ impl ImageConfig {
     }
 }
 
-/// Describes the image whose original configuration file is `json`.
+/// Describes the image whose original configuration file is `json`. For a pulled image, `pinned` is
+/// its reference with the digest that the tag resolved to.
 pub fn image_from_config(json: &[u8], pinned: Option<String>) -> Result<Image, ConfigError> {
     let config = ImageConfig::parse(json)?;
     Ok(Image {

@@ -32,8 +32,8 @@ pub const MARKER: [u8; 21] = *b"\x50\x2a\x4d\x18\x0d\0\0\0fleet-layer-1";
 
 const ZSTD_LEVEL: i32 = 3;
 
-/// Up to this many entries are synced one by one. `syncfs` is faster for more, but it also waits for
-/// the writes of every other process.
+/// A layer with up to this many entries is synced file by file. A larger one uses `syncfs`, which
+/// is faster for many files but also waits for the writes of every other process.
 const SMALL_LAYER: u64 = 64;
 
 /// Converts a tar, plain or compressed with gzip or zstd, to a blob and returns the blob's size.
@@ -106,7 +106,8 @@ fn publish(root: &Root, entries: u64, directory: &Path) -> io::Result<()> {
     } else {
         rustix::fs::syncfs(&root.file)?;
     }
-    // A plain rename would replace an empty layer that is already mounted.
+    // Use `NOREPLACE`, because a plain rename would replace an existing empty layer, which may
+    // already be mounted.
     match rustix::fs::renameat_with(CWD, root.path, CWD, directory, RenameFlags::NOREPLACE) {
         Ok(()) | Err(Errno::EXIST) => Ok(()),
         Err(error) => Err(error.into()),

@@ -25,7 +25,8 @@ pub fn check_reference(text: &str) -> Result<(), ReferenceError> {
         "it contains whitespace or a character that is not printable ASCII".to_owned()
     } else {
         match text.parse::<Reference>() {
-            // The parser accepts `Team/app`, because `Team` has the syntax of a host name.
+            // Check for upper case here, because the parser accepts `Team/app`: `Team` has the
+            // syntax of a host name.
             Ok(parsed) if !parsed.repository().contains(char::is_uppercase) => return Ok(()),
             Err(error) if text.to_lowercase().parse::<Reference>().is_err() => error.to_string(),
             _ => ParseError::NameContainsUppercase.to_string(),

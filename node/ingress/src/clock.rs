@@ -1,7 +1,7 @@
 //! The current time, cached for each poll of a connection.
 //!
-//! A request reads the time about seven times, but needs only two or three polls of a few
-//! microseconds each.
+//! A request needs the time about seven times, but is polled only two or three times. A poll takes
+//! a few microseconds, so reading the clock once per poll is precise enough.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};

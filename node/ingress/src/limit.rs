@@ -113,8 +113,8 @@ pub(crate) const FRAMES_PER_YIELD: u32 = 64;
 /// The interval of pings to an idle HTTP/2 client, and the timeout for its reply.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(20);
 
-/// How long WebSockets stay open after their upstream is withdrawn, unless the manifest sets
-/// another time, and after this process begins to drain.
+/// How long WebSockets stay open after this process begins to drain. It is also the default for how
+/// long they stay open after their upstream has left the route table.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a replaced process waits for requests in flight. The new process serves meanwhile, so
 /// letting downloads and event streams finish only costs memory.
@@ -132,8 +132,9 @@ pub(crate) const SLOW_RESPONSE: Duration = Duration::from_millis(500);
 /// How long the upstream's machine may leave packets unacknowledged before the request is retried
 /// elsewhere: three or four retransmissions. A machine that is only busy still acknowledges them.
 pub(crate) const TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout for an idle upstream connection. It is below the 5 s of Node.js and uvicorn, because
-/// a non-idempotent request fails if the upstream closes the connection at the same time.
+/// The timeout for an idle upstream connection. It is below the 5 s after which Node.js and uvicorn
+/// close one, because a non-idempotent request fails if the upstream closes the connection just as
+/// the request is sent.
 pub(crate) const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The idle timeout is lowered for upstreams that close connections sooner, but not below this
 /// value, so that busy connections are still reused.
@@ -143,10 +144,10 @@ pub(crate) const MIN_UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_millis(100
 pub(crate) const UPSTREAM_BUFFER: usize = 64 << 10;
 /// An upstream that sends this many 1xx responses to one request is treated as failed.
 pub(crate) const MAX_INTERIM_RESPONSES: u8 = 32;
-/// The connection window for HTTP/2 upstreams. Each stream has its own limit, and stalled clients
-/// must not block the others. It is the largest possible value (RFC 9113, 6.9.1), because h2 also
-/// derives its limit on queued small frames from it, and closes the connection when that is
-/// exceeded.
+/// The connection window for HTTP/2 upstreams: the largest possible value (RFC 9113, 6.9.1). The
+/// stream windows already bound the memory, and a smaller value would let stalled clients block
+/// other streams. h2 also derives its limit on queued small frames from this window, and closes the
+/// connection when that limit is exceeded.
 pub(crate) const UPSTREAM_WINDOW: u32 = (1 << 31) - 1;
 /// How much of a request body is kept until the response begins, in case an HTTP/2 upstream refuses
 /// the stream.

@@ -4,11 +4,11 @@
 //! Each request is therefore counted exactly once, however it ends.
 //!
 //! Counting takes no lock and touches only cache lines of the current core. [`RequestStats`] has
-//! one set of counters per shard, and a record references only its shard, so that even the
-//! reference count is not shared. A disabled access log costs one branch.
+//! several sets of counters (shards), and each thread uses one. A record references only its shard,
+//! so that even the reference count is not shared. A disabled access log costs one branch.
 //!
-//! A release has its own series while the table or a request refers to it. The process totals are
-//! kept separately, because they must never decrease (see `registry`).
+//! A release has its own metric series while the route table or a request refers to it. The process
+//! totals are kept separately, because they must never decrease (see `registry`).
 
 mod access_log;
 mod connection_stats;

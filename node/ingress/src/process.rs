@@ -78,11 +78,11 @@ pub struct Options {
     /// The public HTTPS port, if it differs from the listener's.
     pub https_port: Option<NonZeroU16>,
     pub timeouts: Timeouts,
-    /// Request bodies are buffered in the directory of `table`.
+    /// The limits for buffered request bodies. Their files are in the directory of `table_path`.
     pub buffers: BufferLimits,
     /// The time from the stop command until WebSockets are closed.
     pub drain_timeout: Duration,
-    /// The further time until requests are aborted, if another process has taken over.
+    /// How long requests may continue after `drain_timeout`, if another process has taken over.
     pub retire_timeout: Duration,
     /// The listen address for metrics, if they are enabled.
     pub metrics: Option<SocketAddr>,
@@ -195,7 +195,8 @@ pub async fn serve(
     if *commands.borrow() == Command::Retire {
         ingress.proxy.lifecycle.set_replaced();
     } else if ingress.proxy.health.stop(now_ms(ingress.proxy.started)) {
-        // The load balancer sends new connections until enough of its checks have failed.
+        // Keep accepting for a while, because the load balancer sends new connections until enough
+        // of its health checks have failed.
         let delay = ingress.proxy.timeouts.stop_delay.min(drain);
         tracing::info!(?delay, "failing health checks before the listeners close");
         tokio::time::sleep(delay).await;
@@ -204,7 +205,7 @@ pub async fn serve(
     let outcome = ingress.drain(drain, retire_timeout, commands).await;
     ingress.proxy.lifecycle.enter(Phase::Stopped);
     // Wait for the session to send its final report. Without it, the control plane would assume
-    // that this process still routes requests until its lease expires.
+    // that this process still routes requests until the missing heartbeats time out.
     let session_abort = session.abort_handle();
     if tokio::time::timeout(FINAL_REPORT_TIMEOUT, session)
         .await

@@ -17,8 +17,8 @@ pub(crate) mod upstream;
 
 use std::fmt;
 
-/// The name of an environment. Its order decides which of two environments gets a host that both
-/// claim, and is the order of environments in the table's digest.
+/// The name of an environment. If two environments claim the same host, the one that sorts first
+/// gets it. The table's digest lists environments in the same order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EnvironmentKey {
     app: String,

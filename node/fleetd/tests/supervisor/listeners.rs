@@ -198,7 +198,8 @@ async fn replacing_an_unready_replacement_stops_the_original() {
     let first = supervisor.client.start(server("ingress-1")).await.unwrap();
     replace_twice(&supervisor, first, ["ingress-2", "ingress-3"], TIMEOUT).await;
     assert_eq!(request(address).unwrap(), "ingress-3");
-    // The same, but the second process times out before the third is ready.
+    // Replace twice again, but now the process that never becomes ready times out before its
+    // successor is ready.
     let third = info(&supervisor, "ingress-3").await;
     let short = Duration::from_secs(10);
     replace_twice(&supervisor, third, ["ingress-4", "ingress-5"], short).await;
@@ -257,7 +258,8 @@ async fn replace_twice(
 #[tokio::test]
 async fn a_replaced_process_has_a_longer_grace_period_than_a_stopped_one() {
     let mut supervisor = Supervisor::start().await;
-    // A replaced process receives SIGUSR1 instead of SIGTERM.
+    // A replaced process receives SIGUSR1 instead of SIGTERM, and has `retire_grace` instead of
+    // `stop_grace` to exit.
     let ignores_sigterm = |name| {
         let script = "trap '' TERM; trap 'echo retired' USR1; echo up; while :; do sleep 0.1; done";
         let mut spec = sh(name, script);
@@ -275,7 +277,7 @@ async fn a_replaced_process_has_a_longer_grace_period_than_a_stopped_one() {
     let new = supervisor.client.replace(&old.id, new).await.unwrap();
     wait_for_output(&supervisor, "ingress-2", "up").await;
     wait_for_output(&supervisor, "ingress-1", "retired").await;
-    // The next supervisor keeps the long grace period.
+    // After a crash, the next supervisor keeps the long grace period of the replaced process.
     supervisor.crash().await;
     supervisor.recover().await;
     let since = Instant::now();
@@ -283,7 +285,7 @@ async fn a_replaced_process_has_a_longer_grace_period_than_a_stopped_one() {
         assert_eq!(info(&supervisor, "ingress-1").await.phase, Phase::Stopping);
         poll_delay().await;
     }
-    // A shutdown uses the short grace period.
+    // A shutdown uses the normal, short grace period, also for the replaced process.
     kill(supervisor.pid, "TERM");
     let gone = |process: &ProcessInfo| !is_alive(process.pid.unwrap());
     eventually("all have ended", || gone(&old) && gone(&new)).await;

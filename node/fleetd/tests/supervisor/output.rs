@@ -78,7 +78,7 @@ async fn endless_output_does_not_delay_an_exit() {
     let supervisor = Supervisor::start().await;
     let sleeper = sh("f-1", "exec sleep 1000");
     supervisor.client.start(sleeper).await.unwrap();
-    // A writer outside the tree, like a process that escaped on a machine without cgroups.
+    // A writer outside the process tree, like a process that escaped on a machine without cgroups.
     let output = fs::File::options()
         .read(true)
         .write(true)

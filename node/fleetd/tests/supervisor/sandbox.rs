@@ -67,7 +67,7 @@ async fn a_confined_process_has_no_privileges() {
         "CapBnd:0000000000000000",
         "NoNewPrivs:1",
     ]);
-    // 0, 1, 2 and the directory that ls reads.
+    // Four open descriptors: 0, 1, 2 and the directory that ls reads.
     want.extend(["Seccomp:2", "4"]);
     assert_eq!(exit.output, want);
     supervisor.finish().await;
@@ -142,7 +142,8 @@ async fn a_confined_process_binds_only_its_port_and_signals_only_itself() {
         spec.sandbox.landlock.as_mut().unwrap().bind_tcp = vec![free_port];
         assert_eq!(run(&supervisor, spec).await.exit.unwrap().output, [want]);
     }
-    // A process with the same uid, which it could signal without Landlock.
+    // Start another process with the same uid. Only Landlock prevents the sandboxed process from
+    // signalling it.
     let neighbour = supervisor
         .client
         .start(confined("f-3", &dir, "exec sleep 1000"))

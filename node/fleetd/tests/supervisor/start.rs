@@ -154,7 +154,7 @@ async fn managed_processes_are_restarted_with_backoff() {
     }
     assert!(info(&supervisor, "control").await.starts >= 3);
 
-    // After a stop, it runs again only if it is started again.
+    // After a stop, the process runs again only if it is started explicitly.
     supervisor
         .client
         .stop(&id("control"), Duration::ZERO)

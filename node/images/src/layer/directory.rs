@@ -73,8 +73,8 @@ impl<'a> Root<'a> {
     /// Fails if an entry of `size` bytes would use the disk space that is kept free for the Raft
     /// log.
     pub(super) fn ensure_space(&self, size: u64) -> io::Result<()> {
-        // Measure the parent, because the error names the path and the root is removed after an
-        // error.
+        // Measure the parent directory: the error message names the measured path, and the root no
+        // longer exists when the user reads it.
         let layers = self.path.parent().unwrap_or(self.path);
         space::ensure(layers, size + ENTRY_OVERHEAD).map_err(io::Error::other)
     }
@@ -154,7 +154,8 @@ impl Directory<'_> {
         create: impl FnOnce(&File) -> rustix::io::Result<T>,
     ) -> io::Result<T> {
         self.root.ensure_space(0)?;
-        // Restoring the time after each change avoids keeping a list of all directories.
+        // Restore the directory's modification time after each change. Doing so at the end would
+        // require a list of all directories.
         let modified = self.file.metadata()?.modified()?;
         match self.kind(name)? {
             Kind::Missing => {}
@@ -190,7 +191,8 @@ impl Directory<'_> {
                 self.replace(name, |parent| {
                     rustix::fs::mknodat(parent, name, FileType::CharacterDevice, Mode::empty(), 0)
                 })?;
-                // Otherwise overlayfs lists the whiteout if no other layer has this directory.
+                // Without this attribute, overlayfs shows the whiteout in directory listings if no
+                // other layer has this directory.
                 self.mark("trusted.overlay.origin", b"")
             }
             _ => Ok(()),

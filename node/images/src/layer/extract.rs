@@ -28,13 +28,14 @@ pub(super) fn extract(root: &Root, entry: &Entry, content: impl Read) -> io::Res
     check_layer_size(entry.size)?;
     let path = normalize(&entry.path)?;
     let Some((parent, name)) = path.parent().zip(path.file_name()) else {
-        // The owner and mode of a container's root come from the upper directory.
+        // The entry for the root is ignored, because the owner and mode of a container's root come
+        // from the upper directory of the overlay.
         return match entry.kind {
             EntryType::Directory => Ok(()),
             _ => Err(invalid("the root of a layer must be a directory")),
         };
     };
-    // Old images contain internal directories of AUFS, such as `.wh..wh.orph`.
+    // Skip the internal directories of AUFS, such as `.wh..wh.orph`, which old images contain.
     if parent
         .iter()
         .any(|name| name.as_bytes().starts_with(WHITEOUT))
@@ -103,7 +104,8 @@ fn whiteout(root: &Root, parent: &Path, hidden: &[u8]) -> io::Result<()> {
     }
     let mut directory = root.top()?;
     for name in parent {
-        // Some builders list the former content of a directory that the layer deletes or replaces.
+        // Ignore a whiteout inside a directory that this layer deletes or replaces. Some builders
+        // write one for each former entry of such a directory.
         if !matches!(directory.kind(name)?, Kind::Directory | Kind::Missing) {
             return Ok(());
         }
@@ -135,7 +137,8 @@ fn hard_link(root: &Root, parent: &Directory, name: &OsStr, target: &Path) -> io
     if from == to {
         return Ok(());
     }
-    // Replacing a directory would delete a target inside it.
+    // Refuse if `name` is a directory that contains the target, because replacing it would delete
+    // the target.
     if from.starts_with(to) {
         return Err(refused());
     }

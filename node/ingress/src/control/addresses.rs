@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use fleet_local::leader::{Backoff, LeaderSearch};
 
-/// The search for the leader. It backs off only after each round of all addresses, because a
-/// starting ingress waits for its result.
+/// The search for the leader. It backs off only after all addresses have been tried, because a
+/// starting ingress accepts no connections while it searches.
 #[derive(Debug)]
 pub(crate) struct ControlAddresses {
     pub(super) search: LeaderSearch<String>,
@@ -33,7 +33,8 @@ impl ControlAddresses {
     /// Records a failure, possibly with a redirect to the leader. Returns how long to wait.
     ///
     /// A redirect counts as a failure, so two nodes that point at each other cannot cause a busy
-    /// loop. Its address is remembered, because all known nodes may have been replaced.
+    /// loop. The leader's address is added to the known ones, because all nodes that the ingress
+    /// knew may have been replaced.
     pub(super) fn failed(&mut self, leader: Option<String>) -> Duration {
         self.failures += 1;
         if let Some(leader) = leader {

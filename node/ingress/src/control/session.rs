@@ -1,4 +1,5 @@
-//! The session with the control plane, which sends orders and receives status reports.
+//! The gRPC stream to the leader. The ingress sends status reports and receives orders: messages
+//! that carry a full route table or a change to it.
 //!
 //! Routing never waits for the session. A new table is first applied, then stored, and only then
 //! acknowledged, so an acknowledged table survives a crash.
@@ -27,7 +28,7 @@ use crate::proxy::upstream::ConnectionPool;
 use crate::route::router::Router;
 use crate::trust::Trust;
 
-/// The interval of status reports, which renew the lease.
+/// The interval of status reports. They also tell the leader that this process is still alive.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// For connecting, for the start of the session, and for sending a report.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -57,7 +58,8 @@ pub(crate) struct Session {
     pub(crate) connections: TaskTracker,
     pub(crate) control_status: watch::Sender<ControlStatus>,
     pub(crate) started: Instant,
-    /// The highest fence of any applied order.
+    /// The highest fencing token (Raft term and log index) of any applied order. It is stored and
+    /// reported as `obeyed`.
     pub(crate) fence: wire::Fence,
     pub(crate) report_state: ReportState,
 }
@@ -106,7 +108,8 @@ impl Session {
     /// Keeps a session with the leader open until the final report has been sent.
     pub(crate) async fn run(mut self) {
         loop {
-            // The agent may have stored new addresses.
+            // The node's agent may have stored new addresses of control nodes since the last
+            // attempt.
             for address in self.node.iter().flat_map(Node::control_addresses) {
                 self.addresses.search.add(address.to_string());
             }
@@ -155,11 +158,11 @@ impl Session {
                     let order = order.map_err(Box::new)?.ok_or(SessionEnd::Closed)?;
                     let is_full = matches!(order.routes, Some(RouteUpdate::Full(_)));
                     self.apply_order(order).await?;
-                    // Only after the fence check, so that a deposed leader is not tried first
-                    // again.
+                    // Record the success only after `apply_order` has checked the fence, so that a
+                    // deposed leader is not tried first again.
                     self.addresses.succeeded(address);
-                    // Wait for the next heartbeat, because an immediate request would return the
-                    // same invalid table in a busy loop.
+                    // If a full table was invalid, request the next one only with the next
+                    // heartbeat. An immediate request would return the same table in a busy loop.
                     if is_full && self.report_state.wants_full {
                         continue;
                     }
@@ -228,7 +231,7 @@ impl Session {
 
     /// Stores the current table. A failure is reported, but the table stays in use.
     ///
-    /// A process that has been replaced leaves the file to its successor.
+    /// A process that has been replaced stores nothing, because its successor now writes the file.
     async fn save(&mut self) {
         if self.lifecycle.is_replaced() {
             return;

@@ -82,7 +82,7 @@ impl TableStore {
 
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {
         self.path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-        // While one ingress process replaces another, both receive the same table and write it.
+        // Take a lock, because both processes write this file while one ingress replaces another.
         let lock = File::create(self.path.with_extension("lock"))?;
         lock.lock()?;
         write_atomic(&self.path, bytes, 0o600)

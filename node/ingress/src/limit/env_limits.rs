@@ -83,8 +83,8 @@ impl EnvironmentUsage {
 
     fn acquire_total(self: &Arc<Self>, limit: RouteLimit, now: u64) -> Result<Permit, RetryAfter> {
         let (set_order, fetch_order) = (Ordering::AcqRel, Ordering::Acquire);
-        // Concurrency comes first because it can be undone: if the rate limit rejects the request,
-        // the permit is dropped.
+        // Count the request as in flight before applying the rate limit, because only the count can
+        // be undone: if the rate limit rejects the request, the permit is dropped.
         let mut permit = Permit::default();
         if let Some(max) = max_in_flight(limit) {
             let increment = |n: u32| (n < max).then(|| n + 1);

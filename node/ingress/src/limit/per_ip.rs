@@ -31,7 +31,8 @@ type Bucket = [Entry; BUCKET_SIZE];
 struct Entry {
     /// The hash of the scope and the address. 0 means that the entry is free.
     tag: u64,
-    /// When the next request is due, in nanoseconds since the ingress started.
+    /// The state of the rate limit: when the next request is due at an even rate, in nanoseconds
+    /// since the ingress started.
     due: u64,
     in_flight: u32,
 }
@@ -45,7 +46,8 @@ pub(crate) struct IpPermit {
 }
 
 impl PerIpTable {
-    /// Counts a request or connection of `address`. Each `scope` has separate counters.
+    /// Counts a request or connection of `address`. `scope` identifies the limit, such as that of
+    /// one environment, and each scope has separate counters.
     ///
     /// # Errors
     /// If `max` or `rate` is exceeded. Nothing is counted then.

@@ -32,8 +32,8 @@ impl RateLimit {
 
     /// Admits a request at `now`, and returns the new due time. `due` is 0 for the first request.
     pub(crate) fn admit(self, due: u64, now: u64) -> Result<u64, RetryAfter> {
-        // A due time beyond `max` can only come from a lower rate that applied before the limit was
-        // changed.
+        // A due time beyond `max` is left over from an earlier, lower rate. It is capped, so that a
+        // raised limit takes effect immediately.
         let max = now.saturating_add(self.tolerance + self.interval + CLOCK_SKEW);
         let due = match due > max {
             true => now + self.tolerance,

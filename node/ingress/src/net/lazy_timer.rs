@@ -1,8 +1,8 @@
 //! A timer that is rarely reset.
 //!
 //! Every request has a timeout, and nearly every request finishes long before it. Setting and
-//! cancelling a runtime timer each take a lock. So a timer that is set too early is left running,
-//! and is only reset to the current deadline when it fires.
+//! cancelling a runtime timer each take a lock. So when the deadline moves to a later time, the
+//! timer is left running, and is only reset to the current deadline when it fires.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -25,7 +25,7 @@ pub(crate) struct WriteTimeout<S> {
     written: Arc<AtomicU64>,
     /// The value of `written` at the last check, and since when it has been unchanged.
     last_progress: Option<(u64, Instant)>,
-    /// Stored here so that they live as long as the socket, even after an upgrade.
+    /// The permits are stored here so that they live as long as the socket, even after an upgrade.
     _permits: ConnectionPermits,
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct RouteMetrics {
     pub(crate) upstreams: u64,
     pub(crate) ejected: u64,
     pub(crate) in_flight: u64,
-    /// Requests that wait for a new table.
+    /// Requests that have no available upstream, and wait for a new route table.
     pub(crate) held: u64,
     /// The releases that have had requests, sorted by their labels.
     pub(crate) releases: Vec<ReleaseMetrics>,

@@ -22,7 +22,7 @@ impl StatsRegistry {
         Arc::clone(entry.or_insert_with(|| Arc::new(stats)))
     }
 
-    /// Retires the releases that are no longer referenced.
+    /// Removes the releases that are no longer referenced, and adds their counts to `retired`.
     pub(crate) fn sweep(&mut self) {
         let retired = &mut self.retired;
         self.active.retain(|_, stats| {
@@ -43,7 +43,7 @@ impl StatsRegistry {
         active.filter_map(|(labels, stats)| Some((labels, stats.totals()?)))
     }
 
-    /// Returns the totals of all retired releases.
+    /// Returns the totals of all releases that were removed.
     pub(crate) fn retired(&self) -> &Totals {
         &self.retired
     }

@@ -1,4 +1,5 @@
-//! Sharded request counters for one release.
+//! The request counters of one release. They are split into per-thread shards, so that threads do
+//! not contend for them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -95,7 +95,8 @@ impl FrameBudget {
         std::mem::take(&mut self.started)
     }
 
-    /// Records the response heads and body chunks that were sent since the last call.
+    /// Records how many response heads (`responses`) and body chunks (`pieces`) were sent since the
+    /// last call.
     pub(crate) fn sent(&mut self, responses: u64, pieces: u64) {
         let replies = (responses + pieces) * REPLIES_PER_FRAME;
         self.free_replies = (self.free_replies + replies).min(MAX_FREE_REPLIES);

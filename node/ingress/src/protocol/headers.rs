@@ -167,7 +167,7 @@ fn strip_connection_options(headers: &mut HeaderMap) {
         let Ok(name) = HeaderName::try_from(name) else {
             continue;
         };
-        // The callers handle the framing headers.
+        // Remove each listed header unless it is protected. The callers handle the framing headers.
         if !PROTECTED.contains(&name) {
             headers.remove(name);
         }

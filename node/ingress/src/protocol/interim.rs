@@ -14,8 +14,9 @@ use tokio::io::AsyncWrite;
 use super::headers;
 use super::http1::head::write_interim;
 
-/// Filled while a request's future is polled, and emptied by the same task afterwards. It holds at
-/// most `limit::MAX_INTERIM_RESPONSES` per attempt.
+/// The interim responses that the client has yet to get. The queue is filled while a request's
+/// future is polled, and emptied by the same task afterwards. It holds at most
+/// `limit::MAX_INTERIM_RESPONSES` per attempt.
 #[derive(Debug, Default)]
 pub(crate) struct InterimQueue {
     heads: Mutex<Vec<Parts>>,

@@ -146,7 +146,8 @@ fn from_addresses(source: IpAddr, destination: IpAddr, ports: [u8; 4], tlvs: &[u
     }
 }
 
-/// Reads the flag from the type-length-value fields after the addresses. `None` if it is absent.
+/// Reads from the type-length-value fields after the addresses whether the client used TLS. Returns
+/// `None` if that field is absent.
 fn client_used_tls(mut tlvs: &[u8]) -> Option<bool> {
     const PP2_TYPE_SSL: u8 = 0x20;
     const PP2_CLIENT_SSL: u8 = 0x01;

@@ -54,7 +54,7 @@ impl RequestTarget {
         let path = match request.uri().path_and_query() {
             Some(path) if path.as_str() == "*" && request.method() != Method::OPTIONS => None,
             Some(path) if path.as_str().starts_with(['/', '*']) => Some(path.clone()),
-            // For "http://host?query", and for HTTP/2 without a path.
+            // Add the missing slash, for "http://host?query" and for HTTP/2 without a path.
             Some(path) => PathAndQuery::try_from(format!("/{}", path.as_str())).ok(),
             None => Some(PathAndQuery::from_static("/")),
         };

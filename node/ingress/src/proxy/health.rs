@@ -16,7 +16,7 @@ const BALANCER_PRESENT_MS: u64 = 120_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Health {
-    /// The process stops, and no other takes over its sockets.
+    /// The process is stopping, and no other process takes over its sockets.
     stopping: AtomicBool,
     /// The time until which a load balancer counts as present.
     checked_until_ms: AtomicU64,

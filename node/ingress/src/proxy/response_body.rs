@@ -14,7 +14,8 @@ use crate::observe::RequestRecord;
 pub(crate) enum ResponseBody {
     /// A complete body that the ingress generated.
     Page(Option<Bytes>),
-    /// An upstream's body. The exchange keeps the upstream busy until the body ends.
+    /// An upstream's body. The request counts as in flight at the upstream until `exchange` is
+    /// dropped.
     Streamed {
         /// Taken when the body is dropped.
         exchange: Option<Box<Exchange>>,
@@ -113,8 +114,8 @@ impl<T> TrackedBody<T> {
 
 impl<T> Drop for TrackedBody<T> {
     fn drop(&mut self) {
-        // If the length is known, the body is not polled after its last byte, and HTTP/2 may signal
-        // the end in a later frame.
+        // Check for completion here, because the body is not polled after its last byte if the
+        // length is known. An HTTP/2 upstream may signal the end only in a later frame.
         let complete = self.body.is_end_stream() || self.body.size_hint().exact() == Some(0);
         if complete {
             self.record.completed();

@@ -30,7 +30,8 @@ use crate::route::request_guard::{RouteRequest, Selection};
 use crate::route::router::Router;
 use crate::route::upstream::UpstreamId;
 
-/// A response head, and the exchange that keeps the upstream busy until the body ends.
+/// A response head, and the exchange from which the body is read. The request counts as in flight
+/// at the upstream until the body ends.
 #[derive(Debug)]
 pub(crate) struct UpstreamResponse {
     pub(crate) head: Parts,
@@ -96,7 +97,7 @@ struct BrokenConnection {
 struct TableWait {
     /// Subscribed only while waiting, because the metrics count each subscriber as a held request.
     changes: Option<watch::Receiver<u64>>,
-    /// The revision of the routes that could not serve the request.
+    /// The version of the environment's routes that could not serve the request.
     revision: Option<Arc<Environment<ConnectionPool>>>,
 }
 
@@ -336,7 +337,8 @@ impl FailedAttempt {
         progress: Option<&Progress>,
     ) -> (Self, bool) {
         let (failure, mut by_client) = classify(error);
-        // hyper's HTTP/2 errors do not show which side failed.
+        // Also check the request body, because hyper's HTTP/2 errors do not show whether the client
+        // or the upstream failed.
         by_client |= progress.is_some_and(|body| body.has_failed() || body.is_too_large());
         let maybe_stale = [Failure::ClosedEarly, Failure::Malformed].contains(&failure);
         let stale = reused && maybe_stale && !by_client;
@@ -419,8 +421,8 @@ impl RetryState {
             return true;
         };
         // Changes to other environments are ignored, because they would make all held requests
-        // retry at once. Revisions are compared by address, which stays unique while `table_wait`
-        // keeps the old one alive.
+        // retry at once. A revision (one version of the environment's routes) is compared by
+        // address, which stays unique while `table_wait` keeps the old one alive.
         let known = table_wait
             .revision
             .as_ref()

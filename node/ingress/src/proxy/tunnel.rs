@@ -27,8 +27,9 @@ pub(crate) enum Protocol {
     Other,
 }
 
-/// Relays until both sides have closed, one has failed, or shortly after `expired` completes. The
-/// exchange keeps the upstream busy meanwhile, and its connection is never reused.
+/// Relays until both sides have closed, one has failed, or shortly after `expired` completes.
+/// Meanwhile `exchange` counts as a request in flight at the upstream. Its connection is never
+/// reused.
 pub(crate) async fn run(
     client: OnUpgrade,
     protocol: Protocol,
@@ -85,8 +86,8 @@ where
             Protocol::Other => tokio::try_join!(down, up).map(drop)?,
         }
         if closing.is_cancelled() {
-            // Unread input would make the kernel reset the connection, and the peer could lose the
-            // close frame.
+            // Discard the remaining input. Otherwise the kernel would reset the connection, and the
+            // peer could lose the close frame.
             tokio::try_join!(discard(&mut from_client), discard(&mut from_upstream))?;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Decides when a tunnel must be closed.
+//! Decides when a tunnel (an upgraded connection, such as a WebSocket) must be closed.
 //!
 //! A WebSocket has no natural end, so it could keep a client on a replaced release indefinitely. It
 //! is closed when its host has not been routed to its upstream for the service's drain time. If the
@@ -72,8 +72,8 @@ impl<C: Connections> TunnelLifetime<C> {
                 None => Instant::now() + self.drain_timeout.max(MIN_CHECK_INTERVAL),
             };
             let unchanged = tokio::time::timeout_at(next_check, changed).await.is_err();
-            // Look the host up again: another environment may have given it back to the wildcard,
-            // which does not change the watched routes.
+            // Look the host up again. Another environment may have dropped the host, so that the
+            // wildcard matches it again, and that does not change the routes that are watched here.
             let still_routed = || {
                 self.router
                     .resolve(&self.host, self.upstream)

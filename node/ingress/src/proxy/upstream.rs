@@ -82,8 +82,8 @@ impl IdleList {
         let age = now.duration_since(idle.since);
         let open = idle.conn.is_idle(ask_kernel);
         if !open {
-            // The upstream's timeout is shorter than `age`. Idle connections are checked only once
-            // a second, so leave a wide margin.
+            // The upstream's timeout is shorter than `age`. Use half of `age`, because idle
+            // connections are checked only once a second and this one may have closed earlier.
             self.shorten(age / 2);
         }
         open && age < self.timeout
@@ -199,8 +199,8 @@ impl Connection {
         .await
     }
 
-    /// See [`ClientConn::set_tcp_user_timeout`]. It has no effect on an HTTP/2 connection, which
-    /// other requests share that may not be retryable.
+    /// See [`ClientConn::set_tcp_user_timeout`]. It has no effect on an HTTP/2 connection, because
+    /// the other requests that share the connection may not be retryable.
     pub(crate) fn set_tcp_user_timeout(&self, timeout: Option<Duration>) {
         if let Inner::Http1(conn) = &self.inner {
             conn.set_tcp_user_timeout(timeout);

@@ -23,7 +23,8 @@ const MAX_BODY: u64 = 8 << 20;
 /// The memory limit for all webhook bodies together. Bytes are counted rather than requests, so
 /// that idle clients cannot block others.
 const MAX_BUFFERED: usize = 64 << 20;
-/// Bounds the load that unauthenticated clients put on the control nodes.
+/// The maximum number of concurrent deliveries. It bounds the load that unauthenticated clients put
+/// on the control nodes.
 const MAX_CALLS: usize = 4;
 
 const TIMEOUT: Duration = Duration::from_secs(30);

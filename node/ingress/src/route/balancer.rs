@@ -17,13 +17,14 @@ pub(crate) struct Candidate {
     pub(crate) weight: u32,
 }
 
-/// Ordered from worst to best. Only the best class that has members is used, so requests are still
-/// served when all upstreams are ejected.
+/// Whether an upstream may get the request, from worst to best. The upstreams with the same value
+/// form a class. Only the best class that has members is used, so requests are still served when
+/// all upstreams are ejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Availability {
     /// This request has already failed there.
     Tried,
-    /// Passively ejected.
+    /// Temporarily excluded after repeated failures (see `ejection`).
     Ejected,
     Available,
 }
@@ -97,9 +98,9 @@ fn choose_from_class(
     }
 }
 
-/// Returns the less loaded candidate, or the first on a tie. If it has the lower weight, it wins
-/// only with the ratio of the two weights as probability. Slow start therefore has no effect when
-/// all upstreams are new.
+/// Returns the less loaded candidate, or the first on a tie. If that candidate has a lower weight
+/// than the other, it is returned only with the probability `its weight / other weight`. Slow start
+/// therefore has no effect when all upstreams are new.
 fn less_loaded(
     first: usize,
     second: usize,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The consecutive failures that cause an ejection. A single reset can be legitimate.
 const FAILURE_THRESHOLD: u32 = 3;
-/// About the time that it takes to replace a process.
+/// The duration of the first ejection: about the time that it takes to replace a process.
 const INITIAL_DURATION: Duration = Duration::from_secs(1);
 /// The duration doubles up to this, so a recovered upstream is used again within half a minute.
 const MAX_DURATION: Duration = Duration::from_secs(30);
@@ -54,9 +54,9 @@ impl Ejection {
     /// Records a response to a request that was sent at `sent_ms`. Returns whether the history is
     /// now clear.
     ///
-    /// During an ejection, only requests that were sent after its start count. That happens when
-    /// all upstreams are ejected. The upstream then returns immediately, so that the first one to
-    /// recover does not get all the traffic.
+    /// During an ejection, only responses to requests that were sent after its start count. Such
+    /// requests are sent when all upstreams are ejected. The response then ends the ejection at
+    /// once, so that the first upstream to recover does not get all the traffic.
     pub(crate) fn record_response(&mut self, sent_ms: u64, now_ms: u64) -> bool {
         self.failures = 0;
         if now_ms >= self.until_ms || sent_ms > self.since_ms {

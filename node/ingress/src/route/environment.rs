@@ -1,4 +1,5 @@
-//! One revision of an environment's routes, built and validated from its message.
+//! One revision of an environment's routes, built and validated from its protobuf message. Each
+//! change of the environment's routes creates a new revision.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -63,7 +64,7 @@ pub(super) struct Pool<C> {
 pub(super) type KnownUpstreams<'a, C> = HashMap<UpstreamId, Vec<&'a Arc<Upstream<C>>>>;
 
 impl<C: Connections> Environment<C> {
-    /// Validates `routes` and builds a revision for route version `since`. It changes nothing that
+    /// Validates `routes` and builds a revision for `since_route_version`. It changes nothing that
     /// requests can see, so the caller may discard the result.
     pub(super) fn new(
         key: EnvironmentKey,
@@ -77,7 +78,8 @@ impl<C: Connections> Environment<C> {
         let mut stats = |release: &str| {
             registry.get_or_create(ReleaseLabels::new(&key.app, &key.environment, release))
         };
-        // During a promotion, an upstream is in two pools.
+        // While a new release is promoted, an upstream is in two pools: that of its release, and
+        // one that the old and the new release share. Both pools must use the same `Upstream`.
         let mut created: HashMap<UpstreamId, Arc<Upstream<C>>> = HashMap::new();
         let mut pools = Vec::with_capacity(routes.pools.len());
         for (pool, allowlist) in routes.pools.iter().zip(allowlists) {
@@ -98,8 +100,8 @@ impl<C: Connections> Environment<C> {
             }
             let ids = upstreams.iter().map(|upstream| upstream.id);
             let sticky = !pool.sticky_key.is_empty();
-            // The pool that both releases of a promotion share has no release. Its error pages
-            // count towards the active release.
+            // The shared pool of a promotion has an empty `release`. Its error pages count towards
+            // the active release.
             let release = match pool.release.is_empty() {
                 true => &routes.active_release,
                 false => &pool.release,
@@ -161,9 +163,9 @@ impl<C> Environment<C> {
             .map_or(limit::DRAIN_TIMEOUT, millis)
     }
 
-    /// Counts a request as in flight. The returned shard must be passed to `end_request`, so that
-    /// the same counter is decremented. No counter is then ever too low, and `is_idle` can read
-    /// them one by one.
+    /// Counts a request as in flight in the calling thread's counter, and returns that counter's
+    /// index. Pass it to `end_request`, so that the same counter is decremented. No counter is then
+    /// ever too low, and `is_idle` can read them one by one.
     pub(super) fn start_request(&self) -> usize {
         let shard = shards::current_shard();
         self.requests.at(shard).fetch_add(1, Ordering::SeqCst);

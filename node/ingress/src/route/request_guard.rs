@@ -36,15 +36,17 @@ pub(crate) enum Selection<C: Connections> {
     Forbidden,
     /// The environment is in maintenance mode.
     Maintenance,
-    /// The pool is empty, or the request has failed at all its upstreams.
+    /// The pool is empty, or the request has failed at all its upstreams. The request may wait up
+    /// to `hold` for a new route table.
     NoUpstream {
         hold: Duration,
     },
     Upstream(RequestGuard<C>),
 }
 
-/// Counts a request as in flight at an upstream and at a revision of the routes. It is dropped
-/// after the last byte of the response, or when the request is cancelled.
+/// Counts a request as in flight at an upstream, and at the version of the environment's routes
+/// that selected it. It is dropped after the last byte of the response, or when the request is
+/// cancelled.
 #[derive(Debug)]
 pub(crate) struct RequestGuard<C: Connections> {
     pub(crate) upstream: Arc<Upstream<C>>,
@@ -144,8 +146,8 @@ impl<C: Connections> RequestGuard<C> {
         self.environment.drain_timeout(self.pool)
     }
 
-    /// Marks the response as long-lived and mostly idle. It keeps the upstream busy, but no longer
-    /// counts as load for the balancer.
+    /// Marks the response as long-lived and mostly idle. It stays in flight at the upstream, but no
+    /// longer counts as load for the balancer.
     pub(crate) fn mark_long_lived(&mut self) {
         if !std::mem::replace(&mut self.long_lived, true) {
             self.upstream.mark_long_lived();

@@ -1,3 +1,27 @@
+//! Holds the current route table, replaces it, and tracks the requests that still use older ones.
+//!
+//! # Why a report never misses a request
+//!
+//! The control plane stops an upstream that has left the table (a withdrawn upstream) when a status
+//! report shows that the new table is applied and the upstream has no requests. Every request that
+//! was routed by an older table must therefore be visible in the counters that this report reads.
+//! Routing and replacement run concurrently without a lock, so each writes before it reads what the
+//! other writes. The epoch is the number of tables that this process has installed.
+//!
+//! ```text
+//! request                                   replacement
+//! 1. load the table                         a. store the new table
+//! 2. select an upstream, increment          b. store its epoch
+//! 3. load the epoch; if it is newer than    c. read the counters, report
+//!    the table, decrement and start over
+//! ```
+//!
+//! Steps 2, 3, b and c are sequentially consistent, so all threads see them in the same order. If
+//! 2 comes before c, the report counts the request. Otherwise b comes before 3, so the request
+//! sees the new epoch and starts over with a table that is at least as new. A request that has
+//! passed 3 stays counted until its response is sent or dropped. An increment that is undone in 3
+//! can show an upstream as busy in one report, which only delays stopping it.
+//!
 //! The same argument applies to the requests that still use replaced routes (`outdated` in a
 //! report). They are counted per revision, which is one version of an environment's routes.
 
@@ -27,7 +51,7 @@ pub(crate) struct Router<C> {
     epoch: AtomicU64,
     /// Wakes requests that wait for a new table.
     changed: watch::Sender<u64>,
-    /// Notified when a withdrawn upstream or a superseded revision becomes idle.
+    /// Notified when the last request ends on an upstream or revision that has left the table.
     drained: Arc<Notify>,
     state: Mutex<State<C>>,
 }
@@ -261,8 +285,8 @@ impl<C: Connections> State<C> {
         Ok(environments)
     }
 
-    /// Stores the contents of the new table, and marks everything that it no longer contains, so
-    /// that the end of the last request there triggers a report.
+    /// Stores the contents of the new table. Marks the upstreams and revisions that it no longer
+    /// contains, so that the end of their last request triggers a report.
     fn replace(&mut self, environments: Environments<C>, upstreams: Upstreams<C>) {
         let is_routed = |old: &Arc<Upstream<C>>| {
             upstreams

@@ -1,4 +1,5 @@
-//! The immutable route table, which maps a host to an environment and a pool.
+//! The immutable route table. It maps a host to an environment and a pool, which is the set of
+//! upstreams of one service.
 //!
 //! A new table is built while the current one is in use. Unchanged environments and upstreams are
 //! shared between the two.
@@ -91,7 +92,9 @@ impl<C> Table<C> {
         }
         let mut rest = host;
         while let Some((_, suffix)) = rest.split_once('.') {
-            // A wildcard above the cluster's domain must not match names below that domain.
+            // A wildcard for a parent domain must not match the names that fleet assigns: if the
+            // cluster's domain is `apps.example.com`, `*.example.com` does not match
+            // `a.apps.example.com`.
             if self.domain.as_deref() == Some(rest) && rest.len() < host.len() {
                 return None;
             }

@@ -164,7 +164,7 @@ impl<C: Connections> Upstream<C> {
         }
     }
 
-    /// Only the router may call this.
+    /// Records whether the upstream has left the route table. Only the router may call this.
     pub(crate) fn set_withdrawn(&self, withdrawn: bool) {
         self.withdrawn.store(withdrawn, Ordering::SeqCst);
         if withdrawn {

@@ -45,8 +45,8 @@ impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
                 {
                     return Poll::Ready(Event::Ended(output));
                 }
-                // A connection is polled several times per request. The timer and the phase wake
-                // this task themselves, so they are not polled each time.
+                // A connection is polled several times per request. Skip polling the timer and the
+                // phase while neither has fired: their wakers are already registered.
                 if wakers_registered && !timer.is_elapsed() && !phase.has_changed().unwrap_or(true)
                 {
                     return Poll::Pending;
@@ -55,8 +55,8 @@ impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
                     return Poll::Ready(if closing { Event::Abort } else { Event::Close });
                 }
                 let timer_event = timer.as_mut().poll(cx).map(|()| Event::Timer);
-                // If the connection used up tokio's cooperative budget, the two futures have not
-                // registered their wakers and must be polled again.
+                // If the connection used up tokio's cooperative budget, `next_phase` and `timer`
+                // have not registered their wakers and must be polled again.
                 wakers_registered = tokio::task::coop::has_budget_remaining();
                 timer_event
             });

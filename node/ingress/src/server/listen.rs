@@ -215,7 +215,8 @@ impl Server {
         if protocol == Protocol::Http2 {
             return Box::pin(http2::serve(stream, first, &context, phase)).await;
         }
-        // The fast path serves requests until one needs hyper, which then keeps the connection.
+        // Serve requests without hyper (the fast path) until one needs hyper, which then keeps the
+        // connection.
         let fast_path = std::pin::pin!(server_conn::serve(stream, first, &context));
         let fast_path = ConnectionDriver::new(fast_path, |_| context.activity.close());
         let fast_path = fast_path.drive(Phase::ClosingIdle, &context.activity, phase.clone());

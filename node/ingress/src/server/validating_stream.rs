@@ -53,7 +53,7 @@ pub(crate) async fn detect_protocol(
 pub(crate) struct ValidatingStream<S> {
     stream: WriteTimeout<S>,
     /// Returned before anything from `stream`: the bytes read during protocol detection, or the
-    /// replacement for rejected input.
+    /// frames that are injected after a flood to make h2 close the connection.
     prefix: Bytes,
     validator: Validator,
     rejected: bool,
@@ -217,8 +217,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ValidatingStream<S> {
                 if into.filled().len() > before {
                     this.scan(into, before);
                 }
-                // An empty read would signal the end of the stream, but the replacement must be
-                // delivered first.
+                // If no valid byte remains, return the injected frames in `prefix` now. An empty
+                // read would signal the end of the stream.
                 if this.rejected && into.filled().len() == before {
                     return this.read(cx, into);
                 }

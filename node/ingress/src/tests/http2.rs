@@ -146,7 +146,8 @@ async fn many_requests_share_few_connections_and_are_all_counted() {
     let connections = upstream.connections();
     assert!((2..=4).contains(&connections), "{connections} connections");
 
-    // The new table does not affect them, and the upstream is busy until the last one ends.
+    // The new table does not affect the open calls, and the upstream is reported as busy until the
+    // last one ends.
     control.send_table(table(2, &[&next]));
     assert_eq!(control.applied(2).await.busy, [1]);
     // Cancelling one call does not affect the others on its connection.

@@ -55,7 +55,7 @@ async fn load_during_an_outage_is_reported_afterwards() {
     let upstream = MockUpstream::start(1).await;
     let (control, ingress) = start_ingress(table(1, &[&upstream])).await;
     // A status that is in transit when the session breaks is lost, which leaves a gap in the
-    // sequence. In that case, the test tries another outage.
+    // sequence numbers. In that case, the test repeats the outage of the control plane.
     for term in 2..20 {
         let before = control.next_status(|_| true).await;
         control.become_follower(None);

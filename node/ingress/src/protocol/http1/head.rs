@@ -99,9 +99,10 @@ pub(crate) fn parse_response(
         Version::HTTP_11 => !has_option("close"),
         _ => has_option("keep-alive"),
     };
-    // With both headers, an intermediary may have used the other one. And if a response that must
-    // be empty declares a body, the body may still follow: some simple servers treat HEAD like GET.
-    // The next request would read that body as its response.
+    // Do not reuse the connection in two cases. If a response has both `Transfer-Encoding` and
+    // `Content-Length`, an intermediary may have framed it differently. If a response that must be
+    // empty declares a body, the body may still follow (some simple servers treat HEAD like GET),
+    // and the next request would read it as its response.
     let body_may_follow =
         body == Length::Bytes(0) && (encoding || length && declares_body(&parts.headers));
     let ambiguous = encoding && length || body_may_follow;
@@ -145,7 +146,7 @@ pub(crate) fn trailers(bytes: &mut BytesMut) -> Result<Option<HeaderMap>, Malfor
     let Some(end) = find_end(bytes, 0) else {
         return Ok(None);
     };
-    // httparse applies its configuration only to whole messages.
+    // Prepend a status line, because httparse applies its configuration only to whole messages.
     let bytes = Bytes::from([b"HTTP/1.1 200\r\n", &bytes.split_to(end)[..]].concat());
     let mut buffer = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut head = httparse::Response::new(&mut buffer);
@@ -223,8 +224,8 @@ fn length(
         .map(<[u8]>::trim_ascii)
         .filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(b"identity"));
     if let Some(first) = codings.next() {
-        // Other codings would have to be decoded here, because the header is hop-by-hop. HTTP/1.0
-        // has no transfer codings.
+        // Only `chunked` is accepted. Other codings would have to be decoded here, because the
+        // header is hop-by-hop. HTTP/1.0 has no transfer codings.
         let chunked = |coding: &[u8]| coding.eq_ignore_ascii_case(b"chunked");
         // A repeated `chunked` counts once. It comes from apps that copy the header from another
         // response.

@@ -145,7 +145,8 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
         match &mut self.remaining {
             _ if data.is_empty() => return Ok(()),
             Length::Bytes(remaining) => {
-                // Excess bytes would be read as the next message.
+                // Fail if the body is longer than declared, because the peer would read the excess
+                // bytes as the next message.
                 *remaining = remaining
                     .checked_sub(data.len() as u64)
                     .ok_or(WriteError::Length)?;

@@ -256,7 +256,7 @@ impl FramingValidator {
             if head.chunked {
                 return Err(Violation::Encoding);
             }
-            // Some parsers read a number with a leading zero as octal.
+            // A leading zero is rejected, because some parsers read such a number as octal.
             let digits = match value {
                 [b'0', _, ..] | [] => false,
                 value => value.iter().all(u8::is_ascii_digit),

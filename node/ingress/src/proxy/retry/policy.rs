@@ -3,7 +3,8 @@
 //! A retry is safe in only two cases: no upstream has processed any part of the request, or the
 //! method is idempotent and there is no body to send again.
 
-/// The limit for one request. A request that waits for a new route table can retry again.
+/// The maximum number of retries of one request. Attempts that reached no upstream stop counting
+/// once the request has waited for a new route table.
 const MAX_RETRIES: u32 = 2;
 
 /// How an attempt failed.
@@ -41,8 +42,8 @@ pub(crate) fn is_safe(facts: RetryFacts) -> bool {
     }
 }
 
-/// Returns whether a request with this many retries may have another. The budget is checked
-/// separately.
+/// Returns whether a request with this many retries may have another. The caller also checks the
+/// environment's retry budget.
 pub(crate) fn below_limit(retries: u32) -> bool {
     retries < MAX_RETRIES
 }

@@ -48,12 +48,13 @@ impl ResponseTimeout {
             )
         };
         let mut checked_at = started_at;
-        // Most responses arrive before the TCP user timeout has to be set, which saves a system
-        // call.
+        // Set the TCP user timeout only after `SLOW_RESPONSE`. Most responses arrive sooner, which
+        // saves the system call.
         let mut slow_after = self.retryable.then_some(limit::SLOW_RESPONSE);
         loop {
             let (mut until, _) = deadline();
-            // During an upload, the deadline can switch between the client and the upstream.
+            // Wake up early during an upload, because the deadline can switch between the client's
+            // timeout and the upstream's.
             if progress.is_some_and(|progress| !progress.is_done()) {
                 until = until.min(checked_at + self.body.min(self.head));
             }

@@ -131,7 +131,7 @@ impl ClientConn {
                 if self.on_head(&head)? {
                     return Poll::Ready(Ok(head.parts));
                 }
-                // The ingress answers `Expect` itself.
+                // `100 Continue` is not relayed, because the ingress answers `Expect` itself.
                 if let Some(interim) = interim.filter(|_| head.parts.status != StatusCode::CONTINUE)
                 {
                     interim.push(head.parts);
@@ -262,9 +262,9 @@ impl ClientConn {
         Ok(true)
     }
 
-    /// Avoids TIME_WAIT, which keeps a port for a minute on the side that closes first. With one
-    /// connection per HEAD request, a busy upstream would exhaust the ports. No data is lost,
-    /// because everything has been sent.
+    /// Makes the connection close with a TCP reset. This avoids TIME_WAIT, which keeps a port for a
+    /// minute on the side that closes first: with one connection per HEAD request, a busy upstream
+    /// would exhaust the ports. No data is lost, because everything has been sent.
     fn reset_when_dropped(&self) {
         if let Err(error) = sockopt::set_socket_linger(&self.tcp, Some(Duration::ZERO)) {
             tracing::debug!(%error, "failed to set SO_LINGER on an upstream connection");
@@ -273,7 +273,8 @@ impl ClientConn {
 
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let spare = self.unread.capacity() - self.unread.len();
-        // The space that a small response leaves is enough for the next one.
+        // Allocate only when little space is left, so that several small responses share one
+        // buffer.
         if spare < self.read_size / 4 {
             self.unread.reserve(self.read_size);
         }

@@ -51,8 +51,9 @@ impl Handoff {
 }
 
 async fn request(path: &Path) -> io::Result<TcpStream> {
-    // If the upstream is not a container, the file does not exist and this call is the only cost.
-    // The descriptor also provides a path that fits into the 108 bytes of a socket address.
+    // Open the socket file first. If the upstream is not a container, the file does not exist and
+    // this call is the only cost. The descriptor's path in /proc also fits into the 108 bytes of a
+    // socket address, which `path` may not.
     let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let proxy = UnixStream::connect(format!("/proc/self/fd/{}", file.as_raw_fd())).await?;
     let received = proxy.async_io(Interest::READABLE, || receive(&proxy));

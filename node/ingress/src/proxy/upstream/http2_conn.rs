@@ -308,7 +308,8 @@ impl fmt::Debug for StreamState {
 
 impl Drop for Http2Stream {
     fn drop(&mut self) {
-        // In the `Unused` state, the body may have been taken back for a retry.
+        // Do not cancel the upload in the `Unused` state, where the body may have been taken back
+        // for a retry.
         let started = matches!(
             self.stream,
             StreamState::Sent(_) | StreamState::Responded(_)

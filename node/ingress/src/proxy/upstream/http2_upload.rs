@@ -1,5 +1,5 @@
-//! Request bodies for HTTP/2 upstreams. They are replayed after a refusal, and cancelled when the
-//! response is no longer needed.
+//! Request bodies for HTTP/2 upstreams. They are sent again if the upstream refuses the stream, and
+//! cancelled when the response is no longer needed.
 //!
 //! If a body cannot be sent at once, hyper spawns a task for it. That task can block on the
 //! upstream's flow-control window, where it notices no cancellation. While it exists, neither the

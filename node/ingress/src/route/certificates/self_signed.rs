@@ -41,7 +41,8 @@ impl SelfSignedCache {
     fn identity_at(&self, host: Option<&str>, clock: impl Fn() -> SystemTime) -> Option<Identity> {
         let host = host.map(str::to_owned);
         let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
-        // After a step of the wall clock, a certificate may have expired or not be valid yet.
+        // A cached certificate is reused only if its age is between zero and `RENEW_AFTER`, because
+        // the wall clock can jump in either direction.
         let now = clock();
         if let Some((at, identity)) = issued.get(&host)
             && now.duration_since(*at).is_ok_and(|age| age < RENEW_AFTER)

@@ -7,7 +7,7 @@ use crate::observe::{ReleaseMetrics, RouteMetrics};
 use crate::route::upstream::Connections;
 
 impl<C: Connections> Router<C> {
-    /// Reads the metrics without resetting the counters for status reports.
+    /// Reads the metrics. The load counters, which status reports use, are not reset.
     pub(crate) fn metrics(&self, now_ms: u64) -> RouteMetrics {
         let mut state = self.state();
         state.registry.sweep();

@@ -172,8 +172,8 @@ fn an_exact_host_beats_a_wildcard_and_the_longer_wildcard_the_shorter() {
     }
 }
 
-/// Stress test for the ordering argument in the module documentation. One thread swaps tables and
-/// stops each upstream as soon as a report allows it, while other threads send requests.
+/// Stress test for the ordering argument in the documentation of `router`. One thread swaps tables
+/// and stops each upstream as soon as a report allows it, while other threads send requests.
 #[test]
 fn no_request_reaches_an_upstream_that_was_reported_idle() {
     const ROUNDS: u64 = 3_000;
@@ -237,7 +237,8 @@ proptest! {
     #[test]
     fn reports_match_the_requests_in_flight(steps in steps()) {
         let router = Router::<()>::new();
-        // Each guard, with the route version that introduced its revision.
+        // Each request in flight, with the route version in which its environment's routes last
+        // changed.
         let mut guards: Vec<(RequestGuard<()>, u64)> = Vec::new();
         let (mut version, mut since, mut current_upstreams) = (0, 0, None);
         for step in steps {

@@ -1,4 +1,5 @@
-//! Serves the HTTP/1.1 connections that have left the fast path, using hyper.
+//! Uses hyper to serve an HTTP/1.1 connection after a request that the ingress's own parser
+//! (`fast_path`) does not handle.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -69,8 +70,8 @@ fn service(
             let mut request = request.map(RequestBody::new);
             let upload = request.body().progress();
             let mut response = context.handle(&mut request, &interim).await;
-            // hyper cannot send interim responses. `ValidatingStream` sends them at the next flush
-            // and wakes this task.
+            // Wait until the interim responses are sent. hyper cannot send them, so
+            // `ValidatingStream` does at the next flush, and then wakes this task.
             poll_fn(|_| match interim.is_empty() {
                 true => Poll::Ready(()),
                 false => Poll::Pending,

@@ -1,4 +1,5 @@
-//! Serves HTTP/1.1 client connections on the fast path.
+//! Serves HTTP/1.1 client connections on the fast path: without hyper, for the common requests that
+//! `fast_path` can parse.
 //!
 //! One task handles a request from its first byte to the end of the response, including all I/O
 //! with the upstream. An idle connection holds no buffer.
@@ -143,7 +144,7 @@ fn start_response(
         }
         match length {
             _ if no_body || declared.is_some() => {}
-            // The length of the corresponding GET response is unknown.
+            // Send no length, because that of the corresponding GET response is unknown.
             Length::Bytes(0) if method == Method::HEAD => {}
             Length::Bytes(length) => {
                 write_field(into, &CONTENT_LENGTH, length.to_string().as_bytes());

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use crate::limit::quota::Share;
 use crate::limit::{CONNECTION_WINDOW, MAX_STREAM_WINDOW, STREAM_WINDOW};
 
-/// The windows grow when two stream windows are uploaded within this time. A client that is limited
-/// by the window reaches that at round-trip times of up to half a second.
+/// The windows grow when the client uploads twice the stream window within this time. A client that
+/// is limited only by the window manages that at round-trip times of up to half a second.
 const PERIOD: Duration = Duration::from_secs(1);
 const GROWTH: u32 = 4;
-/// The connection window is this many stream windows, so that fewer stalled streams cannot block
-/// the uploads of the others.
+/// The connection window is this many stream windows, so it takes this many stalled streams to
+/// block the other uploads of the connection.
 const STREAMS_PER_WINDOW: u32 = 4;
 
 #[derive(Debug)]

@@ -92,8 +92,9 @@ where
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<C::Output> {
         let this = self.get_mut();
         if this.output.is_none() {
-            // tokio queues a task that wakes itself behind all other ready tasks. Without active
-            // requests, there is nothing to yield to.
+            // Yield once, so that the streams can produce their data first: tokio queues a task
+            // that wakes itself behind all other ready tasks. Without active requests, there is
+            // nothing to yield to.
             let idle = this.activity.idle_progress().is_some();
             if !idle && !std::mem::replace(&mut this.yielded, true) {
                 cx.waker().wake_by_ref();

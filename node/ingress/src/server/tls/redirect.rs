@@ -20,8 +20,8 @@ pub(crate) enum Transport {
     Plain { https: Option<u16> },
     /// TLS, with the normalised server name from the handshake.
     Tls { sni: Option<String> },
-    /// TLS from a trusted proxy, which uses one connection for any host and does not retry after
-    /// 421.
+    /// TLS from a trusted proxy. It never gets 421, because a proxy uses one connection for any
+    /// host and does not retry after that status.
     TrustedTls,
 }
 
@@ -119,7 +119,7 @@ impl Transport {
                 let sni = sni.as_deref().and_then(|sni| table.lookup(sni));
                 let matches_certificate = match sni {
                     Some(sni) => sni.environment.key == requested.key,
-                    // The connection got a self-signed certificate.
+                    // Without a known server name, the connection got a self-signed certificate.
                     None => table.tls.is_self_signed(&requested.routes.certificate),
                 };
                 if matches_certificate {

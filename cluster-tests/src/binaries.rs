@@ -47,12 +47,12 @@ fn find() -> Result<Binaries> {
     Ok(paths)
 }
 
-/// Selects the same packages as `./dev build`. Another selection would compile RocksDB again with
-/// other features.
+/// Builds the same packages as `./dev build`. A different set of packages would enable different
+/// features and so recompile RocksDB.
 fn build() -> Result<PathBuf> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // `cargo test` sets these variables. The build script of ring watches them, so passing them on
-    // would recompile most crates.
+    // Removes the variables that `cargo test` sets. The build script of ring watches them, so
+    // passing them on would recompile most crates.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

@@ -134,7 +134,8 @@ impl Cli {
         wait::until("the cluster to be unreachable", refused).await
     }
 
-    /// Runs a command that must exit with `code` and print every text in `expected_messages` on standard error.
+    /// Runs a command that must exit with `code` and print every text in `expected_messages` on
+    /// standard error.
     pub async fn expect_failure(
         &self,
         code: i32,

@@ -1,8 +1,8 @@
 //! A wall clock per node, which a test can move forwards or backwards while the node runs.
 //!
 //! The processes of a node do not inherit the agent's environment, so `LD_PRELOAD` does not reach
-//! them. Instead, a copy of `fleetd` is linked with `clocks/offset.c`. Monotonic clocks, file times,
-//! frontends, the command line and the test keep the time of the machine.
+//! them. Instead, a copy of `fleetd` is linked with `clocks/offset.c`. Monotonic clocks, file
+//! times, frontends, the command line and the test keep the time of the machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};

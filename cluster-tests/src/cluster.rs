@@ -45,7 +45,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts `count` nodes, the first with `fleet node init` and the others with `fleet node
-    /// join`, and waits until the cluster is [ready](Cluster::ready).
+    /// join`, and waits until the cluster is [ready](Cluster::wait_until_ready).
     pub async fn start(count: usize) -> Result<Cluster> {
         Cluster::start_nodes(Self::empty(None)?, count).await
     }
@@ -63,14 +63,14 @@ impl Cluster {
         Cluster::start_nodes(Self::empty(Some(lan))?, count).await
     }
 
-    /// Like [`Cluster::start`], with wall clocks that [`clocks::set`] can step.
+    /// Like [`Cluster::start`], with wall clocks that [`clocks::set`] can change.
     pub async fn start_with_clocks(count: usize) -> Result<Cluster> {
         let mut cluster = Self::empty(None)?;
         cluster.binaries.fleetd = clocks::patch(&cluster.binaries.fleetd, &cluster.path)?;
         Cluster::start_nodes(cluster, count).await
     }
 
-    /// Like [`Cluster::start`], with another `fleetd` than the one under test.
+    /// Like [`Cluster::start`], with the given `fleetd` instead of the one under test.
     pub async fn start_with_daemon(count: usize, fleetd: &Path) -> Result<Cluster> {
         let mut cluster = Self::empty(None)?;
         cluster.binaries.fleetd = fleetd.to_owned();
@@ -172,8 +172,8 @@ impl Cluster {
         let node = self.start_unjoined_node().await?;
         let address = self.nodes[0].api().to_string();
         let token = self.token(&[]).await?;
-        // The agent tries only once, with a short timeout. Repeating the command resumes the same
-        // join.
+        // Retries, because the agent tries only once, with a short timeout. Repeating the command
+        // resumes the same join.
         let join = ["node", "join", &address, "--token", &token];
         self.cli_on(&node).retry(&join).await?;
         self.nodes.push(node);
@@ -222,7 +222,7 @@ impl Cluster {
             self.lan_host(self.nodes.len())?,
             &self.binaries,
         )?;
-        // `cp` fails if the running node replaces a file meanwhile.
+        // Retries, because `cp` fails if the running node replaces a file meanwhile.
         let copied = wait::blocking(wait::DEFAULT_DEADLINE, || {
             drop(std::fs::remove_dir_all(&copy.dir));
             let mut cp = std::process::Command::new("cp");
@@ -231,8 +231,8 @@ impl Cluster {
             status.is_ok_and(|status| status.success())
         });
         ensure!(copied, "{} cannot be copied", original.dir.display());
-        // `run` holds the records of the node's processes, which are valid for one machine only.
-        // The copy runs on the same machine and would adopt the processes of the original.
+        // Removes `run`, which records the node's processes. The copy runs on the same machine and
+        // would otherwise adopt the processes of the original.
         std::fs::remove_dir_all(copy.dir.join("run"))?;
         Ok(copy)
     }
@@ -387,7 +387,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if self.root.is_some() {
-            // The test has already failed, and its error is the relevant one.
+            // Ignores errors: the test has already failed, and its error is the relevant one.
             drop(self.end_nodes());
             self.keep_logs();
         }

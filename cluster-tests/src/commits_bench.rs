@@ -21,8 +21,8 @@ const ROUNDS: usize = 3;
 const RUN: Duration = Duration::from_secs(2);
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Fills the event history and the cache of responses, so that each measured commit also removes an
-/// entry.
+/// Enough commits to fill the event history and the cache of responses, so that each measured
+/// commit also evicts an entry.
 const WARM_UP_COMMITS: u32 = 10_000;
 
 const ETCD_DEFAULTS: etcd::Timers = etcd::Timers {

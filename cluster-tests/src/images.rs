@@ -1,4 +1,5 @@
-//! Container images without internet access: base images, a registry on loopback, apps with a Dockerfile.
+//! Container images without internet access: base images, a registry on loopback, apps with a
+//! Dockerfile.
 
 mod buildah;
 mod project;
@@ -34,8 +35,8 @@ pub fn check_machine() -> Result<()> {
     Ok(())
 }
 
-/// Returns the directory of the substitute for an official image such as `node:20-slim`. The first
-/// call builds it, which may download packages.
+/// Returns the directory of a locally built substitute for an official image such as
+/// `node:20-slim`. The first call builds it, which may download packages.
 pub fn base_image(reference: &str) -> Result<PathBuf> {
     let name = reference
         .split_once(':')

@@ -26,7 +26,7 @@ use crate::workload::Load;
 const RUNS: usize = 5;
 /// Requests per run. A run takes a few tenths of a second.
 const REQUESTS: usize = 10_000;
-/// Requests per run if each needs a TLS handshake, which costs ten times as much.
+/// Requests per run if each needs a TLS handshake, which costs ten times as much as a request.
 const HANDSHAKES: usize = 2_000;
 const CONNECTIONS: usize = 64;
 const STREAMS: usize = 100;
@@ -114,8 +114,8 @@ impl Kind {
     }
 }
 
-/// Returns all workloads for one route, and for larger tables only those that depend on the table
-/// size.
+/// Returns the workloads for a table of `routes` hosts: all workloads for one host, otherwise only
+/// those that depend on the table size.
 fn kinds(routes: usize) -> Vec<Kind> {
     match routes {
         1 => vec![
@@ -184,7 +184,7 @@ async fn measure_run(
         }
         Kind::Resume => {
             let resumed = Connector::resumed(contender.https, certificate)?;
-            // The client stores few tickets, which limits the number of concurrent handshakes.
+            // Only four connections at a time, because the client stores few session tickets.
             load::connection_per_request(resumed.clone(), request(0), 4, requests).await?;
             let full = resumed.full_handshakes();
             ensure!(

@@ -15,7 +15,8 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::process::{self, Role};
 use crate::wait;
 
-/// The sampling interval. It limits the precision, so it is much shorter than any grace period.
+/// The sampling interval. It limits the precision, so it is much shorter than the time that a
+/// process gets to shut down.
 const INTERVAL: Duration = Duration::from_millis(50);
 
 /// The lifetime of one process, in milliseconds since boot.
@@ -144,7 +145,7 @@ mod tests {
         ]);
         assert_eq!(gap.unwrap(), Some(Duration::from_millis(20)));
         assert!(shortest_gap(&[lifetime(1, 0, 100), lifetime(2, 100, 300)]).is_err());
-        // The overlap is between the second and the third.
+        // The second and the third lifetime overlap.
         assert!(
             shortest_gap(&[
                 lifetime(1, 0, 350),
@@ -166,7 +167,7 @@ mod tests {
             .current_dir(dir.path())
             .spawn()
             .unwrap();
-        // The first sample may have begun before the process started. The second has not.
+        // Waits for two samples, because the first may have begun before the process started.
         let before = lifetimes.samples();
         assert!(wait::blocking(wait::DEFAULT_DEADLINE, || lifetimes
             .samples()

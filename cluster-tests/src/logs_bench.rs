@@ -100,7 +100,7 @@ async fn journald(lines: u32) -> Result<Option<Cost>> {
         command.args(["--mount", "--target", &pid]).args(arguments);
         command
     };
-    // Until the flush, journald writes to /run.
+    // Makes journald write to the disk. Until the flush, it writes to /run.
     let flush = async || programs::run(&mut inside(&["journalctl", "--flush"]));
     wait::until("the persistent journal", flush).await?;
     let (app, dump) = (

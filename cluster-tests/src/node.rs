@@ -220,7 +220,7 @@ impl Node {
         process::only(&self.processes(), role).with_context(|| format!("on {}", self.name))
     }
 
-    /// Returns the frontends that run on this node.
+    /// Returns the frontends that run on this node. The result also includes build processes.
     pub fn frontends(&self) -> Vec<Process> {
         process::with_role(&self.processes(), Role::Frontend)
     }
@@ -273,7 +273,8 @@ impl Node {
     /// Kills all processes of the node and removes its cgroups. Fails if anything remains.
     pub fn end(&mut self) -> Result<()> {
         let mut groups = BTreeSet::new();
-        // The supervisor and the agent start other processes. The next iteration finds those.
+        // Repeats, because the supervisor and the agent may start new processes before they are
+        // killed.
         let ended = wait::blocking(wait::DEFAULT_DEADLINE, || {
             let running = self.processes();
             for process in &running {
@@ -294,8 +295,8 @@ impl Node {
         for group in &groups {
             // A cgroup cannot be removed until its last process is reaped.
             let removed = wait::blocking(wait::DEFAULT_DEADLINE, || {
-                // Processes in containers do not refer to the data directory, so only their cgroup
-                // finds them.
+                // Processes in containers do not refer to the data directory, so they can be found
+                // only through their cgroup.
                 for process in process::in_cgroup(group) {
                     drop(process.kill());
                 }

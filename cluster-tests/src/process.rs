@@ -25,8 +25,8 @@ pub enum Role {
     Control,
     Ingress,
     LogWriter,
-    /// Any other process that refers to the node's directory. For a container, this is `fleetd
-    /// keep`, which runs the container.
+    /// A process that refers to the node's directory and has none of the roles above, so also a
+    /// build process. For a container, this is `fleetd keep`, which runs the container.
     Frontend,
 }
 
@@ -125,8 +125,9 @@ impl Process {
             let thread = name.to_str().and_then(|name| name.parse().ok());
             let _ = setpriority_process(thread.and_then(Pid::from_raw), nice);
         }
-        // With autogroups, the scheduler first divides CPU time between sessions. Only a session
-        // that this process leads is changed: the session of a shell may also contain a compiler.
+        // With autogroups, the scheduler first divides CPU time between sessions, so the session's
+        // nice value is set too. This is done only if the process leads its session: the session of
+        // a shell may also contain a compiler.
         if read_stat(self.pid).is_some_and(|stat| stat.session == self.pid) {
             drop(fs::write(
                 format!("/proc/{}/autogroup", self.pid),

@@ -84,7 +84,8 @@ pub async fn wait_for_desired(
     .await
 }
 
-/// One sample of the service, summed over all loaded releases.
+/// One sample of the service, summed over all releases that are loaded (started, but not
+/// necessarily active).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Count {
     pub at: Instant,
@@ -97,7 +98,7 @@ pub struct Count {
 
 impl Count {
     /// The count of one release must be between the minimum and the maximum. During a rollout, the
-    /// default deployment bounds allow half the minimum and twice the maximum.
+    /// default settings allow half the minimum and twice the maximum.
     fn within_bounds(&self) -> bool {
         match self.rolling {
             false => (MIN..=MAX).contains(&self.desired),

@@ -13,7 +13,7 @@ pub struct Switch {
     pub release: String,
     /// The time just before the command was sent.
     pub requested: Instant,
-    /// When the cluster reported that the last ingress had confirmed.
+    /// When the cluster reported that every ingress had switched.
     pub acknowledged: Instant,
 }
 
@@ -40,7 +40,8 @@ impl Switches {
         self.0.get(first..requested.count()).unwrap_or_default()
     }
 
-    /// Returns the switch that activated `release` for such a request, and the next switch.
+    /// Returns the switch that activated `release` for a request with these start and end times,
+    /// and the switch after it.
     pub fn active_period(
         &self,
         release: &str,
@@ -104,7 +105,7 @@ mod tests {
             (50, 60, "one", true),
             (50, 60, "two", false),
             (150, 160, "two", true),
-            // The release is older than the acknowledged switch.
+            // Invalid: a switch to a newer release was acknowledged before the request.
             (111, 120, "one", false),
             (211, 220, "two", false),
             // During a switch, and for a request that was sent before it, both are valid.

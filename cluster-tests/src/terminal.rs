@@ -16,7 +16,7 @@ pub struct Terminal {
     master: File,
     slave: OwnedFd,
     child: Child,
-    /// The output after the last match.
+    /// The output after the text that `expect` last matched.
     output: Vec<u8>,
 }
 
@@ -55,7 +55,8 @@ impl Terminal {
 
     pub fn resize(&self, rows: u16, columns: u16) -> Result<()> {
         tcsetwinsize(&self.master, size(rows, columns))?;
-        // The kernel sends SIGWINCH only for a controlling terminal, and this terminal is not one.
+        // Sends SIGWINCH explicitly: the kernel sends it only for a controlling terminal, and this
+        // terminal is not one.
         signal(&self.child, Signal::WINCH)
     }
 

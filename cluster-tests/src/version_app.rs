@@ -1,4 +1,5 @@
-//! The app in `fixtures/version`. It replies with its version to every request and WebSocket message.
+//! The app in `fixtures/version`. It replies with its version to every request and WebSocket
+//! message.
 
 use anyhow::Result;
 

@@ -12,7 +12,8 @@ const POLL: Duration = Duration::from_millis(40);
 /// runs a compiler.
 pub const DEFAULT_DEADLINE: Duration = Duration::from_secs(60);
 
-/// A longer delay than a scheduler causes. It indicates that the whole machine was paused.
+/// A delay of this length cannot come from scheduling, so it indicates that the whole machine was
+/// paused.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Repeats `check` until it returns `Ok`, for at most `within`.

@@ -305,7 +305,8 @@ impl IngressClient {
         }
         if let Some(connection) = self.take_idle() {
             match self.send_on(connection, host, path).await {
-                // The server closed the idle connection before it sent any byte of a response.
+                // Resends, because the server closed the idle connection before it sent any byte of
+                // a response.
                 Err(cause) if closed_early(&cause) => *resent = true,
                 other => return other,
             }

@@ -38,7 +38,8 @@ fn main() -> Result<(), &'static str> {
     for second in (0..SECONDS).step_by(8) {
         cluster.report(second, services);
     }
-    // Take a snapshot first, so that only the services with new samples are due.
+    // Takes a snapshot of the samples so far, so that the plan evaluates only the services that
+    // report afterwards.
     cluster.signals.snapshot(cluster.at(SECONDS));
     cluster.report(SECONDS, changed);
     let now = cluster.at(SECONDS);

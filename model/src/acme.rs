@@ -59,8 +59,8 @@ pub const MAX_RETRY_AFTER: Millis = Millis::seconds(7 * 86_400);
 /// operator sees the error.
 const PLACING_ATTEMPTS: u32 = 5;
 
-/// The longest backoff between two attempts at a step, and the longest wait of an order that is not
-/// placed.
+/// The longest backoff between two attempts at one step of an order. An order that is not placed
+/// yet fails if the server asks for a longer wait.
 const MAX_STEP_BACKOFF: Millis = Millis::seconds(60);
 
 /// An ACME account, identified by the URL of its directory.
@@ -98,7 +98,8 @@ pub struct Managed {
     pub domains: BTreeSet<String>,
     #[wire(3)]
     pub method: Method,
-    /// The current content was uploaded or came from another directory, so an order is due now.
+    /// The current certificate was uploaded or came from a different ACME server, so an order is
+    /// due now.
     #[wire(9)]
     pub needs_reissue: bool,
     /// The number of failed orders since the last certificate that covered all hosts.
@@ -143,7 +144,7 @@ pub struct Order {
     pub began: Time,
     #[wire(3)]
     pub names: BTreeSet<String>,
-    /// `None` until the leader has placed it.
+    /// `None` until the leader has placed the order, that is, the ACME server has accepted it.
     #[wire(4)]
     pub placed: Option<AcceptedOrder>,
 }
@@ -160,7 +161,7 @@ pub struct AcceptedOrder {
     /// The responses that ingresses serve. Hosts with a valid authorization need none.
     #[wire(3)]
     pub challenges: Vec<ChallengeResponse>,
-    /// The route version that added the challenge responses.
+    /// The version of the route table that added the challenge responses.
     #[wire(4)]
     pub route_version: u64,
     /// Every live ingress has the responses, so the ACME server may validate them.
@@ -208,8 +209,8 @@ impl Method {
 
 impl Order {
     /// How long to wait before the current step is repeated after `failures` temporary errors;
-    /// `None` if the order fails instead. A placed order may already be issued, so it is retried
-    /// until its deadline.
+    /// `None` if the order fails instead. A placed order is retried until its deadline, because the
+    /// server may already have issued the certificate.
     #[must_use]
     pub fn retry_delay(&self, failures: u32, retry_after: Millis, now: Time) -> Option<Millis> {
         let backoff = Millis::seconds(2_u64.saturating_pow(failures.saturating_sub(1)));
@@ -241,7 +242,7 @@ fn jitter_within(name: &str, time: Time, width: Millis) -> Millis {
     let hash = bytes.fold(BASIS, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(PRIME)
     });
-    // The low bits of FNV are poorly distributed.
+    // Discards the low bits, which FNV distributes poorly.
     Millis((hash >> 16) % width.0.max(1))
 }
 

@@ -1,7 +1,8 @@
-//! What control assigns to a worker, and what the worker reports back.
+//! What the leader assigns to a worker, and what the worker reports back.
 //!
-//! These types travel in the session of a worker (`fleet/internal/worker.proto`) and are stored in
-//! the worker's state file. They are derived from the replicated state but are not part of it.
+//! These types are sent on the stream between the two (`fleet/internal/worker.proto`) and are
+//! stored in the worker's state file. They are derived from the replicated state but are not part
+//! of it.
 
 mod build;
 
@@ -57,10 +58,11 @@ pub struct Assignment {
     /// `None` only with an image, whose CMD then applies.
     #[wire(11)]
     pub command: Option<Run>,
-    /// `None` for a plain process, which runs from the artefact.
+    /// `None` for a plain process, which runs from the artefact (the unpacked archive of the
+    /// build).
     #[wire(25)]
     pub image: Option<AssignedImage>,
-    /// `None` if the init step runs like the main process.
+    /// The image for `init_step`. `None` if that command runs like the main process.
     #[wire(26)]
     pub init_image: Option<AssignedImage>,
     /// The working directory of a plain process, relative to the artefact.
@@ -106,8 +108,8 @@ pub struct Assignment {
     /// The frontend uses the node's network and gets the node's address in `INSTANCE_IP`.
     #[wire(24)]
     pub agent: bool,
-    /// At most one instance may exist, so it runs only while control keeps confirming the node's
-    /// lease.
+    /// At most one instance may exist, so the worker stops it when the leader no longer confirms
+    /// the node's heartbeats.
     #[wire(80)]
     pub singleton: bool,
 }
@@ -180,7 +182,7 @@ pub enum Desired {
 /// The settings that only jobs have. A job starts at most once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct AssignedJob {
-    /// Whether control has committed that the job starts on this node. Until then control may move
+    /// Whether the leader has committed that the job starts on this node. Until then it may move
     /// the job to another node.
     #[wire(1)]
     pub may_start: bool,
@@ -320,7 +322,7 @@ pub struct FrontendStatus {
     pub id: FrontendId,
     #[wire(2)]
     pub incarnation: u32,
-    /// Never [`Phase::Lost`], which only control assigns.
+    /// Never [`Phase::Lost`], which only the leader sets.
     #[wire(3)]
     pub phase: Phase,
     /// `host:port`, or empty if the frontend has no port.
@@ -331,13 +333,13 @@ pub struct FrontendStatus {
     /// When the phase began, by the node's clock.
     #[wire(6)]
     pub since_unix_ms: u64,
-    /// Its output has at most 20 lines and 8 KiB.
+    /// How the process ended. The output in it has at most 20 lines and 8 KiB.
     #[wire(7)]
     pub exit: Option<Exit>,
     /// Why the frontend is in this phase. May be empty.
     #[wire(8)]
     pub reason: String,
-    /// The log index of the last order that mentioned the frontend.
+    /// The Raft log index of the leader's last message that mentioned the frontend.
     #[wire(9)]
     pub based_on_index: u64,
 }

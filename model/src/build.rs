@@ -1,4 +1,6 @@
-//! Builds: immutable artefacts, and the build steps that produce them.
+//! Builds. A build is an immutable artefact: an archive of the app's files, plus any image layers.
+//! Its build step is the work that a worker does to produce them: it builds or pulls the images and
+//! runs the build commands.
 
 use std::sync::Arc;
 
@@ -127,7 +129,7 @@ impl Build {
         self.images.iter().filter(|image| image.image.is_none())
     }
 
-    /// Whether the worker of its step needs this capability.
+    /// Whether a worker needs this capability to build or pull the pending images.
     #[must_use]
     pub fn needs(&self, capability: &str) -> bool {
         self.pending_images()

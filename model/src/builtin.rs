@@ -22,7 +22,7 @@ pub const SYSTEM_VARIABLES: [&str; 7] = [
     "SERVICE",
 ];
 
-/// Returns the actor of system commands.
+/// Returns the user name that is recorded for commands that fleet issues itself.
 #[must_use]
 pub fn system_actor() -> Arc<str> {
     "fleet".into()

@@ -29,16 +29,16 @@ pub struct Certificate {
     pub name: Arc<str>,
     #[wire(2)]
     pub created: Time,
-    /// When the current content was stored.
+    /// When `issued` was last stored.
     #[wire(400)]
     pub uploaded: Time,
-    /// The route version that added the current content.
+    /// The version of the route table that added the current `issued`.
     #[wire(401)]
     pub route_version: u64,
     /// `None` until the leader or the ACME server has issued it.
     #[wire(402)]
     pub issued: Option<Arc<Issued>>,
-    /// The last of [`WARNING_DAYS`] that was recorded for the current content.
+    /// The last of [`WARNING_DAYS`] for which a warning was recorded since `issued` last changed.
     #[wire(403)]
     pub last_warning_days: Option<u32>,
     /// `Some` if it is obtained through ACME.
@@ -108,8 +108,8 @@ pub struct TicketKey {
 /// The number of ticket keys: previous, current and next.
 pub const TICKET_KEYS: usize = 3;
 
-/// How long one key encrypts tickets. A stolen key decrypts the TLS 1.2 sessions resumed with it,
-/// so the period is short. An expired ticket only costs the client a full handshake.
+/// How long one key encrypts tickets. The period is short, because a stolen key decrypts the TLS
+/// 1.2 sessions resumed with it. An expired ticket only costs the client a full handshake.
 pub const TICKET_PERIOD: Millis = Millis::seconds(12 * 3_600);
 
 impl Tickets {

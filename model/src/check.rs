@@ -67,8 +67,8 @@ fn jobs_are_consistent(state: &State, problems: &mut Vec<String>) {
     }
 }
 
-/// There are two authorities during a rotation and at most one otherwise. Node certificates belong
-/// to existing nodes.
+/// There are two CAs during a CA rotation and at most one otherwise. Node certificates belong to
+/// existing nodes.
 fn trust_is_consistent(state: &State, problems: &mut Vec<String>) {
     let trust = &state.trust;
     let authorities = trust.authorities.len();
@@ -210,7 +210,8 @@ fn acme_is_consistent(state: &State, problems: &mut Vec<String>) {
     );
 }
 
-/// Only running builds have a step, and no worker exceeds its limit of steps.
+/// Only running builds have a build step (work assigned to a worker), and no worker exceeds its
+/// limit of steps.
 fn build_steps_are_valid(state: &State, problems: &mut Vec<String>) {
     let mut steps: BTreeMap<NodeId, usize> = BTreeMap::new();
     for build in state.builds.values() {
@@ -325,7 +326,7 @@ fn incarnations_are_unique(state: &State, problems: &mut Vec<String>) {
     }
 }
 
-/// Counts are within their bounds, except during a promotion.
+/// The desired number of frontends of each service is within its bounds, except during a rollout.
 fn counts_are_in_bounds(state: &State, problems: &mut Vec<String>) {
     for (key, loaded) in &state.loaded {
         let Some(environment) = state.environments.get(&key.environment) else {
@@ -333,7 +334,8 @@ fn counts_are_in_bounds(state: &State, problems: &mut Vec<String>) {
         };
         let rollout = state.rollouts.get(&key.environment);
         let rolling = rollout.is_some_and(|rollout| rollout.concerns(&key.release));
-        // A promotion scales the outgoing release to zero before it is unloaded.
+        // Skips releases in a rollout: a rolling update scales the outgoing release to zero before
+        // it unloads it.
         if rolling || !loaded.status.wants_frontends() {
             continue;
         }
@@ -348,7 +350,8 @@ fn counts_are_in_bounds(state: &State, problems: &mut Vec<String>) {
     }
 }
 
-/// The target counts of a promotion are within bounds and include what autoscaling added.
+/// The target counts of a promotion (a rolling update) are within bounds and include what
+/// autoscaling added.
 fn promotion_targets_are_in_bounds(state: &State, problems: &mut Vec<String>) {
     for rollout in state.rollouts.values().filter(|r| !r.phase.has_ended()) {
         let Some(roll) = rollout.roll() else { continue };

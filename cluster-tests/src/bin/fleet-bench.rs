@@ -157,7 +157,7 @@ struct AutoscaleOptions {
     variance: bool,
 }
 
-/// Prints the full report of the simulator.
+/// Prints the full report of the autoscaling simulator.
 fn autoscale() -> Result<()> {
     let options = AutoscaleOptions::parse_from(std::env::args().skip(1));
     let seeds = campaign::seeds(options.seed);
@@ -179,8 +179,8 @@ fn autoscale() -> Result<()> {
     Ok(())
 }
 
-/// Measures wall time, because that is what users wait for. The clusters alternate, and the load
-/// average is printed with the result.
+/// Measures the recovery from the loss of the leader in wall time, because that is what users wait
+/// for. The compared clusters alternate, and the load average is printed with the result.
 async fn failovers() -> Result<()> {
     let trials = match std::env::args().nth(2) {
         Some(number) => number.parse().context("the number of trials")?,
@@ -357,7 +357,7 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         if let Some(child) = &mut self.child_process {
             for process in &self.processes {
-                // A worker may have exited with its master.
+                // A worker process of the proxy may have exited with its master process.
                 drop(process.kill());
             }
             drop(child.kill());
@@ -402,7 +402,7 @@ fn haproxy<'a>(dir: &'a Path, listen: SocketAddr, frontends: &'a [SocketAddr]) -
     })
 }
 
-/// Starts another proxy if it is installed, and waits until it responds.
+/// Starts a proxy to compare fleet with, if it is installed, and waits until it responds.
 async fn start(
     name: &'static str,
     dir: &Path,

@@ -120,7 +120,8 @@ async fn demo(arguments: &Arguments) -> Result<()> {
         print_usage(&cluster, &shop)?;
         cluster.keep();
     } else {
-        // Unlike a kill, this removes the firewall rules for containers.
+        // Stops the nodes gracefully, because killing them would leave the firewall rules for
+        // containers behind.
         for node in &mut cluster.nodes {
             node.stop().await?;
         }
@@ -301,12 +302,12 @@ async fn promote(cluster: &Cluster, shop: &mut Shop, idle: &str, table: &mut Tab
     Ok(())
 }
 
-/// The number of frontends that the promotion replaces.
+/// The number of frontends that the rolling update in [`promote`] replaces.
 const PROMOTED_FRONTENDS: u32 = 6;
 
 /// The target of requests per second per frontend: the normal load needs four frontends, the
-/// doubled load eight. With more frontends, the need for the last one would be within the
-/// autoscaler's tolerance.
+/// doubled load eight. With a lower target, the last frontend would make so little difference that
+/// the autoscaler would not add it.
 const TARGET_RPS: u32 = 50;
 
 /// Doubles the load and waits until the autoscaler has followed.

@@ -50,8 +50,8 @@ impl Cluster {
                         node.raft_role()
                     );
                 }
-                // The state of a node refers to its agent. Its control process may still be
-                // restarting.
+                // Also queries each control process: `Ready` describes only the agent, and the
+                // control process may still be restarting.
                 for (index, node) in self.nodes.iter().enumerate() {
                     let response = self.api(index)?.status().await;
                     response.with_context(|| format!("getting the status of {}", node.name))?;

@@ -39,8 +39,9 @@ impl Buildah {
         command
     }
 
-    /// Builds a directory with `base` in place of its first `FROM`, and writes the image to a destination
-    /// such as `docker://REFERENCE` or `oci:DIRECTORY`. Returns the time of the build alone.
+    /// Builds a directory with `base` in place of its first `FROM`, and writes the image to a
+    /// destination such as `docker://REFERENCE` or `oci:DIRECTORY`. Returns the time of the build
+    /// alone.
     pub fn publish(&self, context: &Path, base: &str, destination: &str) -> Result<Duration> {
         let began = Instant::now();
         let login = ["--tls-verify=false", &Registry::login_option("--creds")];

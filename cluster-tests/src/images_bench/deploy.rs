@@ -34,7 +34,8 @@ pub(super) async fn measure(
         "convox.yml",
         "    scale: 1\n    nodeSelectorLabels: {role: run}\n",
     )?;
-    // The first node gets the layer cache, and with it all later builds.
+    // Builds before the second node joins, so that the first node has the layer cache and therefore
+    // runs all later builds.
     app.cli.ok(&["build"]).await?;
     add_second_node(cluster).await?;
     app.cli.ok(&["releases", "promote"]).await?;
@@ -91,7 +92,7 @@ pub(super) async fn measure(
     ])
 }
 
-/// Two image stores with a registry between them.
+/// The workflow that fleet is compared with: two image stores with a registry between them.
 struct Baseline {
     builder: Buildah,
     runner: Buildah,

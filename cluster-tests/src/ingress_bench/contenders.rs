@@ -41,7 +41,8 @@ pub(super) async fn start(
         https: cluster.nodes[0].https(),
         process: KillOnDrop(process),
     }];
-    // The node runs no frontends, so their ports are free.
+    // The proxies use ports from the node's frontend range, which are free because the node runs no
+    // frontends.
     let ports = cluster.nodes[0].ports.frontends();
     let mut ports = ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     for (name, peer) in [("haproxy", haproxy as Peer), ("nginx", nginx as Peer)] {

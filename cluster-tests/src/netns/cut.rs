@@ -30,8 +30,8 @@ impl Cut {
         let cut = Cut {
             lan: lan.namespace_name("lan"),
             device: format!("sink{number}"),
-            // The number is both the routing table and the priority of the rule. It precedes the
-            // kernel's default rules.
+            // This number identifies the routing table and is also the priority of the rule, which
+            // must precede the kernel's default rules.
             table: (1_000 + number).to_string(),
             rule: ["iif", &from_host.port, "to", &to_host.address.to_string()]
                 .map(str::to_owned)

@@ -1,5 +1,5 @@
-//! Connects from another network namespace in a separate thread, so that the process stays in its
-//! own.
+//! Connects from another network namespace. A separate thread enters that namespace, so the rest of
+//! the process is not affected.
 
 use std::fs::File;
 use std::net::{SocketAddr, TcpStream};

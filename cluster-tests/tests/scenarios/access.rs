@@ -272,6 +272,7 @@ async fn restart_without_control(cluster: &Cluster) -> Result<()> {
     cluster.cli.retry(&["whitelist", "list"]).await?;
     let allow_command = ["whitelist", "allow", "office", LOOPBACK, "--wait"];
     cluster.cli.ok(&allow_command).await?;
-    // `--wait` does not wait for an ingress that has been silent for a long time.
+    // Waits for the ingress explicitly, because `--wait` skips an ingress that has not reported to
+    // the leader for a long time.
     workload::wait_until_served(node.http(), &app::host("www"), app::VERSION_PAGE).await
 }

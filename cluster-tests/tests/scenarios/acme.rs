@@ -1,4 +1,4 @@
-//! ACME certificates are issued and renewed with both challenge types. The ingress of a follower
+//! ACME certificates are issued and renewed with HTTP-01 and TLS-ALPN-01. The ingress of a follower
 //! serves the challenges, and the leader is killed before the renewal. A rejected order is reported
 //! with the error of the CA.
 

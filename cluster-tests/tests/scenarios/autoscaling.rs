@@ -34,7 +34,8 @@ async fn the_count_follows_the_load() -> Result<()> {
     let api = cluster.api(0)?;
     let ready = wait::until("the count to follow", async || {
         let state = autoscaling_state(&api).await?;
-        // The autoscaler tolerates 10 % more load than the target, so one frontend fewer is enough.
+        // The autoscaler tolerates 10 % more load than the target, so it may stop one frontend
+        // short of `expected_count`.
         ensure!(
             state.ready + 1 >= expected_count,
             "{} are ready: {}",
@@ -45,7 +46,7 @@ async fn the_count_follows_the_load() -> Result<()> {
     })
     .await?;
     let took = load_raised_at.elapsed();
-    // The requests that queued before the scale-up are served first.
+    // Retries, because the requests that queued before the scale-up are served first.
     let recovered_p95 = wait::until("low latency", async || {
         let mark = Instant::now();
         load.wait_for_requests(HIGH_RATE as usize).await?;
@@ -122,7 +123,7 @@ async fn the_count_follows_the_load() -> Result<()> {
 /// Every change of the count appears with its measurements in the log of the release and in the
 /// events.
 async fn check_decision_log(cluster: &Cluster, peak_count: u32) -> Result<()> {
-    // A follower must be able to serve this too.
+    // Queries a follower, to check that not only the leader can return the decisions.
     let api = cluster.api((cluster.leader().await? + 1) % 3)?;
     let state = autoscaling_state(&api).await?;
     let changes: Vec<_> = state.decisions.iter().filter(|d| d.to != d.from).collect();

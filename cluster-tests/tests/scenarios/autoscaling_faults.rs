@@ -17,12 +17,12 @@ use fleet_cluster_tests::{faults, wait};
 use fleet_proto::v1;
 
 const LOW_RATE: u32 = 20;
-/// Above the target of two frontends, but within their capacity.
+/// More than the autoscaling target of two frontends, but within their capacity.
 const MEDIUM_RATE: u32 = 250;
 const HIGH_RATE: u32 = 400;
 
-/// The gap between two reports. It is longer than a report can cover (10 s), and shorter than the
-/// time after which a worker is lost and an ingress is ignored (15 s).
+/// How long the node sends no reports. This is longer than one report can cover (10 s), and shorter
+/// than the time after which the leader gives up on a worker or an ingress (15 s).
 const REPORT_GAP: Duration = Duration::from_secs(12);
 
 /// The autoscaler averages the load over a fast window of this length, and over a longer scale-down
@@ -35,7 +35,7 @@ const FAST_WINDOW: Duration = Duration::from_secs(6);
 /// window, which would not happen without the gap.
 const EXTRA_HOLD: Duration = Duration::from_secs(8);
 
-/// Includes a margin for a busy machine.
+/// The deadline for the count to return to the minimum, with a margin for a busy machine.
 const SCALE_DOWN_DEADLINE: Duration = Duration::from_secs(120);
 
 /// The load drops while the agent and the ingress of one node are frozen.
@@ -47,7 +47,7 @@ async fn missing_reports_never_lower_the_count() -> Result<()> {
     let api = cluster.api(leader)?;
     let victim = (leader + 1) % 3;
     // The ingress that will be frozen gets no requests. The leader cannot know that, and must
-    // assume that it misses some.
+    // assume that the missing reports contain load.
     let others: Vec<usize> = (0..3).filter(|index| *index != victim).collect();
     let load = scaling::load(&cluster, &others, LOW_RATE);
     // The long run also freezes each process alone.
@@ -65,9 +65,10 @@ async fn missing_reports_never_lower_the_count() -> Result<()> {
         let scaled_up = wait_until_ready(&api, expected_count - 1).await?;
         load.change_rate(LOW_RATE);
         let load_dropped = Instant::now();
-        // CPU time is a counter, so the next report of an agent covers the gap. To have an effect,
-        // the agent must be frozen just when the count would drop. The gap of an ingress does lose
-        // data, because requests that are reported late cannot be assigned to a time.
+        // A frozen ingress loses data, because requests that are reported late cannot be assigned
+        // to a time. A frozen agent does not: CPU time is a counter, so its next report covers the
+        // gap. If only the agent is frozen, the test therefore waits until the count is about to
+        // drop.
         let loses_data = frozen_roles.contains(&Role::Ingress);
         if !loses_data {
             let until_scale_down = window(&scaled_up)?.saturating_sub(FAST_WINDOW);
@@ -101,7 +102,8 @@ async fn missing_reports_never_lower_the_count() -> Result<()> {
                 "{frozen_roles:?} frozen: {}\nlater: {}",
                 state_during_gap.next, state.next
             );
-            // If a stall caused an election, the new leader has not filled its windows yet.
+            // `state.next` is a sentence about the autoscaler's next action. The second reason
+            // appears if a stall caused an election and the new leader has too few samples.
             let reasons = ["samples are missing", "collecting samples"];
             ensure!(
                 reasons.iter().any(|reason| state.next.contains(reason)),
@@ -126,6 +128,7 @@ async fn wait_for_missing_reports(api: &Api) -> Result<v1::ScaledService> {
     wait::until("missing reports to be detected", async || {
         let state = autoscaling_state(api).await?;
         let mut signals = state.signals.iter();
+        // `heard` is the number of sources that have reported recently.
         let incomplete = signals.any(|signal| signal.heard < signal.expected);
         ensure!(
             incomplete && state.next.contains("have reported recently"),
@@ -160,10 +163,11 @@ async fn count_stays_at_least(api: &Api, count: u32, span: Duration) -> Result<(
 }
 
 /// The leader is killed during a scale-up. The next leader starts without samples, and must neither
-/// repeat nor undo a step.
+/// repeat nor undo a change of the count.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_neither_repeats_nor_undoes_a_step() -> Result<()> {
-    // After a pause of the machine, the generator sends a burst that would cause another scale-up.
+    // After a pause of the machine, the load generator sends a burst that would cause another
+    // scale-up.
     wait::retry_if_paused(kill_leader_during_scale_up).await
 }
 
@@ -207,7 +211,7 @@ async fn kill_leader_during_scale_up() -> Result<()> {
     ensure!(history.failed() == 0, "{history}");
     ensure!(steps.is_sorted(), "the count decreased: {steps:?}");
     let peak_count = steps.last().context("there are no samples")?;
-    // One extra frontend is within the tolerance. A repeated step would exceed it.
+    // One extra frontend is within the autoscaler's tolerance. A repeated scale-up would add more.
     ensure!(*peak_count <= (expected_count + 1).min(MAX), "{steps:?}");
     let mut changes: Vec<_> = state.decisions.iter().filter(|d| d.from != d.to).collect();
     changes.reverse();

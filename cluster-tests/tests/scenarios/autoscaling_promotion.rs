@@ -11,8 +11,8 @@ use fleet_cluster_tests::scaling::{self, CountSampler, MANIFEST, MIN, RPS, autos
 use fleet_cluster_tests::wait;
 
 const LOW_RATE: u32 = 20;
-/// Above the target of two frontends, but within their capacity, so that no requests queue at the
-/// frontends that are being stopped.
+/// More than the autoscaling target of two frontends, but within their capacity, so that no
+/// requests queue at the frontends that are being stopped.
 const HIGH_RATE: u32 = 250;
 
 #[tokio::test(flavor = "multi_thread")]

@@ -91,7 +91,7 @@ async fn check_restore_with_artefacts(
     let load = load.start();
     load.wait_for_requests(100).await?;
     load.stop_without_failures().await?;
-    // It works like any other cluster: it survives a restart, and nodes can join.
+    // The restored cluster survives a restart, and nodes can join it.
     restored.nodes[0].stop().await?;
     restored.nodes[0].start().await?;
     restored.leader().await?;

@@ -123,8 +123,8 @@ async fn expect_rollback(
     expected: &[&str],
     before: &EnvironmentDescription,
 ) -> Result<()> {
-    // On a paused machine, a health check times out, which is a different fault from the injected
-    // one.
+    // Retries after a pause of the machine, which makes a health check time out and so hides the
+    // injected fault.
     wait::retry_if_paused(async || {
         let output = shop.run(&["releases", "promote", "-a", app::APP]).await?;
         let restored = wait_for_previous_state(cluster, before).await;
@@ -140,7 +140,8 @@ async fn expect_rollback(
     .await
 }
 
-/// Waits until the same release is the only loaded one, with the same number of frontends.
+/// Waits until the release from `before` is the only one that runs, with as many frontends as
+/// before.
 async fn wait_for_previous_state(cluster: &Cluster, before: &EnvironmentDescription) -> Result<()> {
     let api = cluster.api(0)?;
     wait::until("the previous state of the environment", async || {

@@ -30,7 +30,8 @@ async fn ingresses_serve_assigned_certificates_and_no_handshake_fails() -> Resul
     assign_to_environment(&cluster, &files, &first).await?;
     sessions_resume_across_ingresses(&cluster, &first).await?;
     let last = replace_under_load(&cluster, &files, first).await?;
-    // An ingress uses a route table before it saves it to disk, so the key may not be there yet.
+    // Retries, because an ingress uses a route table before it saves the table, and with it the
+    // key, to disk.
     wait::until(
         "the key to be stored only in the route tables",
         async || check_key_locations(&cluster, &last),
@@ -335,7 +336,8 @@ async fn an_ingress_starts_with_its_certificates(
     let client = Client::trusting_pem(&[&server_certificate.pem])?;
     let node = &cluster.nodes[1];
     let killed = faults::kill(node, Role::Ingress).await?;
-    // The connection waits in the backlog of the socket, which the supervisor keeps open.
+    // The connection waits in the backlog of the listening socket, which the ingress's parent
+    // process (the supervisor) keeps open.
     let (status, _) = client
         .get(node.https(), &app::host("www"), app::VERSION_PAGE)
         .await?;

@@ -73,7 +73,7 @@ async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
     let node = &cluster.nodes[leader];
     let survivors = [node.process(Role::Supervisor)?, node.process(Role::Agent)?];
     let mut fillers = vec![fill_until_ballast_is_released(node).await?, fill(node)?];
-    // The last page of the supervisor's log file still has free space, so this fills it too.
+    // Also fills the supervisor's log file, whose last page still has free space.
     append_until_full(
         &File::options()
             .append(true)

@@ -11,8 +11,8 @@ use fleet_cluster_tests::wait;
 async fn the_frontend_is_replaced_once_and_no_request_fails() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;
-    // Uses three frontends. With two, a request in flight on the killed one would fail, because the
-    // ingress does not retry it on the last healthy frontend.
+    // Uses three frontends. With two, a request in flight on the killed one would fail: the ingress
+    // does not retry such a request when only one healthy frontend is left.
     app::set_limits(&cluster.cli, 3, 3).await?;
     let api = cluster.api(0)?;
     wait::until("a third frontend", async || {

@@ -54,7 +54,8 @@ async fn no_request_fails_after_a_failure_is_detected() -> Result<()> {
         "fault, seconds, requests, failed, first failure to detection, failed after detection"
     );
     for (fault, seconds, expected_error, _) in FAULTS.iter().filter(|fault| long || fault.3) {
-        // Only root can create the cgroup that has the limit.
+        // Skips the memory fault without root, because only root can create a cgroup with a memory
+        // limit.
         if *fault == "memory" && !rustix::process::geteuid().is_root() {
             continue;
         }
@@ -128,9 +129,9 @@ fn check(history: &History, detected_at: Instant, row: &str) -> Result<()> {
         history.sent(),
         history.failed()
     );
-    // The ingresses receive the new routes at about the time that `fleet` prints its line, and a
-    // busy machine may schedule either first. So the test allows a share of late failures, and the
-    // table shows their number.
+    // A few requests may still fail after `fleet` has reported the rollback: the ingresses receive
+    // the new routes at about the same time, and a busy machine may schedule either first. The
+    // table shows the number of these late failures.
     ensure!(
         late_failures <= history.failed() / 4 + 2,
         "{late_failures} failed after the detection: {history}"

@@ -104,7 +104,7 @@ async fn nodes_without_the_control_role_are_monitored() -> Result<()> {
     }
     wait_until_healthy(&cluster, &[0]).await?;
 
-    // Without a stored table and without a control plane, an ingress has nothing to serve.
+    // Without a stored route table and without a control plane, an ingress has nothing to serve.
     cluster.nodes[2].stop().await?;
     let table = cluster.nodes[2].dir.join("ingress/table.pb");
     if table.exists() {

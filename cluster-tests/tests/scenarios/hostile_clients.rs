@@ -33,11 +33,11 @@ const PERIOD_REQUESTS: usize = 150;
 const ROUNDS: usize = 2;
 const LONG_ROUNDS: usize = 9;
 const RETRIES: usize = 3;
-/// The minimum baseline for the p99. On a machine with one busy process per core, a request can
-/// wait for two time slices.
+/// The lower bound for the baseline p99, against which the p99 during an attack is compared. On a
+/// machine with one busy process per core, a request can wait for two time slices.
 const MIN_BASELINE: Duration = Duration::from_millis(10);
-/// The minimum baseline with two rounds instead of nine. On a shared machine, a p99 of 70 ms has
-/// been measured without any attack.
+/// Replaces [`MIN_BASELINE`] in the short run, which has two rounds instead of nine. On a shared
+/// machine, a p99 of 70 ms has been measured without any attack.
 const SHORT_MIN_BASELINE: Duration = Duration::from_millis(500);
 /// The maximum memory growth of the ingress per attack, and per idle connection (docs/ingress.md).
 const GROWTH_MIB: f64 = 96.0;

@@ -35,8 +35,8 @@ async fn an_activation_waits_for_a_frozen_ingress_and_names_its_node() -> Result
             .with_context(|| format!("waiting for {reasons:?}"))
     })
     .await?;
-    // The command may print its line later than the API shows it, so the ingress stays frozen until
-    // then.
+    // The command may name the node later than the API does, so the ingress stays frozen until the
+    // command has printed it.
     wait::until("the command to name the node", async || {
         let printed = output.so_far();
         ensure!(printed.contains(&victim.name), "it printed: {printed}");

@@ -1,5 +1,6 @@
-//! Ingresses are killed under load. New connections wait in the backlog of the socket, which the
-//! supervisor keeps open, so only requests inside the killed process may fail.
+//! Ingresses are killed under load. New connections wait in the backlog of the listening socket,
+//! which their parent process (the supervisor) keeps open, so only requests inside the killed
+//! process may fail.
 //!
 //! Each of the three ingresses is killed once. With `FLEET_LONG=1` each is killed four times, and
 //! the median recovery time must be below one second.
@@ -52,7 +53,7 @@ async fn only_requests_in_flight_in_the_killed_process_fail() -> Result<()> {
         "{} kills: serving again after {times:.0?}, median {median:.0?}",
         times.len()
     );
-    // Three samples are too few for a median on a busy machine.
+    // Only the long run checks the median: three samples are too few on a busy machine.
     ensure!(
         rounds == 1 || median < REPLACED_WITHIN,
         "the median is {median:?}"

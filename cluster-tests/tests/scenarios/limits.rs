@@ -129,7 +129,7 @@ async fn the_harness_removes_the_cgroups_of_a_node_that_is_off() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
     let mut cgroups = wait::until("an ingress", async || node.cgroups()).await?;
-    // The harness leaves cgroups in a subtree that systemd has delegated to systemd's own cleanup.
+    // Ignores cgroups that systemd has delegated: systemd removes those, not the harness.
     cgroups.retain(|cgroup| !cgroup.to_string_lossy().contains(".slice"));
     if cgroups.is_empty() {
         eprintln!("SKIPPED: the node has no cgroups of its own");

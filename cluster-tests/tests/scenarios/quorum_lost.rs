@@ -42,8 +42,8 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
     for lost in (0..3).filter(|index| *index != survivor) {
         faults::power_off(&cluster.nodes[lost]).await?;
     }
-    // Only later requests are checked. One that is in flight on a lost frontend may fail, because
-    // the ingress does not retry it on the last healthy frontend.
+    // Only requests after the power loss are checked. One that is in flight on a lost frontend may
+    // fail: the ingress does not retry it when only one healthy frontend is left.
     let powered_off_at = std::time::Instant::now();
     let before = cluster.api(survivor)?.status().await?;
 
@@ -52,7 +52,8 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
         .ok(&RECOVER)
         .await?;
     let report = report.json()?;
-    // Recovery also applies entries that were not known to be committed. Here there are rarely any.
+    // Recovery also applies log entries that were not known to be committed, although this test
+    // rarely produces any.
     let (last, applied) = (report["last_index"].as_u64(), before.applied_index);
     ensure!(
         last >= Some(applied),

@@ -71,8 +71,8 @@ async fn the_method_is_part_of_the_request(cluster: &Cluster) -> Result<()> {
     expect_reused_id(nodes.demote(request).await)
 }
 
-/// Each attempt generates another random token, so its Raft command differs. It still counts as the
-/// same request.
+/// Each attempt to create a join token generates a new random token, so the Raft commands differ.
+/// With the same request id, they still count as the same request.
 async fn a_retry_with_another_raft_command_is_recognised(cluster: &Cluster) -> Result<()> {
     for (node, repeated) in [(0, false), (1, true), (2, true)] {
         let request = v1::CreateTokenRequest {

@@ -1,5 +1,5 @@
-//! A rollback to a loaded release only changes the routes: the switch is one log entry, and no
-//! process starts.
+//! A rollback to a release that is still loaded (its frontends run) only changes the routes: the
+//! switch is one Raft log entry, and no process starts.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -71,7 +71,8 @@ async fn activate_and_check(cluster: &Cluster, release: &str) -> Result<()> {
     let after = leader.status().await?;
     let versions = after.route_generation - before.route_generation;
     ensure!(versions == 1, "{versions} route tables for one switch");
-    // The command, the switch, and the entries that end the rollout (confirmed, drained).
+    // The expected log entries are the command, the switch, and those that end the rollout
+    // (ingresses have confirmed, old release has drained).
     let entries = after.committed_index - before.committed_index;
     ensure!(
         (2..=4).contains(&entries),

@@ -21,7 +21,7 @@ async fn release_and_rollback_print_the_classic_output() -> Result<()> {
         app::create_release(&shop, name).await?;
     }
 
-    // Name first, as in `fleet env prod load`.
+    // The environment name precedes the verb, as in `fleet env prod load`.
     for name in [&old, &new] {
         // Results go to standard output, and the progress of `--wait` goes to standard error.
         let stdout = shop
@@ -38,7 +38,7 @@ async fn release_and_rollback_print_the_classic_output() -> Result<()> {
         ensure!(stdout.trim() == line, "{stdout}");
     }
 
-    // Verb first, as in `fleet env masked prod`, prints the same table.
+    // With the verb first, as in `fleet env describe prod`, the table is the same.
     let verb_first = masked(
         &shop.ok(&["env", "describe", "prod"]).await?.stdout,
         &old,

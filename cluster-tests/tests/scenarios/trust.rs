@@ -79,7 +79,7 @@ async fn damaged_tokens_are_detected(
             "{refusal}"
         );
     }
-    // A valid token with another fingerprint belongs to another cluster.
+    // A well-formed token with the fingerprint of a different CA belongs to another cluster.
     let mut foreign_token: JoinToken = token.parse()?;
     let other_authority = fleet_trust::Authority::generate("c1", std::time::SystemTime::now())?;
     foreign_token.authority = other_authority.fingerprint();
@@ -120,8 +120,8 @@ async fn wrong_and_unknown_tokens_are_refused_alike(
     Ok(())
 }
 
-/// Expiry uses the time of the Raft log. The creation time of a later token shows that this time
-/// has passed.
+/// Tokens expire by the timestamps in the Raft log, not by the test's clock. The creation time of a
+/// later token shows when the log has passed the expiry.
 async fn an_expired_token_is_refused(
     cluster: &Cluster,
     machine: &Cli,

@@ -202,13 +202,13 @@ async fn a_changed_address_is_recorded_in_a_cluster_at_format_level_1() -> Resul
 /// Checks that the logs from before the upgrade are kept. Each frontend printed one line when the
 /// released version started it.
 async fn earlier_output_is_kept(cli: &Cli, frontends: usize) -> Result<()> {
-    // Without root, the old supervisor may have stayed.
+    // Skipped without root, because the old supervisor may then not have been replaced.
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
     wait::until("the imported logs", async || {
         let output = cli.ok(&["logs", "-a", app::APP, "--since", "1h"]).await?;
-        // A frontend that was replaced may have printed it too.
+        // Allows more lines, because a frontend that was replaced may have printed one too.
         ensure!(
             output.stdout.matches("listens on").count() >= frontends,
             "{output}"
@@ -289,7 +289,8 @@ async fn restart_agent(node: &mut Node) -> Result<()> {
     node.start().await
 }
 
-/// Repeats a command until it fails for `reason`: on a busy machine it can time out first.
+/// Repeats a command until it fails for `reason`. On a busy machine, an attempt can time out
+/// instead.
 async fn expect_refusal(cli: &Cli, command: &[&str], reason: &str) -> Result<()> {
     wait::until(reason, async || {
         let output = cli.run(command).await?;

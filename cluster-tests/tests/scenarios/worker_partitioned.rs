@@ -118,7 +118,7 @@ async fn wait_for_duration(
 }
 
 /// Waits until a service has `count` healthy frontends outside the node `excluded_node`, and
-/// returns that name.
+/// returns the name of that node.
 pub(crate) async fn wait_until_moved(
     cluster: &Cluster,
     nodes: &[usize],

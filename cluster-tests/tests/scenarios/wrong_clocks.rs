@@ -44,7 +44,8 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
     set_clocks(&cluster, &mut writes, &[480 * MINUTE; 3]).await?;
     print_recovery("leader suspended", resumed_at);
 
-    // The next leader finds a log that is ahead of its clock.
+    // Kills a leader whose clock is ahead, so the next leader finds timestamps from the future in
+    // the log.
     let leader = cluster.leader().await?;
     let mut offsets = [0; 3];
     offsets[leader] = 50 * MINUTE;

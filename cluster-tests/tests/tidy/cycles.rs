@@ -1,8 +1,8 @@
 //! Finds import cycles between the files of a crate.
 //!
 //! A file imports another through `use` or through a path that starts with `crate`, `super` or
-//! `self`. A re-export counts as an import of the file that defines the item. Imports between a file
-//! and its own ancestors or descendants do not count, and neither does test code.
+//! `self`. A re-export counts as an import of the file that defines the item. Imports between a
+//! file and its own ancestors or descendants do not count, and neither does test code.
 
 use std::collections::{BTreeMap, BTreeSet};
 

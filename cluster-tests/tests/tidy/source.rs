@@ -183,8 +183,8 @@ impl PathCollector {
         }
     }
 
-    /// The arguments of macros and attributes are not parsed, so this searches their text for paths.
-    /// It skips string literals, which include doc comments.
+    /// The arguments of macros and attributes are not parsed, so this searches their text for
+    /// paths. It skips string literals, which include doc comments.
     fn search_tokens(&mut self, tokens: &str) {
         let escapes = [r"\\", r#"\""#, r#"'"'"#];
         let text = escapes

@@ -12,7 +12,7 @@ const UNSAFE_CRATE: &str = "node/supervisor";
 
 /// The only file of the cluster tests that may sleep. It polls until a deadline.
 const WAIT_MODULE: &str = "cluster-tests/src/wait.rs";
-/// Other crates cannot depend on that file, so their tests poll in a file with this name.
+/// Other crates cannot use [`WAIT_MODULE`], so their tests may sleep in a file with this name.
 const HARNESS: &str = "/harness.rs";
 
 pub(crate) fn long_files(workspace: &Workspace) -> Vec<Violation> {

@@ -25,8 +25,8 @@ const QUICK_RETRIES: u32 = 4;
 /// the past would cause a loop of orders.
 const MIN_AGE: Millis = Millis::seconds(3_600);
 
-/// The `suggestedWindow`. Like the validity of a certificate, it does not move when cluster time is
-/// corrected.
+/// The `suggestedWindow` of RFC 9773. These times come from the ACME server, so they are not
+/// shifted when the cluster's clock is corrected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct RenewalWindow {
     #[wire(1)]
@@ -62,7 +62,7 @@ pub fn query_interval(failures: u32, retry_after: Millis) -> Millis {
 }
 
 impl Certificate {
-    /// Returns the current content if it was issued by the configured ACME server.
+    /// Returns the current certificate if it was issued by the configured ACME server.
     #[must_use]
     pub fn issued_by_acme(&self) -> Option<&Issued> {
         let managed = self.managed.as_deref()?;

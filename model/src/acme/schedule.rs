@@ -35,7 +35,7 @@ pub(crate) fn names_that_fit(
 }
 
 impl Managed {
-    /// Returns when the current content must be replaced.
+    /// Returns when the current certificate must be replaced.
     pub(crate) fn replace_at(&self, certificate: &Certificate, issued: &Issued) -> Time {
         match (self.needs_reissue, self.renewal_window) {
             (true, _) => Time::default(),

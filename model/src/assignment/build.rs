@@ -1,4 +1,4 @@
-//! The order to run the steps of a build.
+//! The message in which the leader tells a worker to run a build.
 
 use std::{collections::BTreeMap, fmt};
 

@@ -1,4 +1,4 @@
-//! Applies the planner's next step of a rollout.
+//! Moves a rollout to its next phase, as the planner on the leader has decided.
 
 use super::{
     Advance, Detail, Rejection, promotion,

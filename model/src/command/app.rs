@@ -168,8 +168,8 @@ pub(super) fn set_default_environment(
     Ok(Detail::Done)
 }
 
-/// From the planner: removes a destroyed environment that is now empty, and its app if that is
-/// being deleted. `expected_revision` is the environment's revision when this was planned.
+/// Removes a destroyed environment that is now empty, and its app if that is being deleted. The
+/// leader's planner proposes this; `expected_revision` is the environment's revision at that time.
 pub(super) fn remove_environment(
     state: &mut State,
     key: &EnvironmentKey,

@@ -17,10 +17,11 @@ impl State {
         self.apply_request(entry, None)
     }
 
-    /// [`Self::apply`] for an entry that carries the fingerprint of its API request.
+    /// Like [`Self::apply`], for an entry that carries the fingerprint (a hash) of its API request.
     ///
     /// # Errors
-    /// Also if the request id is known with another fingerprint. The first response stays cached.
+    /// As for [`Self::apply`], and also if the request id was used before with a different
+    /// fingerprint. The first response stays cached.
     pub fn apply_request(
         &mut self,
         entry: Entry,
@@ -36,9 +37,10 @@ impl State {
             return answered.repeat(fingerprint);
         }
         let request = entry.request.clone();
-        // Commands only add events. Keeping the old ones out of the clone saves copying them.
+        // Takes the existing events out, so that the clone below does not copy them. Commands only
+        // add events.
         let earlier_events = std::mem::take(&mut self.events);
-        // A rejected command must leave nothing behind, and cloning costs O(1).
+        // Keeps a copy to restore if the command is rejected. Cloning costs O(1).
         let before = self.clone();
         let answer = self.dispatch(entry).map(|detail| Outcome {
             index: self.index,
@@ -47,7 +49,8 @@ impl State {
         if answer.is_err() {
             *self = before;
         } else {
-            // While the copy exists, every insert copies the tree nodes on its path.
+            // Drops the copy early: while it exists, every insert into the state has to copy the
+            // tree nodes that the two share.
             drop(before);
         }
         self.prepend_events(earlier_events);

@@ -86,7 +86,8 @@ pub(super) fn record(
     at: Time,
     result: BackupResult,
 ) -> Result<Detail, Rejection> {
-    // Cluster time may have been set back while the backup was written.
+    // The cluster's clock may have been set back while the backup was written, so `at` can be in
+    // the future.
     let at = match state.format_level() {
         FormatLevel::V1 => at,
         _ => at.min(state.now),
@@ -131,7 +132,7 @@ pub(super) fn record(
     Ok(Detail::Done)
 }
 
-/// Removes the entries of files that their node has deleted by now.
+/// Keeps the newest `keep` entries per node. Each node deletes its older files itself.
 fn trim(state: &mut State) {
     let keep = state
         .backups

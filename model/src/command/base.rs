@@ -2,8 +2,8 @@
 //! were not promoted yet (docs/deploying.md).
 //!
 //! This base is stored as `Environment::variables` and the build of `Environment::newest_release`.
-//! At format level 1 (the behaviour of fleet 0.1.0) it is always the release that was created last,
-//! so nothing here has an effect.
+//! While the cluster still uses the data format of fleet 0.1.0 (`is_v2` is false), the base is
+//! always the release that was created last, so nothing here has an effect.
 
 use crate::{
     State,
@@ -167,7 +167,8 @@ pub(super) fn remove_build(state: &mut State, key: &EnvironmentKey, build: &Buil
     }
 }
 
-/// After an upgrade from level 1: discards the releases that are still known to have failed.
+/// Discards the releases that are still known to have failed. Called when the cluster leaves the
+/// data format of fleet 0.1.0.
 pub(super) fn discard_known_failures(state: &mut State) {
     for rollout in state.rollouts.clone().values() {
         if let (Phase::Failed { .. }, Some(release)) = (&rollout.phase, &rollout.incoming) {
@@ -179,8 +180,8 @@ pub(super) fn discard_known_failures(state: &mut State) {
     }
 }
 
-/// Sets the base to the build of `build_source` with `variables`, and prefers a release that has
-/// both.
+/// Sets the base to the build of `build_source` with `variables`. If a release has exactly this
+/// build and these variables, it becomes `newest_release`; otherwise `build_source` does.
 fn set_base(state: &mut State, key: &EnvironmentKey, build_source: &Release, variables: Variables) {
     let has_both = |r: &&Release| r.build == build_source.build && r.variables == variables;
     let pending = || {

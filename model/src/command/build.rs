@@ -47,7 +47,7 @@ pub struct NewBuild {
     pub description: Option<String>,
     #[wire(10)]
     pub images: Vec<BuildImage>,
-    /// Digest and size of the layers uploaded to `replica`. Other builds provide the rest.
+    /// Digest and size of the layers uploaded to `stored_on`. Other builds provide the rest.
     #[wire(11)]
     pub layers: Vec<(Digest, u64)>,
 }
@@ -179,7 +179,7 @@ pub(super) fn complete_all(state: &mut State) {
     }
 }
 
-/// Marks a build AVAILABLE once its step has ended and it has enough replicas.
+/// Marks a build AVAILABLE once no worker has to work on it and enough nodes store it.
 pub(super) fn complete(state: &mut State, id: &BuildId) {
     let wanted = copies::required_replicas(state);
     let (now, index) = (state.now, state.index);
@@ -201,7 +201,8 @@ pub(super) fn complete(state: &mut State, id: &BuildId) {
     }
 }
 
-/// Restores the builds that had lost this blob. They then wait for more replicas.
+/// Restores the builds that failed because no node had this blob any more. They then wait for more
+/// replicas.
 fn revive(state: &mut State, digest: &Digest, replica: NodeId) {
     let lost = |build: &&Build| {
         build.content().any(|(part, ..)| part == digest)
@@ -284,8 +285,8 @@ pub(super) fn destroy(
         super::base::remove_build(state, key, &build.id);
     }
     state.builds.remove(&build.id);
-    // Its releases can never be loaded again. The newest one of each environment stays, because it
-    // is the base for the next change of variables.
+    // The releases of the destroyed build can never be loaded again. The newest release of each
+    // environment stays, because it is the base for the next change of variables.
     let newest_releases: Vec<_> = state
         .environments_of(app)
         .filter_map(|e| e.newest_release.clone())
@@ -360,7 +361,7 @@ fn check_counts(manifest: &Manifest) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// A build's name becomes part of host names.
+/// Checks the name of a build, which becomes part of host names.
 fn check_name(name: &str) -> Result<(), Rejection> {
     let valid = (1..=40).contains(&name.len())
         && name

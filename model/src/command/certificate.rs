@@ -173,8 +173,8 @@ pub(super) fn has_no_content(state: &State, name: &str) -> bool {
     exists.is_some_and(|certificate| certificate.issued.is_none())
 }
 
-/// Updates the routes of the environments that used the self-signed certificate until this one was
-/// issued.
+/// Updates the routes of the environments that are assigned the certificate `name`. Until it was
+/// issued, they served the self-signed certificate.
 pub(super) fn reroute_users(state: &mut State, name: &str) {
     let users: Vec<_> = state
         .environments_with_certificate(name)
@@ -283,7 +283,7 @@ pub(super) fn put(state: &mut State, name: &Arc<str>, issued: Issued) {
     state.certificates.insert(name.clone(), certificate);
 }
 
-/// Starts a new route version for a TLS change, and returns it.
+/// Increments the version of the route table for a TLS change, and returns it.
 pub(super) fn bump_route_version(state: &mut State) -> u64 {
     state.route_version += 1;
     state.tls.route_version = state.route_version;

@@ -47,8 +47,8 @@ async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
         format!("fetched branch main at {two}"),
         format!("X-Gitlab-Token: {}", hook.secret),
     );
-    // Only the first webhook is new, and the others repeat earlier events. Each one fetches the
-    // current commit, not the one that it names.
+    // Only the first webhook is new, and the others repeat earlier events. For each, fleet fetches
+    // the current commit of the branch, not the commit that the webhook names.
     for (count, (header, body)) in (1..).zip([
         (token, second.clone()),
         (hook.sign(GITHUB, &form(&first)), form(&first)),

@@ -45,7 +45,8 @@ async fn certificates_expire_under_load_and_while_nodes_are_off() -> Result<()> 
     print_recovery("certificates expired while off", began);
     check_writes(&cluster, &writes).await?;
 
-    // The only survivor returns with an expired certificate and another address.
+    // Two nodes are lost permanently. The third returns with an expired certificate and a new
+    // address.
     let before = expiry_dates(&cluster).await?;
     power_off_and_set_clocks(&cluster, 300).await?;
     cluster.nodes[0].move_api(2);

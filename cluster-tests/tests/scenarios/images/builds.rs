@@ -95,8 +95,8 @@ fn a_change_reuses_the_cache_and_adds_one_layer() -> Result<()> {
         let stamp = app.get("web", "/stamp").await?;
         let before = images::layer_blobs(&cluster.nodes)?;
 
-        // With rebalancing off, the new node has fewer frontends and would be preferred. Only the
-        // layer cache keeps the build on the first node.
+        // Turns rebalancing off, so the new node has fewer frontends and would be preferred for the
+        // next build. Only the layer cache keeps the build on the first node.
         cluster.cli.ok(&["node", "moves", "0"]).await?;
         cluster.join_one().await?;
         cluster.wait_until_ready().await?;

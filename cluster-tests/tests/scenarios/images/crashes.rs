@@ -28,8 +28,8 @@ enum Victim {
     Agent,
     Supervisor,
     Control,
-    /// `fleetd keep`, which runs one container: the starting one or, in other phases, the one that
-    /// will be replaced.
+    /// `fleetd keep`, the process that runs one container. In `Phase::Start` this is the new
+    /// container, otherwise the one that the deploy replaces.
     Keeper,
     /// The process that builds or pulls.
     Builder,
@@ -249,7 +249,8 @@ async fn kill(node: &mut Node, victim: Victim) -> Result<()> {
     Ok(())
 }
 
-/// Returns the node's `fleetd NAME` processes.
+/// Returns the node's `fleetd NAME` processes. `node.frontends()` lists build processes too, not
+/// only frontends.
 fn subcommands(node: &Node, name: &str) -> Vec<Process> {
     let mut processes = node.frontends();
     processes.retain(|process| process.argv.get(1).is_some_and(|word| word == name));

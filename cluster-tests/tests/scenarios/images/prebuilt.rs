@@ -89,7 +89,8 @@ fn releases_are_created_from_archives() -> Result<()> {
                 app.cli.ok(&["env", "prod", verb, &name, "--wait"]).await?;
             }
             app.expect_page(&page).await?;
-            // The base is stored once, although the formats compress it differently.
+            // The layer of the base image is stored once, although the formats compress it
+            // differently.
             let layers = images::layer_blobs(&cluster.nodes)?;
             ensure!(layers.len() == number + 2, "{format}: {layers:?}");
         }

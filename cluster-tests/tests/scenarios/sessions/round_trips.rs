@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use super::events_with;
 
 pub(super) async fn exec_takes_three_round_trips(cluster: &Cluster) -> Result<()> {
-    // The relay also blocks keepalives, so an attempt can fail on a slow machine. A client that needs
-    // another round trip fails in every attempt.
+    // Retries, because the relay also blocks keepalives, so an attempt can fail on a slow machine.
+    // A client that needs a fourth round trip fails in every attempt.
     wait::until("exec in three round trips", async || {
         timeout(Duration::from_secs(10), attempt(cluster)).await?
     })
@@ -32,7 +32,8 @@ async fn attempt(cluster: &Cluster) -> Result<()> {
     let (mut client, _) = relay.accept().await?;
     let mut node = TcpStream::connect(cluster.nodes[0].api()).await?;
 
-    // The ClientHello is one TLS record. The node's response ends when the client sends again.
+    // Forwards the ClientHello, which is one TLS record, and then the node's response until the
+    // client sends again.
     let mut hello = vec![0; 5];
     client.read_exact(&mut hello).await?;
     hello.resize(5 + usize::from(u16::from_be_bytes([hello[3], hello[4]])), 0);
@@ -44,7 +45,8 @@ async fn attempt(cluster: &Cluster) -> Result<()> {
         _ = from_client.peek(&mut byte) => {}
     }
 
-    // Only the client sends until the session is recorded, and only the node afterwards.
+    // The last round trip: forwards only the client's data until the cluster has recorded the exec
+    // session, and only the node's data afterwards.
     let recorded = async || sessions().await.is_ok_and(|now| now > before);
     tokio::select! {
         _ = copy(&mut from_client, &mut node) => {}

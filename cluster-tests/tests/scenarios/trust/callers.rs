@@ -125,7 +125,8 @@ async fn other_authorities_are_refused(address: SocketAddr) -> Result<()> {
     Ok(())
 }
 
-/// A worker's certificate is valid only for its own session.
+/// A worker's certificate allows it only to open its own session, the stream on which it receives
+/// its assignments.
 async fn a_worker_can_open_only_its_own_session(address: SocketAddr, node: &Node) -> Result<()> {
     let mut caller = Caller::node(address, NodeIdentity::read(node)?.credentials()?).await?;
     let id = caller.node;

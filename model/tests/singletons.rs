@@ -158,7 +158,7 @@ fn a_drained_singleton_ends_before_its_replacement_is_placed() {
     assert_eq!(
         only_frontend(&checked).desired,
         Desired::Stop,
-        "it is told to stop"
+        "its desired state must be Stop"
     );
     for phase in [Phase::Stopping, Phase::Stopped] {
         assert!(others(&checked, first.id).is_empty(), "before {phase}");

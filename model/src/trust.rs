@@ -141,14 +141,4 @@ impl Trust {
         };
         signing.map(|(number, authority)| (*number, authority))
     }
-
-    /// Returns the number of the authority with this certificate.
-    #[must_use]
-    pub fn number_of(&self, certificate: &[u8]) -> Option<u64> {
-        let same = |(_, authority): &(&u64, &Authority)| *authority.certificate == *certificate;
-        self.authorities
-            .iter()
-            .find(same)
-            .map(|(number, _)| *number)
-    }
 }

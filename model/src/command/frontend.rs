@@ -95,13 +95,7 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
                 frontend.incarnation
             );
             let environment = frontend.loaded.environment.clone();
-            state.record(
-                Kind::Frontend,
-                &system_actor(),
-                Some(&environment),
-                frontend.name(),
-                message,
-            );
+            state.record_system(Kind::Frontend, &environment, frontend.name(), message);
             state.put_frontend(frontend);
         }
     }
@@ -287,13 +281,7 @@ fn set_desired(state: &mut State, id: FrontendId, desired: Desired) {
 
 pub(super) fn record(state: &mut State, frontend: &Frontend, message: String) {
     let environment = frontend.loaded.environment.clone();
-    state.record(
-        Kind::Frontend,
-        &system_actor(),
-        Some(&environment),
-        frontend.name(),
-        message,
-    );
+    state.record_system(Kind::Frontend, &environment, frontend.name(), message);
 }
 
 /// Marks a frontend of a lost node. If it was healthy, it stays in the route table until its

@@ -9,6 +9,7 @@ use imbl::OrdMap;
 
 use crate::{
     State,
+    builtin::system_actor,
     command::{Code, Outcome, Rejection},
     event::{Event, KEPT, Kind},
     format::v1_messages,
@@ -58,6 +59,17 @@ impl State {
             self.request_order.remove(&oldest);
             self.cached_responses.remove(&request);
         }
+    }
+
+    /// Records an event of an environment that the cluster caused itself.
+    pub(crate) fn record_system(
+        &mut self,
+        kind: Kind,
+        environment: &EnvironmentKey,
+        subject: impl Into<String>,
+        message: impl Into<String>,
+    ) {
+        self.record(kind, &system_actor(), Some(environment), subject, message);
     }
 
     /// Records an event.

@@ -14,7 +14,6 @@ use super::{
     prepare::{first_counts, prepare, release_of, without_failures},
     rollout,
     status::{change_status, set_status, touch},
-    system_actor,
 };
 use crate::{
     State,
@@ -133,13 +132,7 @@ pub(super) fn recount(
     };
     let before = std::mem::replace(current, count);
     let message = format!("{service} runs on {count} nodes, {before} before");
-    state.record(
-        Kind::Scaling,
-        &system_actor(),
-        Some(&key.environment),
-        service.as_str(),
-        message,
-    );
+    state.record_system(Kind::Scaling, &key.environment, service.as_str(), message);
     Ok(Detail::Done)
 }
 
@@ -247,13 +240,7 @@ pub(super) fn settle(
         }
     };
     touch(state, environment);
-    state.record(
-        Kind::Release,
-        &system_actor(),
-        Some(environment),
-        name,
-        message,
-    );
+    state.record_system(Kind::Release, environment, name, message);
     rollout::loading_ended(state, key)?;
     Ok(Detail::Done)
 }

@@ -23,7 +23,7 @@ use super::{
     release,
     rollout::begin,
     status::touch,
-    system_actor, variables,
+    variables,
 };
 use crate::{
     State,
@@ -352,5 +352,5 @@ fn recent_failures(state: &State, loaded: &Loaded, environment: &Environment) ->
 /// Records a status change of the app, in the format of Convox, whose commands fleet accepts.
 fn record_app_status(state: &mut State, key: &EnvironmentKey, from: &str, to: &str) {
     let message = format!("Status: {from} => {to}");
-    state.record(Kind::Rollout, &system_actor(), Some(key), "app", message);
+    state.record_system(Kind::Rollout, key, "app", message);
 }

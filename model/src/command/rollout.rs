@@ -10,7 +10,6 @@ use super::{
     domain::refuse_if_taken,
     release,
     status::{change_status, set_phase, set_status, touch},
-    system_actor,
 };
 use crate::{
     State,
@@ -295,13 +294,7 @@ pub(super) fn switch(state: &mut State, key: &EnvironmentKey) -> Result<(), Reje
         "traffic of {} switches with route table {route_version}",
         key.name
     );
-    state.record(
-        Kind::Rollout,
-        &system_actor(),
-        Some(key),
-        rollout.id.to_string(),
-        message,
-    );
+    state.record_system(Kind::Rollout, key, rollout.id.to_string(), message);
     Ok(())
 }
 
@@ -352,13 +345,7 @@ pub(super) fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollou
         None => format!("no release is active in {}", key.name),
     };
     touch(state, key);
-    state.record(
-        Kind::Rollout,
-        &system_actor(),
-        Some(key),
-        rollout.id.to_string(),
-        message,
-    );
+    state.record_system(Kind::Rollout, key, rollout.id.to_string(), message);
 }
 
 /// Fails an activation before the switch, and restores the counts of the incoming release.
@@ -391,12 +378,6 @@ pub(super) fn fail(
     }
     touch(state, key);
     let message = format!("activation in {} failed: {reason}", key.name);
-    state.record(
-        Kind::Rollout,
-        &system_actor(),
-        Some(key),
-        rollout.id.to_string(),
-        message,
-    );
+    state.record_system(Kind::Rollout, key, rollout.id.to_string(), message);
     Ok(())
 }

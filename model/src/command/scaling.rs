@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fleet_wire::{Wire, with};
 
-use super::{Code, Detail, Rejection, settings::change, system_actor};
+use super::{Code, Detail, Rejection, settings::change};
 use crate::{
     State,
     environment::Settings,
@@ -308,13 +308,7 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
     let history = state.loaded.get_mut(&key)?.scaling.entry(service);
     history.or_default().record(decision);
     let environment = key.environment;
-    state.record(
-        Kind::Scaling,
-        &system_actor(),
-        Some(&environment),
-        name,
-        message,
-    );
+    state.record_system(Kind::Scaling, &environment, name, message);
     Some(())
 }
 

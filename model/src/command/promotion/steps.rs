@@ -13,7 +13,6 @@ use crate::{
         Advance, Rejection, base, release,
         rollout::set_active_release,
         status::{change_status, set_phase, set_status, touch},
-        system_actor,
     },
     environment::LoadedStatus,
     event::Kind,
@@ -68,13 +67,7 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
             "Scaled {direction} {} of {} to {}",
             change.service, change.loaded.release, change.count
         );
-        state.record(
-            Kind::Scaling,
-            &system_actor(),
-            Some(key),
-            change.service.as_str(),
-            message,
-        );
+        state.record_system(Kind::Scaling, key, change.service.as_str(), message);
     }
     if let Some(rollout) = state.rollouts.get_mut(key) {
         rollout.revision = index;
@@ -101,7 +94,7 @@ fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<
             true => format!("Checking the new release for {guard}"),
             false => format!("the new release is watched for {guard}"),
         };
-        state.record(Kind::Rollout, &system_actor(), Some(key), "app", message);
+        state.record_system(Kind::Rollout, key, "app", message);
     }
     let until = state.now.plus(guard);
     set_phase(
@@ -114,7 +107,7 @@ fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<
     )?;
     let warnings = state.rollouts.get(key).map(|r| standby::warnings(state, r));
     for warning in warnings.into_iter().flatten() {
-        state.record(Kind::Rollout, &system_actor(), Some(key), "app", warning);
+        state.record_system(Kind::Rollout, key, "app", warning);
     }
     Ok(())
 }
@@ -138,13 +131,7 @@ fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Resul
     if let Some(id) = &rollout.incoming {
         let label = state.stored_label(id, id);
         let message = format!("release {label} is active in {}", key.name);
-        state.record(
-            Kind::Rollout,
-            &system_actor(),
-            Some(key),
-            id.as_str(),
-            message,
-        );
+        state.record_system(Kind::Rollout, key, id.as_str(), message);
     }
     Ok(())
 }
@@ -214,14 +201,8 @@ fn record_reversal(state: &mut State, rollout: &Rollout, reason: &str) {
         Some(outgoing) => format!("Rolled back to {}: {cause}", state.release_label(outgoing)),
         None => format!("Release {} failed: {cause}", state.release_label(incoming)),
     };
-    let key = Some(&rollout.environment);
-    state.record(
-        Kind::Rollout,
-        &system_actor(),
-        key,
-        incoming.as_str(),
-        message,
-    );
+    let key = &rollout.environment;
+    state.record_system(Kind::Rollout, key, incoming.as_str(), message);
 }
 
 /// Returns how long a rollback may wait for frontends to stop: those of the incoming release, and

@@ -5,12 +5,16 @@
 //! of it.
 
 mod build;
+mod mount;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fleet_wire::{Wire, with};
 
 pub use self::build::{BuildCommand, BuildOrder, ImageInput, ImageOrder, RegistryAccess};
+pub use self::mount::{
+    GPU_CAPABILITY, Mount, MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY,
+};
 use crate::{
     frontend::{Exit, Phase},
     ids::{Digest, FrontendId},
@@ -73,6 +77,14 @@ pub struct Assignment {
     pub init: bool,
     #[wire(30, with = with::or_default)]
     pub security: SecurityContext,
+    #[wire(2150)]
+    pub mounts: Vec<Mount>,
+    /// The container has all capabilities and devices of the node, and no user namespace.
+    #[wire(2151)]
+    pub privileged: bool,
+    /// The number of GPUs that the container gets for itself.
+    #[wire(2152)]
+    pub gpus: u32,
     #[wire(27, with = with::zero_is_none)]
     pub manifest_port: Option<u16>,
     /// The variables of the release. The worker adds the system variables.
@@ -140,6 +152,9 @@ impl Assignment {
             directory: String::new(),
             init: false,
             security: SecurityContext::default(),
+            mounts: Vec::new(),
+            privileged: false,
+            gpus: 0,
             manifest_port: None,
             variables: BTreeMap::new(),
             wants_port: false,

@@ -196,6 +196,10 @@ number!(
     /// A rollout: the log index of the command that began it.
     RolloutId
 );
+number!(
+    /// A volume. Ids are never reused, because a worker deletes a volume by its id.
+    VolumeId
+);
 
 /// The idempotency key of a client request, so that a retry takes effect once.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Wire)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_wire::Wire;
 
-use crate::{Time, ids::NodeId, time::Millis};
+use crate::{Time, assignment::GPU_CAPABILITY, ids::NodeId, time::Millis};
 
 /// A machine that runs `fleetd`.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -215,6 +215,14 @@ impl Node {
     pub fn supports(&self, capability: &str) -> bool {
         self.capability(capability)
             .is_some_and(|found| found.enforced)
+    }
+
+    /// Returns the number of GPUs that its worker can give to containers.
+    #[must_use]
+    pub fn gpus(&self) -> u32 {
+        let all = self.facts.iter().flat_map(|facts| &facts.capabilities);
+        let gpus = all.filter(|found| found.enforced && found.name == GPU_CAPABILITY);
+        u32::try_from(gpus.count()).unwrap_or(u32::MAX)
     }
 
     /// Returns its failure domain: the label `zone`.

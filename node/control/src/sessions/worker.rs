@@ -179,7 +179,7 @@ async fn receive_reports(
                     .observations
                     .record_usage(&state, node, now, &samples(&usage));
             }
-            None => {}
+            Some(worker_report::Report::Volumes(_)) | None => {}
         }
     }
     None
@@ -291,6 +291,7 @@ async fn send_orders(
         order: Some(full),
         builds: sent_builds.update(context, &state, node),
         confirmed: None,
+        volumes: None,
     };
     if orders.send(Ok(first)).await.is_err() {
         return;
@@ -322,6 +323,7 @@ async fn send_orders(
             order,
             builds,
             confirmed: confirmation,
+            volumes: None,
         };
         if orders.send(Ok(next)).await.is_err() {
             return;

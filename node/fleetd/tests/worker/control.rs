@@ -147,6 +147,7 @@ impl Session {
             order: Some(Order::Full(wire::FullAssignments { assignments })),
             builds: None,
             confirmed: None,
+            volumes: None,
         };
         let _ = self.orders.send(Ok(order)).await;
     }

@@ -142,6 +142,7 @@ impl ControlSession {
             order,
             builds: None,
             confirmed: None,
+            volumes: None,
         };
         self.orders.send(Ok(order)).await.unwrap();
     }

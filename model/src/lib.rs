@@ -53,6 +53,7 @@ pub mod status;
 pub mod time;
 pub mod timer;
 pub mod trust;
+pub mod volume;
 
 pub use command::{Command, Entry};
 pub use outcome::{Detail, Outcome};

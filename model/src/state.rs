@@ -11,6 +11,7 @@ mod releases;
 mod rollouts;
 mod ssh;
 mod trust;
+mod volumes;
 
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ use crate::{
     git::Repository,
     ids::{
         AppName, BuildId, EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, RequestId,
-        ServiceName,
+        ServiceName, VolumeId,
     },
     job::Jobs,
     node::{Node, Role},
@@ -45,6 +46,7 @@ use crate::{
     ssh::SshKey,
     timer::Timers,
     trust::Trust,
+    volume::Volume,
 };
 
 /// The replicated state. All maps are ordered and persistent: iteration order is the same on every
@@ -75,6 +77,9 @@ pub struct State {
     pub rollouts: OrdMap<EnvironmentKey, Rollout>,
     pub frontends: OrdMap<FrontendId, Frontend>,
     pub jobs: Jobs,
+    pub volumes: OrdMap<VolumeId, Volume>,
+    /// Volumes that no longer exist, until their node confirms that it has deleted the data.
+    pub discarded_volumes: OrdMap<VolumeId, NodeId>,
     pub whitelists: OrdMap<Arc<str>, Whitelist>,
     pub certificates: OrdMap<Arc<str>, Certificate>,
     /// ACME accounts, by directory URL.
@@ -95,7 +100,7 @@ pub struct State {
     pub trust: Trust,
     pub tls: Tls,
     pub balance: Balance,
-    /// The id the next frontend or job gets.
+    /// The id the next frontend, job or volume gets.
     pub next_frontend: u64,
     /// The sequence number the next event gets.
     pub next_event: u64,

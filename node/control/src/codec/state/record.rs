@@ -16,7 +16,7 @@ use fleet_model::{
     format::FormatLevel,
     frontend::Frontend,
     git::Repository,
-    ids::{AppName, EnvironmentKey, LoadedKey, RequestId},
+    ids::{AppName, EnvironmentKey, LoadedKey, NodeId, RequestId, VolumeId},
     job::Job,
     node::Node,
     registry::Registry,
@@ -26,6 +26,7 @@ use fleet_model::{
     state::{CachedResponse, Cluster},
     timer::Timers,
     trust::Trust,
+    volume::Volume,
 };
 use fleet_wire::{Wire, with};
 use imbl::OrdMap;
@@ -41,6 +42,10 @@ pub(in crate::codec) enum Record {
     App(App),
     #[wire(1140)]
     Repository(#[wire(1)] AppName, #[wire(flatten)] Repository),
+    #[wire(2100)]
+    Volume(Volume),
+    #[wire(2101)]
+    DiscardedVolume(#[wire(1)] VolumeId, #[wire(2)] NodeId),
     #[wire(4)]
     Build(Build),
     #[wire(5)]
@@ -180,6 +185,8 @@ pub(super) fn split(state: &State) -> impl Iterator<Item = Record> {
         .chain(each(&state.nodes, Record::Node))
         .chain(each(&state.apps, Record::App))
         .chain(keyed(&state.repositories, Record::Repository))
+        .chain(each(&state.volumes, Record::Volume))
+        .chain(keyed(&state.discarded_volumes, Record::DiscardedVolume))
         .chain(each(&state.builds, Record::Build))
         .chain(each(&state.releases, Record::Release))
         .chain(each(&state.environments, Record::Environment))
@@ -201,6 +208,7 @@ impl Record {
             Self::Header(_) => 0,
             Self::Node(_) => 1,
             Self::App(_) | Self::Repository(..) => 2,
+            Self::Volume(_) | Self::DiscardedVolume(..) => 2,
             Self::Build(_) => 3,
             Self::Release(_) => 4,
             Self::Environment(_) => 5,
@@ -223,6 +231,8 @@ impl Record {
             Self::Node(node) => append(&mut state.nodes, node.id, node),
             Self::App(app) => append(&mut state.apps, app.name.clone(), app),
             Self::Repository(app, repository) => append(&mut state.repositories, app, repository),
+            Self::Volume(volume) => append(&mut state.volumes, volume.id, volume),
+            Self::DiscardedVolume(id, node) => append(&mut state.discarded_volumes, id, node),
             Self::Build(build) => append(&mut state.builds, build.id.clone(), build),
             Self::Release(release) => append(&mut state.releases, release.id.clone(), release),
             Self::Environment(env) => append(&mut state.environments, env.key.clone(), env),

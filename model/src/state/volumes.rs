@@ -1,0 +1,85 @@
+//! Creates, binds, finds and discards volumes.
+
+use super::State;
+use crate::{
+    ids::{EnvironmentKey, NodeId, VolumeId},
+    node::Lease,
+    volume::{Kind, Volume},
+};
+
+impl State {
+    /// Returns the volumes of an environment, including those of resources, oldest first.
+    pub fn volumes_of<'a>(
+        &'a self,
+        environment: &'a EnvironmentKey,
+    ) -> impl Iterator<Item = &'a Volume> {
+        let all = self.volumes.values();
+        all.filter(move |volume| volume.environment == *environment)
+    }
+
+    /// Returns the volumes whose data is on a node, oldest first.
+    pub fn volumes_on(&self, node: NodeId) -> impl Iterator<Item = &Volume> {
+        let all = self.volumes.values();
+        all.filter(move |volume| volume.node == Some(node))
+    }
+
+    /// Returns the volumes that the worker of a node must delete once no process uses them.
+    pub fn volumes_to_delete(&self, node: NodeId) -> impl Iterator<Item = VolumeId> {
+        let discarded = self.discarded_volumes.iter();
+        discarded.filter_map(move |(id, on)| (*on == node).then_some(*id))
+    }
+
+    /// Returns why the data of a volume is unavailable, if its node is lost or was removed. The
+    /// text follows the name of the volume or resource: "has its only copy on node b, which …".
+    #[must_use]
+    pub fn volume_outage(&self, volume: &Volume) -> Option<String> {
+        let problem = match self.nodes.get(&volume.node?) {
+            None => "was removed",
+            Some(node) if node.lease == Lease::Lost => "is lost",
+            Some(_) => return None,
+        };
+        let node = &volume.node_name;
+        Some(format!("has its only copy on node {node}, which {problem}"))
+    }
+
+    /// Creates an empty volume that is not bound to a node.
+    pub(crate) fn create_volume(
+        &mut self,
+        environment: &EnvironmentKey,
+        name: &str,
+        kind: Kind,
+    ) -> VolumeId {
+        // A recovery advances this counter, so no id of a directory on a worker is reused.
+        let id = VolumeId(self.next_frontend);
+        self.next_frontend += 1;
+        let volume = Volume {
+            id,
+            environment: environment.clone(),
+            name: name.to_owned(),
+            kind,
+            node: None,
+            node_name: String::new(),
+            created: self.now,
+        };
+        self.volumes.insert(id, volume);
+        id
+    }
+
+    /// Binds a volume to a node, unless it is already bound.
+    pub(crate) fn bind_volume(&mut self, id: VolumeId, node: NodeId) {
+        if let (Some(volume), Some(node)) = (self.volumes.get_mut(&id), self.nodes.get(&node))
+            && volume.node.is_none()
+        {
+            volume.node = Some(node.id);
+            volume.node_name.clone_from(&node.name);
+        }
+    }
+
+    /// Removes a volume from the state, and orders its node to delete the data.
+    pub(crate) fn discard_volume(&mut self, id: VolumeId) {
+        let node = self.volumes.remove(&id).and_then(|volume| volume.node);
+        if let Some(node) = node.filter(|node| self.nodes.contains_key(node)) {
+            self.discarded_volumes.insert(id, node);
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Volumes: directories on a node that outlive processes and releases.
+//!
+//! A volume is bound to a node with its first user and never moves. Its directory is deleted only
+//! by an order that names its id, never because the state no longer lists it.
+
+use fleet_wire::Wire;
+
+pub use crate::ids::VolumeId;
+use crate::{
+    Time,
+    ids::{EnvironmentKey, NodeId},
+};
+
+/// A persistent directory of an environment.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Volume {
+    #[wire(1)]
+    pub id: VolumeId,
+    #[wire(2)]
+    pub environment: EnvironmentKey,
+    /// Its name in the manifest and the CLI; for [`Kind::Resource`], the name of the resource.
+    #[wire(3)]
+    pub name: String,
+    #[wire(4)]
+    pub kind: Kind,
+    /// The node that has the data; `None` until its first user is placed. It stays set when that
+    /// node is removed, so that no user starts with an empty directory unnoticed.
+    #[wire(5)]
+    pub node: Option<NodeId>,
+    /// The name of `node`, for messages after its removal.
+    #[wire(6)]
+    pub node_name: String,
+    #[wire(7)]
+    pub created: Time,
+}
+
+/// What a volume is for, which determines where its users can run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+pub enum Kind {
+    /// The data of a resource. The resource refers to it by id and discards it.
+    #[wire(1)]
+    Resource,
+    /// A volume of services, whose frontends and jobs all run on its node.
+    #[wire(2)]
+    Local,
+    /// A volume of an agent service. Each node has its own, with the same name.
+    #[wire(3)]
+    PerNode,
+    /// A volume that other nodes can mount if its node has an NFS server.
+    #[wire(4)]
+    Shared,
+}

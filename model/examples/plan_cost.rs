@@ -135,6 +135,7 @@ impl Cluster {
                     frontend: frontend.id,
                     phase: next,
                     address: Some(format!("10.0.0.{}:{}", frontend.node, frontend.id)),
+                    ports: [].into(),
                     pid: None,
                     reason: String::new(),
                     exit: None,

@@ -6,8 +6,13 @@
 
 mod build;
 mod mount;
+mod network;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use fleet_wire::{Wire, with};
 
@@ -15,11 +20,13 @@ pub use self::build::{BuildCommand, BuildOrder, ImageInput, ImageOrder, Registry
 pub use self::mount::{
     GPU_CAPABILITY, Mount, MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY,
 };
+pub use self::network::{FixedPort, Link, PORTS_CAPABILITY};
 use crate::{
     frontend::{Exit, Phase},
     ids::{Digest, FrontendId},
     job::Terminal,
     manifest::{Resources, Run, SecurityContext},
+    port::{NodePorts, TransportPort},
 };
 
 /// Everything that a worker needs to run one frontend or job.
@@ -87,6 +94,15 @@ pub struct Assignment {
     pub gpus: u32,
     #[wire(27, with = with::zero_is_none)]
     pub manifest_port: Option<u16>,
+    /// The node port for `manifest_port`. `None`: any free port.
+    #[wire(2200)]
+    pub fixed_port: Option<FixedPort>,
+    /// The ports besides `manifest_port` that get a node port.
+    #[wire(2201)]
+    pub ports: BTreeSet<TransportPort>,
+    /// Only containers with their own network namespace use them, including init steps and jobs.
+    #[wire(2202)]
+    pub links: Vec<Link>,
     /// The variables of the release. The worker adds the system variables.
     #[wire(12)]
     pub variables: BTreeMap<String, String>,
@@ -156,6 +172,9 @@ impl Assignment {
             privileged: false,
             gpus: 0,
             manifest_port: None,
+            fixed_port: None,
+            ports: BTreeSet::new(),
+            links: Vec::new(),
             variables: BTreeMap::new(),
             wants_port: false,
             health: HealthCheck::default(),
@@ -343,6 +362,8 @@ pub struct FrontendStatus {
     /// `host:port`, or empty if the frontend has no port.
     #[wire(4)]
     pub address: String,
+    #[wire(2200)]
+    pub ports: NodePorts,
     #[wire(5, with = with::zero_is_none)]
     pub pid: Option<u32>,
     /// When the phase began, by the node's clock.
@@ -368,6 +389,7 @@ impl FrontendStatus {
             incarnation: 0,
             phase,
             address: String::new(),
+            ports: NodePorts::new(),
             pid: None,
             since_unix_ms: 0,
             exit: None,

@@ -12,6 +12,8 @@ use fleet_wire::Wire;
 use crate::{
     Time,
     ids::{FrontendId, LoadedKey, NodeId, ServiceName},
+    manifest::Service,
+    port::{NodePorts, TransportPort},
 };
 
 /// One instance, in one slot, on one node.
@@ -66,6 +68,9 @@ pub struct Observed {
     /// The listen address, `ip:port`; known once it has started.
     #[wire(3)]
     pub address: Option<String>,
+    /// The addresses of the other ports; see [`Frontend::address_of`].
+    #[wire(2200)]
+    pub ports: NodePorts,
     #[wire(4)]
     pub pid: Option<u32>,
     /// The reason for the phase, or empty.
@@ -90,6 +95,7 @@ impl Observed {
             phase: Phase::Assigned,
             since,
             address: None,
+            ports: NodePorts::new(),
             pid: None,
             reason: String::new(),
             exit: None,
@@ -201,6 +207,17 @@ impl Frontend {
             _ => false,
         };
         self.desired == Desired::Run && may_respond && self.observed.address.is_some()
+    }
+
+    /// Returns the `ip:port` on its node that leads to `port` of `service`, once it has started.
+    #[must_use]
+    pub fn address_of(&self, service: &Service, port: TransportPort) -> Option<&str> {
+        match &service.port {
+            Some(main) if TransportPort::tcp(main.number) == port => {
+                self.observed.address.as_deref()
+            }
+            _ => self.observed.ports.get(&port).map(String::as_str),
+        }
     }
 
     /// Whether it is starting, running or stopping: it has not ended and is not lost.

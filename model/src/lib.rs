@@ -37,6 +37,7 @@ pub mod node;
 mod outcome;
 pub mod overview;
 pub mod plan;
+pub mod port;
 pub mod reference;
 pub mod registry;
 mod rejection;

@@ -76,6 +76,7 @@ fn observe(node: NodeId, frontend: FrontendId, phase: Phase, code: Option<i32>) 
         frontend,
         phase,
         address: None,
+        ports: [].into(),
         pid: (phase == Phase::Healthy).then_some(7),
         reason: String::new(),
         exit: code.map(|_| Exit {

@@ -214,6 +214,7 @@ fn a_recovery_keeps_the_frontends_of_the_survivor_and_of_worker_only_nodes() {
             frontend: FrontendId(1),
             phase: Phase::Healthy,
             address: None,
+            ports: [].into(),
             pid: None,
             reason: String::new(),
             exit: None,

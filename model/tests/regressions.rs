@@ -44,6 +44,7 @@ fn report(frontend: u64, phase: Phase, address: Option<&str>) -> Command {
             frontend: FrontendId(frontend),
             phase,
             address: address.map(str::to_owned),
+            ports: [].into(),
             pid: None,
             reason: String::new(),
             exit: None,

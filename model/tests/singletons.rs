@@ -98,6 +98,7 @@ fn observed(frontend: &Frontend, phase: Phase) -> Command {
             frontend: frontend.id,
             phase,
             address: Some("10.0.0.1:20001".to_owned()),
+            ports: [].into(),
             pid: None,
             reason: String::new(),
             exit: None,

@@ -13,6 +13,7 @@ use crate::{
     frontend::{Desired, Exit, Frontend, Observed, Phase},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ServiceName},
     plan::placement,
+    port::NodePorts,
 };
 
 /// The slot and node of a new frontend.
@@ -71,6 +72,8 @@ pub struct Report {
     pub reason: String,
     #[wire(6)]
     pub exit: Option<Exit>,
+    #[wire(2200)]
+    pub ports: NodePorts,
 }
 
 pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Detail, Rejection> {

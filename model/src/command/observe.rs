@@ -65,7 +65,9 @@ pub(super) fn observe(
         };
         applied += 1;
         if next.routable() != current.routable()
-            || next.routable() && next.observed.address != current.observed.address
+            || next.routable()
+                && (next.observed.address != current.observed.address
+                    || next.observed.ports != current.observed.ports)
         {
             rerouted.insert(current.loaded.environment.clone());
         }
@@ -92,6 +94,10 @@ fn observed(state: &State, current: &Frontend, report: Report) -> Option<Fronten
         phase: report.phase,
         since: if same_phase { before.since } else { state.now },
         address: report.address.or_else(|| before.address.clone()),
+        ports: match report.ports.is_empty() {
+            true => before.ports.clone(),
+            false => report.ports,
+        },
         pid: report.pid.or(before.pid),
         reason: report.reason,
         exit: report.exit.or_else(|| before.exit.clone()),

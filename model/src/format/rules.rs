@@ -38,6 +38,9 @@ impl Command {
             {
                 FormatLevel::V2
             }
+            Self::Observe { reports, .. } if reports.iter().any(|r| !r.ports.is_empty()) => {
+                FormatLevel::V2
+            }
             Self::Job(_) => FormatLevel::V2,
             Self::Key(_) => FormatLevel::V2,
             Self::Timer(_) => FormatLevel::V2,

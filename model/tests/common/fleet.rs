@@ -295,6 +295,7 @@ pub fn report(frontend: &Frontend, phase: Phase) -> Command {
         reports: vec![Report {
             frontend: frontend.id,
             phase,
+            ports: [].into(),
             address: Some(format!(
                 "10.0.0.{}:{}",
                 frontend.node,

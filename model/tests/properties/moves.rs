@@ -265,6 +265,7 @@ impl Run {
             frontend: frontend.id,
             phase,
             address: (port > 0).then(|| format!("10.0.0.{}:2000{port}", frontend.node)),
+            ports: [].into(),
             pid: None,
             reason: String::new(),
             exit,

@@ -190,6 +190,7 @@ impl Cluster {
                         frontend: frontend.id,
                         phase,
                         address: Some(format!("10.0.0.{}:{}", frontend.node, frontend.id)),
+                        ports: [].into(),
                         pid: None,
                         reason: String::new(),
                         exit: None,

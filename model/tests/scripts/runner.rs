@@ -232,6 +232,7 @@ impl Runner {
             let report = Report {
                 frontend: frontend.id,
                 phase,
+                ports: [].into(),
                 address: Some(format!(
                     "10.0.0.{}:{}",
                     frontend.node,

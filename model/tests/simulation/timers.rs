@@ -222,6 +222,7 @@ impl Simulation {
                 frontend: job.id,
                 phase,
                 address: None,
+                ports: [].into(),
                 pid: None,
                 reason: String::new(),
                 exit: phase.has_ended().then(|| Exit {

@@ -137,6 +137,7 @@ impl Worker {
                 frontend: id,
                 phase: process.phase,
                 address: Some(format!("10.0.0.{node}:{}", 20_000 + id.0)),
+                ports: [].into(),
                 pid: None,
                 reason: if failed { "it ended" } else { "" }.to_owned(),
                 exit: failed.then(|| Exit {

@@ -101,6 +101,7 @@ fn report(status: FrontendStatus) -> Report {
         frontend: status.id,
         phase: status.phase,
         address: Some(status.address).filter(|address| !address.is_empty()),
+        ports: status.ports,
         pid: status.pid,
         reason: truncated(status.reason),
         exit: status.exit.map(|exit| Exit {

@@ -131,6 +131,7 @@ fn a_status_has_a_stable_encoding() {
         incarnation: 2,
         phase: Phase::Failed,
         address: "127.0.0.1:80".into(),
+        ports: [].into(),
         pid: Some(42),
         since_unix_ms: 1000,
         exit: Some(Exit {

@@ -166,6 +166,7 @@ impl Frontend {
                 .port
                 .map(|port| address(host, port))
                 .unwrap_or_default(),
+            ports: Default::default(),
             pid: match &self.stage {
                 Stage::Running(running) => Some(running.pid),
                 Stage::Stopping { pid, .. } => *pid,

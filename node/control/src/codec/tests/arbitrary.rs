@@ -349,6 +349,7 @@ fn report() -> impl Strategy<Value = Report> {
             frontend,
             phase,
             address,
+            ports: [].into(),
             pid,
             reason,
             exit,

@@ -110,6 +110,7 @@ pub(super) fn worker_reports(state: &State) -> Vec<Command> {
             frontend: frontend.id,
             phase,
             address: Some(format!("10.0.0.{}:{}", frontend.node, frontend.id)),
+            ports: [].into(),
             pid: Some(4),
             reason: String::new(),
             exit: None,

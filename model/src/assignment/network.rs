@@ -1,0 +1,41 @@
+//! The ports of a frontend on its node, and its links to other frontends.
+
+use fleet_wire::Wire;
+
+use crate::port::TransportPort;
+
+/// The capability of workers that support links, fixed ports, extra ports and checks of extra
+/// ports. Older workers would ignore them.
+pub const PORTS_CAPABILITY: &str = "ports and links";
+
+/// A port of a resource or of another service that a container reaches by name.
+///
+/// The names resolve to a loopback address in the container, where the keeper listens on `port` and
+/// relays to a target. Links with the same first name share one address.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Link {
+    /// The host names. There is at least one.
+    #[wire(1)]
+    pub hosts: Vec<String>,
+    /// The port to which the container connects.
+    #[wire(2)]
+    pub port: TransportPort,
+    /// The `host:port` addresses on nodes, used in turn. Without one, connections are reset.
+    ///
+    /// Unlike the rest of an assignment, they may change while the frontend runs. A change applies
+    /// to new connections.
+    #[wire(3)]
+    pub targets: Vec<String>,
+}
+
+/// A node port that outlives the frontend, so that plain processes can keep it in their variables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub enum FixedPort {
+    /// The worker chooses a free port that the kernel does not give to outgoing connections, and
+    /// reports it in the frontend's address.
+    #[wire(1)]
+    Choose,
+    /// A port that an earlier frontend on this node reported. The start fails if it is in use.
+    #[wire(2)]
+    Chosen(u16),
+}

@@ -10,6 +10,7 @@ const WITH_SECRETS: &[&str] = &[
     ".fleet.internal.WebhookRequest",
     ".fleet.internal.BuildOrders",
     ".fleet.v1.AddRegistryRequest",
+    ".fleet.v1.ResourceCredentials",
     ".fleet.internal.LogForwarder",
     ".fleet.v1.LogCollector",
     ".fleet.v1.AddCertificateRequest",

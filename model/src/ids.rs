@@ -64,6 +64,10 @@ name!(
     ServiceName, "service", 31
 );
 name!(
+    /// A resource of a manifest. With the prefix `resource-`, it is a DNS label.
+    ResourceName, "resource", 48
+);
+name!(
     /// A timer of a manifest or a crontab.
     TimerName, "timer", 63
 );

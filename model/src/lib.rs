@@ -43,6 +43,7 @@ pub mod registry;
 mod rejection;
 pub mod release;
 pub mod report;
+pub mod resource;
 pub mod retention;
 pub mod rollout;
 pub mod route;

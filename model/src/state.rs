@@ -8,6 +8,7 @@ mod format;
 mod git;
 mod group;
 mod releases;
+mod resources;
 mod rollouts;
 mod ssh;
 mod trust;
@@ -42,6 +43,7 @@ use crate::{
     node::{Node, Role},
     registry::Registry,
     release::Release,
+    resource::{Resource, ResourceKey},
     rollout::Rollout,
     ssh::SshKey,
     timer::Timers,
@@ -77,6 +79,7 @@ pub struct State {
     pub rollouts: OrdMap<EnvironmentKey, Rollout>,
     pub frontends: OrdMap<FrontendId, Frontend>,
     pub jobs: Jobs,
+    pub resources: OrdMap<ResourceKey, Resource>,
     pub volumes: OrdMap<VolumeId, Volume>,
     /// Volumes that no longer exist, until their node confirms that it has deleted the data.
     pub discarded_volumes: OrdMap<VolumeId, NodeId>,

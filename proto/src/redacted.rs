@@ -3,7 +3,9 @@
 use std::fmt;
 
 use crate::internal::{BuildOrders, LogForwarder, ServedCertificate, TicketKey, WebhookRequest};
-use crate::v1::{AddCertificateRequest, AddRegistryRequest, GetGitResponse, LogCollector};
+use crate::v1::{
+    AddCertificateRequest, AddRegistryRequest, GetGitResponse, LogCollector, ResourceCredentials,
+};
 
 /// Implements `Debug` with one field that is not secret.
 macro_rules! debug_only {
@@ -23,6 +25,7 @@ debug_only!(AddRegistryRequest.server);
 debug_only!(GetGitResponse.remote);
 debug_only!(LogCollector.ca_pem);
 debug_only!(LogForwarder.protocol);
+debug_only!(ResourceCredentials.host);
 debug_only!(ServedCertificate.name);
 debug_only!(TicketKey.id);
 debug_only!(WebhookRequest.app);

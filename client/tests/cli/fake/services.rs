@@ -37,10 +37,8 @@ impl Fake {
                 app: "shop".to_owned(),
                 environment,
                 release: call.release.clone(),
-                rollout: 0,
                 since_index: 41,
-                log_offset: 0,
-                node: String::new(),
+                ..WaitTarget::default()
             }),
             ..Default::default()
         }

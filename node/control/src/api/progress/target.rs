@@ -170,6 +170,7 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
         | WaitGoal::EnvironmentRunning
         | WaitGoal::BuildAvailable
         | WaitGoal::Routed
+        | WaitGoal::ResourceReady
         | WaitGoal::NodeDrained => {
             return Err(invalid(
                 "the request has no valid wait target",

@@ -21,6 +21,7 @@ use fleet_model::{
     node::Node,
     registry::Registry,
     release::Release,
+    resource::Resource,
     rollout::Rollout,
     ssh::SshKey,
     state::{CachedResponse, Cluster},
@@ -60,6 +61,8 @@ pub(in crate::codec) enum Record {
     Frontend(Frontend),
     #[wire(1080)]
     Job(Job),
+    #[wire(2000)]
+    Resource(Resource),
     #[wire(10)]
     Whitelist(Whitelist),
     #[wire(11)]
@@ -194,6 +197,7 @@ pub(super) fn split(state: &State) -> impl Iterator<Item = Record> {
         .chain(each(&state.rollouts, Record::Rollout))
         .chain(each(&state.frontends, Record::Frontend))
         .chain(state.jobs.all().cloned().map(Record::Job))
+        .chain(each(&state.resources, Record::Resource))
         .chain(each(&state.whitelists, Record::Whitelist))
         .chain(each(&state.certificates, Record::Certificate))
         .chain(each(&state.events, Record::Event))
@@ -214,7 +218,7 @@ impl Record {
             Self::Environment(_) => 5,
             Self::Loaded(..) => 6,
             Self::Rollout(_) => 7,
-            Self::Frontend(_) | Self::Job(_) => 8,
+            Self::Frontend(_) | Self::Job(_) | Self::Resource(_) => 8,
             Self::Whitelist(_) => 9,
             Self::Certificate(_) => 10,
             Self::Event(_) => 11,
@@ -257,6 +261,7 @@ impl Record {
                 state.jobs.put(job);
                 is_new
             }
+            Self::Resource(new) => append(&mut state.resources, new.key.clone(), new),
             Self::Whitelist(list) => append(&mut state.whitelists, list.name.as_str().into(), list),
             Self::Certificate(cert) => append(&mut state.certificates, cert.name.clone(), cert),
             Self::Event(event) => append(&mut state.events, event.sequence, event),

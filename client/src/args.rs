@@ -17,6 +17,7 @@ mod release;
 mod run;
 mod service;
 mod setting;
+mod sql;
 mod timer;
 mod whitelist;
 
@@ -44,6 +45,7 @@ pub use release::{
 pub use run::RunArgs;
 pub use service::{ProcessArgs, ProcessVerb, ScaleArgs, ScaleTarget, ServiceVerb};
 pub use setting::SettingArgs;
+pub use sql::{SqlArgs, SqlVerb};
 pub use timer::TimerVerb;
 pub use whitelist::{LimitOptions, Rate, WhitelistVerb};
 
@@ -241,6 +243,8 @@ pub enum ConfigVerb {
     DefaultEnv { environment: Option<String> },
     /// Show the base domain that node init set
     Domain { domain: Option<String> },
+    /// Manage the SQL scripts that run in new clones of environments
+    Sql(SqlArgs),
     #[command(flatten)]
     Git(GitVerb),
 }

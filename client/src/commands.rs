@@ -25,6 +25,7 @@ mod releases;
 mod run;
 mod services;
 mod source;
+mod sql;
 mod timers;
 mod upload;
 mod variables;

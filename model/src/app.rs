@@ -1,10 +1,12 @@
 //! Apps.
 
 use fleet_wire::Wire;
+use imbl::OrdMap;
 
 use crate::{
     Time,
     ids::{AppName, EnvironmentName},
+    sql_script::SqlScript,
 };
 
 /// An application. It is created with the environment `prod`.
@@ -20,6 +22,9 @@ pub struct App {
     /// Prevents deletion (`apps lock`).
     #[wire(5)]
     pub locked: bool,
+    /// The scripts that run in new clones, by name.
+    #[wire(2350)]
+    pub sql_scripts: OrdMap<String, SqlScript>,
     /// Log index of the last change.
     #[wire(4)]
     pub revision: u64,

@@ -49,6 +49,7 @@ pub mod rollout;
 pub mod route;
 pub mod scaling;
 pub mod session;
+pub mod sql_script;
 pub mod ssh;
 pub mod state;
 pub mod status;

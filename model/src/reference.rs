@@ -11,6 +11,7 @@ use crate::{
     environment::{Environment, Loaded, LoadedStatus, Previous},
     ids::{AppName, BuildId, EnvironmentKey, LoadedKey, ReleaseId},
     rejection::Code,
+    sql_script::SqlScript,
 };
 
 /// Returns an environment, or a rejection that suggests similar names.
@@ -45,6 +46,21 @@ pub fn unknown_app(state: &State, name: &str) -> Rejection {
         state.apps.keys().map(AppName::as_str),
     )
     .hint_if_none(format!("create it: fleet apps create {name}"))
+}
+
+/// Returns an SQL script of an app, or a rejection that suggests similar names.
+pub fn sql_script<'a>(
+    state: &'a State,
+    app: &AppName,
+    name: &str,
+) -> Result<&'a SqlScript, Rejection> {
+    let found = state.apps.get(app);
+    let found = found.ok_or_else(|| unknown_app(state, app.as_str()))?;
+    found.sql_scripts.get(name).ok_or_else(|| {
+        let names = found.sql_scripts.keys().map(String::as_str);
+        Rejection::unknown(Code::UnknownScript, "SQL script", name, names)
+            .hint_if_none(format!("list them: fleet config sql list -a {app}"))
+    })
 }
 
 /// Resolves `reference` to a release that is loaded in `environment`.

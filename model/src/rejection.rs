@@ -118,6 +118,8 @@ pub enum Code {
     UnknownWhitelist,
     #[wire(600)]
     UnknownRegistry,
+    #[wire(2350)]
+    UnknownScript,
     #[wire(501)]
     UnknownRule,
     #[wire(41)]
@@ -188,6 +190,7 @@ impl Code {
             | Self::UnknownTimer
             | Self::UnknownToken
             | Self::UnknownKey
+            | Self::UnknownScript
             | Self::UnknownCertificate
             | Self::UnknownWhitelist
             | Self::UnknownRegistry
@@ -212,6 +215,7 @@ impl Code {
             Self::UnknownTimer => "UNKNOWN_TIMER",
             Self::UnknownToken => "UNKNOWN_TOKEN",
             Self::UnknownKey => "UNKNOWN_KEY",
+            Self::UnknownScript => "UNKNOWN_SCRIPT",
             Self::UnknownCertificate => "UNKNOWN_CERTIFICATE",
             Self::UnknownWhitelist => "UNKNOWN_WHITELIST",
             Self::UnknownRegistry => "UNKNOWN_REGISTRY",
@@ -240,7 +244,7 @@ impl Code {
         }
     }
 
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 38] = [
         Self::InvalidName,
         Self::InvalidValue,
         Self::RequestIdReused,
@@ -253,6 +257,7 @@ impl Code {
         Self::UnknownTimer,
         Self::UnknownToken,
         Self::UnknownKey,
+        Self::UnknownScript,
         Self::UnknownCertificate,
         Self::UnknownWhitelist,
         Self::UnknownRegistry,

@@ -3,7 +3,7 @@
 use fleet_proto::v1::cluster_client::ClusterClient;
 use fleet_proto::v1::{ClusterConfig, GetConfigRequest, SetConfigRequest};
 
-use super::{git, receipt};
+use super::{git, receipt, sql};
 use crate::args::ConfigVerb;
 use crate::connection::request_id;
 use crate::failure::Result;
@@ -13,6 +13,7 @@ use crate::view::ConfigView;
 pub(super) async fn run(session: &mut Session, verb: ConfigVerb) -> Result {
     match verb {
         ConfigVerb::Git(verb) => git::config(session, verb).await,
+        ConfigVerb::Sql(options) => sql::run(session, options.verb).await,
         ConfigVerb::Show => {
             let view = ConfigView::from(&get(session).await?);
             session.console.print(&view, ConfigView::text)

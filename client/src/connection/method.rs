@@ -60,6 +60,7 @@ impl_service_client!(
     registries_client::RegistriesClient,
     releases_client::ReleasesClient,
     services_client::ServicesClient,
+    sql_scripts_client::SqlScriptsClient,
     timers_client::TimersClient,
     trust_client::TrustClient,
     variables_client::VariablesClient,

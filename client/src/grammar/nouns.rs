@@ -47,7 +47,7 @@ const UNAVAILABLE_VERBS: &[(&str, &[&str])] = &[
     ("apps", &["params", "export", "import", "wait"]),
     ("builds", &["export", "import", "import-image"]),
     ("services", &["update", "triggers"]),
-    ("config", &["billing-alarm", "sql", "get", "set"]),
+    ("config", &["billing-alarm", "get", "set"]),
     ("log", &["delete"]),
 ];
 

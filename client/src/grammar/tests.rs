@@ -177,8 +177,6 @@ fn unavailable_commands_are_reported_as_such() {
         "log delete --environment prod",
         "report usage",
         "notifications list",
-        "config sql",
-        "config sql list",
         "builds export BABCDEFGHI",
         "services triggers",
         "resources",

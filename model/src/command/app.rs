@@ -35,6 +35,7 @@ pub(super) fn create(state: &mut State, name: &str, actor: &Arc<str>) -> Result<
         created: state.now,
         default_environment: default_environment.clone(),
         locked: false,
+        sql_scripts: imbl::OrdMap::new(),
         revision: state.index,
     };
     state.apps.insert(name.clone(), app);

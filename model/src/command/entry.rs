@@ -8,7 +8,7 @@ use super::{
     AccessChange, Advance, AutoscalingChange, BackupResult, BuildReport, CertificateChange,
     EnvironmentOptions, GitChange, JobCommand, KeyChange, LoadResult, LogChange, NewBuild,
     NewSession, NodeChange, Placement, Recovered, Registration, RegistryChange, Report, Rescale,
-    Restored, Scale, Setting, Step, TimerCommand, TrustChange, VariableChange,
+    Restored, Scale, Setting, SqlScriptChange, Step, TimerCommand, TrustChange, VariableChange,
 };
 use crate::{
     Time,
@@ -153,6 +153,8 @@ pub enum Command {
         #[wire(1)]
         environment: EnvironmentKey,
     },
+    #[wire(2351)]
+    SqlScript(#[wire(1)] AppName, #[wire(flatten)] SqlScriptChange),
     #[wire(23)]
     CreateBuild(NewBuild),
     #[wire(1140)]

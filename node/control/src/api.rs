@@ -29,6 +29,7 @@ mod registries;
 mod releases;
 mod resolve;
 mod services;
+mod sql_scripts;
 mod timers;
 mod trust;
 mod variables;
@@ -107,6 +108,7 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
         .add_service(v1::registries_server::RegistriesServer::new(api()))
         .add_service(v1::releases_server::ReleasesServer::new(api()))
         .add_service(v1::services_server::ServicesServer::new(api()))
+        .add_service(v1::sql_scripts_server::SqlScriptsServer::new(api()))
         .add_service(v1::timers_server::TimersServer::new(api()))
         .add_service(v1::trust_server::TrustServer::new(api()))
         .add_service(v1::variables_server::VariablesServer::new(api()))

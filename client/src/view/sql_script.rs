@@ -1,0 +1,40 @@
+//! SQL scripts.
+
+use fleet_proto::v1::SqlScript;
+use serde::Serialize;
+
+use super::List;
+use crate::output::escape;
+
+/// `config sql list`.
+pub(crate) type SqlScriptList = List<SqlScriptView>;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct SqlScriptView {
+    name: String,
+    resource: Option<String>,
+    /// Absent in a list.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    text: String,
+}
+
+impl From<&SqlScript> for SqlScriptView {
+    fn from(script: &SqlScript) -> Self {
+        Self {
+            name: script.name.clone(),
+            resource: Some(script.resource.clone()).filter(|name| !name.is_empty()),
+            text: script.text.clone(),
+        }
+    }
+}
+
+impl SqlScriptList {
+    /// One name per line, as in Anchor Fleet.
+    pub(crate) fn text(&self, wide: bool) -> String {
+        let line = |script: &SqlScriptView| match &script.resource {
+            Some(resource) if wide => escape(&format!("{} (in {resource})", script.name)) + "\n",
+            _ => escape(&script.name) + "\n",
+        };
+        self.0.iter().map(line).collect()
+    }
+}

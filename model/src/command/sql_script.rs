@@ -1,0 +1,60 @@
+//! Saves and removes the SQL scripts of an app.
+
+use std::sync::Arc;
+
+use fleet_wire::Wire;
+
+use super::{Code, Detail, Rejection};
+use crate::{
+    State,
+    event::Kind,
+    ids::AppName,
+    reference::{self, unknown_app},
+    sql_script::{MAX_SCRIPTS, SqlScript},
+};
+
+/// A change of the SQL scripts of an app. It does not affect clones that are being created.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum SqlScriptChange {
+    /// Replaces a script with the same name.
+    #[wire(2)]
+    Save(SqlScript),
+    #[wire(3)]
+    Remove { name: String },
+}
+
+pub(super) fn change(
+    state: &mut State,
+    name: &AppName,
+    change: SqlScriptChange,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    let app = state.apps.get(name);
+    let mut app = app
+        .ok_or_else(|| unknown_app(state, name.as_str()))?
+        .clone();
+    let (script, verb) = match change {
+        SqlScriptChange::Save(script) => {
+            script.check()?;
+            let name = script.name.clone();
+            app.sql_scripts.insert(name.clone(), script);
+            (name, "saved")
+        }
+        SqlScriptChange::Remove { name } => {
+            reference::sql_script(state, &app.name, &name)?;
+            app.sql_scripts.remove(&name);
+            (name, "removed")
+        }
+    };
+    if app.sql_scripts.len() > MAX_SCRIPTS {
+        let message = format!("an app has at most {MAX_SCRIPTS} SQL scripts");
+        return Err(Rejection::new(Code::LimitReached, message).hint(format!(
+            "remove one: fleet config sql remove NAME -a {name}"
+        )));
+    }
+    app.revision = state.index;
+    state.apps.insert(name.clone(), app);
+    let message = format!("SQL script {script} {verb}");
+    state.record_for_app(Kind::App, actor, name, script, message);
+    Ok(Detail::Done)
+}

@@ -1,0 +1,78 @@
+//! `fleet.v1.SqlScripts`.
+
+use fleet_model::{Command, command::SqlScriptChange, reference, sql_script::SqlScript};
+use fleet_proto::v1::{self, sql_scripts_server::SqlScripts};
+use tonic::Request;
+
+use super::{Api, Reply, message, non_empty, or_empty, receipt, reply, request_id, resolve};
+use crate::errors::rejected;
+
+#[tonic::async_trait]
+impl SqlScripts for Api {
+    async fn add(&self, call: Request<v1::AddSqlScriptRequest>) -> Reply<v1::SqlScriptResponse> {
+        let request = message(call);
+        let (state, app) = self.target_app(&request.app).await?;
+        let v1::SqlScript {
+            name,
+            resource,
+            text,
+        } = request.script.unwrap_or_default();
+        let replaces = reference::sql_script(&state, &app, &name).is_ok();
+        let notice = replaces.then(|| format!("it replaces the earlier script {name}"));
+        let script = SqlScript {
+            name,
+            resource: non_empty(resource),
+            text: text.into(),
+        };
+        // Checked here too, because a script that is too large for a log entry is never applied.
+        script.check().map_err(rejected)?;
+        let command = Command::SqlScript(app.clone(), SqlScriptChange::Save(script));
+        let id = request_id(&request.request_id)?;
+        let outcome = self.commit(&id, command).await?;
+        let mut receipt = receipt::of_app(&outcome, &app);
+        receipt.notices.extend(notice.filter(|_| !outcome.repeated));
+        let receipt = Some(receipt);
+        reply(v1::SqlScriptResponse { receipt })
+    }
+
+    async fn list(
+        &self,
+        call: Request<v1::ListSqlScriptsRequest>,
+    ) -> Reply<v1::ListSqlScriptsResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let app = state.apps.get(&resolve::app(&state, &request.app)?);
+        let scripts = app.iter().flat_map(|app| app.sql_scripts.values());
+        let scripts = scripts.map(|script| to_api(script, "")).collect();
+        reply(v1::ListSqlScriptsResponse { scripts })
+    }
+
+    async fn get(&self, call: Request<v1::GetSqlScriptRequest>) -> Reply<v1::SqlScript> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let app = resolve::app(&state, &request.app)?;
+        let script = reference::sql_script(&state, &app, &request.name).map_err(rejected)?;
+        reply(to_api(script, &script.text))
+    }
+
+    async fn remove(
+        &self,
+        call: Request<v1::RemoveSqlScriptRequest>,
+    ) -> Reply<v1::SqlScriptResponse> {
+        let request = message(call);
+        let (_, app) = self.target_app(&request.app).await?;
+        let change = SqlScriptChange::Remove { name: request.name };
+        let id = request_id(&request.request_id)?;
+        let command = Command::SqlScript(app.clone(), change);
+        let receipt = Some(receipt::of_app(&self.commit(&id, command).await?, &app));
+        reply(v1::SqlScriptResponse { receipt })
+    }
+}
+
+fn to_api(script: &SqlScript, text: &str) -> v1::SqlScript {
+    v1::SqlScript {
+        name: script.name.clone(),
+        resource: or_empty(script.resource.as_ref()),
+        text: text.to_owned(),
+    }
+}

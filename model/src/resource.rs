@@ -4,6 +4,8 @@
 //! declares it starts, and is removed only on request or with the environment. Its volume ties it to
 //! one node, so its process needs no singleton lease and keeps running without a quorum.
 
+pub mod engine;
+
 use std::{fmt, sync::Arc};
 
 use fleet_wire::{Wire, text_value, with};

@@ -1,0 +1,12 @@
+# shellcheck shell=sh
+do_serve() {
+    # It refuses to run as root, and ignores -u otherwise.
+    exec memcached -p "$PORT" -U 0 -u nobody
+}
+
+# The images have no client. Those of Debian have bash, and those of Alpine have nc.
+do_console() {
+    command -v bash >/dev/null || exec nc 127.0.0.1 "$PORT"
+    # shellcheck disable=SC2016
+    exec bash -c 'exec 3<>"/dev/tcp/127.0.0.1/$PORT" 4<&0 || exit; { cat <&4; echo quit; } >&3 & cat <&3'
+}

@@ -1,0 +1,103 @@
+# shellcheck shell=bash disable=SC2154 # follows common.sh
+set -o pipefail
+# New versions of MariaDB have only the first name of each program, and MySQL only the second.
+client=$(program mariadb mysql)
+port=$PORT
+
+# connect PROGRAM ARGUMENT...: the password is in a pipe, where other users cannot read it.
+connect() {
+    "$1" --defaults-extra-file=<(printf '[client]\npassword=%s\n' "$FLEET_PASSWORD") --protocol=tcp \
+        --host=127.0.0.1 --port="$port" --user=root --default-character-set=utf8mb4 --max-allowed-packet=1G "${@:2}"
+}
+
+query() { connect "$client" --batch --raw --skip-column-names --execute="$1"; }
+
+do_serve() {
+    local daemon
+    daemon=$(program mariadbd mysqld)
+    # Without a host cache, connections that only test the port cannot get a host blocked.
+    local options=(--skip-name-resolve --host-cache-size=0 --max-allowed-packet=1G)
+    [[ $("$daemon" --version) != *MariaDB* ]] || options+=(--log-warnings=1)
+    prepare_volume initialise
+    if in_image; then exec docker-entrypoint.sh "${daemon##*/}" "${options[@]}" --datadir="$data" --port="$port"; fi
+    # A relative path of the socket is not limited by the length of the volume's path.
+    exec "$daemon" --no-defaults "${options[@]}" --datadir="$data" --port="$port" --socket=mysqld.sock \
+        --pid-file=mysqld.pid --character-set-server=utf8mb4
+}
+
+initialise() {
+    if in_image; then
+        # Clients and the readiness check must not reach this server, so it has another port.
+        port=3307 MYSQL_ROOT_PASSWORD=$FLEET_PASSWORD MYSQL_DATABASE=app \
+            initialise_with_entrypoint do_ready TERM "${daemon##*/}" "${options[@]}" --datadir="$staging" --port=3307
+        return
+    fi
+    mariadb-install-db --no-defaults --datadir="$staging" --skip-test-db --skip-name-resolve \
+        --auth-root-authentication-method=socket --auth-root-socket-user=root >/dev/null
+    "$daemon" --no-defaults --datadir="$staging" --bootstrap <<SQL
+FLUSH PRIVILEGES;
+CREATE DATABASE app CHARACTER SET utf8mb4;
+CREATE USER root@'%' IDENTIFIED BY '$FLEET_PASSWORD';
+GRANT ALL ON *.* TO root@'%' WITH GRANT OPTION;
+SQL
+}
+
+do_ready() { query 'SELECT 1'; }
+
+do_console() { connect "$client" --database="${1:-app}"; }
+
+do_sql() { do_console "$@"; }
+
+do_export() { dump -- "${1:-app}"; }
+
+do_dump() {
+    local names databases
+    names=$(query "SELECT schema_name FROM information_schema.schemata WHERE schema_name NOT IN $SYSTEM_DATABASES")
+    mapfile -t databases <<<"$names"
+    dump --databases -- "${databases[@]}"
+}
+
+readonly SYSTEM_DATABASES="('mysql', 'sys', 'information_schema', 'performance_schema')"
+
+dump() {
+    local dumper others options=(--routines --events --hex-blob)
+    dumper=$(program mariadb-dump mysqldump)
+    [[ $("$dumper" --version) == *MariaDB* ]] || options+=(--set-gtid-purged=OFF)
+    # A transaction gives a consistent view of InnoDB tables only.
+    others=$(query "SELECT count(*) FROM information_schema.tables
+        WHERE engine <> 'InnoDB' AND table_schema NOT IN $SYSTEM_DATABASES")
+    if [ "$others" = 0 ]; then options+=(--single-transaction); else options+=(--lock-all-tables); fi
+    connect "$dumper" "${options[@]}" "$@"
+}
+
+do_import() {
+    local replace=
+    if [ "${1:-}" = --replace ]; then
+        replace=yes
+        shift
+    fi
+    local database=${1:-app}
+    receive
+    require_end '^-- \(MySQL\|MariaDB\) dump' '^-- Dump completed'
+    if [ -n "$replace" ]; then
+        local quoted="\`${database//\`/\`\`}\`"
+        query "DROP DATABASE IF EXISTS $quoted; CREATE DATABASE $quoted"
+    fi
+    load --database="$database"
+}
+
+do_restore() {
+    receive
+    require_end '' '^-- Dump completed'
+    query "SELECT concat('DROP DATABASE \`', replace(schema_name, '\`', '\`\`'), '\`;')
+        FROM information_schema.schemata WHERE schema_name NOT IN $SYSTEM_DATABASES" |
+        connect "$client" --init-command='SET foreign_key_checks = 0'
+    load
+}
+
+# Convox's export includes the warnings of mysqldump, and MariaDB's first line is a command that other
+# clients reject. Lines are emptied, not deleted, to keep the numbers in errors.
+load() {
+    LC_ALL=C sed -E '1,5s/^(mysqldump: |Warning: |WARNING: |\/\*M?!999999\\- ).*//' "$file" |
+        connect "$client" --binary-mode "$@"
+}

@@ -1,6 +1,7 @@
 //! Calls to workers, through the tunnels that they keep open to this node.
 
 pub(super) mod service;
+pub(crate) mod volumes;
 
 use std::{sync::Arc, time::Duration};
 

@@ -41,6 +41,9 @@ pub enum MountSource {
     /// A directory that is empty at first, and is removed with the frontend.
     #[wire(2)]
     Empty {
+        /// Mounts of one frontend with the same name share the directory.
+        #[wire(3)]
+        name: String,
         /// It is a tmpfs, and counts towards the memory limit.
         #[wire(1)]
         memory: bool,
@@ -70,7 +73,11 @@ impl fmt::Debug for MountSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Volume(id) => write!(f, "Volume({id})"),
-            Self::Empty { memory, size_limit } => write!(f, "Empty({memory}, {size_limit:?})"),
+            Self::Empty {
+                name,
+                memory,
+                size_limit,
+            } => write!(f, "Empty({name}, {memory}, {size_limit:?})"),
             Self::File(content) => write!(f, "File({} bytes)", content.len()),
             Self::Nfs { server, volume } => write!(f, "Nfs({server}, {volume})"),
             Self::Host(path) => write!(f, "Host({path})"),

@@ -71,6 +71,10 @@ name!(
     /// A timer of a manifest or a crontab.
     TimerName, "timer", 63
 );
+name!(
+    /// A snapshot of an app.
+    SnapshotName, "snapshot", 63
+);
 
 fn problem(name: &str, max_len: usize) -> Option<&'static str> {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
@@ -203,6 +207,14 @@ number!(
 number!(
     /// A volume. Ids are never reused, because a worker deletes a volume by its id.
     VolumeId
+);
+number!(
+    /// A snapshot of resources and volumes. A later one has a higher id.
+    SnapshotId
+);
+number!(
+    /// A restore or verification of snapshots.
+    RestoreId
 );
 
 /// The idempotency key of a client request, so that a retry takes effect once.

@@ -37,14 +37,16 @@ use crate::{
     git::Repository,
     ids::{
         AppName, BuildId, EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, RequestId,
-        ServiceName, VolumeId,
+        RestoreId, ServiceName, SnapshotId, VolumeId,
     },
     job::Jobs,
     node::{Node, Role},
     registry::Registry,
     release::Release,
     resource::{Resource, ResourceKey},
+    restore::Restore,
     rollout::Rollout,
+    snapshot::{self, Snapshot},
     ssh::SshKey,
     timer::Timers,
     trust::Trust,
@@ -83,6 +85,11 @@ pub struct State {
     pub volumes: OrdMap<VolumeId, Volume>,
     /// Volumes that no longer exist, until their node confirms that it has deleted the data.
     pub discarded_volumes: OrdMap<VolumeId, NodeId>,
+    /// Snapshots of resources and volumes, not Raft's.
+    pub snapshots: OrdMap<SnapshotId, Snapshot>,
+    pub snapshot_histories: OrdMap<EnvironmentKey, snapshot::History>,
+    /// The running restores, and the last one that has ended in each environment.
+    pub restores: OrdMap<RestoreId, Restore>,
     pub whitelists: OrdMap<Arc<str>, Whitelist>,
     pub certificates: OrdMap<Arc<str>, Certificate>,
     /// ACME accounts, by directory URL.
@@ -103,7 +110,7 @@ pub struct State {
     pub trust: Trust,
     pub tls: Tls,
     pub balance: Balance,
-    /// The id the next frontend, job or volume gets.
+    /// The id the next frontend, job, volume, snapshot or restore gets.
     pub next_frontend: u64,
     /// The sequence number the next event gets.
     pub next_event: u64,

@@ -171,6 +171,8 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
         | WaitGoal::BuildAvailable
         | WaitGoal::Routed
         | WaitGoal::ResourceReady
+        | WaitGoal::SnapshotVerified
+        | WaitGoal::Restored
         | WaitGoal::NodeDrained => {
             return Err(invalid(
                 "the request has no valid wait target",

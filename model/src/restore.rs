@@ -1,0 +1,123 @@
+//! Restores: loading the parts of snapshots into new volumes (docs/data.md).
+//!
+//! Each part is loaded into a temporary instance or volume that no service sees. A verification
+//! then discards it. Any other restore replaces the environment's resources and volumes in one
+//! command at its end, so a failure changes nothing.
+
+use std::sync::Arc;
+
+use fleet_wire::Wire;
+
+pub use crate::ids::RestoreId;
+use crate::{
+    ids::{EnvironmentKey, ResourceName, SnapshotId, VolumeId},
+    resource::{Definition, Password},
+    snapshot::{SourceName, Transfer},
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Restore {
+    #[wire(1)]
+    pub id: RestoreId,
+    /// The environment that receives the data.
+    #[wire(2)]
+    pub environment: EnvironmentKey,
+    #[wire(3)]
+    pub purpose: Purpose,
+    /// Never empty. They are loaded in this order.
+    #[wire(4)]
+    pub items: Vec<Item>,
+    #[wire(5)]
+    pub status: Status,
+    /// In the order in which they run. They are removed when the restore ends.
+    #[wire(6)]
+    pub scripts: Vec<Script>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub enum Purpose {
+    #[wire(1)]
+    Verify,
+    /// Replaces the data of an environment.
+    #[wire(2)]
+    Replace,
+    /// Provides the first data of a new environment.
+    #[wire(3)]
+    Clone,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum Status {
+    #[wire(1)]
+    Running(Transfer),
+    #[wire(2)]
+    Complete,
+    #[wire(3)]
+    Failed { reason: String },
+}
+
+/// One part of a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Item {
+    #[wire(1)]
+    pub snapshot: SnapshotId,
+    #[wire(2)]
+    pub source: SourceName,
+    #[wire(3)]
+    pub stage: Stage,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum Stage {
+    #[wire(1)]
+    Waiting,
+    /// This temporary resource of the environment reads a dump.
+    #[wire(2)]
+    LoadingDump(ResourceName),
+    /// An archive is unpacked into this temporary volume.
+    #[wire(3)]
+    LoadingFiles(VolumeId),
+    #[wire(4)]
+    Loaded {
+        /// A temporary volume.
+        #[wire(1)]
+        volume: VolumeId,
+        /// For a resource: what can open the files.
+        #[wire(2)]
+        resource: Option<(Definition, Password)>,
+    },
+    /// Its volume has been discarded or put to use.
+    #[wire(5)]
+    Done,
+}
+
+/// SQL that runs in a temporary instance after its dump has been loaded.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Script {
+    #[wire(1)]
+    pub name: String,
+    #[wire(2)]
+    pub resource: ResourceName,
+    #[wire(3)]
+    pub sql: Arc<str>,
+}
+
+impl Restore {
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        matches!(self.status, Status::Running(_))
+    }
+
+    /// Returns the next item to load.
+    #[must_use]
+    pub fn current_item(&self) -> Option<&Item> {
+        let pending = |item: &&Item| !matches!(item.stage, Stage::Loaded { .. } | Stage::Done);
+        self.items.iter().find(pending)
+    }
+
+    /// Whether it is running and needs a snapshot.
+    #[must_use]
+    pub fn reads(&self, snapshot: SnapshotId) -> bool {
+        self.is_running() && self.items.iter().any(|item| item.snapshot == snapshot)
+    }
+}

@@ -6,8 +6,10 @@
 
 pub mod check;
 mod declared;
+mod external;
 mod health;
 mod interpolate;
+mod numbers;
 mod scale;
 mod security;
 mod service;
@@ -20,6 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use self::{
     check::{Requirement, domain, health_path, network},
     declared::{Declared, Variable},
+    external::{ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, parse_thousandths},
+    numbers::{NumberTemplate, NumberTemplates},
     health::{Health, Liveness, Startup, Timings},
     interpolate::{interpolated, names_in},
     scale::{Resources, Scale, Targets},

@@ -15,6 +15,8 @@
 mod decide;
 mod decision;
 mod explain;
+mod external;
+mod external_samples;
 mod line;
 mod policy;
 mod signals;
@@ -26,6 +28,7 @@ pub use self::{
     decide::{Coverage, DecisionInput, Gate, Gates, decide},
     decision::{Cause, Decision, Hold, KEPT_DECISIONS, Reading, ScalingHistory, Signal},
     explain::{Explanation, Measure, Point, explain},
+    external::{external_metrics, metric_frontend},
     policy::{
         Autoscaling, COOLDOWN, MAX_COOLDOWN, MIN_GRACE, Policy, PolicyKind, Size, Step,
         TOLERANCE_PERCENT, Target,

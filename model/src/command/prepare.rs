@@ -151,10 +151,13 @@ fn manifest_of(
         ))
         .candidates(missing.iter().map(ToString::to_string).collect()));
     }
-    build
-        .manifest
-        .interpolate(&release.variables)
-        .map_err(|message| Rejection::new(Code::InvalidValue, message))
+    let manifest = build.manifest.interpolate(&release.variables);
+    let manifest = manifest.map_err(|message| Rejection::new(Code::InvalidValue, message))?;
+    // A variable may have set the minimum count to 0.
+    match manifest.unsupported() {
+        Some(message) => Err(Rejection::new(Code::Unsupported, message)),
+        None => Ok(manifest),
+    }
 }
 
 /// Returns the build's name, such as `8ef9d2f`. If this environment already uses it, returns the

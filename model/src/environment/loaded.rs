@@ -235,6 +235,7 @@ impl Loaded {
                 .cpu_millicores
                 .map(|cpu| manual.cpu_millicores.unwrap_or(cpu)),
             memory_bytes: manual.memory_bytes.or(own.memory_bytes),
+            ..own
         }
     }
 
@@ -247,6 +248,7 @@ impl Loaded {
         Resources {
             cpu_millicores: manual.cpu_millicores.or(own.cpu_millicores),
             memory_bytes: manual.memory_bytes.or(own.memory_bytes),
+            ..own
         }
     }
 

@@ -111,6 +111,9 @@ impl Manifest {
         let needs_v2 = |service: &Service| {
             let mut build = service.build.iter();
             service.runtime != RuntimeOptions::default()
+                || service.external_metric.is_some()
+                || service.requests.gpus.is_some()
+                || !service.numbers.is_empty()
                 || build.any(|build| build.target.is_some() || !build.secrets.is_empty())
         };
         if !self.timers.is_empty() || self.services.values().any(needs_v2) {

@@ -22,6 +22,15 @@ pub struct Health {
     pub start_deadline: Millis,
 }
 
+impl Health {
+    /// Returns one second less than the interval, so that a slow response does not overlap the next
+    /// check.
+    #[must_use]
+    pub fn default_timeout(interval: Millis) -> Millis {
+        Millis(interval.0.saturating_sub(1000).max(1000))
+    }
+}
+
 impl Default for Health {
     fn default() -> Self {
         Self {

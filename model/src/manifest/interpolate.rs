@@ -4,7 +4,7 @@
 //! execute them as code. Instead, a variable that a command refers to is passed to the service as
 //! if it were declared. The shell expands it in a command line, and the worker in an argument list.
 
-use super::{Declared, Lifecycle, Manifest, Requirement, Run, Service, check};
+use super::{Declared, Lifecycle, Manifest, MetricSource, Requirement, Run, Service, check, numbers};
 use crate::{release::Variables, timer::Schedule};
 
 impl Manifest {
@@ -87,9 +87,14 @@ impl Service {
             pre_stop,
             post_start,
         } = &self.lifecycle;
+        let metric = match self.external_metric.as_ref().map(|metric| &metric.source) {
+            Some(MetricSource::Command(command)) => Some(command),
+            _ => None,
+        };
         [&self.command, &self.init_step, pre_stop, post_start]
             .into_iter()
             .flatten()
+            .chain(metric)
     }
 }
 
@@ -106,6 +111,10 @@ impl Run {
 
 fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), String> {
     defaults(&mut service.environment, variables);
+    numbers::set(service, |text| substitute(text, variables))?;
+    if let Some(MetricSource::Url(url)) = service.external_metric.as_mut().map(|m| &mut m.source) {
+        *url = substitute(url, variables);
+    }
     path("health.path", service.health.path.as_mut(), variables)?;
     let liveness = service.liveness.as_mut().map(|check| &mut check.path);
     path("liveness.path", liveness, variables)?;

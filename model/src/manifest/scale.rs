@@ -15,6 +15,31 @@ pub struct Scale {
     pub max: u32,
 }
 
+impl Scale {
+    /// Combines the range of `count` with the keys `min` and `max`, which take precedence. Returns
+    /// `None` if all are absent; the environment then decides the count.
+    ///
+    /// # Errors
+    /// The count is outside of the bounds. The message follows the word "scale".
+    pub fn of(
+        (low, high): (Option<u32>, Option<u32>),
+        (min, max): (Option<u32>, Option<u32>),
+    ) -> Result<Option<Self>, String> {
+        let (min, max) = match (min.or(low), max.or(high)) {
+            (None, None) => return Ok(None),
+            (Some(min), Some(max)) => (min, max),
+            // A missing bound defaults to 1.
+            (Some(min), None) => (min, min.max(1)),
+            (None, Some(max)) => (max.min(1), max),
+        };
+        let count = low.unwrap_or(min);
+        if !(min..=max).contains(&count) {
+            return Err(format!("has count {count} outside of {min} to {max}"));
+        }
+        Ok(Some(Self { count, min, max }))
+    }
+}
+
 /// The resources of one frontend. `None` means unspecified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Resources {
@@ -23,6 +48,9 @@ pub struct Resources {
     pub cpu_millicores: Option<u32>,
     #[wire(2)]
     pub memory_bytes: Option<u64>,
+    /// Whole devices. Only requests have them.
+    #[wire(2400)]
+    pub gpus: Option<u32>,
 }
 
 /// The autoscaling targets per frontend (`scale.targets`, `scale.autoscale`). If any is set, they
@@ -41,6 +69,9 @@ pub struct Targets {
     /// Requests in flight.
     #[wire(301)]
     pub concurrency: Option<u32>,
+    /// In thousandths of the unit of [`super::Service::external_metric`].
+    #[wire(2400)]
+    pub external: Option<u64>,
     /// The stabilization window for scaling down. `None` uses the environment's.
     #[wire(302)]
     pub cooldown: Option<Millis>,
@@ -50,15 +81,7 @@ impl Targets {
     /// Whether at least one target is set.
     #[must_use]
     pub fn any(&self) -> bool {
-        let Self {
-            cpu_percent,
-            memory_percent,
-            rps,
-            concurrency,
-            cooldown: _,
-        } = self;
-        [cpu_percent, memory_percent, rps, concurrency]
-            .iter()
-            .any(|target| target.is_some())
+        let targets = [self.cpu_percent, self.memory_percent, self.rps, self.concurrency];
+        targets.iter().any(Option::is_some) || self.external.is_some()
     }
 }

@@ -8,7 +8,7 @@ use std::{
 use fleet_wire::{Wire, with};
 
 use super::{
-    Declared, Health, Liveness, Manifest, Resources, Scale, SecurityContext, Startup, Targets,
+    Declared, ExternalMetric, NumberTemplates, Health, Liveness, Manifest, Resources, Scale, SecurityContext, Startup, Targets,
 };
 use crate::{ids::ServiceName, time::Millis};
 
@@ -50,6 +50,11 @@ pub struct Service {
     /// The autoscaling targets. Percentages refer to `requests`.
     #[wire(15, with = with::omit_default)]
     pub targets: Targets,
+    #[wire(2400)]
+    pub external_metric: Option<ExternalMetric>,
+    /// Empty after [`Manifest::interpolate`].
+    #[wire(2401)]
+    pub numbers: NumberTemplates,
     /// The bounds of a rolling update.
     #[wire(16, with = with::omit_default)]
     pub deployment: Deployment,
@@ -376,6 +381,8 @@ impl Default for Service {
             requests: Resources::default(),
             limits: Resources::default(),
             targets: Targets::default(),
+            external_metric: None,
+            numbers: NumberTemplates::new(),
             deployment: Deployment::default(),
             singleton: false,
             agent: false,

@@ -198,6 +198,15 @@ impl Gate {
 }
 
 impl Coverage {
+    pub(super) fn of_external(signals: &ServiceSignals, now: Time) -> Self {
+        Self {
+            fresh: signals.external.is_fresh(now).into(),
+            expected: 1,
+            first: signals.external.first,
+            complete_since: signals.external.complete_since,
+        }
+    }
+
     /// Returns the time since the first sample.
     fn age(&self, now: Time) -> Millis {
         self.first.map_or(Millis(0), |first| now.since(first))

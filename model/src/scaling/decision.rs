@@ -96,6 +96,9 @@ pub enum Hold {
     /// The policy has no target that applies to this service.
     #[wire(20)]
     NoTarget,
+    /// The external metric has no recent value.
+    #[wire(2400)]
+    MissingExternalMetric,
 }
 
 impl Hold {
@@ -132,10 +135,13 @@ pub enum Signal {
     /// Requests in flight.
     #[wire(4)]
     InFlight,
+    /// The number that the app provides (`scale.targets.external`).
+    #[wire(2400)]
+    External,
 }
 
 impl Signal {
-    pub const ALL: [Self; 4] = [Self::Cpu, Self::Memory, Self::Requests, Self::InFlight];
+    pub const ALL: [Self; 5] = [Self::Cpu, Self::Memory, Self::Requests, Self::InFlight, Self::External];
 
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -144,6 +150,7 @@ impl Signal {
             Self::Memory => "memory",
             Self::Requests => "requests",
             Self::InFlight => "in flight",
+            Self::External => "external",
         }
     }
 
@@ -153,7 +160,7 @@ impl Signal {
         match self {
             Self::Cpu | Self::Memory => " %",
             Self::Requests => "/s",
-            Self::InFlight => "",
+            Self::InFlight | Self::External => "",
         }
     }
 }

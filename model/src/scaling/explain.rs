@@ -29,6 +29,9 @@ pub struct Explanation {
     pub last_usage: Option<Time>,
     /// The time of the last report of any ingress.
     pub last_traffic: Option<Time>,
+    /// The samples of the external metric.
+    pub external: Coverage,
+    pub last_external: Option<Time>,
     /// The current decision. `None` if the service is not autoscaled; `next` then has the reason.
     pub decision: Option<Decision>,
     /// All signals, including those that the policy does not use.
@@ -65,6 +68,8 @@ pub struct Point {
     pub errors: u64,
     /// Mean of requests in flight, in thousandths.
     pub in_flight: u64,
+    /// Mean of the external metric, in thousandths.
+    pub external: u64,
     /// The mean number of reporting frontends, in thousandths.
     pub frontends: u64,
 }
@@ -93,11 +98,14 @@ pub fn explain(
     let ingresses = Ingresses::of(state, observations, now);
     let subject = Subject::of(state, observations, &ingresses, loaded, service, now);
     let decision = subject.as_ref().ok().map(Subject::decide);
-    let next = match (&subject, &decision) {
+    let mut next = match (&subject, &decision) {
         (Err(why), _) => why.to_string(),
         (_, Some(decision)) => super::line::next(decision),
         (Ok(_), None) => String::new(),
     };
+    if let Some(error) = &signals.external.error {
+        next = format!("{next}; reading the external metric failed: {error}");
+    }
     let coverage = subject.as_ref().ok().map(|s| (s.frontends, s.ingresses));
     let (frontends, ingresses) = coverage.unwrap_or_default();
     let group = state.group(loaded, service);
@@ -110,6 +118,8 @@ pub fn explain(
             .filter_map(|id| observations.signals.last_usage(id))
             .max(),
         last_traffic: observations.signals.last_traffic(),
+        external: Coverage::of_external(signals, now),
+        last_external: signals.external.last,
         policy: super::policy_of(release, service, settings),
         bounds: release.bounds(service, settings),
         size,
@@ -162,6 +172,8 @@ fn mean(signal: Signal, totals: &Totals, size: Size, window: Millis, ready: u32)
         }
         Signal::Requests => (totals.requests, 1_000_000, 1),
         Signal::InFlight => (totals.in_flight_ms, 1000, 1),
+        // A service that has this signal also has a target for it, so it is among the readings.
+        Signal::External => return None,
     };
     let time = u128::from(window.0.max(1)) * u128::from(ready.max(1));
     let value = u128::from(amount) * numerator / (denominator * time);
@@ -177,6 +189,7 @@ fn point((at, totals): (Time, Totals)) -> Point {
         requests: per_second(totals.requests),
         errors: per_second(totals.errors),
         in_flight: totals.in_flight_ms.saturating_mul(1000) / LENGTH_MS,
+        external: totals.external_ms / LENGTH_MS,
         frontends: totals.reported_ms.saturating_mul(1000) / LENGTH_MS,
     }
 }

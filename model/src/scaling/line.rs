@@ -112,6 +112,7 @@ impl fmt::Display for Hold {
                 "samples are missing, and the window is complete again in {remaining}"
             ),
             Self::NothingReady => f.write_str("no frontend is ready to be measured"),
+            Self::MissingExternalMetric => f.write_str("the external metric has no recent value"),
             Self::NoTarget => f.write_str("no target can be measured"),
         }
     }

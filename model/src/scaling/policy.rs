@@ -108,6 +108,9 @@ pub struct Target {
     /// Requests in flight per frontend.
     #[wire(4)]
     pub concurrency: Option<u32>,
+    /// In thousandths of the external metric per frontend. Only a manifest sets it.
+    #[wire(skip)]
+    pub external: Option<u64>,
     /// The count does not fall below the highest count needed within this time.
     #[wire(5)]
     pub cooldown: Millis,
@@ -156,6 +159,7 @@ impl Default for Target {
             memory_percent: None,
             rps: None,
             concurrency: None,
+            external: None,
             cooldown: COOLDOWN,
         }
     }
@@ -178,15 +182,16 @@ impl Policy {
             memory_percent,
             rps,
             concurrency,
+            external,
             cooldown,
         } = *own;
-        let targets = [cpu_percent, memory_percent, rps, concurrency];
-        if targets.iter().any(Option::is_some) {
+        if own.any() {
             return Self::Target(Target {
                 cpu_percent,
                 memory_percent,
                 rps,
                 concurrency,
+                external,
                 cooldown: cooldown.unwrap_or(autoscaling.target.cooldown),
             });
         }

@@ -271,6 +271,24 @@ impl Signals {
         }
     }
 
+    /// Records the value of an external metric in thousandths, or why it has none.
+    pub fn record_external(
+        &mut self,
+        state: &State,
+        key: &ServiceKey,
+        at: Time,
+        reading: Result<u64, String>,
+    ) {
+        let Some(number) = self.numbers.get(key).copied() else {
+            return;
+        };
+        if let Some(service) = self.services.get_mut(&number) {
+            let signals = Arc::make_mut(&mut service.signals);
+            super::external::record(signals, state, key, at, reading);
+            self.updated.insert(number);
+        }
+    }
+
     /// Records a gap in the traffic reports before `at`, which prevents scaling down until it has
     /// left the windows. The counts of other ingresses are kept.
     fn mark_traffic_missing(&mut self, at: Time) {

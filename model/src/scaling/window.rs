@@ -4,6 +4,7 @@
 //! Reports of different frontends can therefore be added in any order, late reports lose nothing,
 //! and the mean of a window is a sum and a division.
 
+use super::external_samples::ExternalSamples;
 use crate::{Time, time::Millis};
 
 /// The totals of all frontends of a service in some interval.
@@ -22,6 +23,8 @@ pub struct Totals {
     pub errors: u64,
     /// Requests in flight times time, in ms.
     pub in_flight_ms: u64,
+    /// The external metric times time, in thousandths x ms.
+    pub external_ms: u64,
 }
 
 impl Totals {
@@ -40,6 +43,7 @@ impl Totals {
         self.requests = op(self.requests, other.requests);
         self.errors = op(self.errors, other.errors);
         self.in_flight_ms = op(self.in_flight_ms, other.in_flight_ms);
+        self.external_ms = op(self.external_ms, other.external_ms);
     }
 
     /// Returns the totals multiplied by `part / whole`, rounded down.
@@ -55,6 +59,7 @@ impl Totals {
             requests: share(self.requests),
             errors: share(self.errors),
             in_flight_ms: share(self.in_flight_ms),
+            external_ms: share(self.external_ms),
         }
     }
 }
@@ -69,6 +74,7 @@ pub struct ServiceSignals {
     /// The time since which no usage sample is missing.
     usage_complete_since: Option<Time>,
     latency: Latency,
+    pub(super) external: ExternalSamples,
 }
 
 const SECOND: u64 = 1000;
@@ -88,6 +94,7 @@ impl Default for ServiceSignals {
             first_usage: None,
             usage_complete_since: None,
             latency: Latency::default(),
+            external: ExternalSamples::default(),
         }
     }
 }
@@ -220,6 +227,7 @@ impl ServiceSignals {
         sum.first_usage = earliest(self.first_usage, other.first_usage);
         sum.usage_complete_since = earliest(self.usage_complete_since, other.usage_complete_since);
         sum.latency.merge(&other.latency);
+        sum.external = self.external.with(&other.external);
         sum
     }
 

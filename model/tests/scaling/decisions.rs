@@ -92,6 +92,7 @@ fn flow() -> impl Strategy<Value = Totals> {
             requests,
             errors,
             in_flight_ms,
+            external_ms: 0,
         },
     )
 }
@@ -129,6 +130,7 @@ fn policy() -> impl Strategy<Value = Policy> {
                     memory_percent,
                     rps,
                     concurrency,
+                    external: None,
                     cooldown,
                 })
             },

@@ -59,18 +59,43 @@ pub(super) async fn run(
 ) -> Result<SessionExit, Status> {
     let transport = Tunnel {
         context: context.clone(),
-        request,
+        request: Some(request),
         process: None,
     };
+    run_through(transport, start, Streams::new(input, output)).await
+}
+
+/// Like [`run`], for a command that the cluster runs itself. It is not recorded as an event.
+pub(super) async fn run_unrecorded(
+    context: &Arc<Context>,
+    process: FrontendId,
+    start: SessionCommand,
+    input: mpsc::Receiver<Input>,
+    output: mpsc::Sender<Output>,
+) -> Result<SessionExit, Status> {
+    let transport = Tunnel {
+        context: context.clone(),
+        request: None,
+        process: Some(locate(&context.local_state(), process).map_err(rejected)?),
+    };
+    run_through(transport, start, Streams::new(input, output)).await
+}
+
+async fn run_through(
+    transport: Tunnel,
+    start: SessionCommand,
+    streams: Streams,
+) -> Result<SessionExit, Status> {
     let mut client = Box::pin(Client::open(transport, Mode::Start(start), OPEN_TIMEOUT)).await?;
-    let result = Box::pin(client.run(Streams::new(input, output))).await;
+    let result = Box::pin(client.run(streams)).await;
     tokio::spawn(client.close(CLOSE_TIMEOUT));
     Ok(result?)
 }
 
 struct Tunnel {
     context: Arc<Context>,
-    request: Request,
+    /// `None` if the cluster runs the command itself; `process` is then known from the start.
+    request: Option<Request>,
     process: Option<ExecProcess>,
 }
 
@@ -80,14 +105,15 @@ impl Transport for Tunnel {
         mut open: SessionOpen,
         requests: Requests,
     ) -> Result<Responses, Status> {
-        let process = match self.process.clone() {
-            Some(process) if !starts_command(&open) => process,
-            _ => {
-                self.context.read(false).await?;
-                admit(&self.context, &self.request, &mut open).await?
-            }
-        };
-        connect(&self.context, self.process.insert(process), open, requests).await
+        if let Some(request) = &self.request
+            && (self.process.is_none() || starts_command(&open))
+        {
+            self.context.read(false).await?;
+            self.process = Some(admit(&self.context, request, &mut open).await?);
+        }
+        let process = self.process.as_ref();
+        let process = process.ok_or_else(|| Status::internal("the session has no process"))?;
+        connect(&self.context, process, open, requests).await
     }
 }
 

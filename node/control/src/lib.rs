@@ -18,6 +18,7 @@ mod copies;
 mod discovery;
 mod errors;
 mod exec;
+mod external_metrics;
 mod fingerprint;
 mod format;
 mod forward;
@@ -108,6 +109,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(scheduled_backups::run(context.clone(), stopped.clone())),
         tokio::spawn(certificates::run(context.clone(), stopped.clone())),
         tokio::spawn(acme::run(context.clone(), stopped)),
+        tokio::spawn(external_metrics::run(context.clone())),
         tokio::spawn(monitor::run(context.clone())),
         tokio::spawn(metrics::run(context.clone())),
         tokio::spawn(node.trust.clone().watch(paths)),

@@ -12,7 +12,7 @@ use fleet_model::{
     ids::{BuildId, LoadedKey, NodeId},
     node::{LOST_AFTER, SUSPECT_AFTER},
     plan::{IngressObservation, Observations, ResponseCounts},
-    scaling::{FrontendTraffic, FrontendUsage, Signals},
+    scaling::{FrontendTraffic, FrontendUsage, ServiceKey, Signals},
 };
 use tokio::sync::{Notify, watch};
 
@@ -123,6 +123,17 @@ impl ObservationStore {
         counts: &[FrontendTraffic],
     ) {
         self.measure(|signals| signals.record_traffic(state, node, process, at, counts));
+    }
+
+    /// Records the value of an external metric, or why it has none.
+    pub(crate) fn record_external(
+        &self,
+        state: &State,
+        key: &ServiceKey,
+        at: Time,
+        reading: Result<u64, String>,
+    ) {
+        self.measure(|signals| signals.record_external(state, key, at, reading));
     }
 
     fn measure(&self, record: impl FnOnce(&mut Signals)) {

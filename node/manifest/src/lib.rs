@@ -23,6 +23,7 @@ mod prune;
 mod read;
 mod reference;
 mod schema;
+mod templates;
 mod values;
 
 use fleet_model::{ids::ServiceName, manifest::Manifest};
@@ -134,11 +135,15 @@ fn report_on_this_thread(text: &str, dialect: Dialect) -> Report {
     }
     let mut report = Report::default();
     normalise::normalise(&mut root, dialect, &mut report);
+    let mut numbers = templates::extract(&mut root, dialect);
     report.errors = check::check(&root);
     if !report.errors.is_empty() {
         report.removed = prune::prune(&mut root);
     }
     report.manifest = read::manifest(text, &root, dialect, &mut report);
+    for (name, service) in &mut report.manifest.services {
+        service.numbers = numbers.remove(name.as_str()).unwrap_or_default();
+    }
     report
 }
 

@@ -1,6 +1,7 @@
 //! Converts a validated manifest to the types of the model.
 
 mod checks;
+mod external;
 mod scale;
 mod security;
 mod service;

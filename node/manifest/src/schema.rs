@@ -63,20 +63,23 @@ fn property(key: &Key) -> Value {
 
 fn value(kind: &Kind) -> Value {
     let text = || json!({"type": "string", "minLength": 1});
+    let variable = || json!({"type": "string", "pattern": "\\$\\{"});
     let texts = || json!({"type": "array", "items": text()});
     match kind {
         Kind::Text | Kind::Path => text(),
         Kind::Flag => json!({"type": "boolean"}),
-        Kind::Integer(low, high) => json!({"type": "integer", "minimum": low, "maximum": high}),
+        Kind::Integer(low, high) => json!({"anyOf": [{"type": "integer", "minimum": low, "maximum": high}, variable()]}),
         Kind::Choice(words) => json!({"enum": words}),
         Kind::Run => json!({"anyOf": [text(), {"type": "array", "items": text(), "minItems": 1}]}),
         Kind::Port => json!({"anyOf": [
             {"type": "integer", "minimum": 1, "maximum": 65535},
             {"type": "string", "pattern": "^((https?|grpc|secure-grpc):)?[0-9]+$"},
+            variable(),
         ]}),
         Kind::Count => json!({"anyOf": [
             {"type": "integer", "minimum": 0, "maximum": 10000},
             {"type": "string", "pattern": "^[0-9]+(-[0-9]+)?$"},
+            variable(),
         ]}),
         Kind::Domains | Kind::Networks => json!({"anyOf": [text(), texts()]}),
         Kind::Environment => json!({

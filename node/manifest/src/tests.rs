@@ -3,8 +3,10 @@
 mod containers;
 mod convox;
 mod examples;
+mod external;
 mod generated;
 mod malformed;
+mod numbers;
 mod report;
 mod timers;
 

@@ -60,11 +60,10 @@ pub(super) fn whole(node: &Node, name: &str, low: u32, high: u32) -> Result<u32,
     })
 }
 
-/// Returns a hint if `${NAME}` is used where a number or a boolean is required. Variables work only
-/// in strings, because they are substituted after parsing.
+/// Returns a hint if `${NAME}` is used in a number or a boolean that must be known at build time.
 fn variable_hint(node: &Node) -> &'static str {
     match &node.value {
-        Value::Text(text) if text.contains("${") => "; variables can only be used in strings",
+        Value::Text(text) if text.contains("${") => "; this key cannot have variables",
         _ => "",
     }
 }

@@ -87,8 +87,9 @@ impl Manifest {
             leading_zero_numbers_as_strings: true,
             underscored_numbers_as_strings: true,
         };
-        let root: Value =
+        let mut root: Value =
             serde_saphyr::from_str_with_options(&self.text, options).unwrap_or_default();
+        merge(&mut root);
         let services = root["services"].as_object().into_iter().flatten();
         services.filter_map(|(_, service)| build(service)).collect()
     }
@@ -111,6 +112,24 @@ impl Manifest {
             dockerfiles: dockerfiles.filter(|p| is_file(p)).map(text).collect(),
             contexts: contexts.filter(|p| is_directory(p)).map(text).collect(),
         }
+    }
+}
+
+/// Expands quoted `"<<"` keys as the cluster does. The parser expands only plain ones.
+fn merge(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(merge),
+        Value::Object(entries) => {
+            entries.values_mut().for_each(merge);
+            let sources = match entries.remove("<<") {
+                Some(Value::Array(sources)) => sources,
+                source => source.into_iter().collect(),
+            };
+            for (key, value) in sources.iter().filter_map(Value::as_object).flatten() {
+                entries.entry(key).or_insert_with(|| value.clone());
+            }
+        }
+        _ => {}
     }
 }
 

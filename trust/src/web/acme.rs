@@ -108,6 +108,12 @@ impl WebConnector {
         Ok(Self(TlsConnector::from(Arc::new(config))))
     }
 
+    /// Returns its settings, for an HTTP client that makes its own connections.
+    #[must_use]
+    pub fn config(&self) -> ClientConfig {
+        ClientConfig::clone(self.0.config())
+    }
+
     /// Connects and verifies the server. The caller must apply a timeout.
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;

@@ -13,7 +13,7 @@
 //!
 //! A [`Hold`] is a reason to leave the count unchanged.
 
-use super::{Cause, Decision, DecisionInput, Hold};
+use super::{Cause, Coverage, Decision, DecisionInput, Hold};
 use crate::{
     Time,
     scaling::{Reading, Signal, TOLERANCE_PERCENT, Target, Totals},
@@ -119,6 +119,13 @@ impl SignalTarget {
             // Converts requests per millisecond to thousandths per second.
             Signal::Requests => (target.rps?, Scale(1_000_000, 1)),
             Signal::InFlight => (target.concurrency?, Scale(1000, 1)),
+            Signal::External => {
+                return Some(Self {
+                    signal,
+                    limit: target.external?.max(1),
+                    scale: Scale(1, 1),
+                });
+            }
         };
         Some(Self {
             signal,
@@ -166,7 +173,7 @@ impl SignalTarget {
                 let amount = u128::from(amount) * all / reported.max(1);
                 u64::try_from(amount).unwrap_or(u64::MAX)
             }
-            Signal::Requests | Signal::InFlight => amount,
+            Signal::Requests | Signal::InFlight | Signal::External => amount,
         }
     }
 
@@ -241,13 +248,15 @@ impl SignalTarget {
             Signal::Memory => totals.memory_kib_ms,
             Signal::Requests => totals.requests,
             Signal::InFlight => totals.in_flight_ms,
+            Signal::External => totals.external_ms,
         }
     }
 
-    fn coverage<'a>(&self, input: &'a DecisionInput<'_>) -> &'a super::Coverage {
+    fn coverage(&self, input: &DecisionInput<'_>) -> Coverage {
         match self.signal {
-            Signal::Cpu | Signal::Memory => &input.frontends,
-            Signal::Requests | Signal::InFlight => &input.ingresses,
+            Signal::Cpu | Signal::Memory => input.frontends,
+            Signal::Requests | Signal::InFlight => input.ingresses,
+            Signal::External => Coverage::of_external(input.signals, input.now),
         }
     }
 
@@ -256,6 +265,10 @@ impl SignalTarget {
         match self.signal {
             Signal::Cpu | Signal::Memory => input.usage_hold(window),
             Signal::Requests | Signal::InFlight => input.traffic_hold(window),
+            Signal::External => match self.coverage(input) {
+                Coverage { fresh: 0, .. } => Some(Hold::MissingExternalMetric),
+                coverage => coverage.incomplete(window, input.now),
+            },
         }
     }
 }

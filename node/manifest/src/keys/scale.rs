@@ -28,7 +28,7 @@ pub(super) const SCALE: &[Key] = &[
         "the CPU request of a frontend in millicores; it is not a limit",
     )
     .or_zero(),
-    key("gpu", Kind::Anything, "1", "the GPUs of a frontend").refused(),
+    key("gpu", Kind::Or(&GPUS, GPU), "1", "the number of GPUs that each frontend gets for itself").or_zero(),
     key(
         "keda",
         Kind::Anything,
@@ -66,6 +66,13 @@ pub(super) const SCALE: &[Key] = &[
     .ignored(),
 ];
 
+const GPUS: Kind = Kind::Integer(1, 64);
+
+const GPU: &[Key] = &[
+    key("count", GPUS, "1", "the number of GPUs").or_zero(),
+    key("vendor", Kind::Text, "nvidia", "the manufacturer; select nodes by a label instead").ignored(),
+];
+
 const BOUNDS: &[Key] = &[
     key("max", FRONTENDS, "5", "the upper end of the range").defaults_to("`min`, at least 1"),
     key("min", FRONTENDS, "2", "the lower end of the range").defaults_to("1"),
@@ -101,8 +108,8 @@ const TARGETS: &[Key] = &[
         "percent of `scale.cpu`, or of one core",
     )
     .or_zero(),
-    key("custom", Kind::Anything, "[]", "metrics of a provider").refused(),
-    key("external", Kind::Anything, "[]", "external metrics").refused(),
+    key("custom", Kind::Anything, "[]", "metrics of a provider; use `external`").refused(),
+    key("external", Kind::Items(EXTERNAL), "[{command: ./queue-length, averageValue: 100}]", "one number that the app provides, such as the length of a queue"),
     key(
         "memory",
         PERCENT,
@@ -123,6 +130,15 @@ const TARGETS: &[Key] = &[
         "50",
         "requests per second",
     ),
+];
+
+const EXTERNAL: &[Key] = &[
+    key("averageValue", Kind::Anything, "100", "the target for the number divided by the count of frontends"),
+    key("command", Kind::Run, "./queue-length", "prints the number; it runs in a frontend, a string with `/bin/sh -c`"),
+    key("matchLabels", Kind::Anything, "{queue: mail}", "selects a Kubernetes metric").ignored(),
+    key("name", Kind::Text, "queue", "the name of a Kubernetes metric").ignored(),
+    key("url", Kind::Text, "https://stats.example.org/queue", "returns the number; a path is requested from a frontend, with plain HTTP"),
+    key("value", Kind::Anything, "2.5", "the target for the number itself, such as a waiting time"),
 ];
 
 const AUTOSCALE: &[Key] = &[
@@ -163,7 +179,7 @@ const AUTOSCALE: &[Key] = &[
         "queueDepth",
         Kind::Anything,
         "{threshold: 10}",
-        "the length of a queue",
+        "the length of a queue; use `targets.external`",
     )
     .refused(),
 ];

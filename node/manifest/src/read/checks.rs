@@ -21,9 +21,7 @@ pub(super) fn health(node: &Node, dialect: Dialect) -> Result<Health, ManifestEr
     let fields = Fields::of(node);
     if let Some(interval) = fields.seconds("interval") {
         health.interval = interval;
-        // The default timeout is one second less, so that a slow response does not overlap the next
-        // check.
-        health.timeout = Millis(interval.0.saturating_sub(1000).max(1000));
+        health.timeout = Health::default_timeout(interval);
     }
     if let Some(timeout) = fields.seconds("timeout") {
         health.timeout = timeout;

@@ -29,28 +29,22 @@ pub(super) fn counts(node: &Node, service: &str) -> Result<Option<Scale>, Manife
             (bounds.number("min"), bounds.number("max"))
         }
     };
-    let min = fields.number("min").or(low);
-    let max = fields.number("max").or(high);
-    let (min, max) = match (min, max) {
-        (None, None) => return Ok(None),
-        (Some(min), Some(max)) => (min, max),
-        // A missing bound defaults to 1.
-        (Some(min), None) => (min, min.max(1)),
-        (None, Some(max)) => (max.min(1), max),
-    };
-    let count = low.unwrap_or(min);
-    if !(min..=max).contains(&count) {
-        let problem = format!("scale of {service} has count {count} outside of {min} to {max}");
-        return Err(node.error(problem));
-    }
-    Ok(Some(Scale { count, min, max }))
+    Scale::of((low, high), (fields.number("min"), fields.number("max")))
+        .map_err(|problem| node.error(format!("scale of {service} {problem}")))
 }
 
 pub(super) fn requests(scale: &Fields<'_>) -> Resources {
     Resources {
         cpu_millicores: scale.number("cpu"),
         memory_bytes: scale.number("memory").map(mebibytes),
+        gpus: gpus(scale),
     }
+}
+
+/// `gpu: 1`, or `gpu: {count: 1}`.
+fn gpus(scale: &Fields<'_>) -> Option<u32> {
+    let count = || scale.within("gpu").number("count");
+    scale.number("gpu").or_else(count)
 }
 
 /// The memory request is also the limit, unless a limit is set. The CPU request is not.
@@ -60,12 +54,13 @@ pub(super) fn limits(scale: &Fields<'_>) -> Resources {
     Resources {
         cpu_millicores: limit.number("cpu"),
         memory_bytes: memory.map(mebibytes),
+        gpus: None,
     }
 }
 
 /// `targets` and the thresholds of `autoscale` are two syntaxes for the same setting. Both may be
 /// used if they agree.
-pub(super) fn targets(node: &Node, service: &str) -> Result<Targets, ManifestError> {
+pub(super) fn targets(node: &Node, service: &str, external: Option<u64>) -> Result<Targets, ManifestError> {
     let scale = Fields::of(node);
     let (targets, autoscale) = (scale.within("targets"), scale.within("autoscale"));
     let merged = |name: &str| {
@@ -89,6 +84,7 @@ pub(super) fn targets(node: &Node, service: &str) -> Result<Targets, ManifestErr
             .number("rps")
             .or(per_minute.map(|requests| requests / 60)),
         concurrency: targets.number("concurrency"),
+        external,
         cooldown: autoscale.seconds("cooldownPeriod"),
     })
 }

@@ -14,7 +14,7 @@ use super::{
         node::{Key, Node, Value},
         values,
     },
-    checks, declared, scale, security, unsupported,
+    checks, declared, external, scale, security, unsupported,
 };
 
 /// Conflicts between values go to the report, and reading continues with the defaults.
@@ -47,6 +47,7 @@ pub(super) fn read(
         .transpose()?;
     warn_about_links(&fields, &what, report)?;
     let scale = fields.get("scale");
+    let (external_metric, external_target) = report.keep(external::read(&fields)).flatten().unzip();
     Ok(Service {
         command: run(&fields, "command")?,
         image: fields.text("image"),
@@ -65,8 +66,10 @@ pub(super) fn read(
         requests: scale::requests(&fields.within("scale")),
         limits: scale::limits(&fields.within("scale")),
         targets: scale
-            .and_then(|node| report.keep(scale::targets(node, &what)))
+            .and_then(|node| report.keep(scale::targets(node, &what, external_target)))
             .unwrap_or_default(),
+        external_metric,
+        numbers: BTreeMap::new(),
         deployment: deployment(&fields, agent || singleton),
         singleton,
         agent,

@@ -93,14 +93,16 @@ fn all_keys_of_a_web_service_are_parsed() {
         web.requests,
         Resources {
             cpu_millicores: Some(250),
-            memory_bytes: Some(512 << 20)
+            memory_bytes: Some(512 << 20),
+            gpus: None,
         }
     );
     assert_eq!(
         web.limits,
         Resources {
             cpu_millicores: Some(1000),
-            memory_bytes: Some(512 << 20)
+            memory_bytes: Some(512 << 20),
+            gpus: None,
         }
     );
     assert_eq!(
@@ -110,6 +112,7 @@ fn all_keys_of_a_web_service_are_parsed() {
             memory_percent: Some(80),
             rps: Some(50),
             concurrency: Some(20),
+            external: None,
             cooldown: Some(Millis::seconds(120)),
         }
     );

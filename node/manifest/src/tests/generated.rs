@@ -63,6 +63,8 @@ fn the_example_of_every_key_is_accepted() {
                 keys::Kind::Section(known) | keys::Kind::Or(_, known) => {
                     each(known, &begin, &end, others);
                 }
+                // The keys of a metric depend on each other; `external.rs` tests them.
+                keys::Kind::Items(_) if key.name == "external" => {}
                 keys::Kind::Items(known) => {
                     each(known, &format!("{begin}["), &format!("]{end}"), others)
                 }

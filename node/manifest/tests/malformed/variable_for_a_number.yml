@@ -1,6 +1,5 @@
 services:
   web:
     command: bin/web
-    scale:
-      count: 2
-      memory: ${MEMORY}
+    nodeAffinityLabels:
+      - {label: disk, value: ssd, weight: "${WEIGHT}"}

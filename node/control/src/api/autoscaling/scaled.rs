@@ -115,6 +115,10 @@ impl Source {
                 last: explanation.last_usage,
             },
             Signal::Requests | Signal::InFlight => Self::ingresses(explanation),
+            Signal::External => Self {
+                reporters: explanation.external,
+                last: explanation.last_external,
+            },
         }
     }
 
@@ -153,6 +157,7 @@ fn name(signal: Signal) -> (&'static str, &'static str) {
         Signal::Memory => ("memory", "%"),
         Signal::Requests => ("requests", "/s"),
         Signal::InFlight => ("concurrency", ""),
+        Signal::External => ("external", ""),
     }
 }
 
@@ -181,6 +186,7 @@ fn history(explanation: &Explanation) -> Vec<v1::AutoscalingPoint> {
     let (unit, load): (&str, fn(&Point) -> u64) = match first {
         Some(Signal::Requests) => ("requests/s", |point| point.requests),
         Some(Signal::InFlight) => ("requests in flight", |point| point.in_flight),
+        Some(Signal::External) => ("external metric", |point| point.external),
         None if has_requests => ("requests/s", |point| point.requests),
         Some(Signal::Cpu | Signal::Memory) | None => ("cores", |point| point.cpu_millicores),
     };

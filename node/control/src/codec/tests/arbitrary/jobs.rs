@@ -56,6 +56,7 @@ fn options() -> impl Strategy<Value = JobOptions> {
     let resources = |(cpu_millicores, memory_bytes)| Resources {
         cpu_millicores,
         memory_bytes,
+        gpus: None,
     };
     let numbers = any::<([(Option<u32>, Option<u64>); 2], Option<u64>, [bool; 3])>();
     (pairs(), option::of(pairs()), option::of(node()), numbers).prop_map(

@@ -231,6 +231,7 @@ fn resources() -> impl Strategy<Value = Resources> {
         |(cpu_millicores, memory_bytes)| Resources {
             cpu_millicores,
             memory_bytes,
+            gpus: cpu_millicores.filter(|cpu| cpu % 2 == 0),
         },
     )
 }
@@ -244,6 +245,7 @@ fn targets() -> impl Strategy<Value = Targets> {
             memory_percent,
             rps,
             concurrency,
+            external: cooldown.filter(|cooldown| cooldown % 2 == 0),
             cooldown: cooldown.map(Millis),
         },
     )

@@ -1,0 +1,181 @@
+//! Numbers of a service that depend on variables, such as `memory: ${MEMORY}`.
+//!
+//! The parser reads such a key as if it were absent. When the release is loaded, its value is
+//! checked and set here.
+
+use std::collections::BTreeMap;
+
+use fleet_wire::Wire;
+
+use super::{Health, Scale, Service, Timings};
+use crate::time::Millis;
+
+/// The text of a number, and the rules that its key has for the value.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct NumberTemplate {
+    #[wire(1)]
+    pub text: String,
+    #[wire(2)]
+    pub low: u32,
+    #[wire(3)]
+    pub high: u32,
+    /// Whether 0 is the same as an absent key.
+    #[wire(4)]
+    pub zero_is_default: bool,
+    /// Added to the value after it has been checked.
+    #[wire(5)]
+    pub offset: u32,
+}
+
+/// The templates of a service by key, such as `scale.memory`. If there is any, the keys without
+/// variables are included, because they override the defaults that other keys imply.
+pub type NumberTemplates = BTreeMap<String, NumberTemplate>;
+
+type Setter = fn(&mut Service, u32);
+
+/// The keys of the count. They depend on each other, so they are set together.
+const COUNT_KEYS: [&str; 6] = [
+    "scale",
+    "scale.count",
+    "scale.count.min",
+    "scale.count.max",
+    "scale.min",
+    "scale.max",
+];
+
+/// A key comes after those that set its default.
+const SETTERS: [(&str, Setter); 27] = [
+    ("port", set_port),
+    ("port.port", set_port),
+    ("scale.cpu", |s, n| s.requests.cpu_millicores = Some(n)),
+    ("scale.gpu", |s, n| s.requests.gpus = Some(n)),
+    ("scale.gpu.count", |s, n| s.requests.gpus = Some(n)),
+    ("scale.memory", |s, n| {
+        s.requests.memory_bytes = Some(mebibytes(n));
+        s.limits.memory_bytes = Some(mebibytes(n));
+    }),
+    ("scale.limit.cpu", |s, n| s.limits.cpu_millicores = Some(n)),
+    ("scale.limit.memory", |s, n| {
+        s.limits.memory_bytes = Some(mebibytes(n));
+    }),
+    ("scale.targets.cpu", |s, n| s.targets.cpu_percent = Some(n)),
+    ("scale.targets.memory", |s, n| {
+        s.targets.memory_percent = Some(n);
+    }),
+    ("scale.targets.requests", |s, n| s.targets.rps = Some(n / 60)),
+    ("scale.targets.rps", |s, n| s.targets.rps = Some(n)),
+    ("scale.targets.concurrency", |s, n| {
+        s.targets.concurrency = Some(n);
+    }),
+    ("deployment.minimum", |s, n| s.deployment.minimum = n),
+    ("deployment.maximum", |s, n| s.deployment.maximum = n),
+    ("health.interval", |s, n| {
+        s.health.interval = seconds(n);
+        s.health.timeout = Health::default_timeout(seconds(n));
+    }),
+    ("health.timeout", |s, n| s.health.timeout = seconds(n)),
+    ("health.grace", |s, n| s.health.start_deadline = seconds(n)),
+    ("liveness.grace", |s, n| both_checks(s, |t| t.grace = seconds(n))),
+    ("liveness.interval", |s, n| both_checks(s, |t| t.interval = seconds(n))),
+    ("liveness.timeout", |s, n| both_checks(s, |t| t.timeout = seconds(n))),
+    ("startupProbe.grace", |s, n| startup(s, |t| t.grace = seconds(n))),
+    ("startupProbe.interval", |s, n| startup(s, |t| t.interval = seconds(n))),
+    ("startupProbe.timeout", |s, n| startup(s, |t| t.timeout = seconds(n))),
+    ("termination.grace", |s, n| s.termination_grace = seconds(n)),
+    ("drain", |s, n| s.drain = Some(seconds(n))),
+    ("timeout", |s, n| s.timeout = Some(seconds(n))),
+];
+
+impl NumberTemplate {
+    /// Whether the number of this key of a service may have variables.
+    #[must_use]
+    pub fn is_allowed(key: &str) -> bool {
+        COUNT_KEYS.contains(&key) || SETTERS.iter().any(|(known, _)| *known == key)
+    }
+
+    /// Returns `None` if `text` is not a number within the bounds.
+    fn number(&self, text: &str) -> Option<u32> {
+        let digits = text.bytes().all(|byte| byte.is_ascii_digit());
+        let number = text.parse().ok().filter(|_| digits)?;
+        (self.low..=self.high)
+            .contains(&number)
+            .then(|| number.saturating_add(self.offset))
+    }
+}
+
+/// Sets the numbers of a service. `substitute` replaces the variables in a text. An empty result
+/// leaves the default, except for the port.
+pub(super) fn set(
+    service: &mut Service,
+    substitute: impl Fn(&str) -> String,
+) -> Result<(), String> {
+    let templates = std::mem::take(&mut service.numbers);
+    if templates.is_empty() {
+        return Ok(());
+    }
+    let range = |key: &str| {
+        let Some(template) = templates.get(key) else {
+            return Ok(None);
+        };
+        let text = substitute(&template.text);
+        let text = text.trim();
+        let is_absent = text.is_empty() || template.zero_is_default && text == "0";
+        if is_absent && !key.starts_with("port") {
+            return Ok(None);
+        }
+        let (low, high) = match text.split_once('-') {
+            Some(range) if matches!(key, "scale" | "scale.count") => range,
+            _ => (text, text),
+        };
+        match (template.number(low), template.number(high)) {
+            (Some(low), Some(high)) if low <= high => Ok(Some((low, high))),
+            _ => Err(format!(
+                "with the variables of this release, {key} {:?} is invalid: it must be a whole \
+                 number from {} to {}",
+                template.text, template.low, template.high
+            )),
+        }
+    };
+    let number = |key: &str| range(key).map(|range| range.map(|(number, _)| number));
+    for (key, setter) in SETTERS {
+        if let Some(number) = number(key)? {
+            setter(service, number);
+        }
+    }
+    let (low, high) = range("scale")?.or(range("scale.count")?).unzip();
+    let count = (
+        low.or(number("scale.count.min")?),
+        high.or(number("scale.count.max")?),
+    );
+    service.scale = Scale::of(count, (number("scale.min")?, number("scale.max")?))
+        .map_err(|problem| format!("with the variables of this release, scale {problem}"))?;
+    Ok(())
+}
+
+fn set_port(service: &mut Service, number: u32) {
+    if let (Some(port), Ok(number)) = (&mut service.port, u16::try_from(number)) {
+        port.number = number;
+    }
+}
+
+/// The timings of the liveness check are the defaults of the startup check.
+fn both_checks(service: &mut Service, set: impl Fn(&mut Timings)) {
+    if let Some(liveness) = &mut service.liveness {
+        set(&mut liveness.timings);
+        startup(service, set);
+    }
+}
+
+fn startup(service: &mut Service, set: impl Fn(&mut Timings)) {
+    if let Some(startup) = &mut service.startup {
+        set(&mut startup.timings);
+    }
+}
+
+fn seconds(number: u32) -> Millis {
+    Millis::seconds(number.into())
+}
+
+fn mebibytes(number: u32) -> u64 {
+    u64::from(number) << 20
+}

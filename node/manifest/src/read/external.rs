@@ -1,0 +1,83 @@
+//! `scale.targets.external`.
+
+use fleet_model::manifest::{
+    ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, names_in, parse_thousandths,
+};
+
+use super::super::{
+    ManifestError,
+    fields::Fields,
+    node::{Node, Value},
+    values,
+};
+
+/// Returns the metric of a service and its target, in thousandths.
+pub(super) fn read(service: &Fields<'_>) -> Result<Option<(ExternalMetric, u64)>, ManifestError> {
+    let list = service.within("scale").within("targets").get("external");
+    let node = match list.map(|node| &node.value) {
+        Some(Value::List(items)) => match items.as_slice() {
+            [] => return Ok(None),
+            [node] => node,
+            [_, second, ..] => {
+                return Err(second.error(
+                    "a service can have one external metric; combine them in one command",
+                ));
+            }
+        },
+        _ => return Ok(None),
+    };
+    let fields = Fields::of(node);
+    let source = match (fields.get("command"), fields.get("url")) {
+        (Some(command), None) => MetricSource::Command(values::run(command, "command")?),
+        (None, Some(node)) => MetricSource::Url(url(node, service)?),
+        (Some(_), Some(_)) => {
+            return Err(node.error("the external metric has both command and url; choose one"));
+        }
+        (None, None) => {
+            return Err(node.error(
+                "the external metric needs a command or a url that returns its value: fleet \
+                 cannot look it up by name, because it has no Kubernetes metrics adapter",
+            ));
+        }
+    };
+    let (target, is_absolute) = match (fields.get("averageValue"), fields.get("value")) {
+        (Some(target), None) => (target, false),
+        (None, Some(target)) => (target, true),
+        _ => return Err(node.error("the external metric needs either averageValue or value")),
+    };
+    let metric = ExternalMetric {
+        source,
+        is_absolute,
+    };
+    Ok(Some((metric, thousandths(target)?)))
+}
+
+fn url(node: &Node, service: &Fields<'_>) -> Result<String, ManifestError> {
+    let url = values::text(node, "url")?;
+    if url.starts_with('/') {
+        return match service.get("port") {
+            Some(_) => values::path(node, "url"),
+            None => Err(node.error("url is a path, but the service has no port")),
+        };
+    }
+    let is_variable = url.starts_with("${") && names_in(&url).next().is_some();
+    if is_variable || url.starts_with("http://") || url.starts_with("https://") {
+        return Ok(url);
+    }
+    Err(node.error("url must begin with /, http:// or https://"))
+}
+
+fn thousandths(node: &Node) -> Result<u64, ManifestError> {
+    let text = match &node.value {
+        Value::Integer(number) => number.to_string(),
+        Value::Float(number) => number.to_string(),
+        Value::Text(text) => text.clone(),
+        _ => String::new(),
+    };
+    parse_thousandths(&text).filter(|n| *n > 0).ok_or_else(|| {
+        let kind = node.kind();
+        node.error(format!(
+            "the target must be a number from 0.001 to {MAX_EXTERNAL_VALUE}, not {kind}"
+        ))
+    })
+}

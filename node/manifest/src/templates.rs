@@ -1,0 +1,97 @@
+//! Takes the numbers with `${NAME}` out of the services, so that the rest can be validated. The
+//! model sets them when a release is loaded.
+
+use std::collections::BTreeMap;
+
+use fleet_model::manifest::{Health, NumberTemplate, NumberTemplates, names_in};
+
+use super::{
+    Dialect,
+    keys::{self, COUNT, Key, Kind},
+    node::{Node, Value},
+};
+
+/// Stands for the port until its number is known, because other keys depend on whether a service
+/// has one.
+const PLACEHOLDER_PORT: u16 = 80;
+
+/// Returns the templates of each service that has a number with variables.
+pub(super) fn extract(root: &mut Node, dialect: Dialect) -> BTreeMap<String, NumberTemplates> {
+    let known = keys::TOP.iter().find(|key| key.name == "services");
+    let known = known.map(|key| key.kind.keys()).unwrap_or_default();
+    let sections = entries(root).filter(|(name, _)| *name == "services");
+    let mut all = BTreeMap::new();
+    for (name, service) in sections.flat_map(|(_, services)| entries(services)) {
+        let mut found = NumberTemplates::new();
+        section(service, known, "", &mut found);
+        if let (Dialect::Convox, Some(grace)) = (dialect, found.get_mut("health.grace")) {
+            grace.offset = (Health::default().start_deadline.0 / 1000) as u32;
+        }
+        if found.values().any(|number| has_variables(&number.text)) {
+            all.insert(name.to_owned(), found);
+        }
+    }
+    all
+}
+
+fn entries(node: &mut Node) -> impl Iterator<Item = (&str, &mut Node)> {
+    let entries = match &mut node.value {
+        Value::Mapping(entries) => entries.as_mut_slice(),
+        _ => &mut [],
+    };
+    let entries = entries.iter_mut();
+    entries.map(|(key, node)| (key.name.as_str(), node))
+}
+
+fn section(node: &mut Node, known: &[Key], prefix: &str, found: &mut NumberTemplates) {
+    for (name, node) in entries(node) {
+        let Some(key) = known.iter().find(|key| key.name == name) else {
+            continue;
+        };
+        let path = format!("{prefix}{name}");
+        if let Value::Mapping(_) = node.value {
+            section(node, key.kind.keys(), &format!("{path}."), found);
+        } else if NumberTemplate::is_allowed(&path) {
+            found.extend(take(node, key).map(|template| (path, template)));
+        }
+    }
+}
+
+/// Returns the template of a value, and removes the value from the manifest if it has variables.
+fn take(node: &mut Node, key: &Key) -> Option<NumberTemplate> {
+    let mut text = match &node.value {
+        Value::Integer(number) => number.to_string(),
+        Value::Text(text) => text.clone(),
+        _ => return None,
+    };
+    let mut kind = key.kind;
+    while let Kind::Or(short, _) = kind {
+        kind = *short;
+    }
+    let mut replacement = Value::Null;
+    let (low, high) = match kind {
+        Kind::Integer(low, high) => (low, high),
+        Kind::Count => (*COUNT.start(), *COUNT.end()),
+        Kind::Port => {
+            let (scheme, number) = text.split_at(text.find(':').map_or(0, |colon| colon + 1));
+            replacement = Value::Text(format!("{scheme}{PLACEHOLDER_PORT}"));
+            text = number.to_owned();
+            (1, u16::MAX.into())
+        }
+        _ => return None,
+    };
+    if has_variables(&text) {
+        node.value = replacement;
+    }
+    Some(NumberTemplate {
+        text,
+        low,
+        high,
+        zero_is_default: key.zero_is_default,
+        offset: 0,
+    })
+}
+
+fn has_variables(text: &str) -> bool {
+    names_in(text).next().is_some()
+}

@@ -1,0 +1,38 @@
+//! `scale.targets.external`.
+
+use fleet_model::manifest::MetricSource;
+
+use super::*;
+
+fn keys(metrics: &str) -> String {
+    format!("scale: {{count: 1-5, targets: {{external: [{metrics}]}}}}")
+}
+
+#[test]
+fn a_metric_has_a_source_and_a_target() {
+    let service = www_with(&keys("{command: ./length, averageValue: 2.5}"));
+    assert_eq!(service.targets.external, Some(2_500));
+    let metric = service.external_metric.unwrap();
+    let command = MetricSource::Command(Run::Shell("./length".into()));
+    assert_eq!((metric.source, metric.is_absolute), (command, false));
+
+    let service = www_with(&keys("{name: a, url: 'https://a.test/n', value: '3'}"));
+    assert_eq!(service.targets.external, Some(3_000));
+    assert!(service.external_metric.unwrap().is_absolute);
+}
+
+#[test]
+fn an_incomplete_metric_is_refused_with_a_remedy() {
+    for (metrics, expected) in [
+        ("{name: views, averageValue: 5}", "needs a command or a url"),
+        ("{command: a, url: /b, value: 5}", "both command and url"),
+        ("{command: a}", "either averageValue or value"),
+        ("{command: a, value: 0}", "from 0.001 to 1000000000"),
+        ("{url: /length, value: 1}", "the service has no port"),
+        ("{url: 'file:///a', value: 1}", "must begin with /, http://"),
+        ("{command: a, value: 1}, {command: b, value: 1}", "one external metric"),
+    ] {
+        let error = refused(&format!("services:\n  www:\n    {}\n", keys(metrics)));
+        assert!(error.contains(expected), "{metrics}: {error}");
+    }
+}

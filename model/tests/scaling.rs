@@ -3,6 +3,7 @@
 
 mod cluster;
 mod decisions;
+mod external;
 mod following;
 mod implausible_samples;
 mod manual;

@@ -27,6 +27,9 @@ pub struct RunArgs {
     /// Memory limit
     #[arg(long, value_name = "MIB")]
     pub memory_limit: Option<u32>,
+    /// Number of GPUs
+    #[arg(long, value_name = "COUNT")]
+    pub gpu: Option<u32>,
     /// Labels that the node must have, instead of those of the service; "" allows any node
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = parse_labels)]
     pub node_labels: Option<BTreeMap<String, String>>,

@@ -87,6 +87,7 @@ async fn create(session: &mut Session, options: RunArgs) -> Result<Process> {
         memory_bytes: options.memory.map(bytes),
         cpu_limit_millicores: options.cpu_limit,
         memory_limit_bytes: options.memory_limit.map(bytes),
+        gpus: options.gpu,
         node_selector: options.node_labels.map(|labels| NodeSelector { labels }),
     };
     let response = session.write(ProcessesClient::run, request).await?;

@@ -11,6 +11,7 @@ mod agent_killed;
 mod api;
 mod archives;
 mod autoscaling;
+mod autoscaling_external;
 mod autoscaling_faults;
 mod autoscaling_promotion;
 mod backup_restore;

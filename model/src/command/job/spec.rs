@@ -68,7 +68,9 @@ impl JobSpec {
         let scale = settings.scale.entry(service.clone()).or_default();
         scale.cpu_millicores = options.requests.cpu_millicores.or(scale.cpu_millicores);
         scale.memory_bytes = options.requests.memory_bytes.or(scale.memory_bytes);
+        let gpus = options.requests.gpus;
         options.requests = loaded.requests(&service, &settings);
+        options.requests.gpus = gpus.or(options.requests.gpus);
         let (limits, inherited) = (&mut options.limits, loaded.limits(&service, &settings));
         limits.cpu_millicores = limits.cpu_millicores.or(inherited.cpu_millicores);
         limits.memory_bytes = limits.memory_bytes.or(inherited.memory_bytes);

@@ -153,7 +153,7 @@ fn service(
         agent: service.agent,
         cpu_millicores: overrides.cpu_millicores.or(cpu).unwrap_or_default(),
         memory_bytes: overrides.memory_bytes.or(memory).unwrap_or_default(),
-        gpu: 0,
+        gpu: service.requests.gpus.unwrap_or_default(),
         min: bounds.min,
         max: bounds.max,
         status: status.into(),

@@ -215,8 +215,6 @@ fn unsupported_keys_are_recorded() {
             "ports",
             "scale.autoscale.gpuUtilization",
             "scale.autoscale.queueDepth",
-            "scale.gpu",
-            "scale.targets.external",
             "startupProbe.tcpSocketPort",
             "volumes"
         ]

@@ -46,7 +46,7 @@ services:
       gpu: 1
       targets:
         external:
-          - name: queue.length
+          - {name: queue.length, command: ./length, averageValue: 5}
       autoscale:
         queueDepth: {threshold: 10}
         gpuUtilization: {threshold: 80}

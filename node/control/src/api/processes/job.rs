@@ -49,10 +49,12 @@ pub(super) fn command(
             requests: Resources {
                 cpu_millicores: request.cpu_millicores,
                 memory_bytes: request.memory_bytes,
+                gpus: request.gpus,
             },
             limits: Resources {
                 cpu_millicores: request.cpu_limit_millicores,
                 memory_bytes: request.memory_limit_bytes,
+                gpus: None,
             },
             node_selector: request.node_selector.map(|selector| selector.labels),
             timeout: request.timeout_ms.map(Millis),

@@ -1,0 +1,71 @@
+//! Autoscaling by an external metric.
+
+use fleet_model::{
+    manifest::{ExternalMetric, MetricSource, Service, Targets},
+    scaling::external_metrics,
+    time::Millis,
+};
+
+use super::cluster::Cluster;
+use crate::common::web;
+
+/// A service whose target is 100.
+fn service(is_absolute: bool) -> Service {
+    Service {
+        external_metric: Some(ExternalMetric {
+            source: MetricSource::Url("/length".into()),
+            is_absolute,
+        }),
+        targets: Targets {
+            external: Some(100_000),
+            cooldown: Some(Millis::seconds(30)),
+            ..Targets::default()
+        },
+        ..web()
+    }
+}
+
+/// Runs for `seconds`, in which the metric has this value. Returns the highest count.
+fn report(cluster: &mut Cluster, value: Option<u64>, seconds: u64) -> u32 {
+    let mut highest = 0;
+    for _ in 0..seconds {
+        cluster.second();
+        let state = &cluster.checked.state;
+        for (key, _) in external_metrics(state) {
+            let reading = value.map(|n| n * 1000).ok_or("it failed".to_owned());
+            let signals = &mut cluster.signals;
+            signals.record_external(state, &key, cluster.now, reading);
+        }
+        highest = highest.max(cluster.count());
+    }
+    highest
+}
+
+#[test]
+fn the_count_follows_the_metric_and_stays_while_it_is_missing() {
+    let mut cluster = Cluster::with_service(service(false));
+    assert_eq!(report(&mut cluster, Some(650), 60), 7);
+    report(&mut cluster, None, 600);
+    assert_eq!(cluster.count(), 7, "{:#?}", cluster.lines());
+    let lines = cluster.lines().join("\n");
+    assert!(lines.contains("has no recent value"), "{lines}");
+    report(&mut cluster, Some(250), 120);
+    assert_eq!(cluster.count(), 3, "{:#?}", cluster.lines());
+}
+
+#[test]
+fn a_promotion_does_not_count_the_metric_twice() {
+    let mut cluster = Cluster::with_service(service(false));
+    report(&mut cluster, Some(500), 60);
+    cluster.build("bbbb222", 2, service(false));
+    cluster.promote("bbbb222");
+    assert_eq!(report(&mut cluster, Some(500), 120), 5);
+    assert_eq!(cluster.count(), 5);
+}
+
+#[test]
+fn an_absolute_target_keeps_the_count_at_the_target_and_raises_it_above() {
+    let mut cluster = Cluster::with_service(service(true));
+    assert_eq!(report(&mut cluster, Some(100), 60), 2);
+    assert!(report(&mut cluster, Some(200), 20) >= 4);
+}

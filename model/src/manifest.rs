@@ -23,9 +23,9 @@ pub use self::{
     check::{Requirement, domain, health_path, network},
     declared::{Declared, Variable},
     external::{ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, parse_thousandths},
-    numbers::{NumberTemplate, NumberTemplates},
     health::{Health, Liveness, Startup, Timings},
     interpolate::{interpolated, names_in},
+    numbers::{NumberTemplate, NumberTemplates},
     scale::{Resources, Scale, Targets},
     security::SecurityContext,
     service::{

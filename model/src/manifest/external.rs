@@ -60,7 +60,17 @@ mod tests {
         ] {
             assert_eq!(parse_thousandths(text), Some(expected), "{text:?}");
         }
-        for text in ["", ".", "-1", "+1", "1e3", "NaN", "1 2", "1.2.3", "1000000001"] {
+        for text in [
+            "",
+            ".",
+            "-1",
+            "+1",
+            "1e3",
+            "NaN",
+            "1 2",
+            "1.2.3",
+            "1000000001",
+        ] {
             assert_eq!(parse_thousandths(text), None, "{text:?}");
         }
     }

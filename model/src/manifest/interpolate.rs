@@ -4,7 +4,9 @@
 //! execute them as code. Instead, a variable that a command refers to is passed to the service as
 //! if it were declared. The shell expands it in a command line, and the worker in an argument list.
 
-use super::{Declared, Lifecycle, Manifest, MetricSource, Requirement, Run, Service, check, numbers};
+use super::{
+    Declared, Lifecycle, Manifest, MetricSource, Requirement, Run, Service, check, numbers,
+};
 use crate::{release::Variables, timer::Schedule};
 
 impl Manifest {

@@ -62,7 +62,9 @@ const SETTERS: [(&str, Setter); 27] = [
     ("scale.targets.memory", |s, n| {
         s.targets.memory_percent = Some(n);
     }),
-    ("scale.targets.requests", |s, n| s.targets.rps = Some(n / 60)),
+    ("scale.targets.requests", |s, n| {
+        s.targets.rps = Some(n / 60)
+    }),
     ("scale.targets.rps", |s, n| s.targets.rps = Some(n)),
     ("scale.targets.concurrency", |s, n| {
         s.targets.concurrency = Some(n);
@@ -75,12 +77,24 @@ const SETTERS: [(&str, Setter); 27] = [
     }),
     ("health.timeout", |s, n| s.health.timeout = seconds(n)),
     ("health.grace", |s, n| s.health.start_deadline = seconds(n)),
-    ("liveness.grace", |s, n| both_checks(s, |t| t.grace = seconds(n))),
-    ("liveness.interval", |s, n| both_checks(s, |t| t.interval = seconds(n))),
-    ("liveness.timeout", |s, n| both_checks(s, |t| t.timeout = seconds(n))),
-    ("startupProbe.grace", |s, n| startup(s, |t| t.grace = seconds(n))),
-    ("startupProbe.interval", |s, n| startup(s, |t| t.interval = seconds(n))),
-    ("startupProbe.timeout", |s, n| startup(s, |t| t.timeout = seconds(n))),
+    ("liveness.grace", |s, n| {
+        both_checks(s, |t| t.grace = seconds(n))
+    }),
+    ("liveness.interval", |s, n| {
+        both_checks(s, |t| t.interval = seconds(n))
+    }),
+    ("liveness.timeout", |s, n| {
+        both_checks(s, |t| t.timeout = seconds(n))
+    }),
+    ("startupProbe.grace", |s, n| {
+        startup(s, |t| t.grace = seconds(n))
+    }),
+    ("startupProbe.interval", |s, n| {
+        startup(s, |t| t.interval = seconds(n))
+    }),
+    ("startupProbe.timeout", |s, n| {
+        startup(s, |t| t.timeout = seconds(n))
+    }),
     ("termination.grace", |s, n| s.termination_grace = seconds(n)),
     ("drain", |s, n| s.drain = Some(seconds(n))),
     ("timeout", |s, n| s.timeout = Some(seconds(n))),

@@ -81,7 +81,12 @@ impl Targets {
     /// Whether at least one target is set.
     #[must_use]
     pub fn any(&self) -> bool {
-        let targets = [self.cpu_percent, self.memory_percent, self.rps, self.concurrency];
+        let targets = [
+            self.cpu_percent,
+            self.memory_percent,
+            self.rps,
+            self.concurrency,
+        ];
         targets.iter().any(Option::is_some) || self.external.is_some()
     }
 }

@@ -8,7 +8,8 @@ use std::{
 use fleet_wire::{Wire, with};
 
 use super::{
-    Declared, ExternalMetric, NumberTemplates, Health, Liveness, Manifest, Resources, Scale, SecurityContext, Startup, Targets,
+    Declared, ExternalMetric, Health, Liveness, Manifest, NumberTemplates, Resources, Scale,
+    SecurityContext, Startup, Targets,
 };
 use crate::{ids::ServiceName, time::Millis};
 

@@ -141,7 +141,13 @@ pub enum Signal {
 }
 
 impl Signal {
-    pub const ALL: [Self; 5] = [Self::Cpu, Self::Memory, Self::Requests, Self::InFlight, Self::External];
+    pub const ALL: [Self; 5] = [
+        Self::Cpu,
+        Self::Memory,
+        Self::Requests,
+        Self::InFlight,
+        Self::External,
+    ];
 
     #[must_use]
     pub fn as_str(self) -> &'static str {

@@ -1,11 +1,18 @@
 //! Selects the external metrics that the leader reads, and turns their values into signals.
 
 use super::{ServiceSignals, Totals};
-use crate::{State, Time, frontend::Frontend, ids::{LoadedKey, ServiceName}, manifest::ExternalMetric};
+use crate::{
+    State, Time,
+    frontend::Frontend,
+    ids::{LoadedKey, ServiceName},
+    manifest::ExternalMetric,
+};
 
 /// Returns the autoscaled services that have an external metric. Only active releases count: the
 /// metric describes the whole environment, and a promotion adds up the signals of both releases.
-pub fn external_metrics(state: &State) -> impl Iterator<Item = ((LoadedKey, ServiceName), &ExternalMetric)> {
+pub fn external_metrics(
+    state: &State,
+) -> impl Iterator<Item = ((LoadedKey, ServiceName), &ExternalMetric)> {
     let active = state.environments.values().filter_map(|environment| {
         let (key, loaded) = state.loaded.get_key_value(&LoadedKey {
             environment: environment.key.clone(),
@@ -17,7 +24,9 @@ pub fn external_metrics(state: &State) -> impl Iterator<Item = ((LoadedKey, Serv
         let services = loaded.manifest.services.iter();
         services.filter_map(move |(name, service)| {
             let metric = service.external_metric.as_ref()?;
-            loaded.is_elastic(name, settings).then(|| ((key.clone(), name.clone()), metric))
+            loaded
+                .is_elastic(name, settings)
+                .then(|| ((key.clone(), name.clone()), metric))
         })
     })
 }
@@ -25,7 +34,11 @@ pub fn external_metrics(state: &State) -> impl Iterator<Item = ((LoadedKey, Serv
 /// Returns the frontend that provides the metric in this round. The healthy ones take turns, so
 /// that a single faulty one does not hide the metric.
 #[must_use]
-pub fn metric_frontend<'a>(state: &'a State, key: &(LoadedKey, ServiceName), round: u32) -> Option<&'a Frontend> {
+pub fn metric_frontend<'a>(
+    state: &'a State,
+    key: &(LoadedKey, ServiceName),
+    round: u32,
+) -> Option<&'a Frontend> {
     let group = state.group(&key.0, &key.1)?;
     let turn = round.checked_rem(group.healthy())?;
     state.frontends.get(&group.ready().nth(turn as usize)?)

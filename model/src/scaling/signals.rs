@@ -8,10 +8,13 @@
 //! Implausible samples (decreasing counters, clock jumps, impossible CPU use) are dropped and count
 //! as missing.
 
+mod sample;
+
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use self::sample::{Sample, between};
 use super::{ServiceSignals, Totals, window::CONNECT_TIME};
 use crate::{
     State, Time,
@@ -84,35 +87,6 @@ struct Service {
     signals: Arc<ServiceSignals>,
 }
 
-/// The last counters of a frontend.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Sample {
-    service: u32,
-    processes: u32,
-    sampled: Time,
-    at: Time,
-    cpu_usec: u64,
-    /// The highest value of `cpu_usec` so far.
-    max_usec: u64,
-    memory_bytes: u64,
-    /// Whether it was ready when the sample was taken.
-    ready: bool,
-}
-
-impl Sample {
-    fn is_repeated_by(&self, later: &Self) -> bool {
-        self.sampled == later.sampled && self.cpu_usec == later.cpu_usec
-    }
-
-    /// For two inconsistent samples: whether `later` becomes the new baseline. It does if only the
-    /// node's clock jumped, or if this sample is too old.
-    fn is_superseded_by(&self, later: &Self) -> bool {
-        let elapsed = later.at.since(self.at);
-        let cpu_increase = later.cpu_usec.checked_sub(self.cpu_usec);
-        cpu_increase.is_some_and(|usec| is_possible(usec, elapsed)) || elapsed > MAX_USAGE_GAP
-    }
-}
-
 /// A report is fresh for this time. Agents and ingresses report every second.
 pub const MAX_SAMPLE_AGE: Millis = Millis::seconds(5);
 
@@ -121,17 +95,6 @@ pub const SWEEP_INTERVAL: Millis = Millis::seconds(5);
 
 /// After a longer gap, the requests in an ingress report cannot be assigned to a time.
 const MAX_TRAFFIC_GAP: Millis = Millis::seconds(10);
-
-/// After a longer gap, the CPU time in a sample cannot be assigned to a time. Shorter gaps are
-/// interpolated, so that scaling up works despite irregular reports.
-const MAX_USAGE_GAP: Millis = Millis::seconds(60);
-
-/// How much the interval between two samples may differ between the clocks of the node and the
-/// leader, including network delay.
-const MAX_DRIFT: Millis = Millis::seconds(10);
-
-/// More CPU use than this is implausible.
-const MAX_CORES: u64 = 4096;
 
 impl Signals {
     /// Returns an empty store for a leader that was elected at `since`.
@@ -473,35 +436,7 @@ fn is_elastic(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
     })
 }
 
-fn is_possible(cpu_usec: u64, elapsed: Millis) -> bool {
-    cpu_usec <= elapsed.0.saturating_mul(1000 * MAX_CORES)
-}
-
 fn is_ready(state: &State, frontend: FrontendId) -> bool {
     let frontend = state.frontends.get(&frontend);
     frontend.is_some_and(|frontend| frontend.healthy())
-}
-
-/// Returns the start time and the usage of the interval between two samples; `None` if they are
-/// inconsistent.
-fn between(before: &Sample, after: &Sample) -> Option<(Time, Totals)> {
-    let forward = after.sampled > before.sampled && after.at >= before.at;
-    let cpu_usec = after.cpu_usec.checked_sub(before.cpu_usec)?;
-    let elapsed = after.sampled.since(before.sampled);
-    let drift = elapsed.0.abs_diff(after.at.since(before.at).0);
-    let possible = is_possible(cpu_usec, elapsed);
-    // A counter that dropped and then recovered does not indicate CPU use.
-    let counter_recovered = before.cpu_usec < before.max_usec && after.cpu_usec >= before.max_usec;
-    let late = elapsed > MAX_USAGE_GAP || drift > MAX_DRIFT.0;
-    if !forward || late || !possible || counter_recovered {
-        return None;
-    }
-    let memory_kib = after.memory_bytes / 1024;
-    let totals = Totals {
-        reported_ms: elapsed.0,
-        cpu_usec,
-        memory_kib_ms: memory_kib.saturating_mul(elapsed.0),
-        ..Totals::default()
-    };
-    Some((Time(after.at.0.saturating_sub(elapsed.0)), totals))
 }

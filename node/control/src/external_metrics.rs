@@ -74,7 +74,8 @@ impl Reader {
         let (sender, last) = watch::channel(None);
         let task = tokio::spawn(async move {
             for round in 0.. {
-                let reading = timeout(TIMEOUT, Box::pin(read(&context, &key, &source, round))).await;
+                let reading =
+                    timeout(TIMEOUT, Box::pin(read(&context, &key, &source, round))).await;
                 let too_slow = || format!("no result within {} s", TIMEOUT.as_secs());
                 sender.send_replace(Some(reading.unwrap_or_else(|_| Err(too_slow()))));
                 sleep(INTERVAL).await;
@@ -148,7 +149,10 @@ async fn run_command(
     let name = frontend.name();
     match exit.map_err(|status| format!("{} (in {name})", status.message()))? {
         exit if exit.code == 0 => Ok(all),
-        exit => Err(format!("the command exited with status {} in {name}", exit.code)),
+        exit => Err(format!(
+            "the command exited with status {} in {name}",
+            exit.code
+        )),
     }
 }
 
@@ -181,7 +185,9 @@ fn describe(error: reqwest::Error) -> String {
 
 fn append(all: &mut Vec<u8>, more: &[u8]) -> Result<(), String> {
     if all.len() + more.len() > MAX_OUTPUT_BYTES {
-        return Err(format!("the result is longer than {MAX_OUTPUT_BYTES} bytes"));
+        return Err(format!(
+            "the result is longer than {MAX_OUTPUT_BYTES} bytes"
+        ));
     }
     all.extend_from_slice(more);
     Ok(())

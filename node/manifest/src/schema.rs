@@ -68,7 +68,9 @@ fn value(kind: &Kind) -> Value {
     match kind {
         Kind::Text | Kind::Path => text(),
         Kind::Flag => json!({"type": "boolean"}),
-        Kind::Integer(low, high) => json!({"anyOf": [{"type": "integer", "minimum": low, "maximum": high}, variable()]}),
+        Kind::Integer(low, high) => {
+            json!({"anyOf": [{"type": "integer", "minimum": low, "maximum": high}, variable()]})
+        }
         Kind::Choice(words) => json!({"enum": words}),
         Kind::Run => json!({"anyOf": [text(), {"type": "array", "items": text(), "minItems": 1}]}),
         Kind::Port => json!({"anyOf": [

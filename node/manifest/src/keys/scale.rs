@@ -28,7 +28,13 @@ pub(super) const SCALE: &[Key] = &[
         "the CPU request of a frontend in millicores; it is not a limit",
     )
     .or_zero(),
-    key("gpu", Kind::Or(&GPUS, GPU), "1", "the number of GPUs that each frontend gets for itself").or_zero(),
+    key(
+        "gpu",
+        Kind::Or(&GPUS, GPU),
+        "1",
+        "the number of GPUs that each frontend gets for itself",
+    )
+    .or_zero(),
     key(
         "keda",
         Kind::Anything,
@@ -70,7 +76,13 @@ const GPUS: Kind = Kind::Integer(1, 64);
 
 const GPU: &[Key] = &[
     key("count", GPUS, "1", "the number of GPUs").or_zero(),
-    key("vendor", Kind::Text, "nvidia", "the manufacturer; select nodes by a label instead").ignored(),
+    key(
+        "vendor",
+        Kind::Text,
+        "nvidia",
+        "the manufacturer; select nodes by a label instead",
+    )
+    .ignored(),
 ];
 
 const BOUNDS: &[Key] = &[
@@ -108,8 +120,19 @@ const TARGETS: &[Key] = &[
         "percent of `scale.cpu`, or of one core",
     )
     .or_zero(),
-    key("custom", Kind::Anything, "[]", "metrics of a provider; use `external`").refused(),
-    key("external", Kind::Items(EXTERNAL), "[{command: ./queue-length, averageValue: 100}]", "one number that the app provides, such as the length of a queue"),
+    key(
+        "custom",
+        Kind::Anything,
+        "[]",
+        "metrics of a provider; use `external`",
+    )
+    .refused(),
+    key(
+        "external",
+        Kind::Items(EXTERNAL),
+        "[{command: ./queue-length, averageValue: 100}]",
+        "one number that the app provides, such as the length of a queue",
+    ),
     key(
         "memory",
         PERCENT,
@@ -133,12 +156,44 @@ const TARGETS: &[Key] = &[
 ];
 
 const EXTERNAL: &[Key] = &[
-    key("averageValue", Kind::Anything, "100", "the target for the number divided by the count of frontends"),
-    key("command", Kind::Run, "./queue-length", "prints the number; it runs in a frontend, a string with `/bin/sh -c`"),
-    key("matchLabels", Kind::Anything, "{queue: mail}", "selects a Kubernetes metric").ignored(),
-    key("name", Kind::Text, "queue", "the name of a Kubernetes metric").ignored(),
-    key("url", Kind::Text, "https://stats.example.org/queue", "returns the number; a path is requested from a frontend, with plain HTTP"),
-    key("value", Kind::Anything, "2.5", "the target for the number itself, such as a waiting time"),
+    key(
+        "averageValue",
+        Kind::Anything,
+        "100",
+        "the target for the number divided by the count of frontends",
+    ),
+    key(
+        "command",
+        Kind::Run,
+        "./queue-length",
+        "prints the number; it runs in a frontend, a string with `/bin/sh -c`",
+    ),
+    key(
+        "matchLabels",
+        Kind::Anything,
+        "{queue: mail}",
+        "selects a Kubernetes metric",
+    )
+    .ignored(),
+    key(
+        "name",
+        Kind::Text,
+        "queue",
+        "the name of a Kubernetes metric",
+    )
+    .ignored(),
+    key(
+        "url",
+        Kind::Text,
+        "https://stats.example.org/queue",
+        "returns the number; a path is requested from a frontend, with plain HTTP",
+    ),
+    key(
+        "value",
+        Kind::Anything,
+        "2.5",
+        "the target for the number itself, such as a waiting time",
+    ),
 ];
 
 const AUTOSCALE: &[Key] = &[

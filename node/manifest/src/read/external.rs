@@ -19,9 +19,8 @@ pub(super) fn read(service: &Fields<'_>) -> Result<Option<(ExternalMetric, u64)>
             [] => return Ok(None),
             [node] => node,
             [_, second, ..] => {
-                return Err(second.error(
-                    "a service can have one external metric; combine them in one command",
-                ));
+                return Err(second
+                    .error("a service can have one external metric; combine them in one command"));
             }
         },
         _ => return Ok(None),

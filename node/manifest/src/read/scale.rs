@@ -60,7 +60,11 @@ pub(super) fn limits(scale: &Fields<'_>) -> Resources {
 
 /// `targets` and the thresholds of `autoscale` are two syntaxes for the same setting. Both may be
 /// used if they agree.
-pub(super) fn targets(node: &Node, service: &str, external: Option<u64>) -> Result<Targets, ManifestError> {
+pub(super) fn targets(
+    node: &Node,
+    service: &str,
+    external: Option<u64>,
+) -> Result<Targets, ManifestError> {
     let scale = Fields::of(node);
     let (targets, autoscale) = (scale.within("targets"), scale.within("autoscale"));
     let merged = |name: &str| {

@@ -30,7 +30,10 @@ fn an_incomplete_metric_is_refused_with_a_remedy() {
         ("{command: a, value: 0}", "from 0.001 to 1000000000"),
         ("{url: /length, value: 1}", "the service has no port"),
         ("{url: 'file:///a', value: 1}", "must begin with /, http://"),
-        ("{command: a, value: 1}, {command: b, value: 1}", "one external metric"),
+        (
+            "{command: a, value: 1}, {command: b, value: 1}",
+            "one external metric",
+        ),
     ] {
         let error = refused(&format!("services:\n  www:\n    {}\n", keys(metrics)));
         assert!(error.contains(expected), "{metrics}: {error}");

@@ -23,13 +23,19 @@ fn a_variable_has_the_same_effect_as_its_value() {
         ("scale: {count: '2-${N}', cpu: 100}", "5"),
         ("scale: {count: 3, min: '${N}', max: 4}", "2"),
         ("scale: {count: {min: 2, max: '${N}'}}", "7"),
-        ("scale: {count: 2, cpu: '${N}', limit: {cpu: '${N}'}}", "250"),
+        (
+            "scale: {count: 2, cpu: '${N}', limit: {cpu: '${N}'}}",
+            "250",
+        ),
         ("scale: {cpu: '${N}'}", "0"),
         ("scale: {gpu: '${N}'}", "2"),
         ("scale: {gpu: {count: '${N}'}}", "2"),
         ("scale: {memory: '${N}'}", "512"),
         ("scale: {memory: '${N}', limit: {memory: 1024}}", "512"),
-        ("scale: {targets: {cpu: '${N}', memory: '${N}', requests: '${N}'}}", "120"),
+        (
+            "scale: {targets: {cpu: '${N}', memory: '${N}', requests: '${N}'}}",
+            "120",
+        ),
         ("scale: {targets: {rps: '${N}', concurrency: '${N}'}}", "12"),
         ("deployment: {minimum: '${N}', maximum: '${N}'}", "100"),
         ("health: {interval: '${N}'}", "20"),
@@ -40,8 +46,14 @@ fn a_variable_has_the_same_effect_as_its_value() {
              startupProbe: {path: /, interval: 2}",
             "9",
         ),
-        ("startupProbe: {grace: '${N}', interval: '${N}', timeout: '${N}'}", "9"),
-        ("termination: {grace: '${N}'}\n    drain: ${N}\n    timeout: ${N}", "9"),
+        (
+            "startupProbe: {grace: '${N}', interval: '${N}', timeout: '${N}'}",
+            "9",
+        ),
+        (
+            "termination: {grace: '${N}'}\n    drain: ${N}\n    timeout: ${N}",
+            "9",
+        ),
     ];
     for path in ["fleet.yml", "convox.yml"] {
         for (keys, value) in cases {

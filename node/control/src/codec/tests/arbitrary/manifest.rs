@@ -3,9 +3,9 @@
 use fleet_model::{
     ids::TimerName,
     manifest::{
-        Affinity, Build, Concurrency, Declared, Deployment, Health, Lifecycle, Liveness, Manifest,
-        Parallelism, Port, Resources, Run, Scale, Scheme, Service, Startup, Targets, Timer,
-        Timings, Variable,
+        Affinity, Build, Concurrency, Declared, Deployment, ExternalMetric, Health, Lifecycle,
+        Liveness, Manifest, MetricSource, NumberTemplate, Parallelism, Port, Resources, Run, Scale,
+        Scheme, Service, Startup, Targets, Timer, Timings, Variable,
     },
     time::Millis,
     timer::Schedule,
@@ -122,6 +122,13 @@ fn service() -> impl Strategy<Value = Service> {
                 let (init_step, lifecycle, grace, drain, timeout) = hooks;
                 let (node_selector, node_affinity, unsupported_keys) = placement;
                 Service {
+                    external_metric: command.clone().map(|command| ExternalMetric {
+                        source: MetricSource::Command(command),
+                        is_absolute: sticky,
+                    }),
+                    numbers: Iterator::zip(texts[0].iter(), &texts[1])
+                        .map(|(key, text)| (key.clone(), number_template(text, init)))
+                        .collect(),
                     command,
                     image,
                     build,
@@ -220,6 +227,16 @@ fn timings() -> impl Strategy<Value = Timings> {
             failure_threshold,
         },
     )
+}
+
+fn number_template(text: &str, zero_is_default: bool) -> NumberTemplate {
+    NumberTemplate {
+        text: text.to_owned(),
+        low: 1,
+        high: 2,
+        zero_is_default,
+        offset: 3,
+    }
 }
 
 fn scale() -> impl Strategy<Value = Scale> {

@@ -260,6 +260,9 @@ pub struct HealthCheck {
     /// For [`CheckKind::Http`]: the absolute path, with an optional query.
     #[wire(2)]
     pub path: String,
+    /// One of [`Assignment::ports`]. `None`: the main port.
+    #[wire(2200)]
+    pub port: Option<u16>,
     #[wire(3)]
     pub interval: Duration,
     #[wire(4)]
@@ -300,6 +303,9 @@ pub struct RepeatedCheck {
     pub kind: CheckKind,
     #[wire(2)]
     pub path: String,
+    /// One of [`Assignment::ports`]. `None`: the main port.
+    #[wire(2200)]
+    pub port: Option<u16>,
     /// The delay before the first check. A liveness check counts it from the success of the startup
     /// check, if there is one.
     #[wire(3)]

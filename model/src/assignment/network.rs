@@ -31,8 +31,7 @@ pub struct Link {
 /// A node port that outlives the frontend, so that plain processes can keep it in their variables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum FixedPort {
-    /// The worker chooses a free port that the kernel does not give to outgoing connections, and
-    /// reports it in the frontend's address.
+    /// The worker chooses a port that other frontends avoid, and reports it in the address.
     #[wire(1)]
     Choose,
     /// A port that an earlier frontend on this node reported. The start fails if it is in use.

@@ -202,6 +202,7 @@ impl Engine {
             _ => (CheckKind::Command, self.call("ready")),
         };
         HealthCheck {
+            port: None,
             kind,
             argv,
             path: String::new(),

@@ -35,7 +35,13 @@ use rustix::{
 
 pub use self::{console::Console, enter::RunningContainer};
 use self::{mounts::Bundle, oci_runtime::OciRuntime, rootfs::Rootfs, user::User};
-use crate::{Error, Spec, error::Context as _, log, network, proxy::Proxy, sys};
+use crate::{
+    Error, Spec,
+    error::Context as _,
+    log, network,
+    proxy::{LinkFile, Proxy},
+    sys,
+};
 
 /// Holds the wait status in decimal.
 const STATUS_FILE: &str = "status";
@@ -53,12 +59,10 @@ struct Container<'a> {
 
 pub(crate) fn run(spec: &Spec) -> Result<ExitStatus, Error> {
     let container = Container::create(spec)?;
-    let proxy = container.connect()?;
+    let proxies = container.connect()?;
     let status = event_loop()?.block_on(event_loop::run(&container))?;
     record_status(&spec.directory, status);
-    if let Some(proxy) = proxy {
-        proxy.finish();
-    }
+    proxies.into_iter().for_each(Proxy::finish);
     Ok(status)
 }
 
@@ -108,7 +112,7 @@ impl<'a> Container<'a> {
         program::check(spec, &rootfs)?;
 
         bundle.write_etc("hostname", &format!("{}\n", spec.hostname))?;
-        bundle.write_etc("hosts", &network::hosts(&spec.hostname, None))?;
+        bundle.write_etc("hosts", &network::hosts(&spec.hostname, None, &[]))?;
         bundle.write_etc("resolv.conf", &network::resolv_conf(spec.network.is_none()))?;
         let init = init::find().filter(|_| spec.init);
         let config = config::container(spec, &bundle, &user, init.as_deref(), &volumes);
@@ -124,31 +128,31 @@ impl<'a> Container<'a> {
     }
 
     /// Sets up outbound and inbound traffic.
-    fn connect(&self) -> Result<Option<Proxy>, Error> {
+    fn connect(&self) -> Result<Vec<Proxy>, Error> {
         let Some(container_network) = &self.spec.network else {
-            return Ok(None);
+            return Ok(Vec::new());
         };
         let pid = self.pid.as_raw_pid().cast_unsigned();
-        match network::attach(&container_network.settings, pid) {
-            Ok(address) => {
-                let hosts = network::hosts(&self.spec.hostname, Some(address));
-                self.bundle.write_etc("hosts", &hosts)?;
-            }
-            Err(error) => log(format!(
+        let address = network::attach(&container_network.settings, pid).inspect_err(|error| {
+            log(format!(
                 "warning: the container has no outbound network: {error}"
-            )),
-        }
-        let proxy = container_network.port.as_ref().map(|port| {
-            Proxy::start(
-                pid,
-                &port.node_host,
-                port.node_port,
-                port.inner_port,
-                &port.socket_dir,
-            )
-            .context(format!("forward port {} of the node", port.node_port))
+            ));
         });
-        proxy.transpose()
+        let link_file = container_network.links.as_deref().map(LinkFile::open);
+        let link_file = link_file.transpose().context("read the links")?;
+        let links = link_file.as_ref().map_or(&[][..], LinkFile::links);
+        let hosts = network::hosts(&self.spec.hostname, address.ok(), links);
+        self.bundle.write_etc("hosts", &hosts)?;
+
+        let mut proxies = Vec::new();
+        if let Some(ports) = &container_network.ports {
+            proxies.push(Proxy::for_ports(pid, ports).context("forward the ports of the node")?);
+        }
+        if let Some(file) = link_file {
+            let proxy = Proxy::for_links(pid, file);
+            proxies.push(proxy.context("link the container to its resources and services")?);
+        }
+        Ok(proxies)
     }
 }
 

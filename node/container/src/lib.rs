@@ -26,7 +26,7 @@ pub use self::{
     keeper::{Console, RunningContainer, record_status, recorded_status},
     probe::probe,
     signal::parse_signal,
-    spec::{IDS_PER_CONTAINER, Network, Port, Spec},
+    spec::{IDS_PER_CONTAINER, Network, Port, Ports, Spec},
 };
 
 /// The subcommand of `fleetd` that runs a keeper. Further arguments only label the process.

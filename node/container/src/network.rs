@@ -7,6 +7,7 @@ mod dns;
 mod firewall;
 mod forwarding;
 mod iptables;
+pub(crate) mod links;
 pub(crate) mod namespace;
 pub(crate) mod netlink;
 mod nftables;

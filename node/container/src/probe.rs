@@ -53,7 +53,8 @@ fn create_container(fleetd: &Path, directory: &Path) -> Result<(), Error> {
         hostname: "probe".into(),
         network: Some(Network {
             settings: network::Settings { range: None },
-            port: None,
+            ports: None,
+            links: None,
         }),
         ..Spec::default()
     };

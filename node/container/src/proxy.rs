@@ -1,76 +1,169 @@
-//! The port proxy: connects a port of the node to the program in a container.
+//! The proxies of a container. The port proxy connects ports of the node to the program, and the
+//! link proxy connects the program to ports of other nodes.
 //!
-//! The listening sockets are created in the machine's network namespace. The proxy's only thread
-//! runs in the container's, so every connection that it opens starts inside.
+//! Each proxy has one thread. It listens in one network namespace and its thread runs in the other,
+//! so every connection that it opens starts there.
 
 mod handoff;
+mod link;
+mod link_file;
 mod listeners;
 mod node_port;
 mod readiness;
 mod relay;
 mod server;
+mod sockets;
+mod udp;
 
 use std::io;
-use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
+use fleet_model::port::Protocol;
 use rustix::process::{Resource, getrlimit, setrlimit};
-use tokio::sync::oneshot;
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 use self::handoff::Handoff;
+pub use self::link_file::LinkFile;
 use self::node_port::NodePort;
 use self::readiness::Readiness;
 use self::server::Server;
-use crate::network::namespace;
+use crate::network::{links, namespace};
+use crate::spec::{Port, Ports};
 
-/// A running port proxy. Dropping it stops the proxy without waiting.
+const ENTER: &str = "enter the container's network namespace";
+
+/// A running proxy. Dropping it stops the proxy without waiting.
 pub struct Proxy {
-    stop: oneshot::Sender<()>,
+    stop: watch::Sender<()>,
     thread: JoinHandle<()>,
 }
 
-impl Proxy {
-    /// Forwards `node_host:node_port` to `inner_port` in the network namespace of `pid`, and offers
-    /// direct connections on the unix socket `socket_dir/node_port`.
-    ///
-    /// Raises this process's limit of open files, because each connection needs two descriptors.
-    pub fn start(
-        pid: u32,
-        node_host: &str,
-        node_port: u16,
-        inner_port: u16,
-        socket_dir: &Path,
-    ) -> io::Result<Self> {
-        let mut limit = getrlimit(Resource::Nofile);
-        limit.current = limit.maximum;
-        let _ = setrlimit(Resource::Nofile, limit);
+/// A proxy whose thread has not started.
+struct Builder {
+    tasks: JoinSet<()>,
+    runtime: Runtime,
+    stop: watch::Sender<()>,
+}
 
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        let port = NodePort::bind(node_host, node_port)
-            .map_err(context(format!("bind port {node_port} of {node_host}")))?;
-        let (stop, stop_receiver) = oneshot::channel();
-        let thread = namespace::run_in(pid, || {
-            let readiness = Readiness::new(inner_port).map_err(context(
-                "list TCP sockets (the kernel module tcp_diag is required)",
-            ))?;
-            let handoff = runtime
-                .block_on(async { Handoff::bind(socket_dir, node_port) })
-                .map_err(context(format!("listen in {}", socket_dir.display())))?;
-            let server = Server::new(port, handoff, readiness);
-            thread::Builder::new()
-                .name("port-proxy".to_owned())
-                .spawn(move || runtime.block_on(server.run(stop_receiver)))
-        })
-        .map_err(context("enter the container's network namespace"))??;
-        Ok(Self { stop, thread })
+impl Proxy {
+    /// Forwards ports of the node into the network namespace of `pid`. For each TCP port, it also
+    /// offers direct connections on the unix socket `socket_dir/node_port`.
+    pub fn for_ports(pid: u32, ports: &Ports) -> io::Result<Self> {
+        let mut builder = Builder::new()?;
+        for port in &ports.all {
+            builder.add_port(pid, ports, port)?;
+        }
+        namespace::run_in(pid, || builder.start("port-proxy")).map_err(context(ENTER))?
+    }
+
+    /// Serves the links in `file` in the network namespace of `pid`.
+    pub fn for_links(pid: u32, file: LinkFile) -> io::Result<Self> {
+        links::redirect(pid, file.links()).map_err(io::Error::other)?;
+        let mut builder = Builder::new()?;
+        namespace::run_in(pid, || builder.add_links(file)).map_err(context(ENTER))??;
+        builder.start("link-proxy")
     }
 
     /// Stops listening and waits a few seconds at most until the program's last output is sent.
     pub fn finish(self) {
         drop(self.stop);
         let _ = self.thread.join();
+    }
+}
+
+impl Builder {
+    /// Raises this process's limit of open files, because each connection needs two descriptors.
+    fn new() -> io::Result<Self> {
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = limit.maximum;
+        let _ = setrlimit(Resource::Nofile, limit);
+        Ok(Self {
+            tasks: JoinSet::new(),
+            runtime: tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?,
+            stop: watch::Sender::new(()),
+        })
+    }
+
+    fn add_port(&mut self, pid: u32, ports: &Ports, port: &Port) -> io::Result<()> {
+        let _runtime = self.runtime.enter();
+        let (host, node_port, stop) = (&ports.node_host, port.node_port, self.stop.subscribe());
+        let protocol = port.protocol;
+        let cannot_bind = context(format!("bind port {node_port}/{protocol} of {host}"));
+        let mut readiness = namespace::run_in(pid, || Readiness::new(ports, port))
+            .map_err(context(ENTER))?
+            .map_err(context(format!(
+                "list sockets (the kernel module {protocol}_diag is required)"
+            )))?;
+        match protocol {
+            Protocol::Tcp => {
+                let socket = NodePort::bind(host, node_port).map_err(cannot_bind)?;
+                let handoff = Handoff::bind(&ports.socket_dir, node_port)
+                    .map_err(context(format!("listen in {}", ports.socket_dir.display())))?;
+                self.tasks
+                    .spawn(Server::new(socket, handoff, readiness).run(stop));
+            }
+            Protocol::Udp => {
+                let socket = sockets::bind_on_node(host, node_port, sockets::bind_udp)
+                    .map_err(cannot_bind)?;
+                let mut targets = udp::Targets::default();
+                let current = move || {
+                    if readiness.is_due() && readiness.check().is_ok() {
+                        targets = readiness.target().iter().map(|t| t.to_string()).collect();
+                    }
+                    targets.clone()
+                };
+                self.tasks.spawn(udp::relay(socket, current, stop));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_links(&mut self, file: LinkFile) -> io::Result<()> {
+        let _runtime = self.runtime.enter();
+        let protocols: Vec<_> = file.links().iter().map(|l| l.port.protocol).collect();
+        let file = Arc::new(Mutex::new(file));
+        for (index, protocol) in protocols.into_iter().enumerate() {
+            let (file, address, stop) =
+                (file.clone(), links::listener(index), self.stop.subscribe());
+            let targets = move || {
+                let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
+                file.targets(index)
+            };
+            match protocol {
+                Protocol::Tcp => {
+                    // The kernel lowers the backlog to `somaxconn`.
+                    let listener = sockets::bind_tcp(address)?.listen(u16::MAX.into())?;
+                    self.tasks.spawn(link::relay(listener, targets, stop))
+                }
+                Protocol::Udp => {
+                    let socket = sockets::bind_udp(address)?;
+                    self.tasks.spawn(udp::relay(socket, targets, stop))
+                }
+            };
+        }
+        Ok(())
+    }
+
+    /// Starts the thread in the caller's network namespace.
+    fn start(self, name: &str) -> io::Result<Proxy> {
+        let Self {
+            tasks,
+            runtime,
+            stop,
+        } = self;
+        let thread = thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || {
+                runtime.block_on(tasks.join_all());
+                // Do not wait for a name lookup.
+                runtime.shutdown_background();
+            })?;
+        Ok(Proxy { stop, thread })
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
     path::PathBuf,
 };
 
-use fleet_model::manifest::SecurityContext;
+use fleet_model::{manifest::SecurityContext, port::Protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::{Error, error::Context as _, network};
@@ -59,16 +59,34 @@ pub struct Spec {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Network {
     pub settings: network::Settings,
-    pub port: Option<Port>,
+    pub ports: Option<Ports>,
+    /// The path of a [`LinkFile`](crate::proxy::LinkFile).
+    pub links: Option<PathBuf>,
 }
 
 /// The arguments of the [port proxy](crate::proxy).
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Port {
+pub struct Ports {
     pub node_host: String,
+    pub socket_dir: PathBuf,
+    pub all: Vec<Port>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Port {
+    #[serde(with = "ProtocolVariants")]
+    pub protocol: Protocol,
     pub node_port: u16,
     pub inner_port: u16,
-    pub socket_dir: PathBuf,
+    /// It is the `port` of the manifest.
+    pub main: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Protocol")]
+enum ProtocolVariants {
+    Tcp,
+    Udp,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -232,6 +232,7 @@ fn image_health_check(service: &Service, image: &Image) -> Option<HealthCheck> {
     Some(HealthCheck {
         kind: CheckKind::Command,
         path: String::new(),
+        port: None,
         interval: check.interval,
         timeout: check.timeout,
         start_deadline: unhealthy_after.max(service.health.start_deadline.into()),
@@ -262,6 +263,7 @@ fn repeated_check(path: Option<&String>, timings: Timings) -> RepeatedCheck {
     RepeatedCheck {
         kind: path.map_or(CheckKind::Tcp, |_| CheckKind::Http),
         path: path.cloned().unwrap_or_default(),
+        port: None,
         grace: timings.grace.into(),
         interval: timings.interval.into(),
         timeout: timings.timeout.into(),

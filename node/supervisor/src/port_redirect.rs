@@ -1,8 +1,10 @@
-//! Moves a process's listener from a fixed TCP port to its assigned port.
+//! Moves a process's listener from a fixed port to its assigned port.
 
 mod program;
 
 use std::{io, os::fd::AsRawFd as _};
+
+use fleet_model::port::Protocol;
 
 use super::{
     cgroup::{Cgroup, Hierarchy},
@@ -27,7 +29,11 @@ pub(super) fn attach(cgroup: &Cgroup, ports: PortRedirect, confined: bool) -> io
 pub(super) fn probe(hierarchy: &Hierarchy, landlock_abi: u32) -> io::Result<()> {
     // The name cannot clash with a process id, because those contain no underscore.
     let cgroup = Cgroup::create(hierarchy, "_probe", &Limits::default())?;
-    let ports = PortRedirect { from: 1, to: 2 };
+    let ports = PortRedirect {
+        from: 1,
+        to: 2,
+        protocol: Protocol::Tcp,
+    };
     let attached = attach(&cgroup, ports, landlock_abi >= LANDLOCK_PORTS_ABI);
     attached.and(cgroup.remove())
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
 
 pub(crate) use fleet_model::assignment::Limits;
+use fleet_model::port::Protocol;
 use fleet_wire::{Wire, text_value, with};
 
 /// The name of a managed process: `control`, `ingress-3`, `f-17`. It is used for files, directories
@@ -102,7 +103,7 @@ pub struct ProcessSpec {
     pub singleton: bool,
     /// Ignored unless [`Capabilities::port_redirect`](super::Capabilities::port_redirect) is set.
     #[wire(82)]
-    pub port_redirect: Option<PortRedirect>,
+    pub port_redirects: Vec<PortRedirect>,
 }
 
 impl ProcessSpec {
@@ -124,7 +125,7 @@ impl ProcessSpec {
             retire_grace: None,
             ready_within: Duration::from_secs(60),
             singleton: false,
-            port_redirect: None,
+            port_redirects: Vec::new(),
         }
     }
 
@@ -148,14 +149,16 @@ impl ProcessSpec {
     }
 }
 
-/// A TCP bind of port `from` binds port `to` instead, unless the process has bound `to` itself.
+/// A bind of port `from` binds port `to` instead, unless the process has bound `to` itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct PortRedirect {
-    /// The supervisor adds it to [`Landlock::bind_tcp`] while the redirect is in effect.
+    /// The supervisor adds a TCP port to [`Landlock::bind_tcp`] while the redirect is in effect.
     #[wire(1)]
     pub from: u16,
     #[wire(2)]
     pub to: u16,
+    #[wire(2200)]
+    pub protocol: Protocol,
 }
 
 /// The user and group of a process. Supplementary groups are always cleared.

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use fleet_images::ImageConfig;
 use fleet_model::{
-    assignment::{Assignment, CheckKind, HealthCheck, RepeatedCheck},
+    assignment::{Assignment, CheckKind, HealthCheck, Link, RepeatedCheck},
     image::source_path,
 };
 
@@ -32,6 +32,8 @@ pub(crate) enum Invalid {
     Missing(&'static str),
     #[error("health path {0:?} is not a path on the frontend itself")]
     HealthPath(String),
+    #[error("the host names {0:?} of a link are invalid")]
+    LinkHosts(Vec<String>),
     #[error("variable name {0:?} cannot be passed to a process")]
     VariableName(String),
     #[error("value of variable {0} contains a NUL byte")]
@@ -54,15 +56,27 @@ pub(crate) fn validate(mut assignment: Assignment) -> Result<Assignment, Invalid
     }
     assignment.directory =
         source_path(&assignment.directory).ok_or(Invalid::Directory(assignment.directory))?;
-    validate_health(&mut assignment.health, assignment.wants_port)?;
+    if let Some(link) = assignment.links.iter().find(|link| !has_valid_hosts(link)) {
+        return Err(Invalid::LinkHosts(link.hosts.clone()));
+    }
+    let has_port = assignment.wants_port || assignment.health.port.is_some();
+    validate_health(&mut assignment.health, has_port)?;
     for check in [&mut assignment.liveness, &mut assignment.startup] {
         // These checks use the network, so they need a port.
         check.take_if(|check| {
-            !assignment.wants_port || matches!(check.kind, CheckKind::Settle | CheckKind::Command)
+            let has_port = assignment.wants_port || check.port.is_some();
+            !has_port || matches!(check.kind, CheckKind::Settle | CheckKind::Command)
         });
         check.as_mut().map(validate_repeated).transpose()?;
     }
     Ok(assignment)
+}
+
+/// Whether the names can be written to `/etc/hosts`.
+fn has_valid_hosts(link: &Link) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    let is_valid = |host: &String| !host.is_empty() && host.bytes().all(is_allowed);
+    !link.hosts.is_empty() && link.hosts.iter().all(is_valid)
 }
 
 pub(crate) fn check_variables(variables: &BTreeMap<String, String>) -> Result<(), Invalid> {

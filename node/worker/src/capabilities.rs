@@ -7,6 +7,7 @@ use std::{
 };
 
 use fleet_model::{
+    assignment::PORTS_CAPABILITY,
     image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
     job::JOBS_CAPABILITY,
 };
@@ -78,6 +79,10 @@ impl Prober {
         all.push(capability_from_result(
             JOBS_CAPABILITY,
             Ok("one-off commands and timers".to_owned()),
+        ));
+        all.push(capability_from_result(
+            PORTS_CAPABILITY,
+            Ok("extra TCP and UDP ports, and links to resources and services".to_owned()),
         ));
         all
     }

@@ -9,8 +9,9 @@ use std::{
 
 use fleet_local::clock::BootTime;
 use fleet_model::{
-    assignment::{Assignment, HealthCheck},
+    assignment::{Assignment, HealthCheck, Link},
     ids::{Digest, FrontendId},
+    port::TransportPort,
 };
 use fleet_supervisor::ProcessExit;
 use tokio::{sync::mpsc, time::Instant};
@@ -66,7 +67,11 @@ pub(crate) trait Executor: Send + Sync + 'static {
     /// Removes old artefacts and layers that are not in `in_use`.
     fn collect(&self, in_use: &BTreeSet<Digest>) -> impl Future<Output = ()> + Send;
 
-    fn port_is_free(&self, port: u16) -> bool;
+    fn port_is_free(&self, port: TransportPort) -> bool;
+
+    /// Passes the links of a frontend to its containers, including those that start later. It is
+    /// synchronous, so that older targets cannot overwrite newer ones.
+    fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), String>;
 }
 
 #[derive(Clone, Debug)]

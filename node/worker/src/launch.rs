@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use fleet_model::{
     assignment::{AssignedImage, Assignment},
     manifest::Run,
+    port::{Protocol, TransportPort},
 };
 
 /// A command that a frontend runs in addition to its main process: the init command or a hook.
@@ -40,6 +41,8 @@ pub struct Launch {
     pub host: String,
     /// The frontend's port on the node.
     pub port: Option<u16>,
+    /// The port on the node for each of [`Assignment::ports`].
+    pub extra_ports: BTreeMap<TransportPort, u16>,
 }
 
 impl Launch {
@@ -90,6 +93,17 @@ impl Launch {
             Some(port) => environment.insert("PORT".to_owned(), port.to_string()),
             None => environment.remove("PORT"),
         };
+        for (port, node_port) in &self.extra_ports {
+            let name = match port.protocol {
+                Protocol::Tcp => format!("PORT_{}", port.number),
+                Protocol::Udp => format!("PORT_{}_UDP", port.number),
+            };
+            let number = match assignment.image {
+                Some(_) => port.number,
+                None => *node_port,
+            };
+            environment.insert(name, number.to_string());
+        }
         environment
     }
 }
@@ -113,6 +127,7 @@ mod tests {
             cluster_name: "main".into(),
             host: "10.0.0.4".into(),
             port: Some(20_001),
+            extra_ports: [(TransportPort::udp(53), 20_002)].into(),
         };
         let expected = [
             ("APP", "shop"),
@@ -121,6 +136,7 @@ mod tests {
             ("GREETING", "hello"),
             ("PATH", "/opt/bin"),
             ("PORT", "20001"),
+            ("PORT_53_UDP", "20002"),
             ("RACK", "main"),
             ("RELEASE", "RABCDEFGHIJ"),
             ("SERVICE", "www"),
@@ -137,6 +153,7 @@ mod tests {
             ..launch.clone()
         };
         assert_eq!(container.environment()["PORT"], "3000");
+        assert_eq!(container.environment()["PORT_53_UDP"], "53");
         launch.assignment.agent = true;
         assert_eq!(launch.environment()["INSTANCE_IP"], "10.0.0.4");
         let command = Run::Shell("./migrate".into());

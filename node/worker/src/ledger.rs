@@ -5,10 +5,12 @@
 //! The file is replaced atomically. It consists of an eight-byte magic, the length and the CRC-32C
 //! of the body, and the body. A damaged file is reported differently from a missing one.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use fleet_model::assignment::{Assignment, FrontendStatus};
+use fleet_model::port::TransportPort;
 use fleet_wire::{Wire, with};
 
 use fleet_local::config::write_atomic;
@@ -50,6 +52,8 @@ pub(crate) struct LedgerFrontend {
     pub(crate) gone: bool,
     #[wire(4, with = with::zero_is_none)]
     pub(crate) port: Option<u16>,
+    #[wire(2200)]
+    pub(crate) extra_ports: BTreeMap<TransportPort, u16>,
     /// The start of the main process was requested, or was about to be.
     #[wire(5)]
     pub(crate) start_requested: bool,

@@ -22,6 +22,7 @@ mod end;
 mod execute;
 mod frontend;
 mod next;
+mod ports;
 mod resume;
 mod running;
 mod stage;
@@ -337,12 +338,16 @@ impl<H: Executor> EventLoop<H> {
     async fn step(&mut self) -> Option<Instant> {
         let now = clock::now();
         for (id, action) in self.state.plan(now) {
-            // The init step also gets the port.
-            if matches!(action, Action::Init | Action::Start) {
-                self.choose_port(id);
+            // The init step also gets the ports and links.
+            if matches!(action, Action::Init | Action::Start)
+                && let Err(reason) = self.prepare_network(id)
+            {
+                self.fail_start(id, reason);
+                continue;
             }
             self.pending.push((id, action));
         }
+        self.update_links();
         let written = self.persist().await;
         for reply_channel in self.unacknowledged.drain(..) {
             // If the session has ended, the next one repeats the order.

@@ -22,6 +22,7 @@ mod isolation;
 mod launcher;
 mod limits;
 mod names;
+mod ports;
 mod sessions;
 
 use std::{
@@ -35,11 +36,12 @@ use std::{
 
 use fleet_container::exec;
 use fleet_local::clock::BootTime;
+use fleet_model::assignment::Link;
 use fleet_model::ids::FrontendId;
 use fleet_proto::internal::FrontendUsage;
 use fleet_supervisor::{
-    Capabilities, Cgroups, Client, EventKind, ExitStatus, PortRedirect, ProcessExit, ProcessId,
-    ProcessInfo, ProcessSpec, Refusal, User,
+    Capabilities, Cgroups, Client, EventKind, ExitStatus, ProcessExit, ProcessId, ProcessInfo,
+    ProcessSpec, Refusal, User,
 };
 use tokio::sync::mpsc;
 
@@ -157,11 +159,7 @@ impl Runtime {
                 let command = launch.command().ok_or_else(command::empty)?;
                 let mut process = self.plain_process(name, launch)?;
                 process.argv = command::argv(command, launch.is_literal(), &process.env)?;
-                process.port_redirect = assignment
-                    .manifest_port
-                    .zip(launch.port)
-                    .filter(|_| is_main && !command::uses_port(command))
-                    .map(|(from, to)| PortRedirect { from, to });
+                process.port_redirects = ports::redirects(launch, command);
                 process
             }
             // Without a cgroup, a container would outlive a keeper that is killed.
@@ -180,6 +178,11 @@ impl Runtime {
             process = self.sessions.job(process, job, launch.image().is_some());
         }
         Ok(process)
+    }
+
+    /// Passes the links of a frontend to its containers, including those that start later.
+    pub fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), RuntimeError> {
+        self.containers.set_links(id, links)
     }
 
     /// Starts a prepared main process and returns after its exec. It may have exited by then.
@@ -319,7 +322,7 @@ impl Runtime {
             env: environment(launch.environment(), &private),
             cwd: code.join(&assignment.directory).components().collect(),
             user,
-            sandbox: isolation::sandbox(&code, &private, launch.port),
+            sandbox: isolation::sandbox(&code, &private, ports::bindable(launch)),
             ..ProcessSpec::new(name, Vec::new())
         })
     }

@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use fleet_model::assignment::Link;
+
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// Where resolvers that listen on loopback list their upstream servers.
 const UPSTREAM_FILES: [&str; 3] = [
@@ -27,12 +29,16 @@ pub fn resolv_conf(host_network: bool) -> String {
     usable.unwrap_or_else(|| reachable(RESOLV_CONF))
 }
 
-/// Entries for localhost and the container, then the machine's entries that are reachable.
-pub fn hosts(hostname: &str, address: Option<Ipv4Addr>) -> String {
+/// Entries for localhost, the container and its links, then the machine's entries that are reachable
+/// and have none of these names.
+pub fn hosts(hostname: &str, address: Option<Ipv4Addr>, links: &[Link]) -> String {
     let address = address.unwrap_or(Ipv4Addr::LOCALHOST);
+    let linked = super::links::hosts(links);
+    let is_own =
+        |name: &&str| *name == hostname || linked.split_whitespace().any(|own| own == *name);
     let inherited = filter("/etc/hosts", |words| match words {
         [address, names @ ..] => {
-            address.parse().is_ok_and(is_reachable) && !names.contains(&hostname)
+            address.parse().is_ok_and(is_reachable) && !names.iter().any(is_own)
         }
         [] => false,
     });
@@ -40,6 +46,7 @@ pub fn hosts(hostname: &str, address: Option<Ipv4Addr>) -> String {
         "127.0.0.1 localhost\n\
          ::1 localhost ip6-localhost ip6-loopback\n\
          {address} {hostname}\n\
+         {linked}\
          {inherited}"
     )
 }

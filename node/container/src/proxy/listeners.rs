@@ -1,4 +1,4 @@
-//! Lists the listening TCP sockets of a network namespace. See sock_diag(7).
+//! Lists the listening sockets of a network namespace. See sock_diag(7).
 //!
 //! The alternatives are worse: test connections would appear in the program's log, and reading
 //! `/proc/net/tcp` takes milliseconds because it walks the connection table of the whole machine.
@@ -6,9 +6,13 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use fleet_model::port::Protocol;
+
 use crate::network::netlink::{Socket, attribute, field};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
+/// Also the state of a UDP socket that is not connected.
+const TCPF_CLOSE: u32 = 1 << 7;
 const TCPF_LISTEN: u32 = 1 << 10;
 const INET_DIAG_SKV6ONLY: u16 = 11;
 /// Size of `struct inet_diag_req_v2`.
@@ -27,12 +31,16 @@ impl Listeners {
     }
 
     /// A dual-stack socket is listed with its IPv4 address.
-    pub(super) fn list(&self) -> io::Result<Vec<SocketAddr>> {
+    pub(super) fn list(&self, protocol: Protocol) -> io::Result<Vec<SocketAddr>> {
+        let (protocol, state) = match protocol {
+            Protocol::Tcp => (libc::IPPROTO_TCP, TCPF_LISTEN),
+            Protocol::Udp => (libc::IPPROTO_UDP, TCPF_CLOSE),
+        };
         let mut addresses = Vec::new();
         for family in [libc::AF_INET, libc::AF_INET6] {
             let mut request = [0; REQUEST_SIZE];
-            request[..2].copy_from_slice(&[family as u8, libc::IPPROTO_TCP as u8]);
-            request[4..8].copy_from_slice(&TCPF_LISTEN.to_ne_bytes());
+            request[..2].copy_from_slice(&[family as u8, protocol as u8]);
+            request[4..8].copy_from_slice(&state.to_ne_bytes());
             let Self(socket) = self;
             for reply in socket.query(SOCK_DIAG_BY_FAMILY, libc::NLM_F_DUMP, &request)? {
                 addresses.push(local_address(family, &reply)?);

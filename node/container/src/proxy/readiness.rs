@@ -5,8 +5,11 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
+use fleet_model::port::Protocol;
+
 use super::listeners::Listeners;
-use crate::network::routes;
+use crate::network::{links, routes};
+use crate::spec::{Port, Ports};
 
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
 const LONGEST_INTERVAL: Duration = Duration::from_millis(250);
@@ -19,28 +22,39 @@ const MAX_REPORTED_PORTS: usize = 8;
 pub(super) struct Readiness {
     listeners: Listeners,
     port: u16,
+    protocol: Protocol,
+    /// The other ports of the manifest, which cause no warning.
+    other_declared: Vec<u16>,
     /// The address that the program has bound, and the one to connect to.
     bound: Option<IpAddr>,
     target: Option<SocketAddr>,
     last_change: Instant,
+    last_check: Option<Instant>,
     other_ports_since: Option<Instant>,
-    /// Whether to warn about a wrong port. False after one warning, and once the program has
-    /// listened on the right port.
+    /// Whether to warn about a wrong port. False for an extra port, after one warning, and once
+    /// the program has listened on the right port.
     may_warn: bool,
 }
 
 impl Readiness {
-    pub(super) fn new(port: u16) -> io::Result<Self> {
+    pub(super) fn new(ports: &Ports, port: &Port) -> io::Result<Self> {
         let listeners = Listeners::open()?;
-        listeners.list()?;
+        listeners.list(port.protocol)?;
+        let others = ports
+            .all
+            .iter()
+            .filter(|other| other.protocol == port.protocol && other.inner_port != port.inner_port);
         Ok(Self {
             listeners,
-            port,
+            port: port.inner_port,
+            protocol: port.protocol,
+            other_declared: others.map(|other| other.inner_port).collect(),
             bound: None,
             target: None,
             last_change: Instant::now(),
+            last_check: None,
             other_ports_since: None,
-            may_warn: true,
+            may_warn: port.main,
         })
     }
 
@@ -57,8 +71,17 @@ impl Readiness {
         }
     }
 
+    pub(super) fn is_due(&self) -> bool {
+        self.last_check
+            .is_none_or(|last| last.elapsed() >= self.interval())
+    }
+
     pub(super) fn check(&mut self) -> io::Result<()> {
-        let listeners = self.listeners.list()?;
+        self.last_check = Some(Instant::now());
+        let mut listeners = self.listeners.list(self.protocol)?;
+        listeners.retain(|listener| {
+            !links::is_listener(listener) && !self.other_declared.contains(&listener.port())
+        });
         let bound = listeners
             .iter()
             .filter(|listener| listener.port() == self.port)

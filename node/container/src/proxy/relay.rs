@@ -1,4 +1,4 @@
-//! Copies bytes between a client and the program in a container, and passes on half-closes and
+//! Copies bytes between the program in a container and its peer outside, and passes on half-closes and
 //! resets.
 //!
 //! All connections share one buffer. A connection holds data only while its receiver is slower than
@@ -8,19 +8,28 @@ use std::cell::RefCell;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use rustix::net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
+/// How long peers may take to receive the output of a program that has exited.
+pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Connecting takes time only while the server's backlog is full or its machine is unreachable.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause after an error. Errors such as a lack of descriptors persist, and would otherwise
+/// cause a busy loop.
+pub(super) const ERROR_PAUSE: Duration = Duration::from_millis(50);
+
 thread_local! {
-    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; 64 << 10]);
+    pub(super) static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; 64 << 10]);
 }
 
 /// Completes when both directions have ended or one has failed.
 pub(super) struct Relay {
-    client: Side,
+    peer: Side,
     program: Side,
     /// Dropped when all output of the program is sent.
     unflushed: Option<watch::Receiver<()>>,
@@ -35,27 +44,23 @@ struct Side {
 }
 
 impl Relay {
-    pub(super) fn new(
-        client: TcpStream,
-        program: TcpStream,
-        unflushed: watch::Receiver<()>,
-    ) -> Self {
+    pub(super) fn new(peer: TcpStream, program: TcpStream, unflushed: watch::Receiver<()>) -> Self {
         let side = |stream| Side {
             stream,
             pending: Vec::new(),
             ended: false,
         };
         Self {
-            client: side(client),
+            peer: side(peer),
             program: side(program),
             unflushed: Some(unflushed),
         }
     }
 
     fn poll_both(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<()>> {
-        let (client, program) = (&mut self.client, &mut self.program);
-        let input = client.poll_copy(cx, &mut program.stream, buffer)?;
-        ready!(program.poll_copy(cx, &mut client.stream, buffer))?;
+        let (peer, program) = (&mut self.peer, &mut self.program);
+        let input = peer.poll_copy(cx, &mut program.stream, buffer)?;
+        ready!(program.poll_copy(cx, &mut peer.stream, buffer))?;
         self.unflushed = None;
         input.map(Ok)
     }
@@ -67,8 +72,8 @@ impl Future for Relay {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         BUFFER.with_borrow_mut(|buffer| {
             if ready!(self.poll_both(cx, buffer)).is_err() {
-                self.program.drain(&self.client.stream, buffer);
-                self.client.drain(&self.program.stream, buffer);
+                self.program.drain(&self.peer.stream, buffer);
+                self.peer.drain(&self.program.stream, buffer);
             }
             Poll::Ready(())
         })
@@ -79,7 +84,7 @@ impl Drop for Relay {
     /// Sends a TCP reset to the receiver of a truncated stream. After a normal close, the receiver
     /// would assume that the stream is complete.
     fn drop(&mut self) {
-        for (from, to) in [(&self.client, &self.program), (&self.program, &self.client)] {
+        for (from, to) in [(&self.peer, &self.program), (&self.program, &self.peer)] {
             if !from.ended {
                 let _ = to.stream.set_zero_linger();
             }

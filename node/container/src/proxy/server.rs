@@ -1,4 +1,4 @@
-//! The proxy's event loop.
+//! The event loop for one TCP port of the port proxy.
 
 use std::io;
 use std::pin::pin;
@@ -7,21 +7,13 @@ use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpStream, UnixStream};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::handoff::{self, Handoff};
 use super::node_port::NodePort;
 use super::readiness::Readiness;
-use super::relay::Relay;
-
-/// How long clients may take to receive the output of a program that has exited.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Connecting takes time only while the program's backlog is full.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause after an error. Errors such as a lack of descriptors persist, and would otherwise
-/// cause a busy loop.
-const ERROR_PAUSE: Duration = Duration::from_millis(50);
+use super::relay::{CONNECT_TIMEOUT, ERROR_PAUSE, FLUSH_TIMEOUT, Relay};
 
 pub(super) struct Server {
     port: NodePort,
@@ -43,9 +35,9 @@ impl Server {
         }
     }
 
-    pub(super) async fn run(mut self, stop: oneshot::Receiver<()>) {
+    pub(super) async fn run(mut self, mut stop: watch::Receiver<()>) {
         tokio::select! {
-            _ = stop => {}
+            _ = stop.changed() => {}
             () = self.serve() => {}
         }
         self.port.close();

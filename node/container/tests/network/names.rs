@@ -32,10 +32,10 @@ fn containers_get_only_name_servers_and_hosts_that_they_can_reach() {
         let machine = "127.0.1.1 node\n192.0.2.7\tdb db.test\n192.0.2.8 web\nff02::1 all\n";
         fs::write("/etc/hosts", machine).unwrap();
         assert_eq!(
-            hosts("web", Some([10, 231, 0, 1].into())),
+            hosts("web", Some([10, 231, 0, 1].into()), &[]),
             "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n\
              10.231.0.1 web\n192.0.2.7 db db.test\n"
         );
-        assert!(hosts("web", None).contains("127.0.0.1 web\n"));
+        assert!(hosts("web", None, &[]).contains("127.0.0.1 web\n"));
     });
 }

@@ -10,6 +10,8 @@ use std::{env, fs, thread};
 
 use fleet_container::network::attach;
 use fleet_container::proxy::Proxy;
+use fleet_container::{Port, Ports};
+use fleet_model::port::Protocol;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg, sockopt};
 
 use crate::harness::{AUTOMATIC, DEADLINE, Namespace, isolated, stderr, wait_until};
@@ -203,7 +205,18 @@ fn socket_dir() -> PathBuf {
 }
 
 fn start(container: &Namespace, host: &str) -> io::Result<Proxy> {
-    Proxy::start(container.pid(), host, NODE_PORT, PORT, &socket_dir())
+    let port = Port {
+        protocol: Protocol::Tcp,
+        node_port: NODE_PORT,
+        inner_port: PORT,
+        main: true,
+    };
+    let ports = Ports {
+        node_host: host.to_owned(),
+        socket_dir: socket_dir(),
+        all: vec![port],
+    };
+    Proxy::for_ports(container.pid(), &ports)
 }
 
 fn listen(container: &Namespace, address: &str, port: u16) -> TcpListener {

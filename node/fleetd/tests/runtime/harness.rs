@@ -58,6 +58,7 @@ pub(crate) fn new_launch(id: FrontendId, artefact: Artefact) -> Launch {
         cluster_name: "main".into(),
         host: "127.0.0.1".into(),
         port: None,
+        extra_ports: [].into(),
     }
 }
 

@@ -343,6 +343,7 @@ fn frontend(supervisor: &Supervisor, line: &str) -> Launch {
         cluster_name: "main".into(),
         host: "127.0.0.1".into(),
         port: None,
+        extra_ports: [].into(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::io::read_to_string;
 
+use fleet_model::port::Protocol;
 use fleet_supervisor::{ExitStatus, Landlock, PortRedirect, ProcessSpec, User};
 use tokio::net::TcpSocket;
 
@@ -49,7 +50,8 @@ fn frontend(name: &str, host: &str, from: u16, to: u16, script: &str) -> Process
         bind_tcp: vec![to],
         ..Landlock::default()
     });
-    spec.port_redirect = Some(PortRedirect { from, to });
+    let protocol = Protocol::Tcp;
+    spec.port_redirects = vec![PortRedirect { from, to, protocol }];
     spec
 }
 
@@ -125,7 +127,7 @@ async fn other_programs_get_the_same_results_as_without_a_redirect() {
                 spec
             };
             let plain = ProcessSpec {
-                port_redirect: None,
+                port_redirects: Vec::new(),
                 ..spec("plain")
             };
             let expected = run(&supervisor, plain).await.exit.unwrap().output;

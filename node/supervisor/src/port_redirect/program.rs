@@ -3,7 +3,7 @@
 //! short enough to need no compiler:
 //!
 //! ```text
-//! if type == SOCK_STREAM {
+//! if type == the socket type of the protocol {
 //!     if port == to { direct = 1 }
 //!     if port == from {
 //!         if direct == 0 { port = to; return ALLOW }
@@ -14,6 +14,8 @@
 //! ```
 
 use std::os::fd::RawFd;
+
+use fleet_model::port::Protocol;
 
 use crate::{PortRedirect, sys::bpf::Instruction};
 
@@ -67,9 +69,9 @@ pub(super) fn assemble(ports: PortRedirect, confined: bool, flags: RawFd) -> Vec
         ]);
     }
 
-    let mut stream = vec![encode(LOAD_U32, SCRATCH, ARGUMENT, USER_PORT, 0)];
-    stream.extend(if_equal(SCRATCH, to, &[set_direct]));
-    stream.extend(if_equal(SCRATCH, from, &fixed_port));
+    let mut same_type = vec![encode(LOAD_U32, SCRATCH, ARGUMENT, USER_PORT, 0)];
+    same_type.extend(if_equal(SCRATCH, to, &[set_direct]));
+    same_type.extend(if_equal(SCRATCH, from, &fixed_port));
 
     let mut program = vec![
         assign(RESULT, ALLOW),
@@ -78,7 +80,11 @@ pub(super) fn assemble(ports: PortRedirect, confined: bool, flags: RawFd) -> Vec
         Instruction::default(),
         encode(LOAD_U32, SCRATCH, ARGUMENT, SOCKET_TYPE, 0),
     ];
-    program.extend(if_equal(SCRATCH, libc::SOCK_STREAM, &stream));
+    let socket_type = match ports.protocol {
+        Protocol::Tcp => libc::SOCK_STREAM,
+        Protocol::Udp => libc::SOCK_DGRAM,
+    };
+    program.extend(if_equal(SCRATCH, socket_type, &same_type));
     program.push(exit);
     program
 }

@@ -59,7 +59,11 @@ fn full_spec() -> ProcessSpec {
         notify: true,
         retire_grace: Some(FIVE_SECONDS),
         singleton: true,
-        port_redirect: Some(PortRedirect { from: 80, to: 8000 }),
+        port_redirects: vec![PortRedirect {
+            from: 80,
+            to: 8000,
+            protocol: fleet_model::port::Protocol::Tcp,
+        }],
         ..minimal_spec()
     }
 }

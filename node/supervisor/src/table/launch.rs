@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, io, os::fd::AsFd};
 
+use fleet_model::port::Protocol;
+
 use super::{
     super::{
         cgroup::{Cgroup, Hierarchy, Kind},
@@ -61,7 +63,7 @@ impl Table {
             None => None,
         };
         let mut sandbox = process.spec.sandbox.clone();
-        self.redirect_port(process, &mut sandbox);
+        self.redirect_ports(process, &mut sandbox);
         process.fifos.make(process.spec.user, process.spec.notify)?;
         self.open_fifos(process)?;
         // Write the record before the clone, so that the next supervisor finds the cgroup if this
@@ -117,22 +119,24 @@ impl Table {
         Ok(())
     }
 
-    /// Attaches the port redirect and, only if that succeeds, lets `sandbox` allow the fixed port.
-    fn redirect_port(&self, process: &Process, sandbox: &mut Sandbox) {
-        let ports = process
-            .spec
-            .port_redirect
-            .filter(|ports| self.capabilities.port_redirect && ports.from != ports.to);
-        let (Some(ports), Some(cgroup)) = (ports, &process.cgroup) else {
+    /// Attaches the port redirects and, only if that succeeds, lets `sandbox` allow the fixed ports.
+    fn redirect_ports(&self, process: &Process, sandbox: &mut Sandbox) {
+        let (Some(cgroup), true) = (&process.cgroup, self.capabilities.port_redirect) else {
             return;
         };
-        let confined =
-            sandbox.landlock.is_some() && self.capabilities.landlock_abi >= LANDLOCK_PORTS_ABI;
-        if let Err(error) = port_redirect::attach(cgroup, ports, confined) {
-            // Not fatal: a process that uses $PORT needs no redirect.
-            tracing::warn!(id = %process.spec.id, %error, "cannot redirect the fixed port");
-        } else if let Some(rules) = &mut sandbox.landlock {
-            rules.bind_tcp.push(ports.from);
+        let restricts_ports = self.capabilities.landlock_abi >= LANDLOCK_PORTS_ABI;
+        let redirects = process.spec.port_redirects.iter();
+        for &ports in redirects.filter(|ports| ports.from != ports.to) {
+            // Landlock does not restrict UDP.
+            let is_tcp = ports.protocol == Protocol::Tcp;
+            let rules = sandbox.landlock.as_mut().filter(|_| is_tcp);
+            let confined = rules.is_some() && restricts_ports;
+            if let Err(error) = port_redirect::attach(cgroup, ports, confined) {
+                // Not fatal: a process that uses $PORT needs no redirect.
+                tracing::warn!(id = %process.spec.id, %error, "cannot redirect the fixed port");
+            } else if let Some(rules) = rules {
+                rules.bind_tcp.push(ports.from);
+            }
         }
     }
 

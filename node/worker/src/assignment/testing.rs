@@ -78,6 +78,7 @@ pub(crate) fn health(kind: CheckKind, path: &str) -> HealthCheck {
 /// Returns a check that runs every 10 ms and fails after three consecutive failures.
 pub(crate) fn check(path: &str) -> RepeatedCheck {
     RepeatedCheck {
+        port: None,
         kind: CheckKind::Http,
         path: path.into(),
         grace: Duration::ZERO,

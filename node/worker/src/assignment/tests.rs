@@ -43,6 +43,7 @@ fn shell_command(text: &str) -> Option<Run> {
 fn an_assignment_has_a_stable_encoding() {
     let seconds = Duration::from_secs;
     let repeated = |kind, path: &str| RepeatedCheck {
+        port: None,
         kind,
         path: path.into(),
         grace: seconds(1),
@@ -85,6 +86,7 @@ fn an_assignment_has_a_stable_encoding() {
         health: HealthCheck {
             kind: CheckKind::Command,
             path: "/health".into(),
+            port: None,
             interval: seconds(1),
             timeout: seconds(2),
             start_deadline: seconds(3),
@@ -224,6 +226,7 @@ fn the_worker_state_file_has_a_stable_encoding() {
             status: FrontendStatus::new(id, Phase::Healthy),
             gone: true,
             port: Some(20_001),
+            extra_ports: [].into(),
             start_requested: true,
             started_unix_ms: 1000,
             init_requested: true,

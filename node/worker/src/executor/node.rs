@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    net::{Ipv4Addr, TcpListener},
+    net::{Ipv4Addr, TcpListener, UdpSocket},
     path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -10,8 +10,9 @@ use std::{
 
 use fleet_local::clock::BootTime;
 use fleet_model::{
-    assignment::{Assignment, CheckKind, HealthCheck},
+    assignment::{Assignment, CheckKind, HealthCheck, Link},
     ids::{Digest, FrontendId},
+    port::{Protocol, TransportPort},
 };
 use fleet_supervisor::ProcessExit;
 use tokio::{
@@ -183,9 +184,17 @@ impl Executor for NodeExecutor {
         }
     }
 
-    fn port_is_free(&self, port: u16) -> bool {
+    fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), String> {
+        self.runtime.set_links(id, links).map_err(|e| chain(&e))
+    }
+
+    fn port_is_free(&self, port: TransportPort) -> bool {
         // Test the wildcard address, because most applications bind it.
-        TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok()
+        let address = (Ipv4Addr::UNSPECIFIED, port.number);
+        match port.protocol {
+            Protocol::Tcp => TcpListener::bind(address).is_ok(),
+            Protocol::Udp => UdpSocket::bind(address).is_ok(),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use fleet_model::{
     assignment::{Assignment, HealthCheck, RepeatedCheck},
     ids::FrontendId,
+    port::TransportPort,
 };
 use tokio::time::Instant;
 
@@ -12,6 +13,7 @@ use super::{
     EventLoop,
     action::{Action, ProbeKind},
     frontend::Frontend,
+    ports::ChosenPorts,
     stage::Outcome,
 };
 use crate::{
@@ -23,33 +25,42 @@ use crate::{
 const COLLECT_EVERY: Duration = Duration::from_secs(60);
 
 impl<H: Executor> EventLoop<H> {
-    /// Assigns a port that is not used by another frontend or process. The port is chosen before
-    /// the ledger (the worker's state file) is written, so that a restarted agent knows the port of
-    /// a running frontend.
-    pub(super) fn choose_port(&mut self, id: FrontendId) {
-        let frontend = self.state.frontend(id);
-        let without_port =
-            frontend.filter(|frontend| frontend.assignment.wants_port && frontend.port.is_none());
-        let Some(assignment) = without_port.map(|frontend| &frontend.assignment) else {
-            return;
+    /// Assigns ports that are not used by another frontend or process, and writes the links. The
+    /// ports are chosen before the ledger (the worker's state file) is written, so that a restarted
+    /// agent knows those of a running frontend.
+    pub(super) fn prepare_network(&mut self, id: FrontendId) -> Result<(), String> {
+        let Some(frontend) = self.state.frontend(id) else {
+            return Ok(());
         };
-        let taken = self.state.ports_in_use();
-        let candidates = self
-            .config
-            .ports
-            .rotated_by_key(id.0)
-            .filter_map(|port| port.try_into().ok());
-        // A container in the node's network listens on its manifest port there.
-        let manifest_port = assignment
-            .manifest_port
-            .filter(|_| assignment.agent && assignment.image.is_some());
-        let mut free = manifest_port
-            .into_iter()
-            .chain(candidates)
-            .filter(|port| !taken.contains(port));
-        if let Some(port) = free.find(|port| self.executor.port_is_free(*port)) {
-            self.state.set_port(id, port);
+        let assignment = &frontend.assignment;
+        if !assignment.links.is_empty() {
+            self.executor.set_links(id, &assignment.links)?;
         }
+        if frontend.ports == ChosenPorts::default() {
+            let (range, taken) = (self.config.ports, self.state.ports_in_use());
+            let is_free = |port| self.executor.port_is_free(port);
+            let ports = ChosenPorts::choose(assignment, range, taken, is_free);
+            self.state.set_ports(id, ports.map_err(|e| e.to_string())?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn fail_start(&mut self, id: FrontendId, reason: String) {
+        self.spawn(id, async move |_| Outcome::StartFailed {
+            reason,
+            exit: None,
+        });
+    }
+
+    /// Passes changed targets to running containers. After an error, the next step tries again.
+    pub(super) fn update_links(&mut self) {
+        let executor = &self.executor;
+        self.state.update_links(|id, links| {
+            let result = executor.set_links(id, links);
+            result
+                .inspect_err(|reason| tracing::warn!(frontend = %id, reason, "retrying"))
+                .is_ok()
+        });
     }
 
     pub(super) fn execute(&mut self, id: FrontendId, action: Action) {
@@ -75,16 +86,6 @@ impl<H: Executor> EventLoop<H> {
                 Ok(()) => Outcome::ResetDone,
                 Err(reason) => Outcome::ResetFailed { reason },
             }),
-            Action::Init | Action::Start if assignment.wants_port && frontend.port.is_none() => {
-                let reason = format!(
-                    "no port in {} is free on this node; widen its setting frontend_ports",
-                    self.config.ports
-                );
-                self.spawn(id, async move |_| Outcome::StartFailed {
-                    reason,
-                    exit: None,
-                });
-            }
             Action::Init => {
                 if let Some(launch) = self.step_launch(frontend, Step::Init) {
                     self.spawn(id, async move |executor| {
@@ -116,7 +117,11 @@ impl<H: Executor> EventLoop<H> {
                 let Some(check) = check(assignment, kind) else {
                     return;
                 };
-                let address = frontend.status(&self.config.host).address;
+                let mut status = frontend.status(&self.config.host);
+                let address = match check.port.map(TransportPort::tcp) {
+                    Some(port) => status.ports.remove(&port).unwrap_or_default(),
+                    None => status.address,
+                };
                 let host = assignment.check_host.clone();
                 self.spawn(id, async move |executor| {
                     let result = executor.probe(id, &check, &address, &host).await;
@@ -193,7 +198,8 @@ impl<H: Executor> EventLoop<H> {
             step,
             cluster_name: self.config.cluster_name.clone(),
             host: self.config.host.clone(),
-            port: frontend.port,
+            port: frontend.ports.main,
+            extra_ports: frontend.ports.extra.clone(),
         }
     }
 
@@ -245,6 +251,7 @@ fn check(assignment: &Assignment, kind: ProbeKind) -> Option<HealthCheck> {
     let repeated = |check: &RepeatedCheck| HealthCheck {
         kind: check.kind,
         path: check.path.clone(),
+        port: check.port,
         timeout: check.timeout,
         ..HealthCheck::default()
     };

@@ -11,6 +11,7 @@ use super::{
     action::{Action, Next, StopReason},
     end::End,
     next::{DesiredState, begin, next, waits_for_lease},
+    ports::ChosenPorts,
     stage::{Outcome, Stage, StopAttempt},
 };
 use crate::{probe::Verdict, runtime::InventoryState};
@@ -22,7 +23,7 @@ pub(crate) struct Frontend {
     wanted: DesiredState,
     stage: Stage,
     /// Chosen at the start and reserved until the frontend has ended.
-    pub(crate) port: Option<u16>,
+    pub(crate) ports: ChosenPorts,
     /// When its phase last changed.
     since_unix_ms: u64,
     /// When its process was started, or 0.
@@ -45,7 +46,7 @@ impl Frontend {
             wanted: wanted(&assignment),
             assignment,
             stage,
-            port: None,
+            ports: ChosenPorts::default(),
             since_unix_ms: now.unix_ms,
             started_unix_ms: 0,
             based_on_index: index,
@@ -158,15 +159,19 @@ impl Frontend {
 
     /// Returns the status to report.
     pub(crate) fn status(&self, host: &str) -> FrontendStatus {
+        let extra = self.ports.extra.iter();
         FrontendStatus {
             id: self.assignment.id,
             incarnation: self.assignment.incarnation,
             phase: self.phase(),
             address: self
-                .port
+                .ports
+                .main
                 .map(|port| address(host, port))
                 .unwrap_or_default(),
-            ports: Default::default(),
+            ports: extra
+                .map(|(port, at)| (*port, address(host, *at)))
+                .collect(),
             pid: match &self.stage {
                 Stage::Running(running) => Some(running.pid),
                 Stage::Stopping { pid, .. } => *pid,

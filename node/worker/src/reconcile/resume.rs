@@ -52,7 +52,8 @@ pub(crate) fn resume(
     if stored.gone {
         frontend.remove(index);
     }
-    frontend.port = stored.port;
+    frontend.ports.main = stored.port;
+    frontend.ports.extra = stored.extra_ports;
     Ok(frontend.resumed(stage, phase, since, started, now))
 }
 

@@ -9,9 +9,10 @@ use std::{
 
 use fleet_local::clock::Now;
 use fleet_model::{
-    assignment::FrontendStatus,
+    assignment::{FrontendStatus, Link},
     frontend::Phase,
     ids::{Digest, FrontendId},
+    port::TransportPort,
 };
 use fleet_supervisor::ProcessExit;
 use tokio::time::Instant;
@@ -20,6 +21,7 @@ use super::{
     action::{Action, Next},
     frontend::Frontend,
     next::DesiredState,
+    ports::ChosenPorts,
     resume::resume,
     stage::{Outcome, Stage},
 };
@@ -43,6 +45,8 @@ pub(crate) struct WorkerState {
     unrecorded: BTreeMap<FrontendId, InventoryState>,
     /// Unrecorded frontends that the leader's first complete list of assignments did not include.
     orphans: Vec<FrontendId>,
+    /// Frontends whose links may have other targets than their containers know.
+    relinked: BTreeSet<FrontendId>,
     statuses: BTreeMap<FrontendId, Arc<FrontendStatus>>,
     /// The time until which singletons (frontends that must never run twice) may run. `None` until
     /// the leader confirms this node.
@@ -70,6 +74,7 @@ impl WorkerState {
             invalid: BTreeMap::new(),
             unrecorded: BTreeMap::new(),
             orphans: Vec::new(),
+            relinked: BTreeSet::new(),
             statuses: BTreeMap::new(),
             lease: None,
             dirty: false,
@@ -233,21 +238,30 @@ impl WorkerState {
         std::mem::take(&mut self.orphans)
     }
 
-    pub(crate) fn set_port(&mut self, id: FrontendId, port: u16) {
+    pub(crate) fn set_ports(&mut self, id: FrontendId, ports: ChosenPorts) {
         if let Some(frontend) = self.frontends.get_mut(&id) {
-            frontend.port = Some(port);
-            self.dirty = true;
+            frontend.ports = ports;
             self.refresh(id);
         }
     }
 
     /// Ports of frontends that have not ended.
-    pub(crate) fn ports_in_use(&self) -> BTreeSet<u16> {
+    pub(crate) fn ports_in_use(&self) -> BTreeSet<TransportPort> {
         let live = self
             .frontends
             .values()
             .filter(|frontend| frontend.stage().end().is_none());
-        live.filter_map(|frontend| frontend.port).collect()
+        live.flat_map(|frontend| frontend.ports.all()).collect()
+    }
+
+    /// Calls `write` with the links of each frontend that has got a new assignment and may be
+    /// running, until it has returned true for that frontend.
+    pub(crate) fn update_links(&mut self, write: impl Fn(FrontendId, &[Link]) -> bool) {
+        self.relinked.retain(|id| {
+            self.frontends.get(id).is_some_and(|frontend| {
+                frontend.stage().may_have_process() && !write(*id, &frontend.assignment.links)
+            })
+        });
     }
 
     /// Returns the artefacts and layers of frontends that are running or may still start.
@@ -289,7 +303,8 @@ impl WorkerState {
             assignment: frontend.assignment.clone(),
             status: frontend.status(&self.host),
             gone: frontend.desired_state() == DesiredState::Gone,
-            port: frontend.port,
+            port: frontend.ports.main,
+            extra_ports: frontend.ports.extra.clone(),
             start_requested: frontend.stage().start_requested(),
             init_requested: frontend.stage().init_requested(),
             started_unix_ms: frontend.started_unix_ms(),
@@ -305,6 +320,9 @@ impl WorkerState {
                     self.invalid.remove(&id);
                     match self.frontends.get_mut(&id) {
                         Some(frontend) => {
+                            if !assignment.links.is_empty() {
+                                self.relinked.insert(id);
+                            }
                             frontend.reassign(*assignment, index);
                             frontend.confirm_assignment(now);
                         }

@@ -64,7 +64,7 @@ impl Runtime {
         let env: BTreeMap<_, _> = environment(env, &private);
         let name = build_step_id(&key, number);
         let mut process = ProcessSpec::new(name, command::argv(&command, false, &env)?);
-        process.sandbox = isolation::sandbox(&tree, &private, None);
+        process.sandbox = isolation::sandbox(&tree, &private, Vec::new());
         if let Some(landlock) = &mut process.sandbox.landlock {
             landlock.write.push(tree.clone());
         }

@@ -107,9 +107,10 @@ pub(super) fn uses_port(command: &Run) -> bool {
         Run::Shell(line) => std::slice::from_ref(line),
         Run::Argv(words) => words,
     };
+    // `brace` distinguishes `$PORT` from longer names such as `$PORT_5000`.
     texts
         .iter()
-        .any(|text| text.contains("$PORT") || text.contains("${PORT}"))
+        .any(|text| brace(text, "PORT").contains("${PORT}"))
 }
 
 #[cfg(test)]

@@ -15,11 +15,11 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use fleet_container::{IDS_PER_CONTAINER, Network, Port, Spec, exec, network};
+use fleet_container::{IDS_PER_CONTAINER, Network, Spec, exec, network, proxy::LinkFile};
 
 use fleet_images::ImageConfig;
 use fleet_model::{
-    assignment::{AssignedImage, Assignment},
+    assignment::{AssignedImage, Assignment, Link},
     ids::FrontendId,
 };
 use fleet_supervisor::{ProcessId, ProcessSpec};
@@ -29,6 +29,7 @@ use super::{
     directories::{failed, make_dir, remove_tree},
     isolation::{Owner, Uids},
     names::process_id,
+    ports,
 };
 use crate::{
     artefacts::{self, Layers},
@@ -106,6 +107,12 @@ impl Containers {
         Ok(process)
     }
 
+    pub(super) fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), RuntimeError> {
+        make_dir(&self.directory(id))?;
+        let path = self.link_file(id);
+        LinkFile::write(&path, links).map_err(failed("write", &path))
+    }
+
     /// The directory of the frontend's main keeper.
     pub(super) fn main_keeper_dir(&self, id: FrontendId) -> PathBuf {
         self.keeper_directory(id, &process_id(id))
@@ -131,15 +138,6 @@ impl Containers {
     ) -> Result<Spec, RuntimeError> {
         let assignment = &launch.assignment;
         let env = environment(launch, &image);
-        let port = launch
-            .port
-            .filter(|_| launch.step.is_none())
-            .map(|node_port| Port {
-                node_host: launch.host.clone(),
-                node_port,
-                inner_port: assignment.manifest_port.unwrap_or(node_port),
-                socket_dir: self.port_sockets.clone(),
-            });
         let layer_name = |digest| artefacts::entry::<Layers>(Path::new(""), digest);
         Ok(Spec {
             name: name.to_string(),
@@ -158,7 +156,8 @@ impl Containers {
             security: assignment.security.clone(),
             network: (!assignment.agent).then(|| Network {
                 settings: self.network.clone(),
-                port,
+                ports: ports::for_container(launch, &self.port_sockets),
+                links: (!assignment.links.is_empty()).then(|| self.link_file(assignment.id)),
             }),
         })
     }
@@ -190,6 +189,10 @@ impl Containers {
 
     fn directory(&self, id: FrontendId) -> PathBuf {
         self.root.join(id.to_string())
+    }
+
+    fn link_file(&self, id: FrontendId) -> PathBuf {
+        self.directory(id).join("links")
     }
 
     fn keeper_directory(&self, id: FrontendId, name: &ProcessId) -> PathBuf {

@@ -36,13 +36,13 @@ const WRITE: &[&str] = &[
 ];
 
 /// Returns a sandbox with every restriction that the supervisor offers.
-pub(super) fn sandbox(code: &Path, private_dirs: &PrivateDirs, port: Option<u16>) -> Sandbox {
+pub(super) fn sandbox(code: &Path, private_dirs: &PrivateDirs, bind_tcp: Vec<u16>) -> Sandbox {
     let paths = |paths: &[&str]| paths.iter().map(Into::into).collect::<Vec<_>>();
     let mut landlock = Landlock {
         read: paths(READ),
         execute: paths(EXECUTE),
         write: paths(WRITE),
-        bind_tcp: port.into_iter().collect(),
+        bind_tcp,
     };
     landlock.execute.push(code.to_owned());
     landlock

@@ -8,9 +8,10 @@ use std::{
 
 use fleet_local::{clock::BootTime, config::Range};
 use fleet_model::{
-    assignment::{Assignment, FrontendStatus, HealthCheck},
+    assignment::{Assignment, FrontendStatus, HealthCheck, Link},
     frontend::Phase,
     ids::{Digest, FrontendId},
+    port::TransportPort,
 };
 use fleet_supervisor::ProcessExit;
 use tokio::{
@@ -240,8 +241,12 @@ impl Executor for FakeExecutor {
         self.0.collected.send_modify(|times| *times += 1);
     }
 
-    fn port_is_free(&self, port: u16) -> bool {
-        !self.0.taken_ports.lock().unwrap().contains(&port)
+    fn set_links(&self, _: FrontendId, _: &[Link]) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn port_is_free(&self, port: TransportPort) -> bool {
+        !self.0.taken_ports.lock().unwrap().contains(&port.number)
     }
 }
 
@@ -322,6 +327,7 @@ pub(crate) fn entry(assignment: Assignment, phase: Phase) -> LedgerFrontend {
         assignment,
         gone: false,
         port: None,
+        extra_ports: BTreeMap::new(),
         start_requested: true,
         started_unix_ms: 0,
         init_requested: false,

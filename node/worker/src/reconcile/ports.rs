@@ -1,0 +1,160 @@
+//! Chooses the node ports of a frontend.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_local::config::Range;
+use fleet_model::{
+    assignment::{Assignment, FixedPort},
+    port::{Protocol, TransportPort},
+};
+
+/// This fraction of the range, at its end, is for fixed ports. Other frontends use it last, so that
+/// they do not take the port of a resource between two of its processes.
+const FIXED_SHARE: u32 = 10;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ChosenPorts {
+    pub(crate) main: Option<u16>,
+    /// The node port for each of [`Assignment::ports`].
+    pub(crate) extra: BTreeMap<TransportPort, u16>,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PortError {
+    #[error("no port in {0} is free on this node; widen its setting frontend_ports")]
+    RangeFull(Range),
+    #[error("needs port {0} of this node, which is in use; `ss -tulpn` there shows the process")]
+    InUse(TransportPort),
+}
+
+impl ChosenPorts {
+    /// Chooses ports that are not `taken` by another frontend, and for which `is_free` holds.
+    pub(crate) fn choose(
+        assignment: &Assignment,
+        range: Range,
+        mut taken: BTreeSet<TransportPort>,
+        is_free: impl Fn(TransportPort) -> bool,
+    ) -> Result<Self, PortError> {
+        let mut take = |number, protocol| {
+            let port = TransportPort { number, protocol };
+            !taken.contains(&port) && is_free(port) && taken.insert(port)
+        };
+        // The redirect of a plain process would apply to a node port with a declared number too.
+        let is_declared = |number: &u16| assignment.ports.iter().any(|p| p.number == *number);
+        let any = || candidates(assignment, range).filter(|number| !is_declared(number));
+        let mut chosen = Self::default();
+        for &port in &assignment.ports {
+            // Clients of an agent know its ports from the manifest.
+            let number = match assignment.agent {
+                true if take(port.number, port.protocol) => port.number,
+                true => return Err(PortError::InUse(port)),
+                false => any()
+                    .filter(|number| Some(*number) != assignment.manifest_port)
+                    .find(|number| take(*number, port.protocol))
+                    .ok_or(PortError::RangeFull(range))?,
+            };
+            chosen.extra.insert(port, number);
+        }
+        chosen.main = match assignment.fixed_port {
+            _ if !assignment.wants_port => None,
+            Some(FixedPort::Chosen(number)) if take(number, Protocol::Tcp) => Some(number),
+            Some(FixedPort::Chosen(number)) => {
+                return Err(PortError::InUse(TransportPort::tcp(number)));
+            }
+            Some(FixedPort::Choose) | None => {
+                // A container in the node's network listens on its manifest port there.
+                let preferred = assignment
+                    .manifest_port
+                    .filter(|_| assignment.agent && assignment.image.is_some());
+                let mut candidates = preferred.into_iter().chain(any());
+                let free = candidates.find(|number| take(*number, Protocol::Tcp));
+                Some(free.ok_or(PortError::RangeFull(range))?)
+            }
+        };
+        Ok(chosen)
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = TransportPort> {
+        let extra = self.extra.iter();
+        let extra = extra.map(|(port, &number)| TransportPort { number, ..*port });
+        extra.chain(self.main.map(TransportPort::tcp))
+    }
+}
+
+/// Returns all ports of `range`, in the order of preference.
+fn candidates(assignment: &Assignment, range: Range) -> impl Iterator<Item = u16> + use<> {
+    let last_ordinary = range.last() - (range.last() - range.first()) / FIXED_SHARE;
+    let ordinary = Some(Range::new(range.first(), last_ordinary));
+    let fixed = (last_ordinary < range.last()).then(|| Range::new(last_ordinary + 1, range.last()));
+    let parts = match assignment.fixed_port {
+        Some(_) => [fixed, ordinary],
+        None => [ordinary, fixed],
+    };
+    let key = assignment.id.0;
+    let parts = parts.into_iter().flatten();
+    parts
+        .flat_map(move |part| part.rotated_by_key(key))
+        .filter_map(|port| port.try_into().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use crate::assignment::testing::assignment;
+
+    const RANGE: Range = Range::new(20_000, 20_020);
+
+    fn choose(assignment: &Assignment, taken: &[u16]) -> Result<ChosenPorts, PortError> {
+        let taken = taken.iter().copied().map(TransportPort::tcp).collect();
+        ChosenPorts::choose(assignment, RANGE, taken, |port| port.number != 20_002)
+    }
+
+    #[test]
+    fn extra_ports_avoid_used_and_declared_numbers() {
+        let ports = [20_003, 5000].map(TransportPort::tcp);
+        let assignment = Assignment {
+            ports: ports.into(),
+            ..assignment(1)
+        };
+        let chosen = choose(&assignment, &[20_001]).unwrap();
+        assert_eq!(ports.map(|port| chosen.extra[&port]), [20_005, 20_004]);
+        assert_eq!(chosen.main, Some(20_006));
+        let all: Vec<_> = (20_000..20_019).collect();
+        assert_eq!(choose(&assignment, &all), Err(PortError::RangeFull(RANGE)));
+    }
+
+    #[test]
+    fn an_agent_gets_the_declared_numbers_or_fails() {
+        let ports = [TransportPort::tcp(8125), TransportPort::udp(8125)];
+        let agent = Assignment {
+            agent: true,
+            ports: ports.into(),
+            ..assignment(1)
+        };
+        let expected = ports.map(|port| (port, 8125)).into();
+        assert_eq!(choose(&agent, &[]).unwrap().extra, expected);
+        assert_eq!(choose(&agent, &[8125]), Err(PortError::InUse(ports[0])));
+    }
+
+    #[test]
+    fn other_frontends_take_a_fixed_port_only_if_no_other_is_free() {
+        let fixed = |port| Assignment {
+            fixed_port: Some(port),
+            ..assignment(1)
+        };
+        let port = choose(&fixed(FixedPort::Choose), &[]).unwrap().main;
+        assert_eq!(port, Some(20_020));
+        for id in 0..50 {
+            assert_ne!(choose(&assignment(id), &[]).unwrap().main, port);
+        }
+        let others: Vec<_> = (20_000..20_020).collect();
+        assert_eq!(choose(&assignment(1), &others).unwrap().main, port);
+
+        let again = fixed(FixedPort::Chosen(20_020));
+        assert_eq!(choose(&again, &[]).unwrap().main, port);
+        let in_use = PortError::InUse(TransportPort::tcp(20_020));
+        assert_eq!(choose(&again, &[20_020]), Err(in_use));
+    }
+}

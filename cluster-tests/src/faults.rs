@@ -5,8 +5,9 @@ use std::time::Instant;
 use anyhow::{Result, anyhow};
 use rustix::process::Signal;
 
+use crate::disk::Disk;
 use crate::node::Node;
-use crate::process::{Process, Role};
+use crate::process::{self, Process, Role};
 use crate::wait;
 
 /// Prints the time to recovery, for the table in docs/testing.md. No test asserts it.
@@ -41,6 +42,24 @@ pub async fn power_off(node: &Node) -> Result<()> {
         },
     )
     .await
+}
+
+/// Simulates a power cut of a node whose data directory is `disk`: its processes end, and what they
+/// did not sync is lost. The node can be started again afterwards.
+pub async fn cut_power(node: &Node, disk: &Disk) -> Result<()> {
+    let mut processes = node.processes();
+    processes.extend(node.cgroups()?.iter().flat_map(|group| process::in_cgroup(group)));
+    // The processes are only stopped before the cut, because the end of a container unmounts its
+    // overlay, which syncs the disk. Some may have exited since they were listed.
+    for process in &processes {
+        drop(process.signal(Signal::STOP));
+    }
+    disk.cut_power()?;
+    for process in &processes {
+        drop(process.kill());
+    }
+    power_off(node).await?;
+    disk.remount().await
 }
 
 /// Stops a process with SIGSTOP until the value is dropped or [`Frozen::thaw`] is called.

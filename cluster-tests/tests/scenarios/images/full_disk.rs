@@ -2,13 +2,12 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::disk::Disk;
 use fleet_cluster_tests::images::{Buildah, Project, Registry};
 use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::programs::run;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 use super::resources::Resources;
@@ -17,19 +16,9 @@ use super::{BUSYBOX, expect_no_failures, isolated};
 #[test]
 fn a_full_disk_fails_only_the_operation_that_needs_space() -> Result<()> {
     isolated(BUSYBOX, async {
-        let scratch = tempfile::tempdir()?;
-        let (image, disk) = (scratch.path().join("ext4"), tempfile::tempdir()?);
-        run(Command::new("mkfs.ext4")
-            .args(["-q", "-m0"])
-            .arg(&image)
-            .arg("2G"))?;
-        run(Command::new("mount")
-            .args(["-o", "loop"])
-            .arg(&image)
-            .arg(disk.path()))?;
-        let result = scenario(disk.path()).await;
-        run(Command::new("umount").arg("--lazy").arg(disk.path()))?;
-        result
+        let directory = tempfile::tempdir()?;
+        let _disk = Disk::mount_new(directory.path(), "2G")?;
+        scenario(directory.path()).await
     })
 }
 

@@ -17,6 +17,7 @@ mod release;
 mod run;
 mod service;
 mod setting;
+mod snapshot;
 mod sql;
 mod timer;
 mod whitelist;
@@ -45,6 +46,7 @@ pub use release::{
 pub use run::RunArgs;
 pub use service::{ProcessArgs, ProcessVerb, ScaleArgs, ScaleTarget, ServiceVerb};
 pub use setting::SettingArgs;
+pub use snapshot::{SnapshotCreate, SnapshotKind, SnapshotRestore, SnapshotVerb};
 pub use sql::{SqlArgs, SqlVerb};
 pub use timer::TimerVerb;
 pub use whitelist::{LimitOptions, Rate, WhitelistVerb};
@@ -144,6 +146,9 @@ pub enum Noun {
     /// Variables (typed as: env)
     #[command(subcommand, hide = true)]
     Vars(VariableVerb),
+    /// Manage snapshots of databases and volumes
+    #[command(subcommand)]
+    Snapshot(SnapshotVerb),
     /// Manage TLS certificates
     #[command(subcommand)]
     Cert(CertificateVerb),

@@ -24,6 +24,7 @@ mod release;
 mod releases;
 mod run;
 mod services;
+mod snapshot;
 mod source;
 mod sql;
 mod timers;
@@ -60,6 +61,7 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
         Noun::Proxy(options) => Box::pin(exec::proxy::run(session, options)).await,
         Noun::Envs(verb) => Box::pin(environment::run(session, verb)).await,
         Noun::Vars(verb) => Box::pin(variables::run(session, verb)).await,
+        Noun::Snapshot(verb) => Box::pin(snapshot::run(session, verb)).await,
         Noun::Cert(verb) => Box::pin(certificate::run(session, verb)).await,
         Noun::Whitelist(verb) => Box::pin(whitelist::run(session, verb)).await,
         Noun::Config(verb) => Box::pin(config::run(session, verb)).await,

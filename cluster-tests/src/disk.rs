@@ -28,9 +28,14 @@ impl Disk {
     pub fn mount_new(mount_point: &Path, size: &str) -> Result<Disk> {
         let directory = tempfile::tempdir()?;
         let image = directory.path().join("ext4");
-        run(Command::new("mkfs.ext4").args(["-q", "-m0"]).arg(&image).arg(size))?;
+        run(Command::new("mkfs.ext4")
+            .args(["-q", "-m0"])
+            .arg(&image)
+            .arg(size))?;
         std::fs::create_dir_all(mount_point)?;
-        let device = run(Command::new("losetup").args(["--find", "--show"]).arg(&image))?;
+        let device = run(Command::new("losetup")
+            .args(["--find", "--show"])
+            .arg(&image))?;
         let disk = Disk {
             device: device.trim_end().into(),
             mount_point: mount_point.to_owned(),
@@ -62,7 +67,9 @@ impl Disk {
     /// lost data. Its users must have been killed.
     pub async fn remount(&self) -> Result<()> {
         wait::until("the disk to be unused", async || {
-            run(Command::new("umount").arg("--recursive").arg(&self.mount_point))
+            run(Command::new("umount")
+                .arg("--recursive")
+                .arg(&self.mount_point))
         })
         .await?;
         self.mount()?;
@@ -80,7 +87,11 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         // Both are deferred by the kernel while the file system is in use.
-        drop(run(Command::new("umount").arg("--lazy").arg(&self.mount_point)));
-        drop(run(Command::new("losetup").arg("--detach").arg(&self.device)));
+        drop(run(Command::new("umount")
+            .arg("--lazy")
+            .arg(&self.mount_point)));
+        drop(run(Command::new("losetup")
+            .arg("--detach")
+            .arg(&self.device)));
     }
 }

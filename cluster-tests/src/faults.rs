@@ -48,7 +48,11 @@ pub async fn power_off(node: &Node) -> Result<()> {
 /// did not sync is lost. The node can be started again afterwards.
 pub async fn cut_power(node: &Node, disk: &Disk) -> Result<()> {
     let mut processes = node.processes();
-    processes.extend(node.cgroups()?.iter().flat_map(|group| process::in_cgroup(group)));
+    processes.extend(
+        node.cgroups()?
+            .iter()
+            .flat_map(|group| process::in_cgroup(group)),
+    );
     // The processes are only stopped before the cut, because the end of a container unmounts its
     // overlay, which syncs the disk. Some may have exited since they were listed.
     for process in &processes {

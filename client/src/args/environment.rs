@@ -9,7 +9,7 @@ use super::whitelist::LimitOptions;
 pub enum EnvironmentVerb {
     /// List all environments
     List,
-    /// Create an empty environment
+    /// Create an empty environment, or a clone of another one
     Create(CreateArgs),
     /// Show the details of one environment
     Describe {
@@ -75,7 +75,7 @@ pub enum EnvironmentVerb {
 pub struct CreateArgs {
     #[arg(value_name = "ENV")]
     pub environment: String,
-    /// Name of a whitelist; default: allow-all
+    /// Name of a whitelist; default: that of the source, or allow-all
     #[arg(long, value_name = "WHITELIST")]
     pub whitelist: Option<String>,
     /// Name of a certificate; default: self-signed
@@ -86,6 +86,12 @@ pub struct CreateArgs {
     pub protected: bool,
     #[command(flatten)]
     pub clone: CloneOptions,
+    #[arg(long, hide = true)]
+    pub ha: bool,
+    #[arg(long, hide = true)]
+    pub no_ha: bool,
+    #[arg(long, hide = true)]
+    pub size: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -101,46 +107,52 @@ pub struct UnloadArgs {
     pub no_confirm: bool,
 }
 
-/// Anchor Fleet's options for cloning, which is not implemented. A new environment is always empty,
-/// so the `--no-` forms are accepted.
+/// The `--no-` forms are also accepted without a source, when they change nothing.
 #[derive(Debug, Args)]
 pub struct CloneOptions {
-    #[arg(long, hide = true)]
-    pub no_snapshot: bool,
-    #[arg(long, hide = true)]
-    pub no_nfs_snapshot: bool,
-    #[arg(long, hide = true)]
-    pub no_source_environment: bool,
-    #[arg(long, hide = true)]
-    pub no_ha: bool,
-    #[arg(long, hide = true)]
-    pub ha: bool,
-    #[arg(long, hide = true)]
-    pub snapshot: Option<String>,
-    #[arg(long, hide = true)]
-    pub nfs_snapshot: Option<String>,
-    #[arg(long, hide = true)]
+    /// Copy the settings, variables and data of this environment
+    #[arg(long, value_name = "ENV")]
     pub source_environment: Option<String>,
-    #[arg(long, hide = true)]
-    pub size: Option<String>,
-    #[arg(long, hide = true)]
+    /// Take the data from this snapshot instead of a new one
+    #[arg(long, value_name = "SNAPSHOT")]
+    pub snapshot: Option<String>,
+    /// Take the volumes from this snapshot
+    #[arg(long, value_name = "SNAPSHOT")]
+    pub nfs_snapshot: Option<String>,
+    /// Do not copy the settings and variables of the snapshot's environment
+    #[arg(long, conflicts_with = "source_environment")]
+    pub no_source_environment: bool,
+    /// Copy no data, except from --nfs-snapshot
+    #[arg(long, conflicts_with = "snapshot")]
+    pub no_snapshot: bool,
+    /// Copy no volumes
+    #[arg(long, conflicts_with = "nfs_snapshot")]
+    pub no_nfs_snapshot: bool,
+    /// Run only these scripts of fleet config sql
+    #[arg(long, value_name = "SCRIPT", value_delimiter = ',')]
     pub sql_scripts: Vec<String>,
+    /// Run no scripts
+    #[arg(long, conflicts_with = "sql_scripts")]
+    pub no_sql_scripts: bool,
+    /// Do not wait until the data is copied
+    #[arg(long)]
+    pub no_wait: bool,
 }
 
 impl CloneOptions {
-    /// Returns the first option that this version does not support.
+    #[must_use]
+    pub fn has_source(&self) -> bool {
+        self.source_environment.is_some() || self.snapshot.is_some() || self.nfs_snapshot.is_some()
+    }
+}
+
+impl CreateArgs {
+    /// Returns the first option of Anchor Fleet that this version does not support.
     #[must_use]
     pub fn unsupported(&self) -> Option<&'static str> {
-        [
-            (self.ha, "--ha"),
-            (self.snapshot.is_some(), "--snapshot"),
-            (self.nfs_snapshot.is_some(), "--nfs-snapshot"),
-            (self.source_environment.is_some(), "--source-environment"),
-            (self.size.is_some(), "--size"),
-            (!self.sql_scripts.is_empty(), "--sql-scripts"),
-        ]
-        .into_iter()
-        .find_map(|(is_given, option)| is_given.then_some(option))
+        [(self.ha, "--ha"), (self.size.is_some(), "--size")]
+            .into_iter()
+            .find_map(|(is_given, option)| is_given.then_some(option))
     }
 }
 

@@ -1,26 +1,27 @@
 //! The subcommands of `env` that manage environments.
 
 mod autoscaling;
+mod create;
 mod release;
 
 use fleet_proto::v1::environments_client::EnvironmentsClient;
 use fleet_proto::v1::{
-    CreateEnvironmentRequest, DescribeEnvironmentRequest, EnvironmentDescription,
-    EnvironmentRequest, EnvironmentResponse, ListEnvironmentsRequest, ListEnvironmentsResponse,
-    Receipt, RequestLimit, RequestRate, SetRequestLimitsRequest,
+    DescribeEnvironmentRequest, EnvironmentDescription, EnvironmentRequest, EnvironmentResponse,
+    ListEnvironmentsRequest, ListEnvironmentsResponse, Receipt, RequestLimit, RequestRate,
+    SetRequestLimitsRequest,
 };
 
 use super::{git, log, receipt};
-use crate::args::{CreateArgs, EnvironmentVerb as Verb, LimitOptions, Rate, SettingArgs};
+use crate::args::{EnvironmentVerb as Verb, LimitOptions, Rate, SettingArgs};
 use crate::connection::{Method, request_id};
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::session::Session;
 use crate::view::{DescriptionView, EnvironmentList};
 
 pub(super) async fn run(session: &mut Session, verb: Verb) -> Result {
     match verb {
         Verb::List => list(session).await,
-        Verb::Create(options) => create(session, options).await,
+        Verb::Create(options) => create::run(session, options).await,
         Verb::Describe { environment } => describe(session, environment).await,
         Verb::Destroy {
             environment,
@@ -89,23 +90,6 @@ async fn describe(session: &mut Session, environment: String) -> Result {
     let view = DescriptionView::from(&description(session, environment).await?);
     let wide = session.console.is_wide();
     session.console.print(&view, |view| view.text(wide))
-}
-
-async fn create(session: &mut Session, options: CreateArgs) -> Result {
-    if let Some(option) = options.clone.unsupported() {
-        let message = format!("fleet env create {option} is not available yet");
-        return Err(Failure::usage(message));
-    }
-    let request = CreateEnvironmentRequest {
-        request_id: request_id(),
-        app: session.app().await?,
-        name: options.environment,
-        whitelist: options.whitelist.unwrap_or_default(),
-        certificate: options.ssl_certificate.unwrap_or_default(),
-        protected: options.protected,
-    };
-    let message = |r: &Receipt| format!("Environment {} is now being created", r.environment);
-    mutate(session, EnvironmentsClient::create, request, message).await
 }
 
 async fn destroy(session: &mut Session, environment: String, no_confirm: bool) -> Result {

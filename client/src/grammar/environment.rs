@@ -134,6 +134,7 @@ fn environments(
     if line.asks_help() {
         return Ok(prefixed(&words, line));
     }
+    let line = line.with_repeated("--sql-scripts");
     check_order(verb, &typed, &line)?;
     check_count(verb, typed, &line)?;
     Ok(prefixed(&words, line))

@@ -100,6 +100,21 @@ impl Line {
         Self::new(tokens)
     }
 
+    /// Rewrites `option a b` to `option a option b`, in a line that needs one positional.
+    pub(super) fn with_repeated(self, option: &str) -> Self {
+        let Some(at) = self.tokens.iter().position(|token| token == option) else {
+            return self;
+        };
+        let first = at + 2;
+        let following = (first..).take_while(|index| self.positionals.contains(index));
+        let values = following.count().min(self.count().saturating_sub(1));
+        let mut tokens = self.tokens;
+        for index in (first..first + values).rev() {
+            tokens.insert(index, option.to_owned());
+        }
+        Self::new(tokens)
+    }
+
     pub(super) fn into_tokens(self) -> Vec<String> {
         self.tokens
     }

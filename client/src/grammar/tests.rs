@@ -69,6 +69,8 @@ fn documented_environment_forms() {
         env create --ssl-certificate prod --ha --protected qa => envs create --ssl-certificate prod --ha --protected qa
         env create --snapshot nightly --nfs-snapshot files --source-environment prod qa => envs create --snapshot nightly --nfs-snapshot files --source-environment prod qa
         env create --size f1-small --sql-scripts a qa => envs create --size f1-small --sql-scripts a qa
+        env create qa --sql-scripts a b --protected => envs create qa --sql-scripts a --sql-scripts b --protected
+        env create --sql-scripts a b qa            => envs create --sql-scripts a --sql-scripts b qa
         env describe qa                            => envs describe qa
         env qa describe                            => envs describe qa
         env qa                                     => envs describe qa
@@ -171,8 +173,6 @@ fn unavailable_commands_are_reported_as_such() {
         "env promote prod",
         "env rename qa staging",
         "release create",
-        "snapshot list",
-        "snapshot create prod --name N",
         "database dump prod",
         "log delete --environment prod",
         "report usage",

@@ -392,17 +392,18 @@ async fn usage_errors_send_no_request() {
             "env load 8ef9d2f",
             "error: \"8ef9d2f\" cannot be the name of an environment\n",
         ),
-        (
-            "snapshot list",
-            "error: fleet snapshot is not available yet\n",
-        ),
+        ("report usage", "error: fleet report is not available yet\n"),
         (
             "env destory prod",
             "error: \"env\" has no verb \"destory\"\nhint: did you mean: fleet env destroy prod\n",
         ),
         (
-            "env create qa --snapshot x",
-            "error: fleet env create --snapshot is not available yet\n",
+            "env create qa --size x",
+            "error: fleet env create --size is not available yet\n",
+        ),
+        (
+            "env create qa --sql-scripts a b",
+            "error: SQL scripts run only in a clone\n",
         ),
     ] {
         // There is no address, so any request would fail as unreachable.

@@ -1,0 +1,88 @@
+//! `snapshot`.
+
+use clap::{Args, Subcommand, ValueEnum};
+
+#[derive(Debug, Subcommand)]
+pub enum SnapshotVerb {
+    /// List the snapshots of an app, newest first
+    List {
+        /// Only snapshots that contain this type of data
+        #[arg(long = "type", value_name = "TYPE")]
+        kind: Option<SnapshotKind>,
+    },
+    /// Take a snapshot of the resources and volumes of an environment, and verify it
+    Create(SnapshotCreate),
+    /// Delete a snapshot
+    Destroy {
+        #[arg(value_name = "SNAPSHOT")]
+        name: String,
+        /// Refuse if it contains another type of data
+        #[arg(long = "type", value_name = "TYPE")]
+        kind: Option<SnapshotKind>,
+    },
+    /// Replace the data of an environment with that of a snapshot
+    #[command(after_help = "Without -e, it restores the environment of the snapshot.")]
+    Restore(SnapshotRestore),
+    /// Show or change the daily snapshots of an environment
+    Schedule {
+        /// A time of day in UTC, such as 03:30; or ON or OFF
+        #[arg(value_name = "HH:MM|ON|OFF")]
+        when: Option<String>,
+        /// How many daily snapshots to keep (1 to 100)
+        #[arg(long, value_name = "N")]
+        keep: Option<u32>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct SnapshotCreate {
+    /// Default: see config default-env
+    #[arg(value_name = "ENV")]
+    pub environment: Option<String>,
+    /// Default: the environment and the time
+    #[arg(long)]
+    pub name: Option<String>,
+    /// Only this type of data
+    #[arg(long = "type", value_name = "TYPE")]
+    pub kind: Option<SnapshotKind>,
+    /// Do not wait until it is verified
+    #[arg(long)]
+    pub no_wait: bool,
+    /// Anchor Fleet needed this for environments without a standby database.
+    #[arg(long, hide = true)]
+    pub force: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct SnapshotRestore {
+    /// Default: the last good snapshot of each resource and volume
+    #[arg(value_name = "SNAPSHOT")]
+    pub name: Option<String>,
+    /// Only the resources and volumes whose node is lost
+    #[arg(long)]
+    pub lost: bool,
+    /// Only this resource or volume; repeat for several
+    #[arg(long, value_name = "NAME")]
+    pub only: Vec<String>,
+    /// Only this type of data
+    #[arg(long = "type", value_name = "TYPE")]
+    pub kind: Option<SnapshotKind>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub no_confirm: bool,
+    /// Do not wait until the data is restored
+    #[arg(long)]
+    pub no_wait: bool,
+    /// Stop the restore that is running; the data stays as it is
+    #[arg(long, conflicts_with_all = ["name", "lost", "only", "kind"])]
+    pub cancel: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum SnapshotKind {
+    /// Resources
+    Database,
+    /// Volumes, including the shared directory
+    #[value(alias = "volume")]
+    Nfs,
+}

@@ -1,0 +1,153 @@
+//! `snapshot`: copies of the data of environments.
+
+use fleet_proto::v1::snapshots_client::SnapshotsClient;
+use fleet_proto::v1::{
+    CancelRestoreRequest, CreateSnapshotRequest, DestroySnapshotRequest, ListSnapshotsRequest,
+    ListSnapshotsResponse, Receipt, RestoreSnapshotRequest, SetSnapshotScheduleRequest,
+    SnapshotType,
+};
+
+use super::receipt;
+use crate::args::{SnapshotCreate, SnapshotKind, SnapshotRestore, SnapshotVerb};
+use crate::connection::request_id;
+use crate::failure::{Failure, Result};
+use crate::session::Session;
+use crate::view::{ScheduleView, SnapshotList, restore_plan};
+
+pub(super) async fn run(session: &mut Session, verb: SnapshotVerb) -> Result {
+    match verb {
+        SnapshotVerb::List { kind } => list(session, kind).await,
+        SnapshotVerb::Create(options) => create(session, options).await,
+        SnapshotVerb::Destroy { name, kind } => destroy(session, name, kind).await,
+        SnapshotVerb::Restore(options) if options.cancel => cancel_restore(session).await,
+        SnapshotVerb::Restore(options) => restore(session, options).await,
+        SnapshotVerb::Schedule { when, keep } => schedule(session, when, keep).await,
+    }
+}
+
+fn to_api(kind: Option<SnapshotKind>) -> i32 {
+    let kind = match kind {
+        None => SnapshotType::Unspecified,
+        Some(SnapshotKind::Database) => SnapshotType::Database,
+        Some(SnapshotKind::Nfs) => SnapshotType::Volume,
+    };
+    kind.into()
+}
+
+async fn list(session: &mut Session, kind: Option<SnapshotKind>) -> Result {
+    let (app, environment) = (session.app().await?, session.environment());
+    let stale = session.globals.stale;
+    let request = |page_size, page_token| ListSnapshotsRequest {
+        app: app.clone(),
+        environment: environment.clone(),
+        r#type: to_api(kind),
+        stale,
+        page_size,
+        page_token,
+    };
+    let split = |page: ListSnapshotsResponse| (page.snapshots, page.next_page_token);
+    let snapshots = session.pages(SnapshotsClient::list, request, split, None);
+    let list = SnapshotList::new(&snapshots.await?);
+    let wide = session.console.is_wide();
+    session.console.print(&list, |list| list.text(wide))
+}
+
+async fn create(session: &mut Session, options: SnapshotCreate) -> Result {
+    let environment = match (options.environment, &session.globals.env) {
+        (Some(name), Some(flag)) if name != *flag => {
+            let message = format!("two environments are named: {name} and -e {flag}");
+            return Err(Failure::usage(message));
+        }
+        (name, _) => name.unwrap_or_else(|| session.environment()),
+    };
+    let request = CreateSnapshotRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment,
+        name: options.name.unwrap_or_default(),
+        r#type: to_api(options.kind),
+    };
+    let response = session.write(SnapshotsClient::create, request).await?;
+    let name = response.snapshot.unwrap_or_default().name;
+    session.globals.wait |= !options.no_wait;
+    let message = format!("Snapshot {name} is now being created");
+    receipt::report(session, response.receipt, &message).await
+}
+
+async fn destroy(session: &mut Session, name: String, kind: Option<SnapshotKind>) -> Result {
+    let message = format!("Snapshot {name} is now being destroyed");
+    let request = DestroySnapshotRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        name,
+        r#type: to_api(kind),
+    };
+    let response = session.write(SnapshotsClient::destroy, request).await?;
+    receipt::report(session, response.receipt, &message).await
+}
+
+async fn restore(session: &mut Session, options: SnapshotRestore) -> Result {
+    let mut request = RestoreSnapshotRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment: session.environment(),
+        name: options.name.unwrap_or_default(),
+        r#type: to_api(options.kind),
+        only: options.only,
+        lost: options.lost,
+        dry_run: false,
+    };
+    if !options.no_confirm {
+        let dry_run = RestoreSnapshotRequest {
+            dry_run: true,
+            ..request.clone()
+        };
+        let plan = session.read(SnapshotsClient::restore, dry_run).await?;
+        request.environment = plan.receipt.unwrap_or_default().environment;
+        let text = restore_plan(&request.environment, &plan.parts);
+        session.console.status(&text)?;
+        let prompt = "Type the name of the environment to replace this data";
+        session.confirm(&request.environment, prompt)?;
+        // Nothing but the confirmed data is replaced, even if another node has been lost since.
+        request.only = plan.parts.into_iter().map(|part| part.name).collect();
+    }
+    let response = session.write(SnapshotsClient::restore, request).await?;
+    session.globals.wait |= !options.no_wait;
+    let message = |r: &Receipt| format!("The data of {} is now being restored", r.environment);
+    receipt::report_with(session, response.receipt, message).await
+}
+
+async fn cancel_restore(session: &mut Session) -> Result {
+    let request = CancelRestoreRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment: session.environment(),
+    };
+    let response = session
+        .write(SnapshotsClient::cancel_restore, request)
+        .await?;
+    let message = |r: &Receipt| format!("Cancelled the restore of {}", r.environment);
+    receipt::report_with(session, response.receipt, message).await
+}
+
+async fn schedule(session: &mut Session, when: Option<String>, keep: Option<u32>) -> Result {
+    let is = |word: &str| {
+        when.as_ref()
+            .is_some_and(|when| when.eq_ignore_ascii_case(word))
+    };
+    let request = SetSnapshotScheduleRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment: session.environment(),
+        enabled: when.as_ref().map(|_| !is("off")),
+        time: when.clone().filter(|_| !is("on") && !is("off")),
+        keep,
+    };
+    let response = session
+        .write(SnapshotsClient::set_schedule, request)
+        .await?;
+    let environment = response.receipt.unwrap_or_default().environment;
+    let view = ScheduleView::from(&response.schedule.unwrap_or_default());
+    let text = |view: &ScheduleView| format!("Daily snapshots of {environment}: {}\n", view.text());
+    session.console.print(&view, text)
+}

@@ -14,6 +14,7 @@ mod node;
 mod overview;
 mod registry;
 mod release;
+mod resource;
 mod run;
 mod service;
 mod setting;
@@ -43,6 +44,7 @@ pub use release::{
     BuildArgs, BuildVerb, CreateFrom, DeployArgs, ImageOptions, PromoteOptions, ReleaseCreate,
     ReleaseVerb, ReleasesVerb,
 };
+pub use resource::{DatabaseArgs, DatabaseVerb, ResourceProxyArgs, ResourceVerb};
 pub use run::RunArgs;
 pub use service::{ProcessArgs, ProcessVerb, ScaleArgs, ScaleTarget, ServiceVerb};
 pub use setting::SettingArgs;
@@ -174,6 +176,12 @@ pub enum Noun {
     /// List or restart services
     #[command(subcommand)]
     Services(ServiceVerb),
+    /// Manage the databases and caches of an environment
+    #[command(subcommand)]
+    Resources(ResourceVerb),
+    /// Connect to, dump or restart the SQL database of an environment
+    #[command(subcommand)]
+    Database(DatabaseVerb),
     /// Run a command or a shell in a running frontend
     Exec(ExecArgs),
     /// Copy a file or directory from or to a frontend

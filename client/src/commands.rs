@@ -22,6 +22,7 @@ mod receipt;
 mod registries;
 mod release;
 mod releases;
+mod resources;
 mod run;
 mod services;
 mod snapshot;
@@ -56,6 +57,8 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
         Noun::Restart { service } => Box::pin(services::restart(session, service)).await,
         Noun::Timers(verb) => Box::pin(timers::run(session, verb)).await,
         Noun::Services(verb) => Box::pin(services::run(session, verb)).await,
+        Noun::Resources(verb) => Box::pin(resources::run(session, verb)).await,
+        Noun::Database(verb) => Box::pin(resources::database::run(session, verb)).await,
         Noun::Exec(options) => Box::pin(exec::run(session, options)).await,
         Noun::Cp(options) => Box::pin(exec::copy::run(session, options)).await,
         Noun::Proxy(options) => Box::pin(exec::proxy::run(session, options)).await,

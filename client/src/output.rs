@@ -4,6 +4,7 @@ mod console;
 mod echo;
 mod escape;
 mod json;
+mod partial_file;
 mod sparkline;
 mod table;
 mod task;
@@ -15,6 +16,7 @@ pub(crate) use escape::{escape, escape_lines};
 #[cfg(test)]
 pub(crate) use json::to_json;
 pub(crate) use json::to_json_line;
+pub(crate) use partial_file::PartialFile;
 pub use sparkline::sparkline;
 pub(crate) use table::{Block, Table};
 pub(crate) use time::Time;

@@ -5,6 +5,7 @@ mod pipe;
 pub(super) mod proxy;
 pub(super) mod signals;
 mod stdio;
+pub(super) mod transfer;
 mod tty;
 
 use std::time::Duration;

@@ -7,6 +7,7 @@ use fleet_proto::v1::certificates_client::CertificatesClient;
 use fleet_proto::v1::environments_client::EnvironmentsClient;
 use fleet_proto::v1::nodes_client::NodesClient;
 use fleet_proto::v1::releases_client::ReleasesClient;
+use fleet_proto::v1::resources_client::ResourcesClient;
 use fleet_proto::v1::services_client::ServicesClient;
 use fleet_proto::v1::whitelists_client::WhitelistsClient;
 
@@ -23,6 +24,7 @@ pub(super) enum Kind {
     Environment,
     Node,
     Release,
+    Resource,
     Service,
     Whitelist,
 }
@@ -90,6 +92,16 @@ pub(super) async fn list(session: &mut Session, kind: Kind) -> Result<Vec<String
             names.extend(build_names.filter(|name| !name.starts_with('B')));
             names.extend(["active", "previous"].map(str::to_owned));
             names
+        }
+        Kind::Resource => {
+            let app = session.app().await?;
+            let items = rows!(
+                session,
+                ResourcesClient,
+                ListResourcesRequest { app, environment },
+                resources
+            );
+            items.map(|resource| resource.name).collect()
         }
         Kind::Service => {
             let app = session.app().await?;

@@ -97,6 +97,7 @@ impl Position {
             ("ENV" | "ENVIRONMENT", _) => Some(Kind::Environment),
             ("BUILD", _) | ("RELEASE", ["release", ..]) => Some(Kind::Build),
             ("RELEASE", _) => Some(Kind::Release),
+            ("RESOURCE", _) => Some(Kind::Resource),
             ("NODE", _) => Some(Kind::Node),
             ("CONTEXT", _) | ("NAME", ["context", ..]) => Some(Kind::Context),
             ("CERT", _) | ("NAME", ["cert", ..]) => Some(Kind::Certificate),

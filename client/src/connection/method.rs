@@ -60,6 +60,7 @@ impl_service_client!(
     progress_client::ProgressClient,
     registries_client::RegistriesClient,
     releases_client::ReleasesClient,
+    resources_client::ResourcesClient,
     services_client::ServicesClient,
     snapshots_client::SnapshotsClient,
     sql_scripts_client::SqlScriptsClient,

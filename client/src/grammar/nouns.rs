@@ -27,14 +27,12 @@ const UNAVAILABLE_NOUNS: &[&str] = &[
     "auth",
     "balancers",
     "configs",
-    "database",
     "deploy-debug",
     "limits",
     "notifications",
     "plan",
     "rack",
     "report",
-    "resources",
     "ssl",
     "start",
     "test",
@@ -48,6 +46,7 @@ const UNAVAILABLE_VERBS: &[(&str, &[&str])] = &[
     ("builds", &["export", "import", "import-image"]),
     ("services", &["update", "triggers"]),
     ("config", &["billing-alarm", "get", "set"]),
+    ("database", &["deadlocks"]),
     ("log", &["delete"]),
 ];
 

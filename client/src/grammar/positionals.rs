@@ -6,10 +6,12 @@ use std::sync::LazyLock;
 use crate::args::COMMANDS;
 
 /// The options of all commands that take the next word as their value, which is then not a name.
+/// An option that is a switch in another command, as `-f` is in `logs`, is left to clap.
 static VALUE_OPTIONS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     // This option belongs to `env newrelic`, which is not available yet and so is not in
     // `COMMANDS`.
     let mut options = BTreeSet::from(["--newrelic-licence".to_owned()]);
+    let mut switches = BTreeSet::new();
     let mut commands: Vec<_> = COMMANDS.get_subcommands().collect();
     while let Some(command) = commands.pop() {
         commands.extend(command.get_subcommands());
@@ -18,10 +20,12 @@ static VALUE_OPTIONS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
                 let longs = option.get_long_and_visible_aliases().into_iter().flatten();
                 options.extend(longs.map(|long| format!("--{long}")));
                 options.extend(option.get_short().map(|short| format!("-{short}")));
+            } else {
+                switches.extend(option.get_short().map(|short| format!("-{short}")));
             }
         }
     }
-    options
+    &options - &switches
 });
 
 /// Returns whether the next word is the value of this option. Global flags are not included.

@@ -28,8 +28,12 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("env rm|remove|delete", "env unset {NAME...}"),
     ("environments|environment|namespace", "env list"),
     (
-        "addons|resources|accessory|postgres|redis",
-        "env set DATABASE_URL=VALUE # use an external database",
+        "pg|postgres|redis psql|connect|cli",
+        "resources console {RESOURCE}",
+    ),
+    (
+        "addons|accessory|pg|postgres|redis",
+        "resources # declare them under resources in the manifest",
     ),
     // Deploying
     ("env promote", "releases promote -e {ENV}"),

@@ -242,10 +242,20 @@ impl Console {
         &mut self,
     ) -> (impl Read + use<>, impl Write + use<>, impl Write + use<>) {
         (
-            std::mem::replace(&mut self.stdin, Box::new(io::empty())),
-            std::mem::replace(&mut self.stdout, Box::new(io::sink())),
+            self.take_stdin(),
+            self.take_stdout(),
             std::mem::replace(&mut self.stderr, Box::new(io::sink())),
         )
+    }
+
+    pub(crate) fn take_stdin(&mut self) -> impl Read + use<> {
+        std::mem::replace(&mut self.stdin, Box::new(io::empty()))
+    }
+
+    /// Takes standard output for data. Status lines then go to standard error.
+    pub(crate) fn take_stdout(&mut self) -> impl Write + use<> {
+        self.id_only = true;
+        std::mem::replace(&mut self.stdout, Box::new(io::sink()))
     }
 
     pub(crate) fn restore_stderr(&mut self, stderr: impl Write + Send + 'static) {

@@ -1,9 +1,8 @@
 //! `cluster backup`. The file gets its final name only when it is complete and synced.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::io::{Seek as _, Write as _};
+use std::path::Path;
 
 use fleet_proto::v1::backup_response::Part;
 use fleet_proto::v1::cluster_client::ClusterClient;
@@ -18,6 +17,7 @@ use crate::commands::upload::progress_bar;
 use crate::connection::{Next, request_id};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::output::PartialFile;
 use crate::session::Session;
 use crate::view::{BackupList, BackupView};
 
@@ -59,16 +59,15 @@ async fn create_backup(session: &mut Session, file: &Path, with_artefacts: bool)
         bar.finish_and_clear();
     }
     let (head, tail) = result?;
-    download.publish()?;
+    download.file.publish()?;
     let view = BackupView::new(&path, &head, &tail);
     session.console.print(&view, BackupView::text)
 }
 
-/// A backup that is being downloaded. Dropping it removes the temporary file.
+/// A backup that is being downloaded.
 struct Download {
-    path: PathBuf,
-    temporary: PathBuf,
-    out: Option<BufWriter<File>>,
+    file: PartialFile,
+    out: File,
     head: Option<BackupHead>,
     hash: Sha256,
     bytes: u64,
@@ -76,39 +75,22 @@ struct Download {
 
 impl Download {
     fn new(path: &Path) -> Result<Self> {
-        let Some(name) = path.file_name() else {
-            return Err(Failure::usage(format!(
-                "{} is not a file name",
-                path.display()
-            )));
-        };
-        let mut name = name.to_os_string();
-        name.push(".tmp");
-        let temporary = path.with_file_name(name);
-        let mut download = Self {
-            path: path.to_owned(),
-            temporary,
-            out: None,
+        let file = PartialFile::create(path)?;
+        Ok(Self {
+            out: file.writer()?,
+            file,
             head: None,
             hash: Sha256::new(),
             bytes: 0,
-        };
-        // Report an unwritable path before contacting the cluster.
-        download.begin()?;
-        Ok(download)
+        })
     }
 
     /// Truncates the file. After a broken stream, the next node sends its backup from the start.
     fn begin(&mut self) -> Result {
-        // The backup contains the secrets of all environments, so it is created with mode 0600.
-        let file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&self.temporary);
-        let file = file.map_err(|error| self.write_error(&error))?;
-        self.out = Some(BufWriter::new(file));
+        if self.bytes > 0 {
+            let truncated = self.out.set_len(0).and_then(|()| self.out.rewind());
+            truncated.map_err(|error| self.file.error(&error))?;
+        }
         self.hash = Sha256::new();
         self.bytes = 0;
         Ok(())
@@ -122,11 +104,8 @@ impl Download {
                 Ok(Next::More)
             }
             Some(Part::Chunk(chunk)) => {
-                let written = match &mut self.out {
-                    Some(out) => out.write_all(&chunk),
-                    None => Ok(()),
-                };
-                written.map_err(|error| self.write_error(&error))?;
+                let written = self.out.write_all(&chunk);
+                written.map_err(|error| self.file.error(&error))?;
                 self.hash.update(&chunk);
                 self.bytes += chunk.len() as u64;
                 Ok(Next::More)
@@ -146,35 +125,6 @@ impl Download {
             ));
         };
         Ok(Next::Stop((head, tail)))
-    }
-
-    /// Syncs the file and renames it to its final name.
-    fn publish(mut self) -> Result {
-        let Some(out) = self.out.take() else {
-            return Ok(());
-        };
-        let publish = || -> io::Result<()> {
-            out.into_inner()
-                .map_err(io::IntoInnerError::into_error)?
-                .sync_all()?;
-            std::fs::rename(&self.temporary, &self.path)?;
-            match self.path.parent() {
-                Some(parent) => File::open(parent)?.sync_all(),
-                None => Ok(()),
-            }
-        };
-        publish().map_err(|error| self.write_error(&error))
-    }
-
-    fn write_error(&self, error: &io::Error) -> Failure {
-        Failure::failed(format!("cannot write {}: {error}", self.path.display()))
-    }
-}
-
-impl Drop for Download {
-    fn drop(&mut self) {
-        // After `publish` the temporary file no longer exists.
-        let _ = std::fs::remove_file(&self.temporary);
     }
 }
 

@@ -80,7 +80,7 @@ fn start(forward: &Forward) -> Mode {
 async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr)> {
     let failed = |error| {
         Failure::failed(format!("cannot listen on {address}: {error}"))
-            .hint("choose another local port: fleet proxy LOCAL:HOST:PORT")
+            .hint("choose another local port; --help shows how")
     };
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;

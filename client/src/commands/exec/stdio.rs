@@ -70,14 +70,18 @@ pub(super) async fn run(
     };
     if let Ok(Ok((written, stderr))) = written {
         console.restore_stderr(stderr);
-        written.map_err(|error| match error.kind() {
-            io::ErrorKind::BrokenPipe => signals::ended_by(Signal::PIPE),
-            _ => Failure::failed(format!("cannot write the output: {error}")),
-        })?;
+        written.map_err(|error| write_failure(&error))?;
     }
     match result?.code {
         0 => Ok(()),
         code => Err(exit_with(code)),
+    }
+}
+
+pub(super) fn write_failure(error: &io::Error) -> Failure {
+    match error.kind() {
+        io::ErrorKind::BrokenPipe => signals::ended_by(Signal::PIPE),
+        _ => Failure::failed(format!("cannot write the output: {error}")),
     }
 }
 
@@ -107,7 +111,11 @@ async fn forward(
 
 /// Forwards standard input to the remote command. A read error ends the session, so that the
 /// command does not take truncated input as complete.
-fn read_input(mut stdin: impl Read, mut remote: RemoteInput, mut escape: Option<Escape>) -> Result {
+pub(super) fn read_input(
+    mut stdin: impl Read,
+    mut remote: RemoteInput,
+    mut escape: Option<Escape>,
+) -> Result {
     let mut buffer = vec![0; MAX_CHUNK];
     loop {
         let data = match stdin.read(&mut buffer) {
@@ -115,9 +123,7 @@ fn read_input(mut stdin: impl Read, mut remote: RemoteInput, mut escape: Option<
             Ok(length) => &buffer[..length],
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => {
-                return Err(Failure::failed(format!(
-                    "cannot read standard input: {error}"
-                )));
+                return Err(Failure::failed(format!("cannot read the input: {error}")));
             }
         };
         let sent = match escape.as_mut().map(|escape| escape.filter(data)) {

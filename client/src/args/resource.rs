@@ -1,0 +1,82 @@
+//! `resources` and `database`.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+#[derive(Debug, Subcommand)]
+pub enum ResourceVerb {
+    /// List the resources of an environment
+    List,
+    /// Show one resource, without its password
+    Info { resource: String },
+    /// Print the URL that services get, with the password
+    Url { resource: String },
+    /// Start the client of a resource, or run the commands on standard input
+    Console { resource: String },
+    /// Write a consistent dump of a resource
+    Export {
+        resource: String,
+        /// Default: standard output
+        #[arg(short, long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
+    /// Load a dump into a resource; stops at the first error
+    Import {
+        resource: String,
+        /// Default: standard input
+        #[arg(short, long, value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// Delete the current data first; Redis always needs this
+        #[arg(long)]
+        replace: bool,
+    },
+    /// Forward a local port to a resource
+    Proxy(ResourceProxyArgs),
+    /// Stop and start the server of a resource
+    Restart { resource: String },
+    /// Remove a resource and delete its data
+    Destroy {
+        resource: String,
+        /// Also if a loaded release uses it; an empty one then replaces it
+        #[arg(long)]
+        force: bool,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        no_confirm: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct ResourceProxyArgs {
+    pub resource: String,
+    /// The local port (0: any); default: the port of the resource
+    #[arg(short, long)]
+    pub port: Option<u16>,
+    /// The local address to listen on
+    #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
+    pub address: IpAddr,
+    /// An option of Convox, which is refused with an explanation
+    #[arg(short, long, hide = true)]
+    pub tls: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum DatabaseVerb {
+    /// Start the SQL client, or run the SQL on standard input
+    Connect(DatabaseArgs),
+    /// Write a consistent dump to standard output
+    Dump(DatabaseArgs),
+    /// Stop and start the database server
+    Reboot(DatabaseArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct DatabaseArgs {
+    #[arg(value_name = "ENV")]
+    pub environment: String,
+    /// An SQL resource, or a database in the only one; default: the database of its URL
+    #[arg(value_name = "DB", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub database: Option<String>,
+}

@@ -1,0 +1,120 @@
+//! Runs a command that reads or writes a large stream, such as a dump, and shows its progress.
+
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use fleet_exec::client::Streams;
+use fleet_proto::v1::SessionCommand;
+use fleet_proto::v1::session_open::Mode;
+use futures::StreamExt as _;
+use indicatif::HumanBytes;
+use rustix::process::Signal;
+use tokio::sync::mpsc;
+
+use super::pipe::{self, Messages, QUEUE_LENGTH, RemoteInput};
+use super::{close, open, signals, stdio, time_limit, transport};
+use crate::failure::{Failure, Result};
+use crate::output::Console;
+use crate::session::Session;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Runs `argv` in the process `target`, and returns the number of bytes that it read and wrote. If
+/// it fails, its standard error is the message; otherwise that is printed as warnings.
+pub(crate) async fn run(
+    session: &mut Session,
+    target: &str,
+    argv: Vec<String>,
+    source: impl Read + Send + 'static,
+    destination: impl Write + Send + 'static,
+) -> Result<u64> {
+    let mut signals = signals::catch(&[Signal::HUP, Signal::INT, Signal::TERM])?;
+    let command = SessionCommand {
+        argv,
+        ..SessionCommand::default()
+    };
+    let opening = async {
+        let transport = transport(session, target).await?;
+        open(session, transport, Mode::Start(command)).await
+    };
+    let mut client = tokio::select! {
+        client = opening => client?,
+        Some(signal) = signals.next() => return Err(signals::ended_by(signal)),
+    };
+
+    let bytes = Arc::new(AtomicU64::new(0));
+    let (source, destination) = (
+        Counted(source, bytes.clone()),
+        Counted(destination, bytes.clone()),
+    );
+    let (to_input, input) = mpsc::channel(QUEUE_LENGTH);
+    let (output, from_output) = mpsc::channel(QUEUE_LENGTH);
+    let remote = RemoteInput(to_input.clone());
+    let reader = pipe::spawn(move || stdio::read_input(source, remote, None));
+    let writer = pipe::spawn(move || {
+        let mut messages = Messages::default();
+        pipe::write_output(from_output, destination, &mut messages).map(|()| messages)
+    });
+
+    let limit = session.globals.timeout;
+    let work = async { tokio::join!(client.run(Streams::new(input, output)), writer) };
+    let result = tokio::select! {
+        result = work => Ok(result),
+        Ok(Err(failure)) = reader => Err(failure),
+        Some(signal) = signals.next() => Err(signals::ended_by(signal)),
+        failure = time_limit(limit) => Err(failure),
+        never = show_progress(&session.console, &bytes) => match never {},
+    };
+    close(client, matches!(result, Ok((Ok(_), _)))).await;
+
+    // A local error also ends the session, so it is reported first.
+    let (exit, written) = result?;
+    let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
+    let messages = written.map_err(|error| stdio::write_failure(&error))?;
+    match (exit?.code, messages.text()) {
+        (0, warnings) => {
+            for line in warnings.lines() {
+                session.console.eprintln(&format!("warning: {line}"));
+            }
+            Ok(bytes.load(Ordering::Relaxed))
+        }
+        (code, text) if text.is_empty() => Err(Failure::failed(messages.reason(code))),
+        (_, text) => Err(Failure::failed(text)),
+    }
+}
+
+async fn show_progress(console: &Console, bytes: &AtomicU64) -> std::convert::Infallible {
+    let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
+    loop {
+        ticks.tick().await;
+        console.task_details(&[HumanBytes(bytes.load(Ordering::Relaxed)).to_string()]);
+    }
+}
+
+/// A stream that adds its bytes to a counter.
+struct Counted<T>(T, Arc<AtomicU64>);
+
+impl<T> Counted<T> {
+    fn count(&self, length: usize) -> usize {
+        self.1.fetch_add(length as u64, Ordering::Relaxed);
+        length
+    }
+}
+
+impl<T: Read> Read for Counted<T> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map(|length| self.count(length))
+    }
+}
+
+impl<T: Write> Write for Counted<T> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.0.write(data).map(|length| self.count(length))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}

@@ -1,0 +1,198 @@
+//! `resources`: the databases and caches of an environment.
+
+mod data;
+pub(super) mod database;
+
+use fleet_proto::v1::resources_client::ResourcesClient;
+use fleet_proto::v1::{
+    DestroyResourceRequest, GetResourceRequest, ListResourcesRequest, Resource,
+    ResourceCredentials, ResourceStatus, RestartResourceRequest,
+};
+
+use super::{exec, receipt};
+use crate::args::{Forward, ProxyArgs, ResourceProxyArgs, ResourceVerb};
+use crate::connection::request_id;
+use crate::failure::{Failure, Result};
+use crate::session::Session;
+use crate::view::{ResourceList, ResourceView};
+
+pub(super) async fn run(session: &mut Session, verb: ResourceVerb) -> Result {
+    match verb {
+        ResourceVerb::List => {
+            let (view, wide) = (
+                ResourceList::new(&list(session).await?),
+                session.console.is_wide(),
+            );
+            session.console.print(&view, |view| view.text(wide))
+        }
+        ResourceVerb::Info { resource } => {
+            let view = ResourceView::from(&get(session, resource).await?.0);
+            session.console.print(&view, ResourceView::text)
+        }
+        ResourceVerb::Url { resource } => {
+            let (resource, credentials) = get(session, resource).await?;
+            let url = credentials.ok_or_else(|| not_running(&resource))?.url;
+            session.console.print_field("url", &url, &url)
+        }
+        ResourceVerb::Console { resource } => {
+            let (resource, _) = get(session, resource).await?;
+            data::console(session, &resource, None).await
+        }
+        ResourceVerb::Export { resource, file } => {
+            let (resource, _) = get(session, resource).await?;
+            data::export(session, &resource, None, file).await
+        }
+        ResourceVerb::Import {
+            resource,
+            file,
+            replace,
+        } => {
+            let (resource, _) = get(session, resource).await?;
+            data::import(session, &resource, file, replace).await
+        }
+        ResourceVerb::Proxy(options) => proxy(session, options).await,
+        ResourceVerb::Restart { resource } => restart(session, resource).await,
+        ResourceVerb::Destroy {
+            resource,
+            force,
+            no_confirm,
+        } => {
+            if !no_confirm {
+                let view = ResourceView::from(&get(session, resource.clone()).await?.0);
+                session.console.status(&view.text())?;
+                session.confirm(
+                    &resource,
+                    "Type the name of the resource to delete its data",
+                )?;
+            }
+            destroy(session, resource, force).await
+        }
+    }
+}
+
+async fn list(session: &mut Session) -> Result<Vec<Resource>> {
+    let request = ListResourcesRequest {
+        app: session.app().await?,
+        environment: session.environment(),
+        stale: session.globals.stale,
+    };
+    Ok(session
+        .read(ResourcesClient::list, request)
+        .await?
+        .resources)
+}
+
+async fn get(
+    session: &mut Session,
+    name: String,
+) -> Result<(Resource, Option<ResourceCredentials>)> {
+    let request = GetResourceRequest {
+        app: session.app().await?,
+        environment: session.environment(),
+        name,
+        stale: session.globals.stale,
+    };
+    let response = session.read(ResourcesClient::get, request).await?;
+    Ok((response.resource.unwrap_or_default(), response.credentials))
+}
+
+/// Returns the name of the server's process. An unhealthy server may still answer, and its client
+/// helps to find the cause.
+fn process(resource: &Resource) -> Result<&str> {
+    match resource.status() {
+        ResourceStatus::Running | ResourceStatus::Unhealthy => Ok(&resource.process),
+        ResourceStatus::External => Err(Failure::failed(format!(
+            "resource {} is external: a variable sets its URL",
+            resource.name
+        ))
+        .hint(format!(
+            "connect your own client through: fleet resources proxy {}",
+            resource.name
+        ))),
+        _ => Err(not_running(resource)),
+    }
+}
+
+fn not_running(resource: &Resource) -> Failure {
+    let Resource { name, reason, .. } = resource;
+    let separator = if reason.is_empty() { "" } else { ": " };
+    Failure::failed(format!("resource {name} is not running{separator}{reason}"))
+        .hint(format!("fleet resources info {name}"))
+}
+
+async fn proxy(session: &mut Session, options: ResourceProxyArgs) -> Result {
+    if options.tls {
+        return Err(Failure::usage("--tls is not supported").hint(
+            "omit it: the connection to the cluster is encrypted; \
+             if an external server needs TLS, turn it on in your client",
+        ));
+    }
+    let (resource, credentials) = get(session, options.resource).await?;
+    let credentials = credentials.ok_or_else(|| not_running(&resource))?;
+    let standard_port = u16::try_from(credentials.port)
+        .ok()
+        .filter(|&port| port != 0);
+    let standard_port = standard_port.ok_or_else(|| {
+        Failure::failed(format!("the URL of resource {} has no port", resource.name))
+            .hint("fleet proxy HOST:PORT")
+    })?;
+    let (service, host, port) = if resource.status() == ResourceStatus::External {
+        (None, credentials.host, standard_port)
+    } else {
+        process(&resource)?;
+        // Without a container, the server listens on its port of the node.
+        let on_node = resource
+            .address
+            .rsplit_once(':')
+            .filter(|_| resource.image.is_empty());
+        let port = on_node
+            .and_then(|(_, port)| port.parse().ok())
+            .unwrap_or(standard_port);
+        // Unlike the name of the process, this name stays valid after a restart.
+        (
+            Some(format!("resource-{}", resource.name)),
+            "localhost".to_owned(),
+            port,
+        )
+    };
+    let local_port = options.port.unwrap_or(standard_port);
+    let options = ProxyArgs {
+        forwards: vec![Forward {
+            local_port,
+            host,
+            port,
+        }],
+        service,
+        address: options.address,
+    };
+    exec::proxy::run(session, options).await
+}
+
+async fn restart(session: &mut Session, name: String) -> Result {
+    let step = format!("Restarting {name}... ");
+    let request = RestartResourceRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment: session.environment(),
+        name,
+    };
+    let response = session
+        .write_step(&step, ResourcesClient::restart, request)
+        .await?;
+    receipt::report_step(session, response.receipt, &step).await
+}
+
+async fn destroy(session: &mut Session, name: String, force: bool) -> Result {
+    let step = format!("Destroying {name}... ");
+    let request = DestroyResourceRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment: session.environment(),
+        name,
+        force,
+    };
+    let response = session
+        .write_step(&step, ResourcesClient::destroy, request)
+        .await?;
+    receipt::report_step(session, response.receipt, &step).await
+}

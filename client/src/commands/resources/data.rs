@@ -1,0 +1,140 @@
+//! `resources console`, `export` and `import`. Each runs a command beside the resource's server, so
+//! the user needs no client program, and its version always matches the server's.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
+
+use fleet_proto::v1::{Resource, ResourceCommands};
+
+use super::process;
+use crate::args::ExecArgs;
+use crate::commands::exec::{self, transfer};
+use crate::failure::{Failure, Result};
+use crate::output::PartialFile;
+use crate::session::Session;
+
+pub(super) async fn console(
+    session: &mut Session,
+    resource: &Resource,
+    database: Option<String>,
+) -> Result {
+    let target = process(resource)?.to_owned();
+    let mut command = command(resource, "console", |commands| &commands.console)?;
+    command.extend(database);
+    let options = ExecArgs {
+        target,
+        tty: false,
+        no_tty: false,
+        interactive: true,
+        command,
+    };
+    exec::run(session, options).await
+}
+
+pub(super) async fn export(
+    session: &mut Session,
+    resource: &Resource,
+    database: Option<String>,
+    file: Option<PathBuf>,
+) -> Result {
+    let target = process(resource)?;
+    let mut argv = command(resource, "export", |commands| &commands.export)?;
+    argv.extend(database);
+    let path = local_path(session, file);
+    let file = path.as_deref().map(PartialFile::create).transpose()?;
+    let output: Box<dyn Write + Send> = match &file {
+        Some(file) => Box::new(file.writer()?),
+        None if session.console.is_json() => {
+            return Err(
+                Failure::usage("with -o json, an export needs a file").hint("add --file FILE")
+            );
+        }
+        None if session.console.stdout_is_terminal && !is_sql(resource) => {
+            return Err(Failure::usage("the export is binary").hint("add --file FILE"));
+        }
+        None => Box::new(session.console.take_stdout()),
+    };
+    // A spinner would be mixed with an export on the same terminal.
+    if file.is_some() || !session.console.stdout_is_terminal {
+        session.console.begin_task("Exporting resource data");
+    }
+    let bytes = transfer::run(session, target, argv, io::empty(), output).await?;
+    file.map(PartialFile::publish).transpose()?;
+    finish(session, resource, bytes)
+}
+
+pub(super) async fn import(
+    session: &mut Session,
+    resource: &Resource,
+    file: Option<PathBuf>,
+    replace: bool,
+) -> Result {
+    let target = process(resource)?;
+    let mut argv = command(resource, "import", |commands| &commands.import)?;
+    if replace {
+        argv.push("--replace".to_owned());
+    } else if !is_sql(resource) {
+        let message = format!("an import replaces all data of resource {}", resource.name);
+        return Err(Failure::usage(message).hint("add --replace"));
+    }
+    let input: Box<dyn Read + Send> = match local_path(session, file) {
+        Some(path) => {
+            Box::new(File::open(&path).map_err(|error| Failure::unreadable(&path, &error))?)
+        }
+        None if session.console.stdin_is_terminal => {
+            return Err(Failure::usage("no data to import")
+                .hint("add --file FILE, or redirect standard input"));
+        }
+        None => Box::new(session.console.take_stdin()),
+    };
+    session.console.begin_task("Importing resource data");
+    let result = transfer::run(session, target, argv, input, io::sink()).await;
+    let bytes =
+        result.map_err(
+            |failure| match failure.message.contains("already exists") && !replace {
+                true => failure.hint("to delete the current data first, add --replace"),
+                false => failure,
+            },
+        )?;
+    finish(session, resource, bytes)
+}
+
+pub(super) fn is_sql(resource: &Resource) -> bool {
+    resource
+        .commands
+        .as_ref()
+        .is_some_and(|commands| commands.sql)
+}
+
+fn command(
+    resource: &Resource,
+    name: &str,
+    select: impl Fn(&ResourceCommands) -> &Vec<String>,
+) -> Result<Vec<String>> {
+    let argv = resource.commands.as_ref().map(select);
+    argv.filter(|argv| !argv.is_empty())
+        .cloned()
+        .ok_or_else(|| {
+            Failure::failed(format!(
+                "a resource of type {} has no {name}",
+                resource.r#type
+            ))
+            .hint(format!(
+                "run a program of its image: fleet exec {} COMMAND",
+                resource.process
+            ))
+        })
+}
+
+/// Returns `None` for a standard stream.
+fn local_path(session: &Session, file: Option<PathBuf>) -> Option<PathBuf> {
+    let file = file.filter(|file| file.as_os_str() != "-")?;
+    Some(session.invocation.directory.join(file))
+}
+
+fn finish(session: &mut Session, resource: &Resource, bytes: u64) -> Result {
+    session.console.end_task("OK");
+    let result = serde_json::json!({ "resource": resource.name, "bytes": bytes });
+    session.console.print_json(&result)
+}

@@ -1,0 +1,83 @@
+//! A file that gets its name only when it is complete and synced.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use crate::failure::{Failure, Result};
+
+/// Dropping it removes what was written, and leaves an older file of that name unchanged.
+pub(crate) struct PartialFile {
+    file: File,
+    path: PathBuf,
+    /// `None` for a device or a pipe, which is written directly.
+    temporary: Option<PathBuf>,
+}
+
+impl PartialFile {
+    /// Creates the file with mode 0600, because dumps and backups contain secrets.
+    pub(crate) fn create(path: &Path) -> Result<Self> {
+        let Some(name) = path.file_name() else {
+            return Err(Failure::usage(format!(
+                "{} is not a file name",
+                path.display()
+            )));
+        };
+        let mut options = File::options();
+        options.write(true).mode(0o600);
+        let is_special = path.metadata().is_ok_and(|found| !found.is_file());
+        // The target of a link is replaced, not the link, which may be /dev/stdout.
+        let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let temporary = (!is_special).then(|| {
+            let mut name = name.to_owned();
+            name.push(format!(".{}.tmp", std::process::id()));
+            target.with_file_name(name)
+        });
+        let file = match &temporary {
+            Some(temporary) => options.create_new(true).open(temporary),
+            None => options.open(path),
+        };
+        let file = file.map_err(|error| write_error(path, &error))?;
+        Ok(Self {
+            file,
+            path: target,
+            temporary,
+        })
+    }
+
+    /// Returns a handle that appends to it.
+    pub(crate) fn writer(&self) -> Result<File> {
+        self.file.try_clone().map_err(|error| self.error(&error))
+    }
+
+    /// Syncs the file and gives it its name.
+    pub(crate) fn publish(self) -> Result {
+        let Some(temporary) = &self.temporary else {
+            return Ok(());
+        };
+        let publish = || {
+            self.file.sync_all()?;
+            fs::rename(temporary, &self.path)?;
+            self.path
+                .parent()
+                .map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+        };
+        publish().map_err(|error| self.error(&error))
+    }
+
+    pub(crate) fn error(&self, error: &io::Error) -> Failure {
+        write_error(&self.path, error)
+    }
+}
+
+impl Drop for PartialFile {
+    fn drop(&mut self) {
+        // After `publish` the temporary file no longer exists.
+        drop(self.temporary.as_ref().map(fs::remove_file));
+    }
+}
+
+fn write_error(path: &Path, error: &io::Error) -> Failure {
+    Failure::failed(format!("cannot write {}: {error}", path.display()))
+}

@@ -1,0 +1,108 @@
+//! Resources. No view has a password.
+
+use fleet_proto::v1::{Resource, ResourceStatus};
+use indicatif::HumanBytes;
+use serde::Serialize;
+
+use super::{List, enum_name};
+use crate::output::{Block, Table, Time};
+
+/// `resources list`.
+pub(crate) type ResourceList = List<ResourceView>;
+
+/// `resources info`.
+#[derive(Debug, Serialize)]
+pub(crate) struct ResourceView {
+    name: String,
+    r#type: String,
+    url: String,
+    status: String,
+    reason: String,
+    version: String,
+    image: String,
+    /// Whether it runs the packages of its node.
+    packages: bool,
+    storage_bytes: u64,
+    node: String,
+    node_lost: bool,
+    copies: u32,
+    process: String,
+    address: String,
+    services: Vec<String>,
+    created: Time,
+}
+
+impl From<&Resource> for ResourceView {
+    fn from(resource: &Resource) -> Self {
+        let status = resource.status();
+        let resource = resource.clone();
+        Self {
+            name: resource.name,
+            r#type: resource.r#type,
+            url: resource.url,
+            status: enum_name(status.as_str_name(), "RESOURCE_STATUS_").to_lowercase(),
+            reason: resource.reason,
+            version: resource.version,
+            packages: resource.image.is_empty() && status != ResourceStatus::External,
+            image: resource.image,
+            storage_bytes: resource.storage_bytes,
+            node: resource.node,
+            node_lost: resource.node_lost,
+            copies: resource.copies,
+            process: resource.process,
+            address: resource.address,
+            services: resource.services,
+            created: Time(resource.created),
+        }
+    }
+}
+
+impl ResourceView {
+    pub(crate) fn text(&self) -> String {
+        let mut block = Block::default();
+        block.row("Name", &self.name);
+        block.row("Type", &self.r#type);
+        block.optional_row("URL", &self.url);
+        block.row("Status", &self.status);
+        block.optional_row("Reason", &self.reason);
+        block.optional_row("Version", &self.version);
+        block.optional_row(
+            "Image",
+            if self.packages {
+                "none (packages of the node)"
+            } else {
+                &self.image
+            },
+        );
+        block.optional_row("Node", self.node());
+        if self.copies > 0 {
+            block.row("Storage", HumanBytes(self.storage_bytes));
+            block.row("Copies", self.copies);
+        }
+        block.optional_row("Process", &self.process);
+        block.optional_row("Services", self.services.join(", "));
+        block.render_plain()
+    }
+
+    fn node(&self) -> String {
+        format!(
+            "{}{}",
+            self.node,
+            if self.node_lost { " (lost)" } else { "" }
+        )
+    }
+}
+
+impl ResourceList {
+    pub(crate) fn text(&self, wide: bool) -> String {
+        Table::plain(&self.0)
+            .column("NAME", |resource| &resource.name)
+            .column("TYPE", |resource| &resource.r#type)
+            .column("STATUS", |resource| &resource.status)
+            .only_if(wide)
+            .column("NODE", ResourceView::node)
+            .only_if(wide)
+            .column("URL", |resource| &resource.url)
+            .render()
+    }
+}

@@ -270,7 +270,7 @@ pub struct HealthCheck {
     /// A frontend that has not passed the check within this time of its start fails.
     #[wire(5)]
     pub start_deadline: Duration,
-    /// For [`CheckKind::Command`]: the command to run in the container.
+    /// For [`CheckKind::Command`]: the command to run in the container or sandbox.
     #[wire(6)]
     pub argv: Vec<String>,
     /// For [`CheckKind::Command`]: this many consecutive failures make the frontend unhealthy.

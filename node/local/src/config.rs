@@ -15,6 +15,7 @@ mod flags;
 mod identity;
 mod ingress_timeouts;
 mod location;
+mod packages;
 mod paths;
 mod peers;
 mod range;

@@ -10,11 +10,12 @@ use fleet_model::{
     assignment::PORTS_CAPABILITY,
     image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
     job::JOBS_CAPABILITY,
+    resource::engine::Engine,
 };
 use fleet_proto::internal as wire;
 use tokio::sync::watch;
 
-use super::{error::blocking, runtime::ContainerSettings};
+use super::{error::blocking, packages, runtime::ContainerSettings};
 
 /// The interval between detections. Each one also restores the firewall rules of containers if
 /// another program has removed them.
@@ -23,6 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Detects the capabilities now, and then regularly until all receivers are dropped.
 pub(super) async fn watch(
     fixed: Vec<fleet_supervisor::Feature>,
+    packages: &[Engine],
     settings: ContainerSettings,
     scratch: PathBuf,
 ) -> watch::Receiver<Vec<wire::Capability>> {
@@ -32,6 +34,11 @@ pub(super) async fn watch(
         scratch,
         containers: CachedCheck::default(),
         builder: CachedCheck::default(),
+        packages: Vec::from_iter(
+            packages
+                .iter()
+                .map(|&engine| (engine, CachedCheck::default())),
+        ),
     };
     let (first, mut prober) = blocking(move || (prober.probe(), prober)).await;
     let (sender, receiver) = watch::channel(first);
@@ -56,6 +63,7 @@ struct Prober {
     scratch: PathBuf,
     containers: CachedCheck,
     builder: CachedCheck,
+    packages: Vec<(Engine, CachedCheck)>,
 }
 
 impl Prober {
@@ -84,6 +92,13 @@ impl Prober {
             PORTS_CAPABILITY,
             Ok("extra TCP and UDP ports, and links to resources and services".to_owned()),
         ));
+        for (engine, check) in &mut self.packages {
+            let versions = check.run(|| packages::versions(*engine));
+            all.push(capability_from_result(
+                engine.packages_capability(),
+                versions,
+            ));
+        }
         all
     }
 }

@@ -39,10 +39,9 @@ pub(crate) trait Executor: Send + Sync + 'static {
     /// Runs one check against the frontend at `address`.
     fn probe(
         &self,
-        id: FrontendId,
+        frontend: &Launch,
         check: &HealthCheck,
         address: &str,
-        host: &str,
     ) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Stops the main process and all steps. `pre_stop` runs first, within `grace`.

@@ -26,6 +26,7 @@ mod ledger;
 mod log_forwarding;
 mod logs;
 mod order;
+mod packages;
 mod probe;
 mod reconcile;
 mod runtime;
@@ -88,7 +89,9 @@ pub async fn run_processes(
     let ledger = Ledger::at(root.join("ledger.pb"));
     logs::adopt(node.paths().logs(), &ledger, supervisor).await?;
     let features = runtime.capabilities().features();
-    let capabilities = capabilities::watch(features, containers, root.join("probe")).await;
+    let packages = &settings.resource_packages;
+    let capabilities =
+        capabilities::watch(features, packages, containers, root.join("probe")).await;
     let (builds, executor) = open_directories(node, &runtime)?;
 
     let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")

@@ -14,6 +14,7 @@
 //! parent. Its code is read-only and shared with the other frontends of its release.
 
 mod builds;
+mod checks;
 mod command;
 mod containers;
 mod directories;
@@ -201,17 +202,6 @@ impl Runtime {
         self.exit_of(id, process)
     }
 
-    /// Runs a health check command in the frontend's container and kills it after `timeout`. The
-    /// error describes why the check failed.
-    pub async fn exec_check(
-        &self,
-        id: FrontendId,
-        argv: &[String],
-        timeout: Duration,
-    ) -> Result<(), String> {
-        exec::check(&self.containers.main_keeper_dir(id), argv, timeout).await
-    }
-
     /// Returns all frontends that are running or have exited and were not removed, including those
     /// of an earlier agent.
     pub async fn inventory(&self) -> Result<BTreeMap<FrontendId, InventoryState>, RuntimeError> {
@@ -334,8 +324,8 @@ impl Runtime {
 
     /// Kills the steps of a frontend. Ignores those that never ran.
     async fn kill_steps(&self, id: FrontendId) -> Result<(), RuntimeError> {
-        for step in Step::ALL {
-            if let Err(error) = self.supervisor.kill(&step_id(id, step)).await
+        for name in names::steps(id) {
+            if let Err(error) = self.supervisor.kill(&name).await
                 && error.refusal() != Some(Refusal::NotFound)
             {
                 return Err(error.into());

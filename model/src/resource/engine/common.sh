@@ -48,7 +48,7 @@ initialise_with_entrypoint() {
     server=$!
     # Process 1 of a container ignores signals that have no handler.
     trap 'exit 1' INT TERM
-    until "$check" >/dev/null 2>&1; do
+    until ("$check") >/dev/null 2>&1; do
         kill -0 "$server" 2>/dev/null || [ -d "/proc/$server" ] || fail "the initialisation failed"
         sleep 0.2
     done

@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154 # follows common.sh
+# shellcheck shell=bash disable=SC2153,SC2154 # follows common.sh
 set -o pipefail
 # New versions of MariaDB have only the first name of each program, and MySQL only the second.
 client=$(program mariadb mysql)
@@ -42,7 +42,7 @@ GRANT ALL ON *.* TO root@'%' WITH GRANT OPTION;
 SQL
 }
 
-do_ready() { query 'SELECT 1'; }
+do_ready() { query 'DO 1'; }
 
 do_console() { connect "$client" --database="${1:-app}"; }
 

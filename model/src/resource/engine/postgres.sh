@@ -56,7 +56,7 @@ initialise_with_packages() (
     fi
 )
 
-do_ready() { pg_isready --host=127.0.0.1 --dbname=postgres; }
+do_ready() { reply=$(pg_isready --host=127.0.0.1 --dbname=postgres) || fail "$reply"; }
 
 do_console() {
     [ -t 0 ] || { do_sql "$@"; return; }

@@ -15,7 +15,7 @@ major_version() { redis-server --version | sed 's/.* v=\([0-9]*\).*/\1/'; }
 
 do_serve() {
     prepare_volume mkdir -m 700 "$staging"
-    cd "$data"
+    cd "$data" || exit
     # A write is acknowledged only when it is on disk. Only an import writes dump.rdb.
     cat >redis.conf <<CONF
 port $PORT

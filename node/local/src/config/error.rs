@@ -60,6 +60,10 @@ pub enum SettingsError {
     PortRange,
     #[error("frontend_uids must not include 0, which is root, or numbers above 4294967293")]
     UidRange,
+    #[error(
+        "resource_packages has {0:?}; it takes postgres, postgis, mariadb, redis and memcached, or off"
+    )]
+    ResourcePackages(String),
     #[error(transparent)]
     Containers(#[from] ContainersError),
     #[error("label {0:?} is not of the form key=value")]

@@ -32,6 +32,7 @@ pub(super) struct File {
     pub domain: Option<String>,
     pub cluster_name: Option<String>,
     pub roles: Option<Vec<String>>,
+    pub resource_packages: Option<String>,
     pub frontend_ports: Option<String>,
     pub frontend_uids: Option<String>,
     pub container_ids: Option<String>,

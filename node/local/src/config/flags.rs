@@ -222,6 +222,16 @@ pub struct Flags {
     /// table.
     #[arg(long = "label", global = true, value_name = "KEY=VALUE")]
     pub labels: Vec<String>,
+    /// Types of resources that run from this node's packages instead of images [default: off]
+    ///
+    /// Comma-separated: postgres, postgis, mariadb, redis, memcached.
+    #[arg(
+        long,
+        global = true,
+        env = "FLEETD_RESOURCE_PACKAGES",
+        value_name = "TYPES"
+    )]
+    pub resource_packages: Option<String>,
     /// Ports for frontends [default: 20000-29999]
     ///
     /// fleet does not restrict access to them, so allow only the nodes to connect.

@@ -7,10 +7,12 @@ use std::num::{NonZeroU16, NonZeroU32};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use fleet_model::resource::engine::Engine;
+
 use super::file::{File, RaftFile};
 use super::{
     AccessLogMode, Containers, Endpoint, Flags, IngressTimeouts, Network, Paths, Range, Roles,
-    SettingsError,
+    SettingsError, packages,
 };
 
 /// The resolved settings of a node.
@@ -48,6 +50,7 @@ pub struct Settings {
     pub cluster_name: String,
     pub roles: Roles,
     pub labels: BTreeMap<String, String>,
+    pub resource_packages: Vec<Engine>,
     pub frontend_ports: Range,
     pub frontend_uids: Range,
     pub containers: Containers,
@@ -133,6 +136,7 @@ impl Settings {
                     .map(|role| role.as_str().to_owned())
                     .collect(),
             ),
+            resource_packages: packages::format(&self.resource_packages),
             frontend_ports: Some(self.frontend_ports.to_string()),
             frontend_uids: Some(self.frontend_uids.to_string()),
             container_ids: self.containers.configured_ids.map(|ids| ids.to_string()),
@@ -226,6 +230,9 @@ impl Settings {
             cluster_name: text(&flags.cluster_name, file.cluster_name, "fleet"),
             roles,
             labels: labels(&flags.labels, file.labels)?,
+            resource_packages: packages::parse(
+                flags.resource_packages.clone().or(file.resource_packages),
+            )?,
             frontend_ports: ports(flags.frontend_ports.clone().or(file.frontend_ports))?,
             frontend_uids: uids(flags.frontend_uids.clone().or(file.frontend_uids))?,
             containers: Containers::parse(

@@ -110,6 +110,10 @@ fn errors_name_the_invalid_setting() {
             "frontend_ports = '3000-2000'",
             "frontend_ports is not usable",
         ),
+        (
+            "resource_packages = 'redis,mysql'",
+            "resource_packages has \"mysql\"",
+        ),
         ("frontend_uids = '0-10'", "frontend_uids must not include 0"),
         ("container_ids = '0-65535'", "container_ids"),
         ("container_ids = '1048576-1048999'", "container_ids"),

@@ -113,18 +113,19 @@ impl Executor for NodeExecutor {
 
     async fn probe(
         &self,
-        id: FrontendId,
+        frontend: &Launch,
         check: &HealthCheck,
         address: &str,
-        host: &str,
     ) -> Result<(), String> {
-        probe::probe(check, address, host).await?;
+        probe::probe(check, address, &frontend.assignment.check_host).await?;
         match check.kind {
-            CheckKind::Command => {
+            CheckKind::Command if frontend.image().is_some() => {
+                let id = frontend.assignment.id;
                 self.runtime
                     .exec_check(id, &check.argv, check.timeout)
                     .await
             }
+            CheckKind::Command => self.runtime.run_check(frontend, check).await,
             _ => Ok(()),
         }
     }

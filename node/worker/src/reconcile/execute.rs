@@ -122,9 +122,9 @@ impl<H: Executor> EventLoop<H> {
                     Some(port) => status.ports.remove(&port).unwrap_or_default(),
                     None => status.address,
                 };
-                let host = assignment.check_host.clone();
+                let launch = self.launch(frontend, None);
                 self.spawn(id, async move |executor| {
-                    let result = executor.probe(id, &check, &address, &host).await;
+                    let result = executor.probe(&launch, &check, &address).await;
                     Outcome::Probed(kind, result)
                 });
             }

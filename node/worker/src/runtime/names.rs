@@ -19,10 +19,20 @@ pub(super) fn step_id(id: FrontendId, step: Step) -> ProcessId {
     parse_id(&format!("f-{id}.{step}"))
 }
 
+/// Returns the id of the health check command of a plain process.
+pub(super) fn check_id(id: FrontendId) -> ProcessId {
+    parse_id(&format!("f-{id}.check"))
+}
+
+/// Returns the ids of all processes of a frontend but the main one.
+pub(super) fn steps(id: FrontendId) -> impl Iterator<Item = ProcessId> {
+    let steps = Step::ALL.map(|step| step_id(id, step));
+    steps.into_iter().chain([check_id(id)])
+}
+
 /// Returns the ids of all steps of a frontend, followed by that of its main process.
 pub(super) fn all(id: FrontendId) -> impl Iterator<Item = ProcessId> {
-    let steps = Step::ALL.map(|step| step_id(id, step));
-    steps.into_iter().chain([process_id(id)])
+    steps(id).chain([process_id(id)])
 }
 
 pub(super) fn build_step_id(key: &BuildKey, number: usize) -> ProcessId {

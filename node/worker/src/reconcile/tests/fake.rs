@@ -190,13 +190,7 @@ impl Executor for FakeExecutor {
         Ok(end(&ended).unwrap())
     }
 
-    async fn probe(
-        &self,
-        _: FrontendId,
-        _: &HealthCheck,
-        address: &str,
-        _: &str,
-    ) -> Result<(), String> {
+    async fn probe(&self, _: &Launch, _: &HealthCheck, address: &str) -> Result<(), String> {
         let starts = self.0.starts.lock().unwrap();
         let unhealthy = self.0.unhealthy.lock().unwrap();
         let checked = starts

@@ -1,0 +1,57 @@
+//! Runs the command of a health check and kills it after a timeout. An error describes why the check
+//! failed.
+
+use std::time::Duration;
+
+use fleet_container::exec;
+use fleet_model::{assignment::HealthCheck, ids::FrontendId};
+use fleet_supervisor::ProcessSpec;
+
+use super::{Runtime, limits::with_defaults, names::check_id};
+use crate::launch::Launch;
+
+impl Runtime {
+    /// Runs the command in the frontend's container.
+    pub async fn exec_check(
+        &self,
+        id: FrontendId,
+        argv: &[String],
+        timeout: Duration,
+    ) -> Result<(), String> {
+        exec::check(&self.containers.main_keeper_dir(id), argv, timeout).await
+    }
+
+    /// Runs the command in the sandbox of a plain process.
+    pub(crate) async fn run_check(
+        &self,
+        frontend: &Launch,
+        check: &HealthCheck,
+    ) -> Result<(), String> {
+        let name = check_id(frontend.assignment.id);
+        let process = ProcessSpec {
+            argv: check.argv.clone(),
+            limits: with_defaults(frontend.assignment.limits, None),
+            ..self
+                .plain_process(name.clone(), frontend)
+                .map_err(not_run)?
+        };
+        let ended = tokio::time::timeout(check.timeout, self.launcher.run(process)).await;
+        if ended.is_err() {
+            self.supervisor.kill(&name).await.map_err(not_run)?;
+        }
+        // The supervisor starts an id only once, and the next check has the same.
+        self.supervisor.forget(&name).await.map_err(not_run)?;
+        let seconds = check.timeout.as_secs_f32();
+        let process = ended.map_err(|_| format!("command timed out after {seconds} s"))?;
+        let exit = process.map_err(not_run)?.exit.unwrap_or_default();
+        match (exit.code, exit.output.last()) {
+            (Some(0), _) => Ok(()),
+            (_, Some(line)) => Err(format!("command {exit}: {line}")),
+            (_, None) => Err(format!("command {exit}")),
+        }
+    }
+}
+
+fn not_run(error: impl std::error::Error) -> String {
+    format!("command did not run: {error}")
+}

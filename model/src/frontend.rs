@@ -198,7 +198,7 @@ impl fmt::Display for Exit {
 }
 
 impl Frontend {
-    /// Whether it belongs in the route table.
+    /// Whether it belongs in the route table and in the targets of links.
     #[must_use]
     pub fn routable(&self) -> bool {
         let may_respond = match self.observed.phase {
@@ -206,7 +206,8 @@ impl Frontend {
             Phase::Lost => self.observed.served,
             _ => false,
         };
-        self.desired == Desired::Run && may_respond && self.observed.address.is_some()
+        let has_port = self.observed.address.is_some() || !self.observed.ports.is_empty();
+        self.desired == Desired::Run && may_respond && has_port
     }
 
     /// Returns the `ip:port` on its node that leads to `port` of `service`, once it has started.

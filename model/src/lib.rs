@@ -29,6 +29,7 @@ pub mod health;
 pub mod ids;
 pub mod image;
 pub mod job;
+pub mod link;
 pub mod logs;
 pub mod manifest;
 pub mod mass_failure;

@@ -10,6 +10,7 @@ mod external;
 mod health;
 mod interpolate;
 mod numbers;
+mod ports;
 mod scale;
 mod security;
 mod service;
@@ -26,6 +27,7 @@ pub use self::{
     health::{Health, Liveness, Startup, Timings},
     interpolate::{interpolated, names_in},
     numbers::{NumberTemplate, NumberTemplates},
+    ports::MAX_PORTS,
     scale::{Resources, Scale, Targets},
     security::SecurityContext,
     service::{

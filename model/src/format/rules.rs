@@ -111,6 +111,9 @@ impl Manifest {
         let needs_v2 = |service: &Service| {
             let mut build = service.build.iter();
             service.runtime != RuntimeOptions::default()
+                || !service.ports.is_empty()
+                || !service.links.is_empty()
+                || service.check_ports().next().is_some()
                 || service.external_metric.is_some()
                 || service.requests.gpus.is_some()
                 || !service.numbers.is_empty()

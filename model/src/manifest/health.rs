@@ -2,6 +2,7 @@
 
 use fleet_wire::Wire;
 
+use super::Port;
 use crate::time::Millis;
 
 /// The readiness check, which decides whether a frontend receives requests.
@@ -10,6 +11,9 @@ pub struct Health {
     /// `None`: a TCP connection is enough.
     #[wire(1)]
     pub path: Option<String>,
+    /// `None`: the port of the service.
+    #[wire(2200)]
+    pub port: Option<Port>,
     /// Uses the gRPC health service instead of `path`.
     #[wire(450)]
     pub grpc: bool,
@@ -35,6 +39,7 @@ impl Default for Health {
     fn default() -> Self {
         Self {
             path: None,
+            port: None,
             grpc: false,
             interval: Millis::seconds(5),
             timeout: Millis::seconds(4),
@@ -49,6 +54,9 @@ pub struct Liveness {
     /// A status from 200 to 399 is a success.
     #[wire(1)]
     pub path: String,
+    /// `None`: the port of the service.
+    #[wire(2200)]
+    pub port: Option<Port>,
     #[wire(2)]
     pub timings: Timings,
 }
@@ -59,6 +67,9 @@ pub struct Startup {
     /// `None`: a TCP connection to the port is enough.
     #[wire(1)]
     pub path: Option<String>,
+    /// `None`: the port of the service.
+    #[wire(2200)]
+    pub port: Option<Port>,
     /// The frontend fails after `failure` consecutive failures.
     #[wire(2)]
     pub timings: Timings,

@@ -11,7 +11,7 @@ use super::{
     Declared, ExternalMetric, Health, Liveness, Manifest, NumberTemplates, Resources, Scale,
     SecurityContext, Startup, Targets,
 };
-use crate::{ids::ServiceName, time::Millis};
+use crate::{ids::ServiceName, port::TransportPort, time::Millis};
 
 /// An entry of `services`.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -28,6 +28,12 @@ pub struct Service {
     /// A service without a port has no endpoint or network checks, and is healthy while it runs.
     #[wire(4)]
     pub port: Option<Port>,
+    /// `ports` and `agent.ports`. They may include the number of `port`.
+    #[wire(2200)]
+    pub ports: BTreeSet<TransportPort>,
+    /// The services for which it gets `NAME_URL`. Each has a port.
+    #[wire(2201)]
+    pub links: BTreeSet<ServiceName>,
     /// Not reachable from outside.
     #[wire(5)]
     pub internal: bool,
@@ -374,6 +380,8 @@ impl Default for Service {
             image: None,
             build: None,
             port: None,
+            ports: BTreeSet::new(),
+            links: BTreeSet::new(),
             internal: false,
             health: Health::default(),
             liveness: None,

@@ -69,12 +69,12 @@ fn unsupported(name: &ServiceName, service: &Service) -> Vec<String> {
         ));
     }
     let checks = [
-        ("liveness", service.liveness.is_some()),
-        ("startupProbe", service.startup.is_some()),
+        ("liveness", service.liveness.as_ref().map(|c| &c.port)),
+        ("startupProbe", service.startup.as_ref().map(|c| &c.port)),
     ];
     let without_port = checks
         .iter()
-        .find(|(_, present)| *present && service.port.is_none());
+        .find(|(_, port)| matches!(port, Some(None)) && service.port.is_none());
     if let Some((check, _)) = without_port {
         all.push(format!(
             "service {name:?} has no port that its {check} could ask"
@@ -128,6 +128,7 @@ mod tests {
                 manifest(|service| {
                     service.startup = Some(Startup {
                         path: None,
+                        port: None,
                         timings: Timings::default(),
                     });
                 }),

@@ -15,9 +15,11 @@ impl Manifest {
     pub fn missing_variables<'a>(&'a self, variables: &Variables) -> Vec<&'a str> {
         let required = self.services.values().flat_map(|service| {
             let declared = self.declared_for(service);
+            let is_linked = |name: &&str| service.link_variables().any(|(_, v)| v == *name);
             declared
                 .into_iter()
                 .filter_map(|(name, default)| default.is_none().then_some(name))
+                .filter(move |name| !is_linked(name))
         });
         let missing: BTreeSet<&str> = required
             .filter(|name| !variables.contains_key(*name) && !SYSTEM_VARIABLES.contains(name))
@@ -26,7 +28,7 @@ impl Manifest {
     }
 
     /// Returns the variables of a service: the declared ones with their defaults, and those that
-    /// its commands refer to as `${NAME}`. The worker adds the system variables. An unknown service
+    /// its commands (as `${NAME}`) or its `links` refer to. The worker adds the system variables. An unknown service
     /// gets none.
     #[must_use]
     pub fn variables_of(
@@ -46,8 +48,12 @@ impl Manifest {
             || service.environment.everything
             || self.declares_nothing();
         let referenced: BTreeSet<&str> = service.runs().flat_map(super::Run::names).collect();
+        let linked: BTreeSet<_> = service.link_variables().map(|(_, name)| name).collect();
         let passed = variables.iter().filter(|(name, _)| {
-            everything || declared.contains_key(&***name) || referenced.contains(&***name)
+            everything
+                || declared.contains_key(&***name)
+                || referenced.contains(&***name)
+                || linked.contains(&***name)
         });
         result.extend(passed.map(|(name, value)| (name.to_string(), value.to_string())));
         result.retain(|name, _| !SYSTEM_VARIABLES.contains(&name.as_str()));

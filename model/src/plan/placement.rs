@@ -13,6 +13,7 @@ use std::{
 use self::capacity::Requested;
 use crate::{
     State, Time,
+    assignment::PORTS_CAPABILITY,
     environment::Loaded,
     frontend::{Desired, Frontend},
     ids::{LoadedKey, NodeId, ServiceName},
@@ -74,7 +75,7 @@ type Filter = (fn(&Candidate<'_>) -> bool, &'static str);
 const NO_CPU: &str = "have too little free CPU";
 const NO_MEMORY: &str = "have too little free memory";
 
-const FILTERS: [Filter; 12] = [
+const FILTERS: [Filter; 13] = [
     (|c| c.node.has(Role::Worker), "are not workers"),
     (|c| c.node.lease != Lease::New, "have never connected"),
     (|c| c.node.lease == Lease::Ready, "do not respond"),
@@ -115,6 +116,13 @@ const FILTERS: [Filter; 12] = [
                 || c.node.capability(CONTAINERS_CAPABILITY).is_some()
         },
         "need a newer fleetd to start it in a subdirectory",
+    ),
+    (
+        |c| {
+            c.node.supports(PORTS_CAPABILITY)
+                || c.service.is_none_or(|s| s.extra_ports().is_empty())
+        },
+        "need a newer fleetd for its extra ports",
     ),
     (|c| c.fits.0, NO_CPU),
     (|c| c.fits.1, NO_MEMORY),

@@ -2,6 +2,7 @@
 //! worker needs to run one frontend or job.
 
 mod job;
+mod links;
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,7 @@ use fleet_model::{
     ids::{Digest, FrontendId, LoadedKey, NodeId, ServiceName},
     image::Image,
     job::Job,
+    link,
     manifest::{Manifest, Service, Timings},
     node::{Node, Role},
     release::Variables,
@@ -26,10 +28,15 @@ use fleet_proto::internal::{AssignmentDelta, FullAssignments, worker_order::Orde
 use fleet_wire::Wire as _;
 use imbl::OrdSet;
 
-/// The last instruction sent to a worker for each of its frontends and jobs. The rest of an
-/// assignment does not change after placement.
+use self::links::SentLinks;
+
+/// What was last sent to a worker for each of its frontends and jobs. The rest of an assignment
+/// does not change after placement.
 #[derive(Debug, Default)]
-pub(super) struct SentAssignments(BTreeMap<FrontendId, Instruction>);
+pub(super) struct SentAssignments {
+    instructions: BTreeMap<FrontendId, Instruction>,
+    links: SentLinks,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Instruction {
@@ -67,36 +74,46 @@ impl Instruction {
 impl SentAssignments {
     /// Returns all assignments of `node`, for the start of a session.
     pub(super) fn full(state: &State, node: NodeId) -> (Self, Order) {
-        let sent = Self::current(state, node);
-        let assignments = encode(state, sent.0.keys());
-        (sent, Order::Full(FullAssignments { assignments }))
+        let mut sent = Self::default();
+        let AssignmentDelta { upserts, .. } = sent.update(state, node);
+        (
+            sent,
+            Order::Full(FullAssignments {
+                assignments: upserts,
+            }),
+        )
     }
 
     /// Returns the changes since the last message to the worker, if there are any.
     pub(super) fn delta(&mut self, state: &State, node: NodeId) -> Option<Order> {
-        let now = Self::current(state, node);
-        let changed = now.0.keys().filter(|id| self.0.get(id) != now.0.get(id));
-        let upserts = encode(state, changed);
-        let removed = self.0.keys().filter(|id| !now.0.contains_key(*id));
-        let removals: Vec<u64> = removed.map(|id| id.0).collect();
-        *self = now;
-        let has_changes = !upserts.is_empty() || !removals.is_empty();
-        has_changes.then_some(Order::Delta(AssignmentDelta { upserts, removals }))
+        let delta = self.update(state, node);
+        let has_changes = !delta.upserts.is_empty() || !delta.removals.is_empty();
+        has_changes.then_some(Order::Delta(delta))
     }
 
-    fn current(state: &State, node: NodeId) -> Self {
-        let frontends = state.frontends_on(node);
-        let frontends = frontends.map(|f| (f.id, Instruction::for_frontend(f)));
-        let jobs = state.jobs.active_on(node);
-        let jobs = jobs.map(|job| (job.id, Instruction::for_job(job)));
-        Self(frontends.chain(jobs).collect())
+    fn update(&mut self, state: &State, node: NodeId) -> AssignmentDelta {
+        let before = std::mem::replace(&mut self.instructions, instructions(state, node));
+        let (now, relinked) = (&self.instructions, self.links.update(state, node));
+        let is_changed = |id: &&FrontendId| before.get(id) != now.get(id) || relinked.contains(id);
+        let encode = |id: &FrontendId| {
+            let mut assignment = assignment(state, *id)?;
+            assignment.links.extend(self.links.of(state, *id));
+            Some(Bytes::from(assignment.encode()))
+        };
+        let removed = before.keys().filter(|id| !now.contains_key(*id));
+        AssignmentDelta {
+            upserts: now.keys().filter(is_changed).filter_map(encode).collect(),
+            removals: removed.map(|id| id.0).collect(),
+        }
     }
 }
 
-fn encode<'a>(state: &State, ids: impl Iterator<Item = &'a FrontendId>) -> Vec<Bytes> {
-    ids.filter_map(|id| assignment(state, *id))
-        .map(|assignment| assignment.encode().into())
-        .collect()
+fn instructions(state: &State, node: NodeId) -> BTreeMap<FrontendId, Instruction> {
+    let frontends = state.frontends_on(node);
+    let frontends = frontends.map(|f| (f.id, Instruction::for_frontend(f)));
+    let jobs = state.jobs.active_on(node);
+    let jobs = jobs.map(|job| (job.id, Instruction::for_job(job)));
+    frontends.chain(jobs).collect()
 }
 
 fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {
@@ -141,6 +158,8 @@ fn service_assignment(
     let artefact = artefact(state, &build.digest, build.size, &build.replicas);
     let assigned = |image| assigned_image(state, build, image);
     let environment = state.environments.get(&key.environment);
+    let mut passed = manifest.variables_of(name, variables);
+    passed.extend(link::variables(build, manifest, name, variables));
     Some(Assignment {
         app: key.environment.app.to_string(),
         environment: key.environment.name.to_string(),
@@ -148,7 +167,7 @@ fn service_assignment(
         release_id: key.release.to_string(),
         service: name.to_string(),
         command: service.command.clone(),
-        variables: manifest.variables_of(name, variables),
+        variables: passed,
         wants_port: service.port.is_some(),
         health: image
             .and_then(|image| image_health_check(service, image))
@@ -160,19 +179,20 @@ fn service_assignment(
         init_step: service.init_step.clone(),
         post_start: service.lifecycle.post_start.clone(),
         pre_stop: service.lifecycle.pre_stop.clone(),
-        liveness: service
-            .liveness
-            .as_ref()
-            .map(|check| repeated_check(Some(&check.path), check.timings)),
-        startup: service
-            .startup
-            .as_ref()
-            .map(|check| repeated_check(check.path.as_ref(), check.timings)),
+        liveness: service.liveness.as_ref().map(|check| RepeatedCheck {
+            port: service.extra_port_number(check.port.as_ref()),
+            ..repeated_check(Some(&check.path), check.timings)
+        }),
+        startup: service.startup.as_ref().map(|check| RepeatedCheck {
+            port: service.extra_port_number(check.port.as_ref()),
+            ..repeated_check(check.path.as_ref(), check.timings)
+        }),
         agent: service.agent,
         singleton: service.singleton,
         image: image.map(assigned),
         init_image: build.init_image_of(name).map(assigned),
         manifest_port: service.port.as_ref().map(|port| port.number),
+        ports: service.extra_ports(),
         directory: service
             .runtime
             .directory
@@ -243,7 +263,7 @@ fn image_health_check(service: &Service, image: &Image) -> Option<HealthCheck> {
 
 fn health_check(service: &Service) -> HealthCheck {
     let health = &service.health;
-    let (kind, path) = match (&service.port, &health.path) {
+    let (kind, path) = match (health.port.as_ref().or(service.port.as_ref()), &health.path) {
         (None, _) => (CheckKind::Settle, None),
         (Some(_), _) if health.grpc => (CheckKind::Grpc, None),
         (Some(_), Some(path)) => (CheckKind::Http, Some(path)),
@@ -252,6 +272,7 @@ fn health_check(service: &Service) -> HealthCheck {
     HealthCheck {
         kind,
         path: path.cloned().unwrap_or_default(),
+        port: service.extra_port_number(health.port.as_ref()),
         interval: health.interval.into(),
         timeout: health.timeout.into(),
         start_deadline: health.start_deadline.into(),

@@ -8,7 +8,7 @@ use super::{
     error::Position,
     keys::{self, Key, Kind},
     node::{self, Node, Value},
-    values,
+    ports, values,
 };
 
 /// Checks a whole manifest.
@@ -66,6 +66,7 @@ fn entry(key: &Key, node: &Node, what: &str) -> Vec<ManifestError> {
         Kind::Choice(words) => values::choice(node, name, words).err(),
         Kind::Run => values::run(node, name).err(),
         Kind::Port => values::port(node, name).err(),
+        Kind::Ports => ports::list(node, name).err(),
         Kind::Path => {
             values::path(node, &format!("a {} path", health_check_name(name, what))).err()
         }

@@ -56,6 +56,8 @@ pub(super) enum Kind {
     /// A line for the shell, or a list of words.
     Run,
     Port,
+    /// A list of TCP and UDP ports.
+    Ports,
     /// A URL path on the frontend.
     Path,
     /// `N` or `A-B`.

@@ -19,6 +19,7 @@ mod keys;
 mod merge;
 mod node;
 mod normalise;
+mod ports;
 mod prune;
 mod read;
 mod reference;

@@ -2,6 +2,7 @@
 
 mod checks;
 mod external;
+mod links;
 mod scale;
 mod security;
 mod service;
@@ -28,6 +29,7 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
         let service = service::read(key, node, dialect, report);
         services.extend(name.zip(report.keep(service)));
     }
+    links::read(&top, &mut services, report);
     let names =
         |section| -> BTreeSet<String> { top.within(section).names().map(str::to_owned).collect() };
     Manifest {

@@ -84,6 +84,7 @@ fn value(kind: &Kind) -> String {
         Kind::Choice(words) => words.join(", "),
         Kind::Run => "a string, or a list of strings".to_owned(),
         Kind::Port => "1 to 65535, or `scheme:number`".to_owned(),
+        Kind::Ports => "a list of `5000`, `5001/udp` or `{port: 5001, protocol: udp}`".to_owned(),
         Kind::Path => "a path".to_owned(),
         Kind::Count => "`2` or `1-5`, up to 10000".to_owned(),
         Kind::Domains => "host names".to_owned(),

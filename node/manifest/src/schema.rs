@@ -4,6 +4,7 @@
 //! It uses draft 7, which the YAML plug-ins of editors support. It covers keys, types and bounds.
 //! Rules that involve several keys are checked only by the parser.
 
+use fleet_model::manifest::MAX_PORTS;
 use serde_json::{Value, json};
 
 use super::keys::{Effect, Key, Kind, TOP};
@@ -78,6 +79,11 @@ fn value(kind: &Kind) -> Value {
             {"type": "string", "pattern": "^((https?|grpc|secure-grpc):)?[0-9]+$"},
             variable(),
         ]}),
+        Kind::Ports => json!({"type": "array", "maxItems": MAX_PORTS, "items": {"anyOf": [
+            {"type": "integer", "minimum": 1, "maximum": 65535},
+            {"type": "string", "pattern": "^[0-9]+(/(tcp|udp|TCP|UDP))?$"},
+            {"type": "object", "required": ["port"]},
+        ]}}),
         Kind::Count => json!({"anyOf": [
             {"type": "integer", "minimum": 0, "maximum": 10000},
             {"type": "string", "pattern": "^[0-9]+(-[0-9]+)?$"},

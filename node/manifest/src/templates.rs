@@ -12,8 +12,8 @@ use super::{
 };
 
 /// Stands for the port until its number is known, because other keys depend on whether a service
-/// has one.
-const PLACEHOLDER_PORT: u16 = 80;
+/// has one. No check uses this port, so the port of a check is not mistaken for it.
+const PLACEHOLDER_PORT: u16 = 1;
 
 /// Returns the templates of each service that has a number with variables.
 pub(super) fn extract(root: &mut Node, dialect: Dialect) -> BTreeMap<String, NumberTemplates> {

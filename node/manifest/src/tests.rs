@@ -7,6 +7,7 @@ mod external;
 mod generated;
 mod malformed;
 mod numbers;
+mod ports;
 mod report;
 mod timers;
 
@@ -82,6 +83,7 @@ timers:
             health: Health {
                 grpc: false,
                 path: Some("/health".into()),
+                port: None,
                 interval: Millis::seconds(2),
                 timeout: Millis::seconds(1),
                 start_deadline: Millis::seconds(20),

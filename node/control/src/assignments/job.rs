@@ -55,6 +55,7 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
         }),
         wants_port: false,
         manifest_port: None,
+        ports: [].into(),
         health: HealthCheck::default(),
         liveness: None,
         startup: None,

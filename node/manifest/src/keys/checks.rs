@@ -36,7 +36,7 @@ pub(super) const HEALTH: &[Key] = &[
         "port",
         PORT,
         "3000",
-        "the port to check; loading the release fails unless it is the service's port",
+        "the port to check; it need not be in `ports`",
     )
     .defaults_to("the service's port"),
     key("timeout", SECONDS, "1", "seconds to wait for a response")
@@ -75,7 +75,7 @@ pub(super) const LIVENESS: &[Key] = &[
         "port",
         PORT,
         "3000",
-        "the port to check; loading the release fails unless it is the service's port",
+        "the port to check; it need not be in `ports`",
     )
     .defaults_to("the service's port"),
     key(
@@ -119,7 +119,7 @@ pub(super) const STARTUP: &[Key] = &[
         "port",
         PORT,
         "3000",
-        "the port to check; loading the release fails unless it is the service's port",
+        "the port to check; it need not be in `ports`",
     )
     .defaults_to("the service's port"),
     key(
@@ -134,8 +134,7 @@ pub(super) const STARTUP: &[Key] = &[
         "tcpSocketPort",
         PORT,
         "3000",
-        "the port to connect to instead of requesting a path; loading the release fails \
-         unless it is the service's port",
+        "the port to connect to instead of requesting a path",
     ),
     key("timeout", SECONDS, "3", "seconds to wait for a response").defaults_to(AS_LIVENESS),
 ];

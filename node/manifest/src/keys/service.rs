@@ -115,7 +115,7 @@ pub(super) const SERVICE: &[Key] = &[
         "{preStop: ./deregister}",
         "hooks that run when a frontend starts and stops",
     ),
-    key("links", Kind::Texts, "[api]", "services whose addresses Convox passes as `NAME_URL`; each link causes a warning").ignored(),
+    key("links", Kind::Texts, "[api]", "services whose addresses a container gets as `NAME_URL` (docs/containers.md)"),
     key(
         "liveness",
         Kind::Section(LIVENESS),
@@ -143,7 +143,7 @@ pub(super) const SERVICE: &[Key] = &[
          with `grpc`, the ingress connects with HTTP/2",
     )
     .defaults_to("none: no endpoint, healthy while it runs"),
-    key("ports", Kind::Anything, "[5000, 5001/udp]", "additional ports").refused(),
+    key("ports", Kind::Ports, "[5000, 5001/udp]", "up to 32 further ports, for other services and balancers; an agent listens on them on its node (docs/containers.md)"),
     key("privileged", Kind::Flag, "true", "full privileges on the node").defaults_to("false").refused(),
     key("resources", Kind::Texts, "[main]", "the resources whose addresses the service receives"),
     key(
@@ -208,7 +208,12 @@ const AGENT: &[Key] = &[
         "whether the service is an agent",
     )
     .defaults_to("true"),
-    key("ports", Kind::Anything, "[8125/udp]", "additional ports").refused(),
+    key(
+        "ports",
+        Kind::Ports,
+        "[8125/udp]",
+        "alias of the service's `ports`",
+    ),
 ];
 
 const BUILD: &[Key] = &[

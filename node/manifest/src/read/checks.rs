@@ -1,7 +1,7 @@
 //! `health`, `liveness` and `startupProbe`.
 
 use fleet_model::{
-    manifest::{Health, Liveness, Startup, Timings},
+    manifest::{Health, Liveness, Port, Scheme, Startup, Timings},
     time::Millis,
 };
 
@@ -12,7 +12,11 @@ use super::super::{
     values,
 };
 
-pub(super) fn health(node: &Node, dialect: Dialect) -> Result<Health, ManifestError> {
+pub(super) fn health(
+    node: &Node,
+    dialect: Dialect,
+    main: Option<&Port>,
+) -> Result<Health, ManifestError> {
     let mut health = Health::default();
     if let Value::Text(_) = node.value {
         health.path = Some(values::path(node, "a health path")?);
@@ -33,6 +37,11 @@ pub(super) fn health(node: &Node, dialect: Dialect) -> Result<Health, ManifestEr
             Dialect::Convox => Millis(grace.0 + health.start_deadline.0),
         };
     }
+    health.port = port(
+        fields.get("port"),
+        main,
+        main.map_or(Scheme::Http, |main| main.scheme),
+    )?;
     health.path = match fields.text("path") {
         _ if fields.flag("disable") == Some(true) => None,
         // A mapping without a path checks `/`.
@@ -41,19 +50,28 @@ pub(super) fn health(node: &Node, dialect: Dialect) -> Result<Health, ManifestEr
     Ok(health)
 }
 
-pub(super) fn liveness(service: &Fields<'_>) -> Result<Option<Liveness>, ManifestError> {
+pub(super) fn liveness(
+    service: &Fields<'_>,
+    main: Option<&Port>,
+) -> Result<Option<Liveness>, ManifestError> {
     let fields = service.within("liveness");
     let Some(path) = fields.text("path") else {
         return Ok(None);
     };
     let timings = timings(&fields, Timings::default());
-    Ok(Some(Liveness { path, timings }))
+    let port = port(fields.get("port"), main, Scheme::Http)?;
+    Ok(Some(Liveness {
+        path,
+        port,
+        timings,
+    }))
 }
 
 /// Missing timings default to those of `liveness`.
 pub(super) fn startup(
     service: &Fields<'_>,
     liveness: Option<&Liveness>,
+    main: Option<&Port>,
 ) -> Result<Option<Startup>, ManifestError> {
     let Some(node) = service.get("startupProbe") else {
         return Ok(None);
@@ -67,7 +85,32 @@ pub(super) fn startup(
         .map(|liveness| liveness.timings)
         .unwrap_or_default();
     let timings = timings(&fields, fallback);
-    Ok(Some(Startup { path, timings }))
+    let node = fields.get("tcpSocketPort").or(fields.get("port"));
+    let port = port(node, main, Scheme::Http)?;
+    Ok(Some(Startup {
+        path,
+        port,
+        timings,
+    }))
+}
+
+/// Returns the port of a check, unless it is `main`, the port of the service. Another port has the
+/// scheme `default` if the manifest names none.
+fn port(
+    node: Option<&Node>,
+    main: Option<&Port>,
+    default: Scheme,
+) -> Result<Option<Port>, ManifestError> {
+    let Some(node) = node else { return Ok(None) };
+    let mut port = values::port(node, "port")?;
+    let fields = Fields::of(node);
+    let number = fields.get("port").unwrap_or(node);
+    let has_prefix = matches!(&number.value, Value::Text(text) if text.contains(':'));
+    if !has_prefix && fields.get("scheme").is_none() {
+        let same = main.filter(|main| main.number == port.number);
+        port.scheme = same.map_or(default, |main| main.scheme);
+    }
+    Ok(Some(port).filter(|port| Some(port) != main))
 }
 
 fn timings(fields: &Fields<'_>, defaults: Timings) -> Timings {

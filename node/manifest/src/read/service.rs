@@ -1,18 +1,19 @@
 //! One entry of `services`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::manifest::{
-    self, Affinity, Build, DEFAULT_TERMINATION_GRACE, Deployment, Health, Lifecycle, Run,
-    RuntimeOptions, Service,
+    self, Affinity, Build, DEFAULT_TERMINATION_GRACE, Deployment, Health, Lifecycle, MAX_PORTS,
+    Run, RuntimeOptions, Service,
 };
+use fleet_model::port::TransportPort;
 
 use super::{
     super::{
         Dialect, ManifestError, Report,
         fields::Fields,
         node::{Key, Node, Value},
-        values,
+        ports, values,
     },
     checks, declared, external, scale, security, unsupported,
 };
@@ -36,16 +37,15 @@ pub(super) fn read(
     let port = port.transpose()?;
     let singleton = fields.flag("singleton").unwrap_or(false);
     let agent = agent(&fields);
-    let liveness = checks::liveness(&fields)?;
+    let liveness = checks::liveness(&fields, port.as_ref())?;
     let build = fields.get("build").map(build).transpose();
     if build.is_err() {
         report.removed.insert((key.name.clone(), "build"));
     }
     let health = fields.get("health");
     let health = health
-        .map(|node| checks::health(node, dialect))
+        .map(|node| checks::health(node, dialect, port.as_ref()))
         .transpose()?;
-    warn_about_links(&fields, &what, report)?;
     let scale = fields.get("scale");
     let (external_metric, external_target) = report.keep(external::read(&fields)).flatten().unzip();
     Ok(Service {
@@ -59,7 +59,7 @@ pub(super) fn read(
             ..health.unwrap_or_default()
         },
         startup: report
-            .keep(checks::startup(&fields, liveness.as_ref()))
+            .keep(checks::startup(&fields, liveness.as_ref(), port.as_ref()))
             .flatten(),
         liveness,
         scale: scale.and_then(|node| report.keep(scale::counts(node, &what))?),
@@ -92,31 +92,24 @@ pub(super) fn read(
             .get("nodeAffinityLabels")
             .map(affinity)
             .unwrap_or_default(),
-        unsupported_keys: unsupported::keys(node, port.as_ref()),
+        unsupported_keys: unsupported::keys(node),
+        ports: extra_ports(&fields)?,
+        links: BTreeSet::new(),
         port,
     })
 }
 
-/// Warns about each entry of `links`. Convox sets `NAME_URL` for it, but fleet cannot set a default
-/// here, because the address of a service depends on the environment.
-fn warn_about_links(
-    fields: &Fields<'_>,
-    what: &str,
-    report: &mut Report,
-) -> Result<(), ManifestError> {
-    let Some(node) = fields.get("links") else {
-        return Ok(());
-    };
-    for link in values::texts(node, "links")? {
-        let variable = link.to_ascii_uppercase().replace('-', "_");
-        report.warn(|| {
-            node.error(format!(
-                "the link from {what} to {link} has no effect; if the service needs \
-                 {variable}_URL, declare it in environment and set it with fleet env set"
-            ))
-        });
+fn extra_ports(fields: &Fields<'_>) -> Result<BTreeSet<TransportPort>, ManifestError> {
+    let mut all = BTreeSet::new();
+    let lists = [fields.get("ports"), fields.within("agent").get("ports")];
+    for node in lists.into_iter().flatten() {
+        all.extend(ports::list(node, "ports")?);
+        if all.len() > MAX_PORTS {
+            let problem = format!("ports and agent.ports can have {MAX_PORTS} entries together");
+            return Err(node.error(problem));
+        }
     }
-    Ok(())
+    Ok(all)
 }
 
 fn node_selector(fields: &Fields<'_>) -> Result<BTreeMap<String, String>, ManifestError> {

@@ -2,35 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use fleet_model::manifest::Port;
-
 use super::super::{
     fields::Fields,
     keys::{Effect, Key, Kind, TOP},
     node::{Node, Value},
-    values,
 };
 
 /// Returns the paths of those keys, such as `scale.gpu`.
-pub(super) fn keys(service: &Node, port: Option<&Port>) -> BTreeSet<String> {
+pub(super) fn keys(service: &Node) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let services = TOP.iter().find(|key| key.name == "services");
     let known = services.map(|key| key.kind.keys()).unwrap_or_default();
     collect(service, known, "", &mut found);
-    // Checks are supported only on the service's own port.
-    let port_keys = [
-        ("health", "port"),
-        ("liveness", "port"),
-        ("startupProbe", "port"),
-        ("startupProbe", "tcpSocketPort"),
-    ];
-    for (section, name) in port_keys {
-        let check_port = Fields::of(service).within(section).get(name);
-        let check_port = check_port.and_then(|node| values::port(node, name).ok());
-        if check_port.is_some_and(|check| port.is_none_or(|port| port.number != check.number)) {
-            found.insert(format!("{section}.{name}"));
-        }
-    }
     found
 }
 

@@ -117,13 +117,6 @@ fn the_number_of_warnings_is_limited() {
 }
 
 #[test]
-fn a_link_warns_about_its_variable() {
-    let report = report("fleet.yml", "services: {www: {links: [my-api]}}");
-    assert_eq!(report.errors, []);
-    assert!(report.warnings[0].problem.contains("MY_API_URL"));
-}
-
-#[test]
 fn a_network_load_balancer_is_unsupported() {
     assert!(
         www_with("nlb: [{port: 1}]")

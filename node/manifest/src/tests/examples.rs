@@ -67,6 +67,7 @@ fn all_keys_of_a_web_service_are_parsed() {
         web.liveness,
         Some(Liveness {
             path: "/alive".to_owned(),
+            port: None,
             timings
         })
     );
@@ -74,6 +75,7 @@ fn all_keys_of_a_web_service_are_parsed() {
         web.startup,
         Some(Startup {
             path: Some("/started".to_owned()),
+            port: None,
             timings: Timings {
                 interval: Millis::seconds(1),
                 failure_threshold: 30,
@@ -210,12 +212,8 @@ fn unsupported_keys_are_recorded() {
     assert_eq!(
         unsupported_keys,
         [
-            "agent.ports",
-            "health.port",
-            "ports",
             "scale.autoscale.gpuUtilization",
             "scale.autoscale.queueDepth",
-            "startupProbe.tcpSocketPort",
             "volumes"
         ]
     );

@@ -1,12 +1,14 @@
 //! Generates manifests in which every field varies.
 
 use fleet_model::{
+    ids::ServiceName,
     ids::TimerName,
     manifest::{
         Affinity, Build, Concurrency, Declared, Deployment, ExternalMetric, Health, Lifecycle,
         Liveness, Manifest, MetricSource, NumberTemplate, Parallelism, Port, Resources, Run, Scale,
         Scheme, Service, Startup, Targets, Timer, Timings, Variable,
     },
+    port::TransportPort,
     time::Millis,
     timer::Schedule,
 };
@@ -132,6 +134,14 @@ fn service() -> impl Strategy<Value = Service> {
                     command,
                     image,
                     build,
+                    ports: port
+                        .iter()
+                        .map(|p| TransportPort::udp(p.number.max(1)))
+                        .collect(),
+                    links: ServiceName::parse("api")
+                        .into_iter()
+                        .filter(|_| agent)
+                        .collect(),
                     port,
                     internal,
                     health,
@@ -198,23 +208,36 @@ fn port() -> impl Strategy<Value = Port> {
 
 fn health() -> impl Strategy<Value = Health> {
     let durations = any::<[u64; 3]>();
-    (option::of(text()), any::<bool>(), durations).prop_map(
-        |(path, grpc, [interval, timeout, deadline])| Health {
+    (
+        option::of(text()),
+        option::of(port()),
+        any::<bool>(),
+        durations,
+    )
+        .prop_map(|(path, port, grpc, [interval, timeout, deadline])| Health {
             path,
+            port,
             grpc,
             interval: Millis(interval),
             timeout: Millis(timeout),
             start_deadline: Millis(deadline),
-        },
-    )
+        })
 }
 
 fn liveness() -> impl Strategy<Value = Liveness> {
-    (text(), timings()).prop_map(|(path, timings)| Liveness { path, timings })
+    (text(), option::of(port()), timings()).prop_map(|(path, port, timings)| Liveness {
+        path,
+        port,
+        timings,
+    })
 }
 
 fn startup() -> impl Strategy<Value = Startup> {
-    (option::of(text()), timings()).prop_map(|(path, timings)| Startup { path, timings })
+    (option::of(text()), option::of(port()), timings()).prop_map(|(path, port, timings)| Startup {
+        path,
+        port,
+        timings,
+    })
 }
 
 fn timings() -> impl Strategy<Value = Timings> {

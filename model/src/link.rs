@@ -1,0 +1,184 @@
+//! How a container reaches the other services of its release.
+//!
+//! Every result here changes only together with the environment's entry in
+//! [`State::route_changes`], so a caller can keep it until then.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    State,
+    assignment::Link,
+    build::Build,
+    frontend::Frontend,
+    ids::{LoadedKey, NodeId, ServiceName},
+    manifest::{Manifest, check},
+    rejection::{Code, Rejection},
+    release::Variables,
+};
+
+/// The limit for the ports of other services that one container reaches.
+const MAX_LINKS: usize = 256;
+
+/// The limit for the frontends of a service that the containers of one node use. It bounds the size
+/// of an assignment, and the number of nodes that one change of a large service concerns.
+const MAX_TARGETS: usize = 100;
+
+/// The frontends, or the jobs, of one service on one node. They have the same links.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Clients {
+    pub release: LoadedKey,
+    pub service: ServiceName,
+    pub node: NodeId,
+    pub are_jobs: bool,
+}
+
+impl Clients {
+    /// Returns a link for each port of the other services. Those in `links` come first.
+    ///
+    /// A frontend reaches its own service only if `links` names it. Otherwise each change of a
+    /// frontend would change the assignments of all others, even in an app with one service.
+    #[must_use]
+    pub fn links(&self, state: &State, build: &Build, manifest: &Manifest) -> Vec<Link> {
+        let own = manifest.services.get(&self.service);
+        let Some(own) = own.filter(|_| has_own_network(build, &self.service)) else {
+            return Vec::new();
+        };
+        let unnamed = manifest
+            .services
+            .keys()
+            .filter(|name| !own.links.contains(*name) && (self.are_jobs || **name != self.service));
+        let services = own.links.iter().chain(unnamed);
+        let services = services.filter_map(|name| manifest.services.get_key_value(name));
+        let links = services.flat_map(|(name, service)| {
+            service.declared_ports().map(move |port| {
+                let addresses = self.releases(state).map(|key| {
+                    let loaded = state.loaded.get(&key)?;
+                    let service = loaded.manifest.services.get(name)?;
+                    let frontends = self.targets(state, &key, name, service.agent).into_iter();
+                    let addresses = frontends.filter_map(|f| f.address_of(service, port));
+                    Some(addresses.map(str::to_owned).collect::<Vec<_>>())
+                });
+                let mut addresses = addresses.flatten();
+                Link {
+                    hosts: self.hosts(state, name),
+                    port,
+                    targets: addresses.find(|all| !all.is_empty()).unwrap_or_default(),
+                }
+            })
+        });
+        let named = links.filter(|link| !link.hosts.is_empty());
+        named.take(MAX_LINKS).collect()
+    }
+
+    /// Returns the names that Convox gives a service.
+    fn hosts(&self, state: &State, service: &ServiceName) -> Vec<String> {
+        let (app, rack) = (&self.release.environment.app, &state.cluster.name);
+        let qualified = format!("{service}.{app}.{rack}.local").to_ascii_lowercase();
+        let qualified = Some(qualified).filter(|host| check::domain(host).is_ok());
+        let short = Some(service.to_string()).filter(|host| host != "localhost");
+        short.into_iter().chain(qualified).collect()
+    }
+
+    /// Returns the releases to look for targets in: its own, then those that get the environment's
+    /// traffic. A promotion replaces each service at its own pace, and the release of a job need
+    /// not be loaded.
+    fn releases<'a>(&'a self, state: &'a State) -> impl Iterator<Item = LoadedKey> {
+        let environment = &self.release.environment;
+        let active = state.environments.get(environment);
+        let rollout = state.rollouts.get(environment);
+        let sharing = rollout.filter(|rollout| rollout.phase.shares_traffic());
+        let releases = [
+            Some(&self.release.release),
+            active.and_then(|environment| environment.active.as_ref()),
+            sharing.and_then(|rollout| rollout.incoming.as_ref()),
+            sharing.and_then(|rollout| rollout.outgoing.as_ref()),
+        ];
+        releases.into_iter().flatten().map(|release| LoadedKey {
+            environment: environment.clone(),
+            release: release.clone(),
+        })
+    }
+
+    fn targets<'a>(
+        &self,
+        state: &'a State,
+        key: &LoadedKey,
+        service: &ServiceName,
+        is_agent: bool,
+    ) -> Vec<&'a Frontend> {
+        let Some(group) = state.group(key, service) else {
+            return Vec::new();
+        };
+        let routable = |id| state.frontends.get(&id).filter(|f| f.routable());
+        let mut targets: Vec<_> = group.ready().filter_map(routable).collect();
+        // A frontend on a lost node may still respond.
+        if targets.is_empty() {
+            targets.extend(group.not_healthy().filter_map(routable));
+        }
+        if is_agent && targets.iter().any(|f| f.node == self.node) {
+            targets.retain(|f| f.node == self.node);
+        }
+        if targets.len() > MAX_TARGETS {
+            targets.sort_by_key(|f| rank(self.node, f));
+            targets.truncate(MAX_TARGETS);
+        }
+        targets
+    }
+}
+
+/// A hash that gives each node its own stable order of frontends (rendezvous hashing).
+fn rank(node: NodeId, frontend: &Frontend) -> u64 {
+    const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+    let mixed = (node.0.wrapping_mul(ODD) ^ frontend.id.0).wrapping_mul(ODD);
+    (mixed ^ mixed >> 32).wrapping_mul(ODD)
+}
+
+/// Returns `NAME_URL` for each of the `links` of a container, unless the release sets it.
+#[must_use]
+pub fn variables(
+    build: &Build,
+    manifest: &Manifest,
+    service: &ServiceName,
+    set: &Variables,
+) -> BTreeMap<String, String> {
+    let own = manifest.services.get(service);
+    let own = own.filter(|_| has_own_network(build, service));
+    let links = own.into_iter().flat_map(|own| own.link_variables());
+    links
+        .filter(|(_, variable)| !set.contains_key(variable.as_str()))
+        .filter_map(|(name, variable)| {
+            Some((variable, manifest.services.get(name)?.link_url(name)?))
+        })
+        .collect()
+}
+
+/// Rejects `links` of a service in the node's network, unless it gets the variable in another way.
+/// The ports of frontends change, so there is no address that such a process could keep.
+pub(crate) fn check_links(build: &Build, set: &Variables) -> Result<(), Rejection> {
+    for (name, service) in &build.manifest.services {
+        if service.links.is_empty() || has_own_network(build, name) {
+            continue;
+        }
+        let variables = build.manifest.variables_of(name, set);
+        let mut links = service.link_variables();
+        if let Some((target, variable)) = links.find(|(_, v)| !variables.contains_key(v)) {
+            let kind = match service.agent {
+                true => "an agent",
+                false => "a plain process",
+            };
+            let message = format!(
+                "service {name} links to {target}, but {kind} uses the node's network, where \
+                 services have no names"
+            );
+            return Err(Rejection::new(Code::Unsupported, message).hint(format!(
+                "set the public URL of {target} (fleet env set {variable}=URL), or remove the link"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn has_own_network(build: &Build, service: &ServiceName) -> bool {
+    let entry = build.manifest.services.get(service);
+    build.image_of(service).is_some() && entry.is_some_and(|entry| !entry.agent)
+}

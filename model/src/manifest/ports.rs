@@ -1,0 +1,69 @@
+//! The ports of a service, and the variables of its `links`.
+
+use std::collections::BTreeSet;
+
+use super::{Port, Scheme, Service};
+use crate::{ids::ServiceName, port::TransportPort};
+
+/// The limit for `ports` of one service. A plain process needs a BPF program for each of its ports,
+/// and a cgroup can have 64.
+pub const MAX_PORTS: usize = 32;
+
+impl Service {
+    /// Returns the ports to which other services can connect, beginning with `port`.
+    pub fn declared_ports(&self) -> impl Iterator<Item = TransportPort> {
+        let main = self.main_port();
+        let others = self.ports.iter().copied();
+        main.into_iter()
+            .chain(others.filter(move |port| Some(*port) != main))
+    }
+
+    /// Returns the ports besides `port` that need a port on the node, including those of checks.
+    #[must_use]
+    pub fn extra_ports(&self) -> BTreeSet<TransportPort> {
+        let checked = self
+            .check_ports()
+            .map(|port| TransportPort::tcp(port.number));
+        let all = self.ports.iter().copied().chain(checked);
+        all.filter(|port| Some(*port) != self.main_port()).collect()
+    }
+
+    /// Returns the number of a check's port, unless it is the service's `port`.
+    #[must_use]
+    pub fn extra_port_number(&self, checked: Option<&Port>) -> Option<u16> {
+        let number = checked.map(|port| port.number);
+        number.filter(|number| Some(TransportPort::tcp(*number)) != self.main_port())
+    }
+
+    /// Returns the ports that checks use instead of `port`.
+    pub(crate) fn check_ports(&self) -> impl Iterator<Item = &Port> {
+        let liveness = self.liveness.iter().flat_map(|check| &check.port);
+        let startup = self.startup.iter().flat_map(|check| &check.port);
+        self.health.port.iter().chain(liveness).chain(startup)
+    }
+
+    /// Returns the URL of the service in a container that links to it, if it has a port.
+    #[must_use]
+    pub fn link_url(&self, name: &ServiceName) -> Option<String> {
+        let port = self.declared_ports().next()?;
+        let scheme = match self.port.as_ref().map(|port| port.scheme) {
+            Some(Scheme::Http | Scheme::Grpc) => "http".to_owned(),
+            Some(Scheme::Https | Scheme::SecureGrpc) => "https".to_owned(),
+            None => port.protocol.to_string(),
+        };
+        Some(format!("{scheme}://{name}:{}", port.number))
+    }
+
+    /// Returns each service of `links` with the name of its variable, such as `MY_API_URL`.
+    pub(crate) fn link_variables(&self) -> impl Iterator<Item = (&ServiceName, String)> {
+        self.links.iter().map(|name| {
+            let prefix = name.as_str().to_ascii_uppercase().replace('-', "_");
+            (name, format!("{prefix}_URL"))
+        })
+    }
+
+    fn main_port(&self) -> Option<TransportPort> {
+        let port = self.port.as_ref();
+        port.map(|port| TransportPort::tcp(port.number))
+    }
+}

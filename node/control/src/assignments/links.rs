@@ -1,0 +1,94 @@
+//! The links in assignments, whose targets change while a frontend or job runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_model::{
+    State,
+    assignment::Link,
+    ids::{FrontendId, NodeId},
+    link::Clients,
+};
+
+/// The links that a worker has last received.
+#[derive(Debug, Default)]
+pub(super) struct SentLinks(BTreeMap<Clients, Sent>);
+
+#[derive(Debug)]
+struct Sent {
+    /// The last change of the environment's routes. The links are computed again only after another.
+    route_version: Option<u64>,
+    links: Vec<Link>,
+    changed: bool,
+}
+
+impl SentLinks {
+    /// Returns the frontends and jobs on `node` whose links differ from those of the last call.
+    pub(super) fn update(&mut self, state: &State, node: NodeId) -> BTreeSet<FrontendId> {
+        let mut before = std::mem::take(&mut self.0);
+        let frontends = state.frontends_on(node).map(|frontend| frontend.id);
+        let all = frontends.chain(state.jobs.active_on(node).map(|job| job.id));
+        all.filter(|id| {
+            let Some(clients) = clients(state, *id) else {
+                return false;
+            };
+            let sent = self.0.entry(clients).or_insert_with_key(|clients| {
+                let version = state.route_changes.get(&clients.release.environment);
+                let route_version = version.copied();
+                let (changed, links) = match before.remove(clients) {
+                    Some(sent) if sent.route_version == route_version => (false, sent.links),
+                    sent => {
+                        let links = links(state, *id);
+                        (sent.is_some_and(|sent| sent.links != links), links)
+                    }
+                };
+                Sent {
+                    route_version,
+                    links,
+                    changed,
+                }
+            });
+            sent.changed
+        })
+        .collect()
+    }
+
+    /// Returns the links of a frontend or job, as of the last update.
+    pub(super) fn of(&self, state: &State, id: FrontendId) -> Vec<Link> {
+        let sent = clients(state, id).and_then(|clients| self.0.get(&clients));
+        sent.map(|sent| sent.links.clone()).unwrap_or_default()
+    }
+}
+
+fn clients(state: &State, id: FrontendId) -> Option<Clients> {
+    Some(match state.frontends.get(&id) {
+        Some(frontend) => Clients {
+            release: frontend.loaded.clone(),
+            service: frontend.service.clone(),
+            node: frontend.node,
+            are_jobs: false,
+        },
+        None => {
+            let job = state.jobs.get(id)?;
+            Clients {
+                release: job.release_key(),
+                service: job.spec.service.clone(),
+                node: job.node?,
+                are_jobs: true,
+            }
+        }
+    })
+}
+
+fn links(state: &State, id: FrontendId) -> Vec<Link> {
+    let links = clients(state, id).and_then(|clients| {
+        let (build, manifest) = match state.loaded.get(&clients.release) {
+            Some(loaded) => (state.builds.get(&loaded.build)?, loaded.manifest.clone()),
+            None => {
+                let job = state.jobs.get(id)?;
+                (job.build(state)?, job.manifest(state)?)
+            }
+        };
+        Some(clients.links(state, build, &manifest))
+    });
+    links.unwrap_or_default()
+}

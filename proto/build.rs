@@ -12,6 +12,8 @@ const WITH_SECRETS: &[&str] = &[
     ".fleet.v1.AddRegistryRequest",
     ".fleet.v1.ResourceCredentials",
     ".fleet.internal.LogForwarder",
+    ".fleet.v1.GetConfigFileResponse",
+    ".fleet.v1.SetConfigFileRequest",
     ".fleet.v1.LogCollector",
     ".fleet.v1.AddCertificateRequest",
     ".fleet.internal.ServedCertificate",

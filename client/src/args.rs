@@ -21,6 +21,7 @@ mod setting;
 mod snapshot;
 mod sql;
 mod timer;
+mod volume;
 mod whitelist;
 
 use std::sync::LazyLock;
@@ -51,6 +52,7 @@ pub use setting::SettingArgs;
 pub use snapshot::{SnapshotCreate, SnapshotKind, SnapshotRestore, SnapshotVerb};
 pub use sql::{SqlArgs, SqlVerb};
 pub use timer::TimerVerb;
+pub use volume::{ConfigFileVerb, SetConfigFile, VolumeVerb};
 pub use whitelist::{LimitOptions, Rate, WhitelistVerb};
 
 /// The heading of the global flags. Help pages print it after the command's own flags.
@@ -160,9 +162,11 @@ pub enum Noun {
     /// Manage public keys for SSH and git push
     #[command(subcommand)]
     Key(KeyVerb),
-    /// Show or change the settings of the cluster
+    /// Show or change the settings of the cluster, and the files of configMounts
     #[command(subcommand)]
     Config(ConfigVerb),
+    /// List the files of configMounts; config get and config set read and change them
+    Configs,
     /// Show or change the counts of services
     Scale(ScaleArgs),
     /// Replace the frontends of one service or of all services gradually
@@ -173,6 +177,9 @@ pub enum Noun {
     /// Manage commands that run on a schedule
     #[command(subcommand)]
     Timers(TimerVerb),
+    /// List or destroy the persistent directories of an environment
+    #[command(subcommand)]
+    Volumes(VolumeVerb),
     /// List or restart services
     #[command(subcommand)]
     Services(ServiceVerb),
@@ -260,6 +267,8 @@ pub enum ConfigVerb {
     Sql(SqlArgs),
     #[command(flatten)]
     Git(GitVerb),
+    #[command(flatten)]
+    File(ConfigFileVerb),
 }
 
 #[derive(Debug, Args)]

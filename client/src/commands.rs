@@ -7,6 +7,7 @@ mod builds;
 mod certificate;
 mod cluster;
 mod config;
+mod config_files;
 mod context;
 mod environment;
 mod events;
@@ -31,6 +32,7 @@ mod sql;
 mod timers;
 mod upload;
 mod variables;
+mod volumes;
 mod whitelist;
 
 use crate::args::Noun;
@@ -56,6 +58,8 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
         Noun::Scale(options) => Box::pin(services::scale(session, options)).await,
         Noun::Restart { service } => Box::pin(services::restart(session, service)).await,
         Noun::Timers(verb) => Box::pin(timers::run(session, verb)).await,
+        Noun::Volumes(verb) => Box::pin(volumes::run(session, verb)).await,
+        Noun::Configs => Box::pin(config_files::list(session)).await,
         Noun::Services(verb) => Box::pin(services::run(session, verb)).await,
         Noun::Resources(verb) => Box::pin(resources::run(session, verb)).await,
         Noun::Database(verb) => Box::pin(resources::database::run(session, verb)).await,

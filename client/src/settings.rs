@@ -148,6 +148,19 @@ pub(crate) static SETTINGS: &[Setting] = &[
         row: |env| env.maintenance.then(|| ("maintenance mode", "ON".into())),
     },
     Setting {
+        verb: "nfs",
+        arguments: "ENV ON|OFF",
+        about: "ON: releases loaded afterwards mount a shared directory at /nfs/shared",
+        examples: ["nfs prod ON", "staging nfs OFF"],
+        parser: Parser::Switch(|target, on| {
+            let mut update = switch(EnvironmentsClient::set_nfs, "NFS", target, on);
+            update.message += "; this applies to releases loaded from now on";
+            update
+        }),
+        json: |env| Some(env.nfs.into()),
+        row: |env| env.nfs.then(|| ("nfs", "ON".into())),
+    },
+    Setting {
         verb: "redirect",
         arguments: "ENV ON|OFF",
         about: "ON: redirect HTTP to HTTPS for hosts whose certificate is not self-signed",

@@ -30,6 +30,7 @@ mod sql_script;
 mod timer;
 mod token;
 mod variables;
+mod volume;
 mod whitelist;
 
 #[cfg(test)]
@@ -63,6 +64,7 @@ pub(crate) use sql_script::{SqlScriptList, SqlScriptView};
 pub(crate) use timer::{TimerList, TimerRunList};
 pub(crate) use token::{CreatedTokenView, TokenList};
 pub(crate) use variables::{VariableChangeView, VariablesView};
+pub(crate) use volume::{ConfigFileList, VolumeList};
 pub(crate) use whitelist::{WhitelistList, WhitelistView};
 
 /// A JSON array of views. Each kind of list defines its own table.

@@ -42,6 +42,7 @@ pub fn violations(state: &State) -> Vec<String> {
     certificates_are_consistent(state, &mut problems);
     whitelists_are_consistent(state, &mut problems);
     ssh_keys_are_consistent(state, &mut problems);
+    crate::volume::check::violations(state, &mut problems);
     acme_is_consistent(state, &mut problems);
     problems
 }

@@ -15,6 +15,7 @@ mod certificate;
 mod checks;
 mod clock;
 mod cluster;
+mod config;
 mod domain;
 mod entry;
 mod environment;
@@ -24,6 +25,7 @@ mod history;
 mod job;
 mod load;
 mod logs;
+mod mounts;
 mod node;
 mod observe;
 mod prepare;
@@ -44,6 +46,7 @@ mod timer;
 mod trust;
 mod update;
 mod variables;
+mod volume;
 
 pub use access::{Change as AccessChange, LimitChange};
 pub use backup::BackupResult;
@@ -74,6 +77,7 @@ pub use ssh::KeyChange;
 pub use timer::TimerCommand;
 pub use trust::{Change as TrustChange, NewAuthority, NewToken, PresentedToken};
 pub use variables::{MAX_VALUE_BYTES, MAX_VARIABLES, VariableChange};
+pub use volume::{VolumeCommand, refuse_if_node_has_volumes};
 
 pub use crate::builtin::{SYSTEM_VARIABLES, system_actor};
 pub use crate::{

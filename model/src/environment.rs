@@ -109,6 +109,12 @@ pub struct Settings {
     pub autoscaling: Autoscaling,
     #[wire(1000, with = with::omit_default)]
     pub logs: LogSettings,
+    /// Releases that are loaded from now on mount the shared directory.
+    #[wire(2100)]
+    pub nfs: bool,
+    /// The contents set with `config set`, by id. They override those of the manifest.
+    #[wire(2101)]
+    pub configs: OrdMap<String, Arc<str>>,
 }
 
 /// The values set with `scale` for a service. `None` keeps the manifest's or the environment's.
@@ -159,6 +165,8 @@ impl Settings {
             scale: OrdMap::new(),
             autoscaling: Autoscaling::default(),
             logs: LogSettings::default(),
+            nfs: false,
+            configs: OrdMap::new(),
         }
     }
 }

@@ -9,11 +9,13 @@ mod declared;
 mod external;
 mod health;
 mod interpolate;
+mod mount;
 mod numbers;
 mod ports;
 mod scale;
 mod security;
 mod service;
+mod storage;
 mod timer;
 mod unsupported;
 mod variables;
@@ -26,6 +28,7 @@ pub use self::{
     external::{ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, parse_thousandths},
     health::{Health, Liveness, Startup, Timings},
     interpolate::{interpolated, names_in},
+    mount::{MAX_CONFIG_BYTES, MAX_MOUNTS, ServiceMount, Storage, is_storage_id},
     numbers::{NumberTemplate, NumberTemplates},
     ports::MAX_PORTS,
     scale::{Resources, Scale, Targets},
@@ -52,6 +55,9 @@ pub struct Manifest {
     pub services: BTreeMap<ServiceName, Service>,
     #[wire(1100)]
     pub timers: BTreeMap<TimerName, Timer>,
+    /// The values of `configs`, by id. It has only those that a service mounts.
+    #[wire(2100)]
+    pub configs: BTreeMap<String, String>,
     /// Version 0.1.0 stored only the names of timers, so such a build cannot be loaded.
     #[wire(4)]
     pub v1_timers: BTreeSet<String>,

@@ -225,6 +225,13 @@ impl Node {
         u32::try_from(gpus.count()).unwrap_or(u32::MAX)
     }
 
+    /// Returns the host name or IP address of [`Self::address`], without brackets.
+    #[must_use]
+    pub fn host(&self) -> &str {
+        let host = self.address.rsplit_once(':').map(|(host, _)| host);
+        host.unwrap_or(&self.address).trim_matches(['[', ']'])
+    }
+
     /// Returns its failure domain: the label `zone`.
     #[must_use]
     pub fn zone(&self) -> Option<&str> {

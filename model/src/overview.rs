@@ -14,6 +14,7 @@ use crate::{
     state::Group,
     time::Millis,
     timer,
+    volume::Kind,
 };
 
 /// Request rates are averages over this time.
@@ -112,6 +113,13 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
         let unhealthy =
             frontends.filter(|f| f.holds_slot() && f.observed.phase == Phase::Unhealthy);
         problems.extend(unhealthy.map(|frontend| explain::describe(state, frontend)));
+    }
+    for volume in state.volumes_of(key) {
+        if let (Kind::Local | Kind::Shared, Some(outage)) =
+            (volume.kind, state.volume_outage(volume))
+        {
+            problems.push(format!("volume {} {outage}", volume.name));
+        }
     }
     let blocked = |w: &&Waiting| w.environment.as_ref() == Some(key) && is_problem(&w.reason);
     problems.extend(waiting.iter().filter(blocked).map(|w| w.reason.to_string()));

@@ -120,6 +120,10 @@ pub enum Code {
     UnknownRegistry,
     #[wire(2350)]
     UnknownScript,
+    #[wire(2100)]
+    UnknownVolume,
+    #[wire(2101)]
+    UnknownConfig,
     #[wire(501)]
     UnknownRule,
     #[wire(41)]
@@ -193,6 +197,8 @@ impl Code {
             | Self::UnknownScript
             | Self::UnknownCertificate
             | Self::UnknownWhitelist
+            | Self::UnknownVolume
+            | Self::UnknownConfig
             | Self::UnknownRegistry
             | Self::UnknownRule => Class::NotFound,
             _ => Class::Refused,
@@ -219,6 +225,8 @@ impl Code {
             Self::UnknownCertificate => "UNKNOWN_CERTIFICATE",
             Self::UnknownWhitelist => "UNKNOWN_WHITELIST",
             Self::UnknownRegistry => "UNKNOWN_REGISTRY",
+            Self::UnknownVolume => "UNKNOWN_VOLUME",
+            Self::UnknownConfig => "UNKNOWN_CONFIG",
             Self::UnknownRule => "UNKNOWN_RULE",
             Self::TokenRefused => "TOKEN_REFUSED",
             Self::AlreadyExists => "ALREADY_EXISTS",
@@ -244,7 +252,7 @@ impl Code {
         }
     }
 
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 40] = [
         Self::InvalidName,
         Self::InvalidValue,
         Self::RequestIdReused,
@@ -261,6 +269,8 @@ impl Code {
         Self::UnknownCertificate,
         Self::UnknownWhitelist,
         Self::UnknownRegistry,
+        Self::UnknownVolume,
+        Self::UnknownConfig,
         Self::UnknownRule,
         Self::TokenRefused,
         Self::AlreadyExists,

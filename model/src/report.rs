@@ -1,6 +1,6 @@
 //! The reasons why the planner is waiting. `env describe`, `--wait` and events show the same text.
 
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
 use crate::{
     Time,
@@ -105,7 +105,7 @@ pub struct NodeName {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub nodes: u32,
-    pub why: &'static str,
+    pub why: Cow<'static, str>,
 }
 
 impl fmt::Display for Reason {

@@ -315,6 +315,18 @@ impl State {
         self.nodes.values().filter(move |node| node.has(role))
     }
 
+    /// Returns `None` if a worker has the capability. Otherwise returns the reason of the first
+    /// worker that gives one, as a suffix such as ` (node a: …)`, or an empty string.
+    #[must_use]
+    pub fn lacks_capability(&self, name: &str) -> Option<String> {
+        let workers = || self.nodes_with(Role::Worker);
+        if workers().any(|node| node.supports(name)) {
+            return None;
+        }
+        let reason = workers().find_map(|node| Some((&node.name, &node.capability(name)?.detail)));
+        Some(reason.map_or_else(String::new, |(node, why)| format!(" (node {node}: {why})")))
+    }
+
     /// Whether a node was removed. Ids are log indexes and never reused, so an unknown id that is
     /// not in the future belongs to a removed node.
     #[must_use]

@@ -3,6 +3,9 @@
 //! A volume is bound to a node with its first user and never moves. Its directory is deleted only
 //! by an order that names its id, never because the state no longer lists it.
 
+pub(crate) mod check;
+pub mod mounts;
+
 use fleet_wire::Wire;
 
 pub use crate::ids::VolumeId;
@@ -10,6 +13,18 @@ use crate::{
     Time,
     ids::{EnvironmentKey, NodeId},
 };
+
+/// The name and path of the volume that `env nfs` adds to every service.
+pub const SHARED_DIRECTORY: &str = "/nfs/shared";
+
+/// The maximum number of names of volumes in an environment, without those of resources.
+pub const MAX_VOLUMES: usize = 100;
+
+/// The worker can export volumes. The detail of this capability is the directory that has them.
+pub const NFS_SERVER_CAPABILITY: &str = "nfs server";
+
+/// The worker can mount the volumes of other nodes.
+pub const NFS_CLIENT_CAPABILITY: &str = "nfs client";
 
 /// A persistent directory of an environment.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -32,6 +47,10 @@ pub struct Volume {
     pub node_name: String,
     #[wire(7)]
     pub created: Time,
+    /// The detail of [`NFS_SERVER_CAPABILITY`] when a user was last placed on another node. While
+    /// it is set, the volume is exported.
+    #[wire(8)]
+    pub nfs_directory: Option<String>,
 }
 
 /// What a volume is for, which determines where its users can run.
@@ -49,4 +68,15 @@ pub enum Kind {
     /// A volume that other nodes can mount if its node has an NFS server.
     #[wire(4)]
     Shared,
+    /// It is being filled from a snapshot. No service can use it.
+    #[wire(5)]
+    Temporary,
+}
+
+impl Kind {
+    /// Whether services find the volume by its name.
+    #[must_use]
+    pub fn is_of_services(self) -> bool {
+        matches!(self, Self::Local | Self::PerNode | Self::Shared)
+    }
 }

@@ -4,7 +4,8 @@ use std::fmt;
 
 use crate::internal::{BuildOrders, LogForwarder, ServedCertificate, TicketKey, WebhookRequest};
 use crate::v1::{
-    AddCertificateRequest, AddRegistryRequest, GetGitResponse, LogCollector, ResourceCredentials,
+    AddCertificateRequest, AddRegistryRequest, GetConfigFileResponse, GetGitResponse, LogCollector,
+    ResourceCredentials, SetConfigFileRequest,
 };
 
 /// Implements `Debug` with one field that is not secret.
@@ -22,11 +23,13 @@ macro_rules! debug_only {
 
 debug_only!(AddCertificateRequest.name);
 debug_only!(AddRegistryRequest.server);
+debug_only!(GetConfigFileResponse.id);
 debug_only!(GetGitResponse.remote);
 debug_only!(LogCollector.ca_pem);
 debug_only!(LogForwarder.protocol);
 debug_only!(ResourceCredentials.host);
 debug_only!(ServedCertificate.name);
+debug_only!(SetConfigFileRequest.id);
 debug_only!(TicketKey.id);
 debug_only!(WebhookRequest.app);
 

@@ -14,6 +14,7 @@ pub(super) async fn run(session: &mut Session, verb: ConfigVerb) -> Result {
     match verb {
         ConfigVerb::Git(verb) => git::config(session, verb).await,
         ConfigVerb::Sql(options) => sql::run(session, options.verb).await,
+        ConfigVerb::File(verb) => super::config_files::run(session, verb).await,
         ConfigVerb::Show => {
             let view = ConfigView::from(&get(session).await?);
             session.console.print(&view, ConfigView::text)

@@ -47,6 +47,7 @@ impl_service_client!(
     certificates_client::CertificatesClient,
     clones_client::ClonesClient,
     cluster_client::ClusterClient,
+    configs_client::ConfigsClient,
     environments_client::EnvironmentsClient,
     events_client::EventsClient,
     exec_client::ExecClient,
@@ -67,5 +68,6 @@ impl_service_client!(
     timers_client::TimersClient,
     trust_client::TrustClient,
     variables_client::VariablesClient,
+    volumes_client::VolumesClient,
     whitelists_client::WhitelistsClient,
 );

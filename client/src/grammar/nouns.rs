@@ -10,6 +10,7 @@ use crate::args::COMMANDS;
 const ALIASES: &[(&str, &[&str])] = &[
     ("nodes", &["node"]),
     ("registry", &["registries"]),
+    ("volume", &["volumes"]),
     ("contexts", &["context"]),
     ("snapshots", &["snapshot"]),
     ("rollback", &["releases", "rollback"]),
@@ -26,7 +27,6 @@ const UNAVAILABLE_NOUNS: &[&str] = &[
     "api",
     "auth",
     "balancers",
-    "configs",
     "deploy-debug",
     "limits",
     "notifications",
@@ -45,8 +45,8 @@ const UNAVAILABLE_VERBS: &[(&str, &[&str])] = &[
     ("apps", &["params", "export", "import", "wait"]),
     ("builds", &["export", "import", "import-image"]),
     ("services", &["update", "triggers"]),
-    ("config", &["billing-alarm", "get", "set"]),
     ("database", &["deadlocks"]),
+    ("config", &["billing-alarm"]),
     ("log", &["delete"]),
 ];
 

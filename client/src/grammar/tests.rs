@@ -164,7 +164,6 @@ fn unavailable_commands_are_reported_as_such() {
         "env cache flush prod",
         "env prod cache flush",
         "env solr prod ON",
-        "env nfs prod OFF",
         "env varnish prod ON",
         "env prod newrelic --newrelic-licence K",
         "env newrelic prod --clear-newrelic-licence",

@@ -54,7 +54,6 @@ const OPERATIONS: &[Verb] = &[
     Verb::unavailable("workers"),
     Verb::unavailable("cache").with_subverbs(&[Verb::unavailable("flush")]),
     Verb::unavailable("varnish"),
-    Verb::unavailable("nfs"),
     Verb::unavailable("solr"),
     Verb::unavailable("newrelic"),
     Verb::unavailable("sectionio"),
@@ -92,12 +91,13 @@ pub(super) const DESCRIBE: Verb = Verb::new("describe", 1..=1, "ENV");
 /// Words other than verbs that cannot be the name of an environment.
 const RESERVED_NAMES: &[&str] = &["active", "previous", "none", "all", "help"];
 
-/// The verbs for settings that version 0.1.0 had. They cannot be names of environments. Do not add
+/// The verbs for settings that version 0.1.0 had or reserved. They cannot be names of environments. Do not add
 /// newer verbs: an environment may already have that name.
 const RESERVED_SETTINGS: &[&str] = &[
     "cert",
     "guard",
     "maintenance",
+    "nfs",
     "protected",
     "recycling",
     "redirect",

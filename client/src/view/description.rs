@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::autoscaling::SettingsView;
 use super::environment::EnvironmentView;
+use super::volume::VolumeList;
 use super::whitelist::LimitView;
 use super::{enum_name, label, on_off, release_cell};
 use crate::output::{Block, Table, Time, escape, escape_lines};
@@ -45,6 +46,7 @@ pub(crate) struct DescriptionView {
     rollout: Option<RolloutView>,
     releases: Vec<LoadedReleaseView>,
     endpoints: Vec<EndpointView>,
+    volumes: VolumeList,
     waiting: Vec<WaitingView>,
 }
 
@@ -134,6 +136,7 @@ impl DescriptionView {
         if !endpoints.is_empty() {
             out.push_str(&format!("\nEndpoints:\n{}", endpoints.render()));
         }
+        out.push_str(&self.volumes.section());
         if !self.waiting.is_empty() {
             out.push_str("\nWaiting:\n");
             out.extend(self.waiting.iter().map(WaitingView::lines));
@@ -245,6 +248,7 @@ impl From<&EnvironmentDescription> for DescriptionView {
         Self {
             environment: EnvironmentView::from(&environment),
             whitelist: description.whitelist.clone(),
+            volumes: VolumeList::new(&description.volumes),
             recycling: description.recycling,
             settings: SettingValues(settings.collect()),
             setting_rows: SETTINGS

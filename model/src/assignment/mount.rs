@@ -60,6 +60,9 @@ pub enum MountSource {
         /// The host of that node, without a port.
         #[wire(1)]
         server: String,
+        /// The directory of that node that has its volumes.
+        #[wire(3)]
+        directory: String,
         #[wire(2)]
         volume: VolumeId,
     },
@@ -79,7 +82,7 @@ impl fmt::Debug for MountSource {
                 size_limit,
             } => write!(f, "Empty({name}, {memory}, {size_limit:?})"),
             Self::File(content) => write!(f, "File({} bytes)", content.len()),
-            Self::Nfs { server, volume } => write!(f, "Nfs({server}, {volume})"),
+            Self::Nfs { server, volume, .. } => write!(f, "Nfs({server}, {volume})"),
             Self::Host(path) => write!(f, "Host({path})"),
         }
     }

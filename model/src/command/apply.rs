@@ -153,6 +153,12 @@ impl State {
                 unset,
             } => variables::mask(self, &environment, &set, &unset),
             Command::Timer(command) => super::timer::apply(self, command, actor),
+            Command::SetConfig {
+                environment,
+                id,
+                content,
+            } => super::config::set(self, &environment, &id, content, actor),
+            Command::Volume(command) => super::volume::apply(self, command, actor),
             Command::Scale(scale) => scale::scale(self, scale, actor),
             Command::RecordSession(new) => super::session::record(self, &new, actor),
             Command::Restart {

@@ -9,6 +9,7 @@ use super::{
     EnvironmentOptions, GitChange, JobCommand, KeyChange, LoadResult, LogChange, NewBuild,
     NewSession, NodeChange, Placement, Recovered, Registration, RegistryChange, Report, Rescale,
     Restored, Scale, Setting, SqlScriptChange, Step, TimerCommand, TrustChange, VariableChange,
+    VolumeCommand,
 };
 use crate::{
     Time,
@@ -255,6 +256,18 @@ pub enum Command {
         #[wire(3)]
         unset: BTreeSet<Arc<str>>,
     },
+    /// Sets the content of a config, or with `None` returns to that of the manifest.
+    #[wire(2102)]
+    SetConfig {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        id: String,
+        #[wire(3)]
+        content: Option<Arc<str>>,
+    },
+    #[wire(2100)]
+    Volume(VolumeCommand),
     /// Sets the count and resources of a service manually.
     #[wire(70)]
     Scale(Scale),

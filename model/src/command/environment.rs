@@ -155,6 +155,9 @@ pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
     }
     state.jobs.remove_history(key);
     state.timers.remove(key);
+    for volume in state.clone().volumes_of(key) {
+        state.discard_volume(volume.id);
+    }
     state.rollouts.remove(key);
     state.environments.remove(key);
     super::ssh::forget_environment(state, key);

@@ -85,6 +85,8 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
             let slot = (placement.service, placement.slot);
             if let Some(loaded) = state.loaded.get_mut(&placement.loaded) {
                 loaded.slots.entry(slot).or_default().incarnation = frontend.incarnation;
+                let (key, manifest) = (&frontend.loaded.environment, loaded.manifest.clone());
+                super::mounts::attach(state, key, &manifest, &frontend.service, frontend.node);
             }
             let node = state
                 .nodes

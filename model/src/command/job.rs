@@ -151,6 +151,10 @@ fn place(state: &mut State, id: FrontendId, node: NodeId) -> Option<()> {
     if !job.needs_node(state) || !placement::jobs::admits(state, &job, node) {
         return None;
     }
+    if let Some(manifest) = job.manifest(state) {
+        let spec = &job.spec;
+        super::mounts::attach(state, &spec.environment, &manifest, &spec.service, node);
+    }
     job.node = Some(node);
     update(state, job);
     Some(())

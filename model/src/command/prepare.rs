@@ -81,7 +81,11 @@ pub(super) fn prepare(
         })?;
     reference::check_available(build)?;
     let label = state.stored_label(id, id);
-    let manifest = manifest_of(build, release, &label, state.format_level())?;
+    let mut manifest = manifest_of(build, release, &label, state.format_level())?;
+    if environment.settings.nfs {
+        manifest.mount_shared_directory();
+    }
+    super::mounts::check(state, &environment.key, &manifest)?;
     Ok(Loaded {
         release: id.clone(),
         build: build.id.clone(),

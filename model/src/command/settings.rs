@@ -34,6 +34,8 @@ pub enum Setting {
     Guard(#[wire(1)] EnvironmentKey, #[wire(2)] Millis),
     #[wire(72)]
     Drain(#[wire(1)] EnvironmentKey, #[wire(2)] Millis),
+    #[wire(2101)]
+    Nfs(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
 }
 
 impl Setting {
@@ -43,7 +45,7 @@ impl Setting {
             Self::Protected(..) | Self::Recycling(..) | Self::Maintenance(..) | Self::Guard(..) => {
                 FormatLevel::V1
             }
-            Self::Drain(..) => FormatLevel::V2,
+            Self::Drain(..) | Self::Nfs(..) => FormatLevel::V2,
         }
     }
 }
@@ -66,6 +68,10 @@ pub(super) fn set(
             change(state, &key, |settings| settings.maintenance = on)?;
             state.reroute(&key);
             record_toggle(state, &key, "maintenance", on, actor)
+        }
+        Setting::Nfs(key, on) => {
+            change(state, &key, |settings| settings.nfs = on)?;
+            record_toggle(state, &key, "nfs", on, actor)
         }
         Setting::Guard(key, period) => guard(state, &key, period, actor),
         Setting::Drain(key, time) => drain(state, &key, time, actor),

@@ -42,6 +42,7 @@ impl Command {
                 FormatLevel::V2
             }
             Self::Job(_) => FormatLevel::V2,
+            Self::Volume(_) | Self::SetConfig { .. } => FormatLevel::V2,
             Self::Key(_) => FormatLevel::V2,
             Self::Timer(_) => FormatLevel::V2,
             Self::RecordSession(_) => FormatLevel::V2,

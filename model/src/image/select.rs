@@ -81,14 +81,15 @@ pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
 }
 
 /// Removes the options that plain processes do not use, so that the build can be stored at format
-/// level 1 (that of fleet 0.1.0). Plain processes use only `streams_requests` and the directory,
-/// whose default is the root.
+/// level 1 (that of fleet 0.1.0). Plain processes use only `streams_requests`, mounts and the
+/// directory, whose default is the root.
 fn omit_unused_options(manifest: &mut Manifest) {
     for service in manifest.services.values_mut() {
         let directory = service.runtime.directory.take();
         service.runtime = RuntimeOptions {
             directory: directory.filter(|path| !path.is_empty()),
             streams_requests: service.runtime.streams_requests,
+            mounts: std::mem::take(&mut service.runtime.mounts),
             ..RuntimeOptions::default()
         };
     }

@@ -24,8 +24,11 @@ impl Job {
             return Some(loaded.manifest.clone());
         }
         let variables = &state.releases.get(&self.release)?.variables;
-        let manifest = self.build(state)?.manifest.interpolate(variables);
-        manifest.ok().map(Arc::new)
+        let mut manifest = self.build(state)?.manifest.interpolate(variables).ok()?;
+        if state.environments.get(&self.spec.environment)?.settings.nfs {
+            manifest.mount_shared_directory();
+        }
+        Some(Arc::new(manifest))
     }
 
     /// Whether it has not started, and has no node that responds.

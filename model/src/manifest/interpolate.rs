@@ -5,7 +5,8 @@
 //! if it were declared. The shell expands it in a command line, and the worker in an argument list.
 
 use super::{
-    Declared, Lifecycle, Manifest, MetricSource, Requirement, Run, Service, check, numbers,
+    Declared, Lifecycle, MAX_CONFIG_BYTES, Manifest, MetricSource, Requirement, Run, Service,
+    check, numbers,
 };
 use crate::{release::Variables, timer::Schedule};
 
@@ -22,6 +23,14 @@ impl Manifest {
         for (name, service) in &mut manifest.services {
             interpolate(service, variables)
                 .map_err(|problem| format!("{problem} (service {name})"))?;
+        }
+        for (id, content) in &mut manifest.configs {
+            *content = config(content, variables).ok_or_else(|| {
+                format!(
+                    "with the variables of this release, config {id} has more than \
+                     {MAX_CONFIG_BYTES} bytes"
+                )
+            })?;
         }
         for (name, timer) in &mut manifest.timers {
             let template = timer.schedule.as_str();
@@ -160,6 +169,15 @@ fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), Strin
 
 fn substitute(text: &str, variables: &Variables) -> String {
     interpolated(text, |name| variables.get(name).map(|value| &**value))
+}
+
+/// Returns `None` if the result is too large. The values are measured first, because a config can
+/// repeat a large one thousands of times.
+fn config(template: &str, variables: &Variables) -> Option<String> {
+    let values = names_in(template).filter_map(|name| variables.get(name));
+    let added: usize = values.map(|value| value.len()).sum();
+    let content = (added <= MAX_CONFIG_BYTES).then(|| substitute(template, variables));
+    content.filter(|content| content.len() <= MAX_CONFIG_BYTES)
 }
 
 fn defaults(declared: &mut Declared, variables: &Variables) {

@@ -9,7 +9,7 @@ use fleet_wire::{Wire, with};
 
 use super::{
     Declared, ExternalMetric, Health, Liveness, Manifest, NumberTemplates, Resources, Scale,
-    SecurityContext, Startup, Targets,
+    SecurityContext, ServiceMount, Startup, Targets,
 };
 use crate::{ids::ServiceName, port::TransportPort, time::Millis};
 
@@ -160,6 +160,9 @@ pub struct RuntimeOptions {
     /// `bufferRequests: false`.
     #[wire(20)]
     pub streams_requests: bool,
+    /// The mounts of the service and of its `initContainer`.
+    #[wire(2100)]
+    pub mounts: Vec<ServiceMount>,
 }
 
 /// A command to run.

@@ -1,7 +1,10 @@
 //! Assigns builds to workers, and fails those that time out or lose too many workers. A build's
 //! "step" is the part that runs on a worker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use super::Draft;
 use crate::{
@@ -102,9 +105,10 @@ fn choose(
         }
     }
     let refusals = || {
-        refusal_counts
-            .into_iter()
-            .map(|(why, nodes)| Refusal { nodes, why })
+        refusal_counts.into_iter().map(|(why, nodes)| Refusal {
+            nodes,
+            why: Cow::Borrowed(why),
+        })
     };
     best.map(|best| best.node)
         .ok_or_else(|| refusals().collect())

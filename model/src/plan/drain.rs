@@ -123,6 +123,12 @@ fn service<'a>(state: &'a State, frontend: &Frontend) -> Option<&'a Service> {
 
 /// Returns a hint that tells the operator how to unblock the move.
 fn unblock_hint(state: &State, frontend: &Frontend, service: Option<&Service>) -> String {
+    let key = &frontend.loaded.environment;
+    let mut volumes = service.into_iter().flat_map(Service::volumes);
+    if volumes.any(|(name, kind)| placement::volumes::ties_to_node(state, key, name, kind)) {
+        return "volumes stay on their node; to stop it anyway: fleet node drain NODE --deadline 1s"
+            .to_owned();
+    }
     let required_labels = service.map(|service| &service.node_selector);
     let matches_other_node = |selector: &std::collections::BTreeMap<String, String>| {
         let mut others = state.nodes.values().filter(|n| n.id != frontend.node);

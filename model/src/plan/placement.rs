@@ -3,14 +3,16 @@
 
 pub mod capacity;
 pub(crate) mod jobs;
+pub(crate) mod volumes;
 
 use std::{
+    borrow::Cow,
     cell::OnceCell,
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
 };
 
-use self::capacity::Requested;
+use self::{capacity::Requested, volumes::Needs};
 use crate::{
     State, Time,
     assignment::PORTS_CAPABILITY,
@@ -169,8 +171,13 @@ fn agent_nodes<'a>(
 ) -> impl Iterator<Item = &'a Node> {
     let service = loaded.manifest.services.get(name);
     let build = state.builds.get(&loaded.build);
+    let release = state.releases.get(&loaded.release);
+    let needs = release.map(|r| Needs::of(state, &r.environment, Some(&loaded.manifest), name));
     state.nodes_with(Role::Worker).filter(move |node| {
         !node.draining
+            && needs
+                .as_ref()
+                .is_none_or(|needs| needs.refusal(node).is_none())
             && service.is_some_and(|service| service.selects(&node.labels))
             && build.is_none_or(|build| build.images_of(name).all(|image| image.runs_on(node)))
     })
@@ -204,6 +211,7 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
             && state.frontends_of(loaded).any(occupied),
     };
     FILTERS.iter().all(|(admits, _)| admits(&candidate))
+        && needs(state, loaded, service).refusal(node).is_none()
 }
 
 /// Whether a slot (numbered position) of a singleton service has a live frontend, which must end
@@ -230,13 +238,18 @@ pub fn refusals(state: &State, loaded: &LoadedKey, service: &ServiceName) -> Vec
 
 /// Whether one more frontend of a service has no node, but would have one with more CPU or memory.
 pub(super) fn lacks_capacity(state: &State, loaded: &LoadedKey, service: &ServiceName) -> bool {
-    let full = |refusal: &Refusal| matches!(refusal.why, NO_CPU | NO_MEMORY);
+    let full = |refusal: &Refusal| matches!(&*refusal.why, NO_CPU | NO_MEMORY);
     capacity::request(state, loaded, service) != Resources::default()
         && refusals(state, loaded, service).iter().any(full)
 }
 
 fn entry<'a>(state: &'a State, loaded: &LoadedKey, service: &ServiceName) -> Option<&'a Service> {
     state.loaded.get(loaded)?.manifest.services.get(service)
+}
+
+fn needs<'a>(state: &'a State, key: &LoadedKey, service: &ServiceName) -> Needs<'a> {
+    let manifest = state.loaded.get(key).map(|loaded| &*loaded.manifest);
+    Needs::of(state, &key.environment, manifest, service)
 }
 
 fn images<'a>(state: &'a State, loaded: &LoadedKey, service: &ServiceName) -> Vec<&'a Image> {
@@ -296,6 +309,7 @@ impl<'a> Tally<'a> {
         let occupied = self.occupied(entry, loaded, service);
         let request = capacity::request(self.state, loaded, service);
         let images = images(state, loaded, service);
+        let needs = needs(state, loaded, service);
         let refused_by = |node: &'a Node| {
             let candidate = Candidate {
                 node,
@@ -305,7 +319,10 @@ impl<'a> Tally<'a> {
                 fits: self.fits(node, request),
                 occupied: occupied.contains(&node.id),
             };
-            FILTERS.iter().find(|(admits, _)| !admits(&candidate))
+            // Volumes come first, so that the other reasons concern only the nodes that have them.
+            let filter = || FILTERS.iter().position(|(admits, _)| !admits(&candidate));
+            let general = || filter().map(|rank| (rank + 1, Cow::Borrowed(FILTERS[rank].1)));
+            needs.refusal(node).map(|why| (0, why)).or_else(general)
         };
         let nodes = || self.nodes.iter().copied();
         let candidates = nodes().filter(|node| refused_by(node).is_none());
@@ -313,15 +330,12 @@ impl<'a> Tally<'a> {
             .min_by_key(|node| self.score(loaded, service, entry, node))
             .map(|n| n.id);
         let Some(node) = best else {
-            let mut refusals: Vec<Refusal> = Vec::new();
-            for (_, why) in FILTERS {
-                let refused = nodes().filter(|n| refused_by(n).is_some_and(|(_, w)| *w == why));
-                refusals.push(Refusal {
-                    nodes: refused.count() as u32,
-                    why,
-                });
+            let mut counts = BTreeMap::new();
+            for reason in nodes().filter_map(refused_by) {
+                *counts.entry(reason).or_insert(0) += 1;
             }
-            refusals.retain(|refusal| refusal.nodes > 0);
+            let refusal = |((_, why), nodes)| Refusal { nodes, why };
+            let mut refusals: Vec<_> = counts.into_iter().map(refusal).collect();
             refusals.sort_by_key(|refusal| Reverse(refusal.nodes));
             return Err(refusals);
         };

@@ -17,6 +17,28 @@ impl State {
         all.filter(move |volume| volume.environment == *environment)
     }
 
+    /// Returns the [`Kind::Local`] or [`Kind::Shared`] volume with this name.
+    #[must_use]
+    pub fn named_volume(&self, environment: &EnvironmentKey, name: &str) -> Option<&Volume> {
+        self.volumes.values().find(|volume| {
+            matches!(volume.kind, Kind::Local | Kind::Shared)
+                && (&volume.environment, volume.name.as_str()) == (environment, name)
+        })
+    }
+
+    /// Returns the [`Kind::PerNode`] volume with this name on a node.
+    pub(crate) fn agent_volume(
+        &self,
+        environment: &EnvironmentKey,
+        name: &str,
+        node: NodeId,
+    ) -> Option<&Volume> {
+        self.volumes_on(node).find(|volume| {
+            volume.kind == Kind::PerNode
+                && (&volume.environment, volume.name.as_str()) == (environment, name)
+        })
+    }
+
     /// Returns the volumes whose data is on a node, oldest first.
     pub fn volumes_on(&self, node: NodeId) -> impl Iterator<Item = &Volume> {
         let all = self.volumes.values();
@@ -60,6 +82,7 @@ impl State {
             node: None,
             node_name: String::new(),
             created: self.now,
+            nfs_directory: None,
         };
         self.volumes.insert(id, volume);
         id

@@ -10,6 +10,7 @@ mod blobs;
 mod builds;
 mod certificates;
 mod cluster;
+mod configs;
 mod describe;
 mod environments;
 mod events;
@@ -33,6 +34,7 @@ mod sql_scripts;
 mod timers;
 mod trust;
 mod variables;
+mod volumes;
 mod whitelists;
 
 use std::sync::Arc;
@@ -95,6 +97,7 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
         .add_service(v1::builds_server::BuildsServer::new(api()))
         .add_service(v1::certificates_server::CertificatesServer::new(api()))
         .add_service(v1::cluster_server::ClusterServer::new(api()))
+        .add_service(v1::configs_server::ConfigsServer::new(api()))
         .add_service(v1::environments_server::EnvironmentsServer::new(api()))
         .add_service(v1::events_server::EventsServer::new(api()))
         .add_service(v1::exec_server::ExecServer::new(api()))
@@ -112,6 +115,7 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
         .add_service(v1::timers_server::TimersServer::new(api()))
         .add_service(v1::trust_server::TrustServer::new(api()))
         .add_service(v1::variables_server::VariablesServer::new(api()))
+        .add_service(v1::volumes_server::VolumesServer::new(api()))
         .add_service(v1::whitelists_server::WhitelistsServer::new(api()));
     // The descriptors are compiled in, so an error here means a broken build.
     match (reflection().build_v1(), reflection().build_v1alpha()) {

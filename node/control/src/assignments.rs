@@ -23,6 +23,7 @@ use fleet_model::{
     node::{Node, Role},
     release::Variables,
     route,
+    volume::mounts,
 };
 use fleet_proto::internal::{AssignmentDelta, FullAssignments, worker_order::Order};
 use fleet_wire::Wire as _;
@@ -131,6 +132,8 @@ fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {
         &loaded.variables,
         service,
     )?;
+    let (manifest, node) = (&loaded.manifest, frontend.node);
+    base.mounts = mounts::resolve(state, &key.environment, manifest, service, node);
     if let Some(environment) = state.environments.get(&key.environment) {
         base.limits = loaded.limits(service, &environment.settings).into();
     }

@@ -14,6 +14,7 @@ use fleet_model::{
     plan::{IngressObservation, Observations, ResponseCounts},
     scaling::{FrontendTraffic, FrontendUsage, ServiceKey, Signals},
 };
+use fleet_proto::internal::VolumeStatus;
 use tokio::sync::{Notify, watch};
 
 use crate::builds::output::{Output, Outputs};
@@ -40,6 +41,8 @@ struct Reports {
     connected: BTreeSet<(NodeId, u64)>,
     /// The output of running build steps.
     output: Outputs,
+    /// The last report of each worker about its volumes.
+    volumes: BTreeMap<NodeId, Vec<VolumeStatus>>,
 }
 
 /// Identifies one run of the agent on one machine.
@@ -187,6 +190,17 @@ impl ObservationStore {
         if reports.workers.get(&node) == Some(incarnation) {
             reports.workers.remove(&node);
         }
+    }
+
+    pub(crate) fn record_volumes(&self, node: NodeId, volumes: Vec<VolumeStatus>) {
+        self.lock().volumes.insert(node, volumes);
+    }
+
+    /// Returns what a worker last reported about a volume.
+    pub(crate) fn volume(&self, id: u64) -> Option<VolumeStatus> {
+        let reports = self.lock();
+        let mut all = reports.volumes.values().flatten();
+        all.find(|volume| volume.volume_id == id).copied()
     }
 
     /// Returns when this leader last received a message from a worker.

@@ -5,6 +5,7 @@
 
 mod frontend_reports;
 mod ingress;
+mod volumes;
 mod worker;
 
 use std::sync::Arc;

@@ -4,6 +4,7 @@
 //! schema all use this table, so the documentation always matches the validation.
 
 mod checks;
+mod mounts;
 mod parts;
 mod port;
 mod scale;

@@ -3,6 +3,7 @@
 mod checks;
 mod external;
 mod links;
+mod mounts;
 mod scale;
 mod security;
 mod service;
@@ -36,6 +37,7 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
         text: text.to_owned(),
         environment: report.keep(declared(&top)).unwrap_or_default(),
         timers: timers::read(&top, &services, report),
+        configs: mounts::configs(&top, &services, report),
         v1_timers: BTreeSet::new(),
         services,
         resources: names("resources"),

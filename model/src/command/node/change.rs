@@ -10,7 +10,10 @@ use fleet_wire::Wire;
 use super::{find, forget, is_printable_word};
 use crate::{
     State,
-    command::{Code, Detail, Rejection, build, checks::refuse_if_used_by_jobs},
+    command::{
+        Code, Detail, Rejection, build, checks::refuse_if_used_by_jobs,
+        volume::refuse_if_node_has_volumes,
+    },
     event::Kind,
     ids::NodeId,
     node::{Lease, Node, Role, Vote},
@@ -248,6 +251,7 @@ fn leave(state: &mut State, node: &Node) -> Result<String, Rejection> {
         )
         .hint("promote another first: fleet node promote NODE"));
     }
+    refuse_if_node_has_volumes(state, node.id)?;
     edit(state, node.id, |node| {
         node.leaving = true;
         node.draining = true;
@@ -303,6 +307,9 @@ fn remove(
     refuse_if_in_use(state, node, force)?;
     refuse_if_it_may_vote_alone(state, node, force)?;
     refuse_if_it_has_the_only_copy(state, node, force)?;
+    if !force {
+        refuse_if_node_has_volumes(state, node.id)?;
+    }
     forget(state, &BTreeSet::from([node.id]));
     build::complete_all(state);
     let message = match node.leaving {

@@ -47,6 +47,7 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
             build.revision = index;
         }
     }
+    crate::command::volume::forget_nodes(state, nodes);
     for id in nodes {
         crate::command::job::forget_node(state, *id);
         state.nodes.remove(id);

@@ -1,8 +1,8 @@
 //! Chooses the node for a job, with the filters of its service and two additional ones.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{borrow::Cow, cmp::Reverse, collections::BTreeMap};
 
-use super::{Candidate, FILTERS, Tally, affinity, capacity::Requested};
+use super::{Candidate, FILTERS, Tally, affinity, capacity::Requested, volumes::Needs};
 use crate::{
     State, Time,
     ids::NodeId,
@@ -17,12 +17,14 @@ struct Requirements<'a> {
     job: &'a Job,
     service: Option<Service>,
     image: Option<&'a Image>,
+    needs: Needs<'a>,
 }
 
 impl<'a> Requirements<'a> {
     fn of(state: &'a State, job: &'a Job) -> Self {
         let name = &job.spec.service;
         let manifest = job.manifest(state);
+        let needs = Needs::of(state, &job.spec.environment, manifest.as_deref(), name);
         let mut service = manifest.and_then(|manifest| manifest.services.get(name).cloned());
         if let (Some(service), Some(labels)) = (&mut service, &job.spec.options.node_selector) {
             service.node_selector.clone_from(labels);
@@ -32,10 +34,16 @@ impl<'a> Requirements<'a> {
             job,
             service,
             image,
+            needs,
         }
     }
 
-    fn refusal(&self, node: &Node, fits: (bool, bool), now: Time) -> Option<&'static str> {
+    fn refusal(&self, node: &Node, fits: (bool, bool), now: Time) -> Option<Cow<'static, str>> {
+        let general = || self.general_refusal(node, fits, now).map(Cow::Borrowed);
+        self.needs.refusal(node).or_else(general)
+    }
+
+    fn general_refusal(&self, node: &Node, fits: (bool, bool), now: Time) -> Option<&'static str> {
         if self.job.spec.options.node.is_some_and(|id| id != node.id) {
             return Some("are not the node it must run on");
         }

@@ -68,6 +68,10 @@ pub(super) fn description(
         // Whether unhealthy frontends are replaced.
         recycling: environment.settings.recycling,
         maintenance: environment.settings.maintenance,
+        nfs: environment.settings.nfs,
+        volumes: (super::volumes::list(state, key).into_iter())
+            .filter(|volume| volume.kind() != v1::VolumeKind::Resource)
+            .collect(),
         no_redirect: !environment.settings.redirect,
         requests: limit(environment.settings.request_limits.all),
         address_requests: limit(environment.settings.request_limits.per_address),

@@ -10,6 +10,7 @@ use fleet_model::{
     ids::EnvironmentKey,
     reference,
     time::Millis,
+    volume::NFS_SERVER_CAPABILITY,
 };
 use fleet_proto::v1::{
     self,
@@ -207,6 +208,19 @@ impl Environments for Api {
         let on = request.on;
         let command = Command::Set(Setting::Recycling(environment, on));
         change.commit(command, Wait::None).await
+    }
+
+    async fn set_nfs(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let command = Command::Set(Setting::Nfs(environment, request.on));
+        let mut receipt = change.receipt(&change.submit(command).await?, Wait::None);
+        let state = self.0.read_after_commit().await;
+        let lacking = state.lacks_capability(NFS_SERVER_CAPABILITY);
+        let warning = lacking
+            .filter(|_| request.on)
+            .map(|why| format!("new releases are refused, because no node has an NFS server{why}"));
+        receipt::warn(&mut receipt, warning);
+        respond(receipt)
     }
 
     async fn set_certificate(&self, call: Request<v1::SetCertificateRequest>) -> EnvironmentReply {

@@ -5,6 +5,7 @@ use fleet_model::{
     State,
     assignment::{AssignedJob, Assignment, HealthCheck},
     job::{Job, Origin},
+    volume::mounts,
 };
 
 use super::{Instruction, service_assignment};
@@ -14,6 +15,13 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
     let (build, manifest) = (job.build(state)?, job.manifest(state)?);
     let variables = &state.releases.get(&job.release)?.variables;
     let mut base = service_assignment(state, &key, build, &manifest, variables, &spec.service)?;
+    base.mounts = mounts::resolve(
+        state,
+        &spec.environment,
+        &manifest,
+        &spec.service,
+        job.node?,
+    );
     // A variable that the command uses as `${NAME}` is passed even if the manifest does not declare
     // it. The command of a service follows the same rule.
     for name in spec.command.names() {

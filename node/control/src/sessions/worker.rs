@@ -20,7 +20,11 @@ use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    AcceptedSession, QUEUE, frontend_reports::record, open, wait_until_deposed, wait_until_removed,
+    AcceptedSession, QUEUE,
+    frontend_reports::record,
+    open,
+    volumes::{SentVolumes, record_deletions},
+    wait_until_deposed, wait_until_removed,
 };
 use crate::{
     Context,
@@ -72,10 +76,12 @@ impl WorkerSessions for Sessions {
             let (build_results, ended) = mpsc::unbounded_channel();
             let (heartbeat, heartbeats) = watch::channel(0);
             let (confirmations, confirmed) = watch::channel(0);
+            let (deleted_volumes, deletions) = watch::channel(Vec::new());
             let queues = Queues {
                 observations,
                 build_results,
                 heartbeat,
+                deleted_volumes,
             };
             let end = tokio::select! {
                 status = wait_until_deposed(&context, term) => Some(status),
@@ -83,6 +89,7 @@ impl WorkerSessions for Sessions {
                 status = receive_reports(&context, node, &hello, reports, queues) => status,
                 () = record(&context, node, incoming) => None,
                 status = record_build_results(&context, node, ended) => status,
+                () = record_deletions(&context, node, deletions) => None,
                 () = confirm(&context, term, heartbeats, confirmations) => None,
                 () = send_orders(&context, node, confirmed, orders.clone()) => None,
             };
@@ -127,6 +134,7 @@ struct Queues {
     build_results: mpsc::UnboundedSender<BuildEnded>,
     /// The sequence number of the latest heartbeat.
     heartbeat: watch::Sender<u64>,
+    deleted_volumes: watch::Sender<Vec<u64>>,
 }
 
 /// Handles reports until the stream ends.
@@ -179,7 +187,11 @@ async fn receive_reports(
                     .observations
                     .record_usage(&state, node, now, &samples(&usage));
             }
-            Some(worker_report::Report::Volumes(_)) | None => {}
+            Some(worker_report::Report::Volumes(report)) => {
+                context.observations.record_volumes(node, report.volumes);
+                queues.deleted_volumes.send_replace(report.deleted);
+            }
+            None => {}
         }
     }
     None
@@ -284,6 +296,7 @@ async fn send_orders(
     let state = states.borrow_and_update().clone();
     let (mut sent, full) = SentAssignments::full(&state, node);
     let mut sent_builds = SentBuilds::default();
+    let mut sent_volumes = SentVolumes::default();
     let mut addresses = control_addresses(context, &state);
     let first = WorkerOrder {
         fence: Some(context.fence(&state)),
@@ -291,7 +304,7 @@ async fn send_orders(
         order: Some(full),
         builds: sent_builds.update(context, &state, node),
         confirmed: None,
-        volumes: None,
+        volumes: sent_volumes.update(&state, node),
     };
     if orders.send(Ok(first)).await.is_err() {
         return;
@@ -312,8 +325,10 @@ async fn send_orders(
         let confirmation = confirmation.filter(|_| registered.lease == Lease::Ready);
         let order = sent.delta(&state, node);
         let builds = sent_builds.update(context, &state, node);
+        let volumes = sent_volumes.update(&state, node);
         let now = control_addresses(context, &state);
-        if order.is_none() && builds.is_none() && confirmation.is_none() && now == addresses {
+        let is_unchanged = order.is_none() && builds.is_none() && volumes.is_none();
+        if is_unchanged && confirmation.is_none() && now == addresses {
             continue;
         }
         addresses = now;
@@ -323,7 +338,7 @@ async fn send_orders(
             order,
             builds,
             confirmed: confirmation,
-            volumes: None,
+            volumes,
         };
         if orders.send(Ok(next)).await.is_err() {
             return;

@@ -4,6 +4,7 @@ use super::{
     HOUR, Key, Kind,
     checks::{HEALTH, LIVENESS, STARTUP},
     key,
+    mounts::{CONFIG_MOUNTS, VOLUME_OPTIONS},
     port::PORT,
     scale::{DEPLOYMENT, SCALE},
 };
@@ -41,7 +42,7 @@ pub(super) const SERVICE: &[Key] = &[
         "the command of a frontend: a string runs with `/bin/sh -c`, and a list runs directly; \
          in a container it replaces CMD, and a string is split into words without a shell",
     ),
-    key("configMounts", Kind::Anything, "[{id: app-config}]", "configuration files to mount").refused(),
+    CONFIG_MOUNTS,
     key(
         "deployment",
         Kind::Section(DEPLOYMENT),
@@ -190,8 +191,13 @@ pub(super) const SERVICE: &[Key] = &[
     )
     .defaults_to("60"),
     key("tls", Kind::Anything, "{redirect: true}", "whether HTTP is redirected to HTTPS").ignored(),
-    key("volumeOptions", Kind::Anything, "[]", "persistent or shared directories").refused(),
-    key("volumes", Kind::Anything, "[/data]", "persistent directories").refused(),
+    VOLUME_OPTIONS,
+    key(
+        "volumes",
+        Kind::Texts,
+        "[/data, 'media:/srv/media:ro']",
+        "persistent directories: `/path`, or `source:/path` to share one between services ([data.md](data.md#volumes))",
+    ),
     key(
         "whitelist",
         Kind::Networks,
@@ -246,26 +252,14 @@ const INIT: &[Key] = &[
          except 0 fails the frontend",
     )
     .required(),
-    key(
-        "configMounts",
-        Kind::Anything,
-        "[{id: app-config}]",
-        "configuration files to mount",
-    )
-    .refused(),
+    CONFIG_MOUNTS,
     key(
         "image",
         Kind::Text,
         "migrate:1",
         "a separate image for this step",
     ),
-    key(
-        "volumeOptions",
-        Kind::Anything,
-        "[]",
-        "persistent or shared directories",
-    )
-    .refused(),
+    VOLUME_OPTIONS,
 ];
 
 const LIFECYCLE: &[Key] = &[

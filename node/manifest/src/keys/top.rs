@@ -2,6 +2,7 @@
 
 use super::{
     Key, Kind, key,
+    mounts::CONFIG,
     parts::{BALANCER, RESOURCE, TIMER},
     service::SERVICE,
 };
@@ -30,11 +31,10 @@ pub(crate) const TOP: &[Key] = &[
     .ignored(),
     key(
         "configs",
-        Kind::Anything,
-        "[{id: app-config, name: app.conf}]",
-        "configuration files of the app",
-    )
-    .ignored(),
+        Kind::Items(CONFIG),
+        "[{id: app-config, value: 'debug = false'}]",
+        "the contents of files for `configMounts`",
+    ),
     key(
         "environment",
         Kind::Environment,

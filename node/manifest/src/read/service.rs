@@ -15,7 +15,7 @@ use super::{
         node::{Key, Node, Value},
         ports, values,
     },
-    checks, declared, external, scale, security, unsupported,
+    checks, declared, external, mounts, scale, security, unsupported,
 };
 
 /// Conflicts between values go to the report, and reading continues with the defaults.
@@ -51,7 +51,10 @@ pub(super) fn read(
     Ok(Service {
         command: run(&fields, "command")?,
         image: fields.text("image"),
-        runtime: runtime(&fields),
+        runtime: RuntimeOptions {
+            mounts: mounts::read(&key.name, &fields, report),
+            ..runtime(&fields)
+        },
         build: report.keep(build).flatten(),
         internal: internal || internal_router,
         health: Health {
@@ -131,6 +134,7 @@ fn runtime(fields: &Fields<'_>) -> RuntimeOptions {
         security_error: security.as_ref().err().map(ToString::to_string),
         security: security.ok().flatten().unwrap_or_default(),
         streams_requests: fields.flag("bufferRequests") == Some(false),
+        mounts: Vec::new(),
     }
 }
 

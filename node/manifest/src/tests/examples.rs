@@ -214,7 +214,6 @@ fn unsupported_keys_are_recorded() {
         [
             "scale.autoscale.gpuUtilization",
             "scale.autoscale.queueDepth",
-            "volumes"
         ]
     );
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use fleet_model::{
     Command,
-    command::NodeChange,
+    command::{NodeChange, refuse_if_node_has_volumes},
     goal::{Goal, Progress},
     ids::{NodeId, RequestId},
     plan::{copies, drain},
@@ -20,6 +20,7 @@ use tonic::Status;
 use super::Service;
 use crate::{
     api::{request_id, strings},
+    errors::rejected,
     errors::{failed_precondition, leader_changed, unavailable, with_reason},
     forward, membership,
 };
@@ -49,6 +50,8 @@ impl Service {
             // A retry after a lost response.
             return Ok(LeaveResponse {});
         }
+        // The drain would wait for frontends that cannot move.
+        refuse_if_node_has_volumes(&self.context.local_state(), node).map_err(rejected)?;
         let drain = NodeChange::Drain { deadline: None };
         self.commit_step(&request, "drain", drain).await?;
         self.wait_until_drained(node).await?;

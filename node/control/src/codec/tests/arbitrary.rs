@@ -152,6 +152,7 @@ fn environment_command() -> impl Strategy<Value = Command> {
         }),
         switch(|environment, on| Command::Set(Setting::Protected(environment, on))),
         switch(|environment, on| Command::Set(Setting::Recycling(environment, on))),
+        switch(|environment, on| Command::Set(Setting::Nfs(environment, on))),
         switch(|environment, on| Command::Set(Setting::Maintenance(environment, on))),
         (key(), change()).prop_map(|(environment, change)| Command::SetVariables {
             environment,

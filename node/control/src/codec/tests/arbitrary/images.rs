@@ -94,6 +94,7 @@ pub(super) fn runtime() -> BoxedStrategy<RuntimeOptions> {
             security_error: texts[2].clone(),
             overrides_healthcheck: flags[0],
             streams_requests: flags[5],
+            mounts: Vec::new(),
             security: SecurityContext {
                 run_as_non_root: flags[1],
                 read_only_root: flags[2],

@@ -36,6 +36,7 @@ pub(super) fn manifest() -> impl Strategy<Value = Manifest> {
                 environment,
                 services,
                 timers,
+                configs: Default::default(),
                 v1_timers,
                 resources,
                 balancers,

@@ -1,0 +1,101 @@
+//! `configs` and `config get|set|unset`: the files of `configMounts`.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use fleet_proto::v1::configs_client::ConfigsClient;
+use fleet_proto::v1::{GetConfigFileRequest, ListConfigFilesRequest, SetConfigFileRequest};
+
+use super::{receipt, services};
+use crate::args::{ConfigFileVerb, SetConfigFile};
+use crate::connection::request_id;
+use crate::failure::{Failure, Result};
+use crate::session::Session;
+use crate::view::ConfigFileList;
+
+/// The limit of the cluster. A larger input is not read to its end.
+const MAX_BYTES: usize = 256 * 1024;
+
+pub(super) async fn run(session: &mut Session, verb: ConfigFileVerb) -> Result {
+    match verb {
+        ConfigFileVerb::Get { id } => get(session, id).await,
+        ConfigFileVerb::Set(options) => {
+            let content = content(session, &options)?;
+            set(session, options.id, Some(content), options.restart).await
+        }
+        ConfigFileVerb::Unset { id } => set(session, id, None, false).await,
+    }
+}
+
+pub(super) async fn list(session: &mut Session) -> Result {
+    let request = ListConfigFilesRequest {
+        app: session.app().await?,
+        environment: session.environment(),
+        stale: session.globals.stale,
+    };
+    let response = session.read(ConfigsClient::list, request).await?;
+    let view = ConfigFileList::new(&response.configs);
+    session.console.print(&view, ConfigFileList::text)
+}
+
+async fn get(session: &mut Session, id: String) -> Result {
+    let request = GetConfigFileRequest {
+        app: session.app().await?,
+        environment: session.environment(),
+        stale: session.globals.stale,
+        id,
+    };
+    let content = session.read(ConfigsClient::get, request).await?.content;
+    match session.console.is_json() {
+        true => session.console.print_field("content", &content, &content),
+        false => session.console.write_file(&content),
+    }
+}
+
+async fn set(session: &mut Session, id: String, content: Option<String>, restart: bool) -> Result {
+    let verb = content.as_ref().map_or("Unsetting", |_| "Setting");
+    let step = format!("{verb} config {id}... ");
+    let request = SetConfigFileRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment: session.environment(),
+        id,
+        content,
+    };
+    let response = session.write_step(&step, ConfigsClient::set, request);
+    let mut receipt = response.await?.receipt.unwrap_or_default();
+    if restart {
+        return services::restart(session, None).await;
+    }
+    let notice = "running frontends keep their file until: fleet restart";
+    receipt.notices.push(notice.to_owned());
+    receipt::report_step(session, Some(receipt), &step).await
+}
+
+fn content(session: &mut Session, options: &SetConfigFile) -> Result<String> {
+    let bytes = match (&options.file, &options.value) {
+        (Some(path), _) => read(&session.invocation.directory.join(path))?,
+        (None, Some(value)) => value.clone().into_bytes(),
+        (None, None) if session.console.stdin_is_terminal => {
+            return Err(Failure::usage("the config needs a content")
+                .hint("use --file FILE, --value TEXT or standard input"));
+        }
+        (None, None) => session.console.read_bytes()?,
+    };
+    if bytes.len() > MAX_BYTES {
+        let limit = MAX_BYTES >> 10;
+        return Err(Failure::usage(format!(
+            "a config can have at most {limit} KiB"
+        )));
+    }
+    String::from_utf8(bytes).map_err(|_| Failure::usage("a config must be text in UTF-8"))
+}
+
+fn read(path: &Path) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let file = File::open(path);
+    file.and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|error| Failure::unreadable(path, &error))?;
+    Ok(bytes)
+}

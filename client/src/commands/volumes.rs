@@ -1,0 +1,50 @@
+//! `volumes`: the persistent directories of an environment.
+
+use fleet_proto::v1::volumes_client::VolumesClient;
+use fleet_proto::v1::{DestroyVolumeRequest, ListVolumesRequest, Receipt, Volume};
+
+use super::receipt;
+use crate::args::VolumeVerb;
+use crate::connection::request_id;
+use crate::failure::Result;
+use crate::session::Session;
+use crate::view::VolumeList;
+
+pub(super) async fn run(session: &mut Session, verb: VolumeVerb) -> Result {
+    match verb {
+        VolumeVerb::List => {
+            let view = VolumeList::new(&list(session).await?);
+            session.console.print(&view, VolumeList::text)
+        }
+        VolumeVerb::Destroy { name, no_confirm } => destroy(session, name, no_confirm).await,
+    }
+}
+
+async fn list(session: &mut Session) -> Result<Vec<Volume>> {
+    let request = ListVolumesRequest {
+        app: session.app().await?,
+        environment: session.environment(),
+        stale: session.globals.stale,
+    };
+    Ok(session.read(VolumesClient::list, request).await?.volumes)
+}
+
+async fn destroy(session: &mut Session, name: String, no_confirm: bool) -> Result {
+    if !no_confirm {
+        let mut volumes = list(session).await?;
+        volumes.retain(|volume| volume.name == name);
+        if !volumes.is_empty() {
+            session.console.status(&VolumeList::new(&volumes).text())?;
+        }
+        session.confirm(&name, "Type the name of the volume to delete its data")?;
+    }
+    let request = DestroyVolumeRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment: session.environment(),
+        name: name.clone(),
+    };
+    let response = session.write(VolumesClient::destroy, request).await?;
+    let message = |r: &Receipt| format!("Destroyed volume {name} of environment {}", r.environment);
+    receipt::report_with(session, response.receipt, message).await
+}

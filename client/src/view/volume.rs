@@ -1,0 +1,106 @@
+//! Volumes, and the files of `configMounts`.
+
+use fleet_proto::v1::{ConfigFile, Volume};
+use indicatif::HumanBytes;
+use serde::Serialize;
+
+use super::{List, enum_name, or_empty};
+use crate::output::{Table, Time, escape};
+
+/// `volumes list`, and a section of `env describe`.
+pub(crate) type VolumeList = List<VolumeView>;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct VolumeView {
+    id: u64,
+    name: String,
+    kind: String,
+    node: String,
+    status: String,
+    reason: String,
+    services: Vec<String>,
+    used_bytes: Option<u64>,
+    created: Time,
+}
+
+impl From<&Volume> for VolumeView {
+    fn from(volume: &Volume) -> Self {
+        Self {
+            id: volume.id,
+            name: volume.name.clone(),
+            kind: enum_name(volume.kind().as_str_name(), "VOLUME_KIND_").to_lowercase(),
+            node: volume.node.clone(),
+            status: enum_name(volume.status().as_str_name(), "VOLUME_STATUS_"),
+            reason: volume.reason.clone(),
+            services: volume.services.clone(),
+            used_bytes: volume.used_bytes,
+            created: Time(volume.created),
+        }
+    }
+}
+
+impl VolumeList {
+    pub(crate) fn text(&self) -> String {
+        let table = Table::plain(&self.0)
+            .column("NAME", |volume| &volume.name)
+            .column("ID", |volume| volume.id)
+            .column("KIND", |volume| &volume.kind)
+            .column("NODE", |volume| &volume.node)
+            .column("STATUS", |volume| volume.status.to_lowercase())
+            .column("USED", |volume| or_empty(volume.used_bytes.map(HumanBytes)))
+            .column("SERVICES", |volume| volume.services.join(","));
+        table.render() + &self.reasons()
+    }
+
+    /// Returns the section of `env describe`, which is empty without volumes.
+    pub(super) fn section(&self) -> String {
+        if self.0.is_empty() {
+            return String::new();
+        }
+        let table = Table::ruled(&self.0)
+            .column("name", |volume| &volume.name)
+            .column("status", |volume| &volume.status)
+            .column("only copy on", |volume| &volume.node)
+            .column("services", |volume| volume.services.join(", "));
+        format!("\nVolumes:\n{}{}", table.render(), self.reasons())
+    }
+
+    fn reasons(&self) -> String {
+        let lost = self.0.iter().filter(|volume| !volume.reason.is_empty());
+        lost.map(|v| format!("volume {} {}\n", escape(&v.name), escape(&v.reason)))
+            .collect()
+    }
+}
+
+/// `configs`.
+pub(crate) type ConfigFileList = List<ConfigFileView>;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct ConfigFileView {
+    id: String,
+    source: &'static str,
+    size_bytes: u64,
+    services: Vec<String>,
+}
+
+impl From<&ConfigFile> for ConfigFileView {
+    fn from(config: &ConfigFile) -> Self {
+        Self {
+            id: config.id.clone(),
+            source: if config.set { "set" } else { "manifest" },
+            size_bytes: config.size_bytes,
+            services: config.services.clone(),
+        }
+    }
+}
+
+impl ConfigFileList {
+    pub(crate) fn text(&self) -> String {
+        Table::plain(&self.0)
+            .column("CONFIG-ID", |config| &config.id)
+            .column("SOURCE", |config| config.source)
+            .column("SIZE", |config| HumanBytes(config.size_bytes))
+            .column("SERVICES", |config| config.services.join(","))
+            .render()
+    }
+}

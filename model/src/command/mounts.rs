@@ -1,0 +1,128 @@
+//! Checks that the cluster can provide the mounts of a release, and creates its volumes with their
+//! first users.
+
+use std::collections::BTreeSet;
+
+use super::{Code, Rejection};
+use crate::{
+    State,
+    assignment::PRIVILEGED_CAPABILITY,
+    event,
+    ids::{EnvironmentKey, NodeId, ServiceName, VolumeId},
+    manifest::{Manifest, Service},
+    node::Node,
+    plan::placement::volumes::{nfs_server, ties_to_node},
+    volume::{Kind, MAX_VOLUMES, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
+};
+
+/// Rejects a release with mounts that no node can provide.
+pub(super) fn check(
+    state: &State,
+    key: &EnvironmentKey,
+    manifest: &Manifest,
+) -> Result<(), Rejection> {
+    for (name, service) in &manifest.services {
+        if let Some(path) = service.host_path()
+            && let Some(why) = state.lacks_capability(PRIVILEGED_CAPABILITY)
+        {
+            let message = format!(
+                "service {name} mounts {path} of its node, but no node allows privileged services{why}"
+            );
+            return Err(Rejection::new(Code::Unsupported, message));
+        }
+        refuse_if_apart(state, key, name, service)?;
+    }
+    let volumes = manifest.services.values().flat_map(Service::volumes);
+    let mut names: BTreeSet<&str> = volumes.map(|(name, _)| name).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let EnvironmentKey { app, name } = key;
+    if names.contains(SHARED_DIRECTORY)
+        && let Some(why) = state.lacks_capability(NFS_SERVER_CAPABILITY)
+    {
+        let message = format!("environment {name} has nfs ON, but no node has an NFS server{why}");
+        return Err(Rejection::new(Code::Unsupported, message).hint(format!(
+            "install and start one on a worker, or: fleet env nfs {name} OFF -a {app}"
+        )));
+    }
+    let existing = state.volumes_of(key).filter(|v| v.kind.is_of_services());
+    names.extend(existing.map(|volume| volume.name.as_str()));
+    if names.len() > MAX_VOLUMES {
+        let message = format!("environment {name} can have at most {MAX_VOLUMES} volumes");
+        let hint = format!("destroy unused ones: fleet volumes -a {app} -e {name}");
+        return Err(Rejection::new(Code::LimitReached, message).hint(hint));
+    }
+    Ok(())
+}
+
+/// Rejects a service that would have to run on two nodes at once.
+fn refuse_if_apart(
+    state: &State,
+    key: &EnvironmentKey,
+    name: &ServiceName,
+    service: &Service,
+) -> Result<(), Rejection> {
+    let tied = service.volumes();
+    let tied = tied.filter(|(name, kind)| ties_to_node(state, key, name, *kind));
+    let mut volumes = tied.filter_map(|(name, _)| state.named_volume(key, name));
+    let Some(first) = volumes.next() else {
+        return Ok(());
+    };
+    let Some(other) = volumes.find(|volume| volume.node != first.node) else {
+        return Ok(());
+    };
+    let place = |volume: &Volume| format!("{} on node {}", volume.name, volume.node_name);
+    let (first, other) = (place(first), place(other));
+    let message = format!("service {name} cannot use both volume {first} and volume {other}");
+    let hint = "volumes stay on their node; to move one, restore a snapshot (docs/data.md)";
+    Err(Rejection::new(Code::InvalidValue, message).hint(hint))
+}
+
+/// Creates the missing volumes of a frontend or job that is placed on `node`, and has those of
+/// other nodes exported.
+pub(super) fn attach(
+    state: &mut State,
+    key: &EnvironmentKey,
+    manifest: &Manifest,
+    service: &ServiceName,
+    node: NodeId,
+) {
+    let service = manifest.services.get(service);
+    for (name, kind) in service.into_iter().flat_map(Service::volumes) {
+        let existing = match kind {
+            Kind::PerNode => state.agent_volume(key, name, node),
+            _ => state.named_volume(key, name),
+        };
+        let id = match existing {
+            Some(volume) => volume.id,
+            None => create(state, key, (name, kind), node),
+        };
+        let home = state.volumes.get(&id).and_then(|volume| volume.node);
+        let server = home.filter(|home| *home != node);
+        let server = server.and_then(|server| state.nodes.get(&server));
+        let capability = server.and_then(|server| server.capability(NFS_SERVER_CAPABILITY));
+        if let (Some(capability), Some(volume)) = (capability, state.volumes.get_mut(&id)) {
+            volume.nfs_directory = Some(capability.detail.clone());
+        }
+    }
+}
+
+fn create(
+    state: &mut State,
+    key: &EnvironmentKey,
+    (name, kind): (&str, Kind),
+    user: NodeId,
+) -> VolumeId {
+    let serves = |node: &Node| node.supports(NFS_SERVER_CAPABILITY);
+    let node = match kind == Kind::Shared && !state.nodes.get(&user).is_some_and(serves) {
+        true => nfs_server(state).map_or(user, |server| server.id),
+        false => user,
+    };
+    let id = state.create_volume(key, name, kind);
+    state.bind_volume(id, node);
+    let node = state.nodes.get(&node).map_or("", |node| &node.name);
+    let message = format!("volume {name} created on node {node}");
+    state.record_system(event::Kind::Environment, key, name, message);
+    id
+}

@@ -1,0 +1,187 @@
+//! Destroys and replaces the volumes of services.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use fleet_wire::Wire;
+
+use super::{Action, Code, Detail, Rejection, Step, checks::refuse_if_protected, frontend, job};
+use crate::{
+    State, event,
+    frontend::{Desired, Frontend},
+    ids::{EnvironmentKey, NodeId, ServiceName, VolumeId},
+    job::{Job, Status},
+    manifest::Manifest,
+    reference,
+    volume::Kind,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum VolumeCommand {
+    /// Deletes a volume with its data. For an agent service, deletes the volume of every node.
+    #[wire(1)]
+    Destroy {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        name: String,
+    },
+    /// From a worker: it has deleted the data of these discarded volumes.
+    #[wire(2)]
+    Deleted {
+        #[wire(1)]
+        node: NodeId,
+        #[wire(2)]
+        volumes: Vec<VolumeId>,
+    },
+}
+
+pub(super) fn apply(
+    state: &mut State,
+    command: VolumeCommand,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    match command {
+        VolumeCommand::Destroy { environment, name } => destroy(state, &environment, &name, actor)?,
+        VolumeCommand::Deleted { node, volumes } => {
+            for id in volumes {
+                if state.discarded_volumes.get(&id) == Some(&node) {
+                    state.discarded_volumes.remove(&id);
+                }
+            }
+        }
+    }
+    Ok(Detail::Done)
+}
+
+fn destroy(
+    state: &mut State,
+    key: &EnvironmentKey,
+    name: &str,
+    actor: &Arc<str>,
+) -> Result<(), Rejection> {
+    let environment = reference::environment(state, key)?;
+    let of_services = || state.volumes_of(key).filter(|v| v.kind.is_of_services());
+    let named = of_services().filter(|volume| volume.name == name);
+    let ids: Vec<VolumeId> = named.map(|volume| volume.id).collect();
+    if ids.is_empty() {
+        let mut all = state.volumes_of(key);
+        if all.any(|volume| volume.kind == Kind::Resource && volume.name == name) {
+            let message = format!("volume {name} has the data of resource {name}");
+            let hint = format!("remove both: fleet resources destroy {name}");
+            return Err(Rejection::new(Code::InUse, message).hint(hint));
+        }
+        let (kind, names) = (format!("volume of {key}"), of_services());
+        let names = names.map(|volume| volume.name.as_str());
+        return Err(Rejection::unknown(Code::UnknownVolume, &kind, name, names));
+    }
+    refuse_if_protected(environment, "have a volume destroyed")?;
+    let frontends = frontends_using(state, key, name).filter(|frontend| frontend.is_live());
+    let jobs = jobs_using(state, key, name).filter(|job| job.status(state) != Status::Lost);
+    if let Some(user) = frontends
+        .map(Frontend::name)
+        .chain(jobs.map(Job::name))
+        .next()
+    {
+        let hint = "first deploy a release without the volume, or scale its services to 0";
+        return Err(Rejection::new(Code::InUse, format!("{user} uses volume {name}")).hint(hint));
+    }
+    stop_users(state, key, name, "was destroyed");
+    ids.into_iter().for_each(|id| state.discard_volume(id));
+    let message = format!("volume {name} destroyed");
+    state.record(event::Kind::Environment, actor, Some(key), name, message);
+    Ok(())
+}
+
+/// Makes a [`Kind::Temporary`] volume the volume of its name. The previous one is discarded, and
+/// the planner replaces its frontends.
+pub(super) fn adopt(state: &mut State, id: VolumeId, kind: Kind) {
+    let Some(volume) = state.volumes.get(&id).cloned() else {
+        return;
+    };
+    let (key, name) = (&volume.environment, &volume.name);
+    if let Some(previous) = state.named_volume(key, name).map(|volume| volume.id) {
+        stop_users(state, key, name, "was replaced");
+        state.discard_volume(previous);
+    }
+    if let Some(volume) = state.volumes.get_mut(&id) {
+        volume.kind = kind;
+    }
+}
+
+/// Users refer to a volume by name, so those on a lost node must stop too. When it returns, they
+/// would write to a directory that is about to be deleted.
+fn stop_users(state: &mut State, key: &EnvironmentKey, name: &str, what: &str) {
+    let why = format!("volume {name} {what}");
+    let frontends = frontends_using(state, key, name).filter(|f| f.desired < Desired::Stop);
+    let step = |frontend: &Frontend| Step {
+        frontend: frontend.id,
+        expected_revision: frontend.revision,
+        action: Action::Stop { why: why.clone() },
+    };
+    let steps = frontends.map(step).collect();
+    let jobs: Vec<_> = jobs_using(state, key, name).map(|job| job.id).collect();
+    // This is rejected only if there are no steps.
+    let _ = frontend::step(state, steps);
+    for id in jobs {
+        job::stop(state, id, &why);
+    }
+}
+
+fn uses(manifest: &Manifest, service: &ServiceName, volume: &str) -> bool {
+    let service = manifest.services.get(service);
+    service.is_some_and(|service| service.mounts_volume(volume))
+}
+
+fn frontends_using<'a>(
+    state: &'a State,
+    key: &'a EnvironmentKey,
+    name: &'a str,
+) -> impl Iterator<Item = &'a Frontend> {
+    state.loaded_in(key).flat_map(move |(key, loaded)| {
+        let frontends = state.frontends_of(key);
+        frontends.filter(move |frontend| uses(&loaded.manifest, &frontend.service, name))
+    })
+}
+
+fn jobs_using<'a>(
+    state: &'a State,
+    key: &'a EnvironmentKey,
+    name: &'a str,
+) -> impl Iterator<Item = &'a Job> {
+    state.jobs.active_in(key).filter(move |job| {
+        let manifest = job.node.and_then(|_| job.manifest(state));
+        manifest.is_some_and(|manifest| uses(&manifest, &job.spec.service, name))
+    })
+}
+
+/// Checks that removing a node loses no data.
+///
+/// # Errors
+/// If the node has a volume other than those of agents, which belong to their node.
+pub fn refuse_if_node_has_volumes(state: &State, node: NodeId) -> Result<(), Rejection> {
+    let mut volumes = state.volumes_on(node).filter(|v| v.kind != Kind::PerNode);
+    let Some(first) = volumes.next() else {
+        return Ok(());
+    };
+    let others = match volumes.count() {
+        0 => String::new(),
+        more => format!(" and of {more} more"),
+    };
+    let (node, name, key) = (&first.node_name, &first.name, &first.environment);
+    let message = format!("node {node} has the only copy of volume {name} of {key}{others}");
+    Err(Rejection::new(Code::InUse, message).hint(format!(
+        "move the data with a snapshot (docs/data.md); to lose it: fleet node remove {node} --force"
+    )))
+}
+
+/// Drops the volumes of agents and the deletion orders of removed nodes. Other volumes stay, so
+/// that their users wait instead of starting without their data.
+pub(super) fn forget_nodes(state: &mut State, nodes: &BTreeSet<NodeId>) {
+    let all = state.volumes.clone();
+    let of_agents = all.values().filter(|volume| volume.kind == Kind::PerNode);
+    for volume in of_agents.filter(|v| v.node.is_some_and(|node| nodes.contains(&node))) {
+        state.volumes.remove(&volume.id);
+    }
+    let discarded = state.discarded_volumes.clone().into_iter();
+    state.discarded_volumes = discarded.filter(|(_, on)| !nodes.contains(on)).collect();
+}

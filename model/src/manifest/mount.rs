@@ -1,0 +1,58 @@
+//! The volumes, temporary directories and configuration files of a service.
+
+use fleet_wire::Wire;
+
+/// The maximum number of mounts of a service.
+pub const MAX_MOUNTS: usize = 32;
+
+/// The maximum size of a config. Every assignment that mounts it contains it.
+pub const MAX_CONFIG_BYTES: usize = 256 * 1024;
+
+/// An entry of `volumes`, `volumeOptions` or `configMounts`.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct ServiceMount {
+    #[wire(1)]
+    pub storage: Storage,
+    /// Absolute, without `.`, `..` or a trailing slash.
+    #[wire(2)]
+    pub path: String,
+    #[wire(3)]
+    pub read_only: bool,
+}
+
+/// What a service mounts.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum Storage {
+    /// The volume of the environment with this name.
+    #[wire(1)]
+    Volume(String),
+    /// A volume that frontends on several nodes may use at once.
+    #[wire(2)]
+    Shared(String),
+    /// `emptyDir`.
+    #[wire(3)]
+    Empty {
+        #[wire(1)]
+        name: String,
+        #[wire(2)]
+        memory: bool,
+        /// In bytes.
+        #[wire(3)]
+        size_limit: Option<u64>,
+    },
+    /// The config with this id.
+    #[wire(4)]
+    Config(String),
+    /// A path of the node.
+    #[wire(5)]
+    Host(String),
+}
+
+/// Whether `id` can name a config or an entry of `volumeOptions`.
+#[must_use]
+pub fn is_storage_id(id: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    id.len() <= 63
+        && id.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && id.bytes().all(is_allowed)
+}

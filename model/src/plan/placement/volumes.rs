@@ -1,0 +1,146 @@
+//! Restricts the placement of a service to the nodes that can mount its volumes.
+
+use std::{borrow::Cow, collections::BTreeSet};
+
+use crate::{
+    State,
+    assignment::{PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY},
+    ids::{EnvironmentKey, ServiceName},
+    manifest::{Manifest, Service},
+    node::{Lease, Node, Role},
+    volume::{Kind, NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY, SHARED_DIRECTORY, Volume},
+};
+
+/// What the mounts of a service require of a node.
+pub(super) struct Needs<'a> {
+    state: &'a State,
+    has_mounts: bool,
+    has_host_path: bool,
+    /// The volumes that the node must have, or mount from another node.
+    required: Vec<&'a Volume>,
+    /// The placement creates a shared volume, which belongs on an NFS server.
+    needs_nfs: bool,
+}
+
+impl<'a> Needs<'a> {
+    pub(super) fn of(
+        state: &'a State,
+        key: &EnvironmentKey,
+        manifest: Option<&Manifest>,
+        service: &ServiceName,
+    ) -> Self {
+        let service = manifest.and_then(|manifest| manifest.services.get(service));
+        let mut needs = Self {
+            state,
+            has_mounts: service.is_some_and(|service| !service.runtime.mounts.is_empty()),
+            has_host_path: service.and_then(Service::host_path).is_some(),
+            required: Vec::new(),
+            needs_nfs: false,
+        };
+        let (Some(manifest), Some(service)) = (manifest, service) else {
+            return needs;
+        };
+        let mut creates_local = false;
+        for (name, kind) in service.volumes().filter(|(_, kind)| *kind != Kind::PerNode) {
+            match state.named_volume(key, name) {
+                Some(volume) => needs.required.push(volume),
+                None if ties_to_node(state, key, name, kind) => creates_local = true,
+                None => needs.needs_nfs = true,
+            }
+        }
+        if creates_local {
+            let companion = companion(state, key, manifest, service);
+            needs.required.extend(companion);
+        }
+        needs
+    }
+
+    /// Returns why a worker cannot run the service, in the words of a [`crate::report::Refusal`].
+    /// Other nodes are left to the general filters.
+    pub(super) fn refusal(&self, node: &Node) -> Option<Cow<'static, str>> {
+        if !self.has_mounts || !node.has(Role::Worker) || node.lease == Lease::New {
+            return None;
+        }
+        let mut required = self.required.iter();
+        if let Some(why) = required.find_map(|volume| self.unreachable(volume, node)) {
+            return Some(why.into());
+        }
+        let has_nfs = || {
+            node.supports(NFS_SERVER_CAPABILITY)
+                || node.supports(NFS_CLIENT_CAPABILITY) && nfs_server(self.state).is_some()
+        };
+        let why = if !node.supports(VOLUMES_CAPABILITY) {
+            "need a newer fleetd to mount volumes"
+        } else if self.has_host_path && !node.supports(PRIVILEGED_CAPABILITY) {
+            "do not allow its host paths"
+        } else if self.needs_nfs && !has_nfs() {
+            "cannot use NFS for its shared volume"
+        } else {
+            return None;
+        };
+        Some(why.into())
+    }
+
+    fn unreachable(&self, volume: &Volume, node: &Node) -> Option<String> {
+        let (name, on) = (&volume.name, &volume.node_name);
+        if volume.node == Some(node.id) {
+            None
+        } else if let Some(outage) = self.state.volume_outage(volume) {
+            Some(format!("do not have volume {name} (it {outage})"))
+        } else if !is_served(self.state, volume) {
+            Some(format!("do not have volume {name} (it is on node {on})"))
+        } else if !node.supports(NFS_CLIENT_CAPABILITY) {
+            Some(format!(
+                "have no NFS client to mount volume {name} from node {on}"
+            ))
+        } else {
+            None
+        }
+    }
+}
+
+/// Returns the node for a new shared volume whose first user is not on an NFS server.
+pub(crate) fn nfs_server(state: &State) -> Option<&Node> {
+    state.nodes_with(Role::Worker).find(|node| {
+        node.lease == Lease::Ready && !node.draining && node.supports(NFS_SERVER_CAPABILITY)
+    })
+}
+
+fn is_served(state: &State, volume: &Volume) -> bool {
+    let node = volume.node.and_then(|node| state.nodes.get(&node));
+    volume.kind == Kind::Shared && node.is_some_and(|node| node.supports(NFS_SERVER_CAPABILITY))
+}
+
+/// Whether all users of a volume, which need not exist yet, must run on one node.
+pub(crate) fn ties_to_node(state: &State, key: &EnvironmentKey, name: &str, kind: Kind) -> bool {
+    match (kind, state.named_volume(key, name)) {
+        (Kind::PerNode, _) => false,
+        (_, Some(volume)) => !is_served(state, volume),
+        (Kind::Shared, None) => name != SHARED_DIRECTORY && nfs_server(state).is_none(),
+        (_, None) => true,
+    }
+}
+
+/// Returns an existing volume that the new volumes of a service must be next to, because a chain of
+/// services uses them together. Otherwise a service with both could run nowhere.
+fn companion<'a>(
+    state: &'a State,
+    key: &EnvironmentKey,
+    manifest: &Manifest,
+    service: &Service,
+) -> Option<&'a Volume> {
+    let tied = |service| -> BTreeSet<&str> {
+        let volumes = Service::volumes(service);
+        let volumes = volumes.filter(|(name, kind)| ties_to_node(state, key, name, *kind));
+        volumes.map(|(name, _)| name).collect()
+    };
+    let mut others: Vec<_> = manifest.services.values().map(tied).collect();
+    let mut group = tied(service);
+    loop {
+        if let Some(volume) = group.iter().find_map(|name| state.named_volume(key, name)) {
+            return Some(volume);
+        }
+        let linked = others.iter().position(|names| !names.is_disjoint(&group))?;
+        group.extend(others.swap_remove(linked));
+    }
+}

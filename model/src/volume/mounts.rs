@@ -1,0 +1,84 @@
+//! Resolves the mounts of a service for the node that runs it.
+
+use super::{Kind, Volume};
+use crate::{
+    State,
+    assignment::{Mount, MountSource},
+    ids::{EnvironmentKey, NodeId, ServiceName},
+    manifest::{Manifest, ServiceMount, Storage},
+};
+
+/// Returns the mounts of a frontend or job on `node`, parents before the mounts inside them.
+///
+/// A volume that was destroyed or replaced on another node is left out. Its users are stopping.
+#[must_use]
+pub fn resolve(
+    state: &State,
+    key: &EnvironmentKey,
+    manifest: &Manifest,
+    service: &ServiceName,
+    node: NodeId,
+) -> Vec<Mount> {
+    let Some(service) = manifest.services.get(service) else {
+        return Vec::new();
+    };
+    let source = |storage: &Storage| match storage {
+        Storage::Volume(_) | Storage::Shared(_) => {
+            let (name, kind) = service.volume_of(storage)?;
+            let volume = match kind {
+                Kind::PerNode => state.agent_volume(key, name, node),
+                _ => state.named_volume(key, name),
+            };
+            volume_source(state, volume?, node)
+        }
+        Storage::Empty {
+            name,
+            memory,
+            size_limit,
+        } => Some(MountSource::Empty {
+            name: name.clone(),
+            memory: *memory,
+            size_limit: *size_limit,
+        }),
+        Storage::Config(id) => {
+            let content = config(state, key, Some(manifest), id);
+            Some(MountSource::File(content.as_bytes().into()))
+        }
+        Storage::Host(path) => Some(MountSource::Host(path.clone())),
+    };
+    let mount = |mount: &ServiceMount| {
+        Some(Mount {
+            read_only: mount.read_only,
+            ..Mount::new(source(&mount.storage)?, &mount.path)
+        })
+    };
+    let mut mounts: Vec<Mount> = service.runtime.mounts.iter().filter_map(mount).collect();
+    mounts.sort_by(|a, b| a.path.cmp(&b.path));
+    mounts
+}
+
+fn volume_source(state: &State, volume: &Volume, node: NodeId) -> Option<MountSource> {
+    let server = state.nodes.get(&volume.node?)?;
+    if server.id == node {
+        return Some(MountSource::Volume(volume.id));
+    }
+    Some(MountSource::Nfs {
+        server: server.host().to_owned(),
+        directory: volume.nfs_directory.clone()?,
+        volume: volume.id,
+    })
+}
+
+/// Returns the content of a config: the value of `config set`, else that of the manifest. A config
+/// without either is empty, as in Convox.
+#[must_use]
+pub fn config<'a>(
+    state: &'a State,
+    key: &EnvironmentKey,
+    manifest: Option<&'a Manifest>,
+    id: &str,
+) -> &'a str {
+    let set = || Some(&**state.environments.get(key)?.settings.configs.get(id)?);
+    let declared = || manifest?.configs.get(id).map(String::as_str);
+    set().or_else(declared).unwrap_or_default()
+}

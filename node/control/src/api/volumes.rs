@@ -1,0 +1,103 @@
+//! `fleet.v1.Volumes`.
+
+use std::collections::BTreeSet;
+
+use fleet_model::{
+    Command, State,
+    command::VolumeCommand,
+    ids::EnvironmentKey,
+    volume::{Kind, Volume},
+};
+use fleet_proto::v1::{
+    self, VolumeKind, VolumeStatus, volumes_client::VolumesClient, volumes_server::Volumes,
+};
+use tonic::Request;
+
+use super::{Api, Reply, instant, message, receipt, reply, request_id, resolve, strings};
+use crate::forward;
+
+#[tonic::async_trait]
+impl Volumes for Api {
+    async fn list(&self, call: Request<v1::ListVolumesRequest>) -> Reply<v1::ListVolumesResponse> {
+        let request = message(call);
+        // Only the leader has the reports of workers.
+        if !request.stale
+            && let Some(peer) = forward::leader(&self.0).await?
+        {
+            let response = VolumesClient::new(peer).list(request).await;
+            return response.map_err(forward::relayed);
+        }
+        let state = self.0.read(request.stale).await?;
+        let environment =
+            resolve::existing_environment(&state, &request.app, &request.environment)?;
+        let mut volumes = list(&state, &environment.key);
+        for volume in &mut volumes {
+            let report = self.0.observations.volume(volume.id).unwrap_or_default();
+            volume.used_bytes = report.used_bytes;
+            if report.missing && volume.reason.is_empty() {
+                volume.set_status(VolumeStatus::Lost);
+                volume.reason = format!("has no directory on node {}", volume.node);
+            }
+        }
+        reply(v1::ListVolumesResponse { volumes })
+    }
+
+    async fn destroy(
+        &self,
+        call: Request<v1::DestroyVolumeRequest>,
+    ) -> Reply<v1::DestroyVolumeResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (_, key) = self
+            .target_environment(&request.app, &request.environment)
+            .await?;
+        let command = Command::Volume(VolumeCommand::Destroy {
+            environment: key.clone(),
+            name: request.name,
+        });
+        let outcome = self.commit(&id, command).await?;
+        let receipt = Some(receipt::of_environment(&outcome, &key));
+        reply(v1::DestroyVolumeResponse { receipt })
+    }
+}
+
+/// Returns the volumes of the services and resources of an environment, by name.
+pub(super) fn list(state: &State, key: &EnvironmentKey) -> Vec<v1::Volume> {
+    let volumes = state.volumes_of(key);
+    let mut volumes: Vec<_> = volumes.filter_map(|volume| to_api(state, volume)).collect();
+    volumes.sort_by(|a, b| (&a.name, &a.node).cmp(&(&b.name, &b.node)));
+    volumes
+}
+
+fn to_api(state: &State, volume: &Volume) -> Option<v1::Volume> {
+    let kind = match volume.kind {
+        Kind::Local => VolumeKind::Local,
+        Kind::Shared => VolumeKind::Shared,
+        Kind::PerNode => VolumeKind::Agent,
+        Kind::Resource => VolumeKind::Resource,
+        Kind::Temporary => return None,
+    };
+    let outage = state.volume_outage(volume);
+    let status = match (volume.node, &outage) {
+        (None, _) => VolumeStatus::Pending,
+        (_, Some(_)) => VolumeStatus::Lost,
+        (_, None) => VolumeStatus::Available,
+    };
+    let loaded = state.loaded_in(&volume.environment);
+    let services: BTreeSet<_> = loaded
+        .flat_map(|(_, loaded)| &loaded.manifest.services)
+        .filter(|(_, service)| volume.kind.is_of_services() && service.mounts_volume(&volume.name))
+        .map(|(name, _)| name)
+        .collect();
+    Some(v1::Volume {
+        id: volume.id.0,
+        name: volume.name.clone(),
+        kind: kind.into(),
+        node: volume.node_name.clone(),
+        status: status.into(),
+        reason: outage.unwrap_or_default(),
+        services: strings(services),
+        used_bytes: None,
+        created: Some(instant(volume.created)),
+    })
+}

@@ -1,0 +1,69 @@
+//! The volumes in the session of a worker: which to delete and export, and what it has deleted.
+
+use std::time::Duration;
+
+use fleet_model::{
+    Command, State,
+    command::VolumeCommand,
+    ids::{NodeId, VolumeId},
+    node::Role,
+};
+use fleet_proto::internal::VolumeOrders;
+use tokio::sync::watch;
+
+use crate::{context::Context, errors::CommandError};
+
+/// The delay before a confirmation that found no quorum is proposed again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The orders that were last sent to a worker.
+#[derive(Default)]
+pub(super) struct SentVolumes(Option<VolumeOrders>);
+
+impl SentVolumes {
+    /// Returns the orders of `node`, or `None` if they are unchanged.
+    pub(super) fn update(&mut self, state: &State, node: NodeId) -> Option<VolumeOrders> {
+        let exported = state.volumes_on(node).filter(|v| v.nfs_directory.is_some());
+        let export: Vec<u64> = exported.map(|volume| volume.id.0).collect();
+        let clients = state.nodes_with(Role::Worker);
+        let clients = clients.filter(|other| other.id != node && !export.is_empty());
+        let orders = Some(VolumeOrders {
+            delete: state.volumes_to_delete(node).map(|id| id.0).collect(),
+            nfs_clients: clients.map(|other| other.host().to_owned()).collect(),
+            export,
+        });
+        if self.0 == orders {
+            return None;
+        }
+        self.0.clone_from(&orders);
+        orders
+    }
+}
+
+/// Commits the deletions that the worker has confirmed, for as long as the session lasts.
+pub(super) async fn record_deletions(
+    context: &Context,
+    node: NodeId,
+    mut deleted: watch::Receiver<Vec<u64>>,
+) {
+    while deleted.changed().await.is_ok() {
+        let state = context.local_state();
+        let ids = deleted.borrow_and_update().clone();
+        let ordered = state.volumes_to_delete(node);
+        let volumes: Vec<VolumeId> = ordered.filter(|id| ids.contains(&id.0)).collect();
+        if volumes.is_empty() {
+            continue;
+        }
+        let command = Command::Volume(VolumeCommand::Deleted { node, volumes });
+        match context.propose(&command).await {
+            Ok(_) | Err(CommandError::Rejected(_)) => {}
+            Err(error) => {
+                tracing::warn!(%error, %node, "cannot record the deletion of volumes");
+                tokio::time::sleep(RETRY).await;
+                deleted.mark_changed();
+            }
+        }
+    }
+    // The worker ended its stream. Leave it to the receiver of reports to end the session.
+    std::future::pending().await
+}

@@ -1,0 +1,251 @@
+//! `volumes`, `volumeOptions`, `configMounts` and the section `configs`.
+
+use std::collections::BTreeMap;
+
+use fleet_model::{
+    ids::ServiceName,
+    manifest::{
+        MAX_CONFIG_BYTES, MAX_MOUNTS, Service, ServiceMount, Storage, is_storage_id, names_in,
+    },
+    volume::SHARED_DIRECTORY,
+};
+
+use super::super::{
+    ManifestError, Report,
+    fields::Fields,
+    node::{Node, Value},
+    values,
+};
+
+/// The sources that Convox takes from the node. Every other source names a volume.
+const HOST_PATHS: [&str; 8] = [
+    "/cgroup",
+    "/proc",
+    "/sys/fs/cgroup",
+    "/sys/kernel/debug",
+    "/var/log/audit",
+    "/var/run",
+    "/var/run/docker.sock",
+    "/var/snap/microk8s/current/docker.sock",
+];
+
+const MAX_PATH_BYTES: usize = 255;
+
+/// Returns the mounts of a service and of its `initContainer`, which share one list.
+pub(super) fn read(service: &str, fields: &Fields<'_>, report: &mut Report) -> Vec<ServiceMount> {
+    let mut entries = Vec::new();
+    for node in list(fields, "volumes") {
+        entries.push((node, volume(service, node)));
+    }
+    for fields in [fields, &fields.within("initContainer")] {
+        for node in list(fields, "volumeOptions") {
+            entries.push((node, volume_option(service, node, report)));
+        }
+        for node in list(fields, "configMounts") {
+            entries.push((node, config_mount(node)));
+        }
+    }
+    let mut mounts = Vec::new();
+    for (node, mount) in entries {
+        let added = mount.and_then(|mount| add(&mut mounts, mount).map_err(|p| node.error(p)));
+        report.keep(added);
+        if mounts.len() > MAX_MOUNTS {
+            let problem = format!("a service can have at most {MAX_MOUNTS} mounts");
+            report.errors.push(node.error(problem));
+            break;
+        }
+    }
+    mounts
+}
+
+fn list<'a>(fields: &Fields<'a>, name: &str) -> &'a [Node] {
+    match fields.get(name).map(|node| &node.value) {
+        Some(Value::List(items)) => items,
+        _ => &[],
+    }
+}
+
+fn add(mounts: &mut Vec<ServiceMount>, mount: ServiceMount) -> Result<(), String> {
+    match mounts.iter_mut().find(|other| other.path == mount.path) {
+        Some(other) if other.storage == mount.storage => other.read_only &= mount.read_only,
+        // An `initContainer` repeats an `emptyDir` by its id alone.
+        Some(other) if is_same_empty_dir(&other.storage, &mount.storage) => {}
+        Some(_) => return Err(format!("two different mounts have the path {}", mount.path)),
+        None => mounts.push(mount),
+    }
+    Ok(())
+}
+
+fn is_same_empty_dir(a: &Storage, b: &Storage) -> bool {
+    matches!((a, b), (Storage::Empty { name: a, .. }, Storage::Empty { name: b, .. }) if a == b)
+}
+
+/// `/path`, `source:/path` or `source:/path:ro`.
+fn volume(service: &str, node: &Node) -> Result<ServiceMount, ManifestError> {
+    let text = values::text(node, "an entry of volumes")?;
+    let (source, target, read_only) = match text.split(':').collect::<Vec<_>>()[..] {
+        [target] => (None, target, false),
+        [source, target] | [source, target, "rw"] => (Some(source), target, false),
+        [source, target, "ro"] => (Some(source), target, true),
+        _ => {
+            let forms = "/path, source:/path or source:/path:ro";
+            return Err(node.error(format!("a volume must be {forms}, not {}", node.kind())));
+        }
+    };
+    let path = absolute(node, target)?;
+    let name = match source {
+        Some(source) if source.starts_with('/') => absolute(node, source)?,
+        Some(source) => literal(node, source)?.to_owned(),
+        None if HOST_PATHS.contains(&path.as_str()) => path.clone(),
+        None => format!("{service}:{path}"),
+    };
+    let storage = match name.as_str() {
+        SHARED_DIRECTORY => {
+            let problem = format!("the source {name} is reserved for fleet env nfs");
+            return Err(node.error(problem));
+        }
+        path if HOST_PATHS.contains(&path) => Storage::Host(name),
+        _ => Storage::Volume(name),
+    };
+    Ok(ServiceMount {
+        storage,
+        path,
+        read_only,
+    })
+}
+
+fn volume_option(
+    service: &str,
+    node: &Node,
+    report: &mut Report,
+) -> Result<ServiceMount, ManifestError> {
+    let [(kind, options)] = Fields::of(node).entries() else {
+        let keys = "emptyDir, awsEfs and azureFiles";
+        return Err(node.error(format!("an entry of volumeOptions must have one of {keys}")));
+    };
+    let fields = Fields::of(options);
+    let id = id(options)?;
+    let path = absolute(options, &fields.text("mountPath").unwrap_or_default())?;
+    if let Some(handle) = fields.get("volumeHandle") {
+        report.warn(|| handle.error(format!("volumeHandle is ignored: volume {id} starts empty")));
+    }
+    let mode = fields.text("accessMode").unwrap_or_default();
+    let storage = if kind.name == "emptyDir" {
+        Storage::Empty {
+            name: id,
+            memory: fields.get("medium").is_some(),
+            size_limit: fields.get("sizeLimit").map(size).transpose()?,
+        }
+    } else if mode.eq_ignore_ascii_case("ReadWriteOnce") {
+        Storage::Volume(format!("{service}:{id}"))
+    } else {
+        Storage::Shared(id)
+    };
+    Ok(ServiceMount {
+        storage,
+        path,
+        read_only: mode.eq_ignore_ascii_case("ReadOnlyMany"),
+    })
+}
+
+fn config_mount(node: &Node) -> Result<ServiceMount, ManifestError> {
+    let text = |name| Fields::of(node).text(name).unwrap_or_default();
+    let path = format!("{}/{}", text("dir"), text("filename"));
+    Ok(ServiceMount {
+        storage: Storage::Config(id(node)?),
+        path: absolute(node, &path)?,
+        read_only: true,
+    })
+}
+
+/// Returns the values of `configs` that a service mounts. Others would only raise the format level.
+pub(super) fn configs(
+    top: &Fields<'_>,
+    services: &BTreeMap<ServiceName, Service>,
+    report: &mut Report,
+) -> BTreeMap<String, String> {
+    let mut configs = BTreeMap::new();
+    for node in list(top, "configs") {
+        let Some((id, value)) = report.keep(config(node)) else {
+            continue;
+        };
+        if configs.insert(id.clone(), value).is_some() {
+            let problem = format!("config {id} is listed twice");
+            report.errors.push(node.error(problem));
+        }
+    }
+    let mounted = services.values().flat_map(Service::configs);
+    let mounted = mounted.filter_map(|id| configs.remove_entry(id));
+    mounted
+        .filter_map(|(id, value)| Some((id, value?)))
+        .collect()
+}
+
+fn config(node: &Node) -> Result<(String, Option<String>), ManifestError> {
+    let id = id(node)?;
+    let Some(value) = Fields::of(node).get("value") else {
+        return Ok((id, None));
+    };
+    match &value.value {
+        Value::Text(text) if text.len() <= MAX_CONFIG_BYTES => Ok((id, Some(text.clone()))),
+        Value::Text(_) => Err(value.error(format!(
+            "config {id} has more than {MAX_CONFIG_BYTES} bytes"
+        ))),
+        _ => Err(value.error(format!("value must be a string, not {}", value.kind()))),
+    }
+}
+
+fn id(node: &Node) -> Result<String, ManifestError> {
+    let id = Fields::of(node).text("id").filter(|id| is_storage_id(id));
+    id.ok_or_else(|| node.error("id must be 1 to 63 letters, digits, dashes, dots or underscores"))
+}
+
+/// Refuses variables, because a change of one would replace a volume with an empty one.
+fn literal<'a>(node: &Node, text: &'a str) -> Result<&'a str, ManifestError> {
+    let problem = if names_in(text).next().is_some() {
+        "cannot contain variables".to_owned()
+    } else if text.is_empty() || text.len() > MAX_PATH_BYTES || text.contains(char::is_control) {
+        format!("must have 1 to {MAX_PATH_BYTES} bytes and no control characters")
+    } else {
+        return Ok(text);
+    };
+    Err(node.error(format!("the source and path of a mount {problem}")))
+}
+
+/// Returns a path without `.` and redundant slashes, so that each directory has one spelling.
+fn absolute(node: &Node, text: &str) -> Result<String, ManifestError> {
+    let parts = literal(node, text)?.split('/');
+    let parts: Vec<_> = parts.filter(|part| !matches!(*part, "" | ".")).collect();
+    if !text.starts_with('/') || parts.is_empty() || parts.contains(&"..") {
+        let rule = "must be absolute, below /, and without ..";
+        return Err(node.error(format!("the path of a mount {rule}, not {text:?}")));
+    }
+    Ok(format!("/{}", parts.join("/")))
+}
+
+/// Reads a quantity of Kubernetes as bytes.
+fn size(node: &Node) -> Result<u64, ManifestError> {
+    let bytes = match &node.value {
+        Value::Integer(bytes) => u64::try_from(*bytes).ok(),
+        Value::Text(text) => quantity(text),
+        _ => None,
+    };
+    bytes.filter(|bytes| *bytes > 0).ok_or_else(|| {
+        let kind = node.kind();
+        node.error(format!(
+            "sizeLimit must be a size such as 64Mi or 2G, not {kind}"
+        ))
+    })
+}
+
+fn quantity(text: &str) -> Option<u64> {
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let unit = &text[number.len()..];
+    let decimal = ["", "k", "M", "G", "T"].iter().position(|u| *u == unit);
+    let binary = ["", "Ki", "Mi", "Gi", "Ti"].iter().position(|u| *u == unit);
+    let factor = match decimal {
+        Some(power) => 1000_u64.pow(power as u32),
+        None => 1024_u64.pow(binary? as u32),
+    };
+    Some((number.parse::<f64>().ok()? * factor as f64) as u64)
+}

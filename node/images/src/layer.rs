@@ -3,9 +3,9 @@
 //! A layer blob is [`MARKER`] followed by the layer's tar, compressed with zstd. Its name is the
 //! digest of the uncompressed tar (the diffID), so the source's compression does not affect it.
 
-mod directory;
-mod extract;
-mod metadata;
+pub(crate) mod directory;
+pub(crate) mod extract;
+pub(crate) mod metadata;
 
 use std::{
     fs::{self, File, Permissions},
@@ -101,16 +101,21 @@ pub fn unpack(blob: impl Read, expected: &Digest, directory: &Path) -> Result<()
 
 fn publish(root: &Root, entries: u64, directory: &Path) -> io::Result<()> {
     root.file.set_permissions(Permissions::from_mode(0o755))?;
-    if entries <= SMALL_LAYER {
-        sync_tree(root.path)?;
-    } else {
-        rustix::fs::syncfs(&root.file)?;
-    }
+    sync(root, entries)?;
     // Use `NOREPLACE`, because a plain rename would replace an existing empty layer, which may
     // already be mounted.
     match rustix::fs::renameat_with(CWD, root.path, CWD, directory, RenameFlags::NOREPLACE) {
         Ok(()) | Err(Errno::EXIST) => Ok(()),
         Err(error) => Err(error.into()),
+    }
+}
+
+/// Makes an unpacked tree with this many entries durable.
+pub(crate) fn sync(root: &Root, entries: u64) -> io::Result<()> {
+    if entries <= SMALL_LAYER {
+        sync_tree(root.path)
+    } else {
+        Ok(rustix::fs::syncfs(&root.file)?)
     }
 }
 

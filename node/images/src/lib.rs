@@ -1,4 +1,4 @@
-//! Container image formats: configuration, archives and layers.
+//! Container image formats: configuration, archives and layers. Volumes are archived like layers.
 //!
 //! All functions block. All input is untrusted: its size is limited and its digests are verified.
 
@@ -10,6 +10,8 @@ mod reference;
 pub mod space;
 mod stream;
 mod tar_entry;
+pub mod tree;
+pub mod volume;
 
 pub use self::{
     config::{ConfigError, Healthcheck, ImageConfig, host_architecture, image_from_config},

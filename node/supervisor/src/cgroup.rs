@@ -146,12 +146,23 @@ impl Cgroup {
         }
     }
 
+    /// Freezes or thaws all members, and returns whether all are frozen now. Freezing takes effect
+    /// when a member leaves its current system call or sleeps in it.
+    pub(super) fn set_frozen(&self, frozen: bool) -> io::Result<bool> {
+        let dir = self.dir(Kind::Unified).ok_or(io::ErrorKind::NotFound)?;
+        write(&dir.join("cgroup.freeze"), if frozen { "1" } else { "0" })?;
+        Ok(self.has_event("frozen 1"))
+    }
+
     pub(super) fn is_populated(&self) -> bool {
+        self.has_event("populated 1")
+    }
+
+    fn has_event(&self, event: &str) -> bool {
         let Some(dir) = self.dir(Kind::Unified) else {
             return false;
         };
-        fs::read_to_string(dir.join("cgroup.events"))
-            .is_ok_and(|events| events.contains("populated 1"))
+        fs::read_to_string(dir.join("cgroup.events")).is_ok_and(|events| events.contains(event))
     }
 
     pub(super) fn pids(&self) -> Vec<u32> {

@@ -5,6 +5,7 @@
 //! whose reply is lost is repeated once, which is safe because requests are idempotent.
 
 mod connection;
+mod freeze;
 mod launch;
 
 use std::{
@@ -17,6 +18,7 @@ use std::{
 use fleet_local::clock::BootTime;
 use tokio::sync::{Mutex, mpsc};
 
+pub use self::freeze::Frozen;
 use self::{connection::Connection, launch::Launch};
 use super::{
     protocol::{Refusal, Refused, Request, Response, Version},

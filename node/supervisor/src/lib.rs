@@ -44,19 +44,23 @@ mod spec;
 mod status;
 mod sys;
 mod table;
+mod tmpfs;
 mod tree;
 
 pub use fleet_model::assignment::Limits;
 
 pub use self::{
     capabilities::{Capabilities, Cgroups, Feature, Verdict},
-    client::{Client, Error},
+    client::{Client, Error, Frozen},
     logs::{LOG_WRITER, read_labels, run_log_writer, write_labels},
-    protocol::{Refusal, Refused, Version},
+    protocol::{MAX_FREEZE, Refusal, Refused, Version},
     record::Record,
     server::{RunError, run},
     spawn::session,
-    spec::{Landlock, PortRedirect, ProcessId, ProcessSpec, Restart, Sandbox, SpecError, User},
+    spec::{
+        Claim, Landlock, PortRedirect, ProcessId, ProcessSpec, Restart, Sandbox, SpecError, Tmpfs,
+        User,
+    },
     status::{EventKind, ExitStatus, Phase, ProcessEvent, ProcessExit, ProcessInfo, Usage},
     sys::container,
 };

@@ -200,6 +200,7 @@ impl Process {
             spec_hash: self.hash.clone(),
             user: self.spec.user,
             adopted: self.adopted,
+            claims: self.spec.claims.clone(),
         }
     }
 

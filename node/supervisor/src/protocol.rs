@@ -17,6 +17,9 @@ use super::{
     status::{ProcessEvent, ProcessInfo, Usage},
 };
 
+/// The longest time for which processes stay frozen.
+pub const MAX_FREEZE: Duration = Duration::from_secs(60);
+
 #[derive(Debug, PartialEq, Wire)]
 pub(crate) struct Call {
     /// Chosen by the client, and unique on its connection.
@@ -101,6 +104,13 @@ pub(crate) enum Request {
         #[wire(1)]
         name: String,
     },
+    #[wire(2150)]
+    Freeze {
+        #[wire(1)]
+        claim: String,
+    },
+    #[wire(2151)]
+    Thaw,
 }
 
 /// A message from the supervisor.
@@ -196,7 +206,7 @@ pub enum Refusal {
     /// The process could not be started.
     #[wire(4)]
     Spawn,
-    /// A replacement exited or timed out before it was ready.
+    /// A replacement exited or timed out before it was ready, or a freeze is not complete yet.
     #[wire(5)]
     NotReady,
     /// The address could not be bound.

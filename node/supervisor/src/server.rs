@@ -160,6 +160,9 @@ impl EventLoop {
             let done = self.table.is_shut_down();
             self.connections
                 .send(std::mem::take(&mut self.table.outbox), &mut self.table.poll);
+            if (self.table.frozen_by()).is_some_and(|client| !self.connections.is_open(client)) {
+                self.table.end_freeze();
+            }
             if done {
                 self.connections.flush();
                 return Ok(());

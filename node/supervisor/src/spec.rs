@@ -104,6 +104,10 @@ pub struct ProcessSpec {
     /// Ignored unless [`Capabilities::port_redirect`](super::Capabilities::port_redirect) is set.
     #[wire(82)]
     pub port_redirects: Vec<PortRedirect>,
+    #[wire(2150)]
+    pub claims: Vec<Claim>,
+    #[wire(2151)]
+    pub tmpfs: Vec<Tmpfs>,
 }
 
 impl ProcessSpec {
@@ -126,6 +130,8 @@ impl ProcessSpec {
             ready_within: Duration::from_secs(60),
             singleton: false,
             port_redirects: Vec::new(),
+            claims: Vec::new(),
+            tmpfs: Vec::new(),
         }
     }
 
@@ -159,6 +165,29 @@ pub struct PortRedirect {
     pub to: u16,
     #[wire(2200)]
     pub protocol: Protocol,
+}
+
+/// Something that a process uses until its whole tree is gone, such as a volume or a GPU.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Claim {
+    /// It appears in messages: `volume 7`.
+    #[wire(1)]
+    pub name: String,
+    /// The process does not start while another one has an exclusive claim with this name.
+    #[wire(2)]
+    pub exclusive: bool,
+}
+
+/// A file system in memory. It is mounted before the first process that lists it starts, and
+/// unmounted when the last one is forgotten.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Tmpfs {
+    /// An existing directory.
+    #[wire(1)]
+    pub path: PathBuf,
+    /// `None` is half of the machine's memory.
+    #[wire(2, with = with::zero_is_none)]
+    pub size_bytes: Option<u64>,
 }
 
 /// The user and group of a process. Supplementary groups are always cleared.

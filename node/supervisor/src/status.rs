@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use fleet_model::{Time, frontend::Exit, node::SINGLETONS_STOP_AFTER};
 use fleet_wire::{Wire, with};
 
-use super::spec::{ProcessId, User};
+use super::spec::{Claim, ProcessId, User};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Phase {
@@ -56,6 +56,8 @@ pub struct ProcessInfo {
     /// An earlier supervisor started it, so kernels before 6.15 do not report its exit status.
     #[wire(10)]
     pub adopted: bool,
+    #[wire(2150)]
+    pub claims: Vec<Claim>,
 }
 
 impl ProcessInfo {
@@ -63,6 +65,12 @@ impl ProcessInfo {
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.phase != Phase::Exited
+    }
+
+    /// Returns whether the process is alive and has a claim with this name.
+    #[must_use]
+    pub fn uses(&self, name: &str) -> bool {
+        self.is_alive() && self.claims.iter().any(|claim| claim.name == name)
     }
 }
 

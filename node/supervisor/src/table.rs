@@ -6,7 +6,9 @@
 //! immediately or later.
 
 mod adopt;
+mod claims;
 mod exit;
+mod freeze;
 mod launch;
 mod lease;
 mod output;
@@ -35,9 +37,9 @@ use super::{
     process::{Caller, Process, Until},
     protocol::{Refusal, Refused, Response, refuse},
     record::Records,
-    spec::ProcessId,
+    spec::{ProcessId, Tmpfs},
     status::{EventKind, Phase, ProcessEvent, ProcessInfo, Usage},
-    tree,
+    tmpfs, tree,
 };
 
 /// An outgoing message.
@@ -72,6 +74,7 @@ pub(super) struct Table {
     node: String,
     boot_id: String,
     lease: Lease,
+    freeze: Option<freeze::Freeze>,
     /// Set during shutdown, with the callers that wait for its completion.
     shutting_down: Option<Vec<Caller>>,
 }
@@ -101,6 +104,7 @@ impl Table {
             node,
             boot_id,
             lease,
+            freeze: None,
             shutting_down: None,
         })
     }
@@ -191,11 +195,18 @@ impl Table {
     /// Returns the next deadline for [`tick`](Self::tick).
     pub(super) fn due(&self) -> Option<Instant> {
         let processes = self.processes.values().filter_map(Process::next_deadline);
-        processes.chain(self.logs.next_deadline()).min()
+        let freeze = self.freeze.as_ref().map(|freeze| freeze.until);
+        processes
+            .chain(self.logs.next_deadline())
+            .chain(freeze)
+            .min()
     }
 
     /// Handles all deadlines that have passed.
     pub(super) fn tick(&mut self, now: Now) {
+        if self.freeze.as_ref().is_some_and(|it| it.until <= now.mono) {
+            self.end_freeze();
+        }
         let due = |process: &Process| process.next_deadline().is_some_and(|due| due <= now.mono);
         let ids: Vec<ProcessId> = self
             .processes
@@ -227,6 +238,8 @@ impl Table {
             for caller in self.shutting_down.take().into_iter().flatten() {
                 self.outbox.push(Notice::Reply(caller, Response::Done));
             }
+            let mounts = self.processes.values().flat_map(|it| &it.spec.tmpfs);
+            mounts.for_each(tmpfs::unmount);
             if let Some(hierarchy) = &self.hierarchy {
                 hierarchy.remove();
             }
@@ -280,6 +293,10 @@ impl Table {
         if let Some(mut process) = self.processes.remove(id) {
             self.close_fifos(&mut process);
             process.fifos.remove();
+            let is_unused =
+                |it: &Tmpfs| self.processes.values().all(|p| !p.spec.tmpfs.contains(it));
+            let mounts = process.spec.tmpfs.iter();
+            mounts.filter(|it| is_unused(it)).for_each(tmpfs::unmount);
         }
         if let Err(error) = self.records.remove(id) {
             tracing::error!(%id, %error, "record of a process cannot be removed");

@@ -46,9 +46,24 @@ fn marks(pid: u32) -> Vec<String> {
 /// Sends SIGKILL to the tree. The next call finds processes that were forked meanwhile.
 pub(super) fn kill(mark: &str, main: Option<u32>) {
     for pid in pids(mark, main) {
-        if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
-            let _ = rustix::process::kill_process(pid, Signal::KILL);
-        }
+        send(pid, Signal::KILL);
+    }
+}
+
+/// Stops or continues the tree, and returns whether all its processes were already stopped. Only
+/// then can none of them have forked since the search.
+pub(super) fn set_stopped(mark: &str, main: Option<u32>, stopped: bool) -> bool {
+    let mut all_stopped = true;
+    for pid in pids(mark, main) {
+        all_stopped &= identity::stat(pid).is_ok_and(|stat| stat.state == b'T');
+        send(pid, if stopped { Signal::STOP } else { Signal::CONT });
+    }
+    all_stopped
+}
+
+fn send(pid: u32, signal: Signal) {
+    if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
+        let _ = rustix::process::kill_process(pid, signal);
     }
 }
 

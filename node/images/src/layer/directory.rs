@@ -16,23 +16,20 @@ use rustix::{
     io::Errno,
 };
 
-use crate::{error::invalid, space};
+use crate::{error::invalid, space, tree::MAX_DEPTH};
 
-/// The limit for nested directories. Removing a tree takes one descriptor and one stack frame for
-/// each level.
-const MAX_DEPTH: usize = 128;
 const MAX_SYMLINKS: u32 = 40;
 /// An upper estimate of the disk space for an inode, a directory entry and a partial block.
 const ENTRY_OVERHEAD: u64 = 64 << 10;
 
 /// The directory that a layer is unpacked into.
-pub(super) struct Root<'a> {
-    pub(super) path: &'a Path,
-    pub(super) file: File,
+pub(crate) struct Root<'a> {
+    pub(crate) path: &'a Path,
+    pub(crate) file: File,
 }
 
 /// An open directory of the layer.
-pub(super) struct Directory<'a> {
+pub(crate) struct Directory<'a> {
     root: &'a Root<'a>,
     /// Relative to the root, and free of symbolic links.
     path: PathBuf,
@@ -51,13 +48,13 @@ pub(super) enum Kind {
 }
 
 impl<'a> Root<'a> {
-    pub(super) fn open(path: &'a Path) -> io::Result<Self> {
+    pub(crate) fn open(path: &'a Path) -> io::Result<Self> {
         let file = File::open(path)?;
         Ok(Self { path, file })
     }
 
     /// Opens a directory of the layer. Creates missing ones, because a tar need not list them.
-    pub(super) fn resolve(&self, path: &Path) -> io::Result<Directory<'_>> {
+    pub(crate) fn resolve(&self, path: &Path) -> io::Result<Directory<'_>> {
         self.top()?.walk(path, &mut 0)
     }
 

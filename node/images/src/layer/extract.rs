@@ -45,7 +45,17 @@ pub(super) fn extract(root: &Root, entry: &Entry, content: impl Read) -> io::Res
     if let Some(hidden) = name.as_bytes().strip_prefix(WHITEOUT) {
         return whiteout(root, parent, hidden);
     }
-    let parent = root.resolve(parent)?;
+    write_entry(root, &root.resolve(parent)?, name, entry, content)
+}
+
+/// Creates `name` in `parent`.
+pub(crate) fn write_entry(
+    root: &Root,
+    parent: &Directory,
+    name: &OsStr,
+    entry: &Entry,
+    content: impl Read,
+) -> io::Result<()> {
     match entry.kind {
         EntryType::Directory => metadata::apply(root, &parent.ensure_directory(name)?.file, entry),
         EntryType::Char if entry.device == (0, 0) => parent.whiteout(name),
@@ -73,7 +83,7 @@ pub(super) fn extract(root: &Root, entry: &Entry, content: impl Read) -> io::Res
             })?;
             metadata::apply_at(&parent.file, name, entry)
         }
-        EntryType::Link => hard_link(root, &parent, name, &normalize(&entry.link)?),
+        EntryType::Link => hard_link(root, parent, name, &normalize(&entry.link)?),
         EntryType::GNUSparse => Err(invalid(
             "sparse entries are not supported; create the tar without --sparse",
         )),

@@ -28,10 +28,10 @@ pub(super) fn check(entry: &Entry) -> io::Result<()> {
 }
 
 /// Sets the metadata of a regular file or a directory.
-pub(super) fn apply(root: &Root, file: &File, entry: &Entry) -> io::Result<()> {
+pub(crate) fn apply(root: &Root, file: &File, entry: &Entry) -> io::Result<()> {
     // The owner comes first, because changing it clears set-user-ID bits and capabilities.
     let (uid, gid) = owner(entry);
-    rustix::fs::fchown(file, Some(uid), Some(gid))?;
+    rustix::fs::fchown(file, uid, gid)?;
     rustix::fs::fchmod(file, Mode::from_raw_mode(entry.mode))?;
     for (name, value) in entry.xattrs.iter().filter(|(name, _)| is_kept(name)) {
         root.ensure_space(value.len() as u64)?;
@@ -53,7 +53,7 @@ pub(super) fn apply(root: &Root, file: &File, entry: &Entry) -> io::Result<()> {
 pub(super) fn apply_at(parent: &File, name: &OsStr, entry: &Entry) -> io::Result<()> {
     let (uid, gid) = owner(entry);
     let flags = AtFlags::SYMLINK_NOFOLLOW;
-    rustix::fs::chownat(parent, name, Some(uid), Some(gid), flags)?;
+    rustix::fs::chownat(parent, name, uid, gid, flags)?;
     Ok(rustix::fs::utimensat(parent, name, &times(entry), flags)?)
 }
 
@@ -71,10 +71,16 @@ fn overlay_attribute(name: &str) -> Option<&str> {
 }
 
 /// Returns the owner, with IDs above 65535 replaced by `nobody`. A container maps only 16-bit IDs,
-/// and overlayfs cannot copy up a file whose owner is not mapped.
-fn owner(entry: &Entry) -> (Uid, Gid) {
+/// and overlayfs cannot copy up a file whose owner is not mapped. Only root can set an owner.
+fn owner(entry: &Entry) -> (Option<Uid>, Option<Gid>) {
+    if !rustix::process::geteuid().is_root() {
+        return (None, None);
+    }
     let id = |id: u64| u16::try_from(id).unwrap_or(NOBODY).into();
-    (Uid::from_raw(id(entry.uid)), Gid::from_raw(id(entry.gid)))
+    (
+        Some(Uid::from_raw(id(entry.uid))),
+        Some(Gid::from_raw(id(entry.gid))),
+    )
 }
 
 fn times(entry: &Entry) -> Timestamps {

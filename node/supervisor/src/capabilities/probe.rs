@@ -40,6 +40,7 @@ pub(in super::super) fn probe(hierarchy: &Result<Hierarchy, CgroupError>) -> Cap
                 .inspect_err(|error| tracing::info!(%error, "fixed ports are not supported"))
                 .is_ok()
         }),
+        claims: true,
         cgroup_problem: hierarchy
             .as_ref()
             .err()

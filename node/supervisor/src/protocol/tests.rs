@@ -87,6 +87,7 @@ fn process() -> ProcessInfo {
         spec_hash: vec![1, 2],
         user: USER,
         adopted: true,
+        claims: Vec::new(),
     }
 }
 
@@ -186,6 +187,7 @@ fn replies_and_events_have_a_stable_encoding() {
             user_namespaces: true,
             exit_status_after_adoption: true,
             port_redirect: true,
+            claims: false,
             cgroup_problem: "none".into(),
         },
     };

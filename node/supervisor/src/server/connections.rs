@@ -64,6 +64,10 @@ impl Connections {
         Ok(())
     }
 
+    pub(super) fn is_open(&self, number: u64) -> bool {
+        self.open.contains_key(&number)
+    }
+
     pub(super) fn accept(&mut self, poll: &mut Poll) {
         let Some(listener) = &self.listener else {
             return;

@@ -92,6 +92,14 @@ fn execute(
             table.renew(BootTime(until_boot_ms), now)?;
             Some(Response::Done)
         }
+        Request::Freeze { claim } => {
+            table.freeze(&claim, caller.connection, now)?;
+            Some(Response::Done)
+        }
+        Request::Thaw => {
+            table.thaw(caller.connection)?;
+            Some(Response::Done)
+        }
         Request::ShutDown { grace } => {
             table.shut_down(Some(grace), Some(caller), now);
             None

@@ -50,8 +50,13 @@ pub fn user_namespace(first: u32, count: u32) -> io::Result<File> {
 /// Makes a mount and those below it read-only. With `idmap`, also shifts the owners of its
 /// files by that user namespace.
 pub fn set_read_only(mount: &OwnedFd, idmap: Option<&File>) -> io::Result<()> {
+    set_attributes(mount, libc::MOUNT_ATTR_RDONLY, idmap)
+}
+
+/// Like [`set_read_only`], with any `MOUNT_ATTR_*` flags.
+pub fn set_attributes(mount: &OwnedFd, flags: u64, idmap: Option<&File>) -> io::Result<()> {
     let attributes = libc::mount_attr {
-        attr_set: libc::MOUNT_ATTR_RDONLY | idmap.map_or(0, |_| libc::MOUNT_ATTR_IDMAP),
+        attr_set: flags | idmap.map_or(0, |_| libc::MOUNT_ATTR_IDMAP),
         attr_clr: 0,
         propagation: 0,
         userns_fd: idmap.map_or(0, |namespace| namespace.as_raw_fd() as u64),

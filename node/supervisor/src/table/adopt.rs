@@ -30,6 +30,7 @@ impl Table {
                 tracing::error!(%id, %error, "process of an earlier supervisor cannot be adopted");
             }
         }
+        self.thaw_adopted();
         self.listeners.rebind_lost();
         // The lease may have expired while no supervisor was running.
         self.check_lease(now);

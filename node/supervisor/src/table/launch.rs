@@ -18,7 +18,7 @@ use super::{
         spawn::{self, ChildSetup},
         spec::{ProcessId, ProcessSpec, Sandbox},
         status::Phase,
-        tree,
+        tmpfs, tree,
     },
     Table,
 };
@@ -62,6 +62,7 @@ impl Table {
             )?),
             None => None,
         };
+        process.spec.tmpfs.iter().try_for_each(tmpfs::mount)?;
         let mut sandbox = process.spec.sandbox.clone();
         self.redirect_ports(process, &mut sandbox);
         process.fifos.make(process.spec.user, process.spec.notify)?;

@@ -66,6 +66,7 @@ impl Table {
     fn insert(&mut self, process: Process, now: Now) -> Result<(), Refused> {
         let id = process.spec.id.clone();
         self.admit(&id, process.spec.singleton, now)?;
+        self.check_claims(&process.spec)?;
         self.check_descriptors(&process.spec)?;
         if process.spec.listeners.len() > MAX_LISTENERS {
             return Err(refuse(

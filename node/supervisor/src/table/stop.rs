@@ -73,6 +73,7 @@ impl Table {
     }
 
     fn signal_stop(&mut self, id: &ProcessId, signal: Signal, grace: Duration, now: Now) {
+        self.end_freeze_of(id);
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };

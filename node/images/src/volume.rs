@@ -1,0 +1,65 @@
+//! Volumes as uncompressed tar archives.
+//!
+//! An archive has directories, files, links and FIFOs, with their owners, modes, modification times
+//! in seconds and extended attributes. It has no sockets and no devices.
+
+mod pack;
+
+use std::{
+    io::{self, BufReader, Read},
+    os::unix::fs::fchown,
+    path::Path,
+};
+
+use tar::EntryType;
+
+pub use self::pack::{Archive, Packer};
+use crate::{
+    Error,
+    error::invalid,
+    layer::{self, directory::Root, extract::write_entry, metadata},
+    stream::{BUFFER, read_up_to},
+    tar_entry::{Entry, normalize, padding},
+};
+
+/// Unpacks an archive into an empty directory that no other user can reach, and syncs it. Reads
+/// `archive` to its end. Without root, all files belong to the caller.
+pub fn unpack(archive: impl Read, directory: &Path) -> Result<(), Error> {
+    let failed = |error| Error::io("unpack the volume", error);
+    let root = Root::open(directory).map_err(failed)?;
+    let mut tar = BufReader::with_capacity(BUFFER, archive);
+    let mut entries = 0;
+    while let Some(mut entry) = Entry::read(&mut tar).map_err(failed)? {
+        let mut content = tar.by_ref().take(entry.size);
+        extract(&root, &mut entry, &mut content)
+            .map_err(|error| Error::io(format!("unpack {:?}", entry.path), error))?;
+        io::copy(&mut content, &mut io::sink()).map_err(failed)?;
+        read_up_to(&mut tar, padding(entry.size)).map_err(failed)?;
+        entries += 1;
+    }
+    io::copy(&mut tar, &mut io::sink()).map_err(failed)?;
+    layer::sync(&root, entries).map_err(failed)
+}
+
+fn extract(root: &Root, entry: &mut Entry, content: impl Read) -> io::Result<()> {
+    let is_root = rustix::process::geteuid().is_root();
+    // Only root can create files in a directory that is not writable.
+    if entry.kind == EntryType::Directory && !is_root {
+        entry.mode |= 0o700;
+    }
+    let path = normalize(&entry.path)?;
+    match (entry.kind, path.parent().zip(path.file_name())) {
+        (EntryType::Char | EntryType::Block, _) => Ok(()),
+        (_, Some((parent, name))) => {
+            write_entry(root, &root.resolve(parent)?, name, entry, content)
+        }
+        (EntryType::Directory, None) => {
+            metadata::apply(root, &root.file, entry)?;
+            // An owner that containers cannot have is kept here. It shows the next user of the
+            // volume that it must take over all files.
+            let uid = u32::try_from(entry.uid).ok().filter(|_| is_root);
+            fchown(&root.file, uid, None)
+        }
+        (_, None) => Err(invalid("the root of a volume must be a directory")),
+    }
+}

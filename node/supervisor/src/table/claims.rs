@@ -1,0 +1,43 @@
+//! Keeps two processes from having an exclusive [`Claim`] with the same name.
+//!
+//! Claims are part of a process's record, and end only when its whole tree is gone. The guarantee
+//! therefore survives the death of the agent and of the supervisor.
+
+use super::{
+    super::{
+        process::Process,
+        spec::{Claim, ProcessSpec},
+        status::Phase,
+    },
+    Refusal, Refused, Table, refuse,
+};
+
+impl Table {
+    /// Refuses a new process with a conflicting claim. A conflict that is about to end is
+    /// `Refusal::Internal`, so that the worker tries again.
+    pub(super) fn check_claims(&self, spec: &ProcessSpec) -> Result<(), Refused> {
+        for claim @ Claim { name, exclusive } in &spec.claims {
+            if self.freeze.as_ref().is_some_and(|it| it.claim == *name) {
+                let text = format!("the users of {name} are frozen");
+                return Err(refuse(Refusal::Internal, text));
+            }
+            let conflicts = |other: &&Process| *exclusive && other.spec.claims.contains(claim);
+            if let Some(other) = self.claimants(name).find(conflicts) {
+                let kind = match other.phase {
+                    Phase::Stopping | Phase::Clearing => Refusal::Internal,
+                    _ => Refusal::Invalid,
+                };
+                let text = format!("{name} is in use by process {}", other.spec.id);
+                return Err(refuse(kind, text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the processes that claim `name` and have not exited.
+    pub(super) fn claimants<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Process> {
+        self.processes.values().filter(move |process| {
+            process.phase != Phase::Exited && process.spec.claims.iter().any(|it| it.name == name)
+        })
+    }
+}

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     Rejection, State,
+    assignment::PRIVILEGED_CAPABILITY,
     build::BuildStatus,
     format::FormatLevel,
     ids::{EnvironmentKey, ServiceName},
@@ -73,6 +74,7 @@ pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
         }
     }
     selector.check_images();
+    selector.check_privileged();
     let mut selection = selector.selection;
     if state.format_level() == FormatLevel::V1 && selection.images.is_empty() {
         omit_unused_options(&mut selection.manifest);
@@ -291,6 +293,28 @@ impl Selector<'_> {
         );
         Err(Rejection::new(Code::MissingVariables, message)
             .hint(format!("fleet env set {first}=VALUE -a {app} -e {name}")))
+    }
+
+    fn check_privileged(&mut self) {
+        let selection = &mut self.selection;
+        let mut workers = self.state.nodes_with(Role::Worker);
+        // A worker that has only just joined has not reported yet.
+        let is_allowed = workers.any(|it| it.facts.is_none() || it.supports(PRIVILEGED_CAPABILITY));
+        let services = selection.manifest.services.iter_mut();
+        for (name, service) in services.filter(|(_, service)| service.runtime.privileged) {
+            if !selection.images.iter().any(|it| it.services.contains(name)) {
+                service.runtime.privileged = false;
+                let notice =
+                    format!("service {name}: privileged has no effect without a container");
+                selection.notices.push(notice);
+            } else if !is_allowed {
+                let message = format!("service {name} is privileged, but no worker allows that");
+                selection.problems.push(Rejection::new(Code::Unsupported, message).hint(
+                    "set allow_privileged = true in the settings of a worker and restart its fleetd, \
+                     or add only the needed capabilities with securityContext",
+                ));
+            }
+        }
     }
 
     fn check_images(&mut self) {

@@ -157,6 +157,9 @@ pub struct RuntimeOptions {
     /// only for a service with an image.
     #[wire(5)]
     pub security_error: Option<String>,
+    /// `privileged: true`. It is cleared for a plain process when the build is created.
+    #[wire(2150)]
+    pub privileged: bool,
     /// `bufferRequests: false`.
     #[wire(20)]
     pub streams_requests: bool,

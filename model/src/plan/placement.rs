@@ -15,7 +15,7 @@ use std::{
 use self::{capacity::Requested, volumes::Needs};
 use crate::{
     State, Time,
-    assignment::PORTS_CAPABILITY,
+    assignment::{PORTS_CAPABILITY, PRIVILEGED_CAPABILITY},
     environment::Loaded,
     frontend::{Desired, Frontend},
     ids::{LoadedKey, NodeId, ServiceName},
@@ -77,7 +77,7 @@ type Filter = (fn(&Candidate<'_>) -> bool, &'static str);
 const NO_CPU: &str = "have too little free CPU";
 const NO_MEMORY: &str = "have too little free memory";
 
-const FILTERS: [Filter; 13] = [
+const FILTERS: [Filter; 14] = [
     (|c| c.node.has(Role::Worker), "are not workers"),
     (|c| c.node.lease != Lease::New, "have never connected"),
     (|c| c.node.lease == Lease::Ready, "do not respond"),
@@ -126,10 +126,21 @@ const FILTERS: [Filter; 13] = [
         },
         "need a newer fleetd for its extra ports",
     ),
+    (
+        |c| {
+            c.service
+                .is_none_or(|service| allows_privileges(c.node, service))
+        },
+        "do not have the setting allow_privileged",
+    ),
     (|c| c.fits.0, NO_CPU),
     (|c| c.fits.1, NO_MEMORY),
     (|c| !c.occupied, "already run this agent"),
 ];
+
+fn allows_privileges(node: &Node, service: &Service) -> bool {
+    !service.runtime.privileged || node.supports(PRIVILEGED_CAPABILITY)
+}
 
 /// Returns the count of an agent service, which runs one frontend per eligible worker, like a
 /// DaemonSet. Lost workers count, because their agent may still run and must not displace another
@@ -179,6 +190,7 @@ fn agent_nodes<'a>(
                 .as_ref()
                 .is_none_or(|needs| needs.refusal(node).is_none())
             && service.is_some_and(|service| service.selects(&node.labels))
+            && service.is_some_and(|service| allows_privileges(node, service))
             && build.is_none_or(|build| build.images_of(name).all(|image| image.runs_on(node)))
     })
 }

@@ -11,7 +11,7 @@ use fleet_images::space;
 use fleet_proto::v1;
 
 /// Each kind, with the prefixes of its paths below the data directory. The first match counts.
-const KINDS: [(&str, &[&str]); 11] = [
+const KINDS: [(&str, &[&str]); 12] = [
     ("raft-log", &["raft"]),
     ("snapshots", &["snapshots"]),
     ("builds", &["blobs"]),
@@ -21,7 +21,11 @@ const KINDS: [(&str, &[&str]); 11] = [
     ),
     ("unpacked-layers", &["worker/layers"]),
     ("build-cache", &["worker/builder", "worker/builds", "git"]),
-    ("frontends", &["worker/frontends", "worker/containers"]),
+    (
+        "frontends",
+        &["worker/frontends", "worker/containers", "worker/mounts"],
+    ),
+    ("volumes", &["volumes"]),
     ("logs", &["logs", "ingress/access.log"]),
     ("backups", &["backups"]),
     ("ballast", &["run/ballast"]),

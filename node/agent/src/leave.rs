@@ -50,6 +50,13 @@ pub(super) async fn leave(
     agent.processes.stop_all().await?;
     stop_frontends(agent).await?;
     delete_data(&agent.paths, node.identity.log_epoch)?;
+    let volumes = agent.paths.volumes().join(&node.identity.cluster_id);
+    if volumes.read_dir().is_ok_and(|mut all| all.next().is_some()) {
+        let volumes = volumes.display();
+        progress
+            .report(&format!("the volumes of this node are kept in {volumes}"))
+            .await;
+    }
     progress.report("this machine has left the cluster").await;
     Ok(())
 }

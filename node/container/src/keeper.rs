@@ -5,6 +5,7 @@
 //! its mount namespace, and the container stays in its cgroup, which the supervisor kills and
 //! removes.
 
+mod binds;
 mod cgroups;
 mod config;
 mod console;
@@ -13,6 +14,7 @@ mod event_loop;
 pub(crate) mod init;
 mod mounts;
 pub(crate) mod oci_runtime;
+mod privileged;
 mod program;
 mod rootfs;
 mod security;
@@ -109,13 +111,14 @@ impl<'a> Container<'a> {
             .iter()
             .map(|path| rootfs.create_directory(path.as_ref(), spec.first_id));
         let volumes = volumes.collect::<Result<Vec<_>, _>>()?;
-        program::check(spec, &rootfs)?;
+        let binds = binds::stage(spec, &user)?;
+        program::check(spec, &rootfs, binds.iter().map(|bind| &*bind.target))?;
 
         bundle.write_etc("hostname", &format!("{}\n", spec.hostname))?;
         bundle.write_etc("hosts", &network::hosts(&spec.hostname, None, &[]))?;
         bundle.write_etc("resolv.conf", &network::resolv_conf(spec.network.is_none()))?;
         let init = init::find().filter(|_| spec.init);
-        let config = config::container(spec, &bundle, &user, init.as_deref(), &volumes);
+        let config = config::container(spec, &bundle, &user, init.as_deref(), &volumes, &binds);
         let pid = runtime.create(&bundle, config, Console::from_environment())?;
         Ok(Self {
             spec,

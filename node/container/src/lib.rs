@@ -5,6 +5,7 @@
 
 mod error;
 pub mod exec;
+pub mod gpu;
 mod keeper;
 pub mod network;
 mod probe;
@@ -26,7 +27,7 @@ pub use self::{
     keeper::{Console, RunningContainer, record_status, recorded_status},
     probe::probe,
     signal::parse_signal,
-    spec::{IDS_PER_CONTAINER, Network, Port, Ports, Spec},
+    spec::{Bind, BindKind, IDS_PER_CONTAINER, Network, Port, Ports, Spec},
 };
 
 /// The subcommand of `fleetd` that runs a keeper. Further arguments only label the process.

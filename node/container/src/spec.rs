@@ -53,6 +53,57 @@ pub struct Spec {
     pub security: SecurityContext,
     /// `None` shares the node's network.
     pub network: Option<Network>,
+    /// The container has no user namespace, and `first_id` is 0.
+    #[serde(default)]
+    pub privileged: bool,
+    #[serde(default)]
+    pub binds: Vec<Bind>,
+    #[serde(default)]
+    pub devices: Vec<Device>,
+    #[serde(default)]
+    pub hooks: Vec<Hook>,
+}
+
+/// A file or directory of the node in a container.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Bind {
+    pub source: PathBuf,
+    /// The absolute path in the container.
+    pub target: String,
+    pub kind: BindKind,
+    pub read_only: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub enum BindKind {
+    /// It is in the data directory. Its owners are stored as the container sees them, so they do not
+    /// depend on `first_id`.
+    Disk,
+    /// It is a tmpfs, which has no idmapped mounts before Linux 6.3.
+    Memory,
+    /// It belongs to the node, so its owner is never changed.
+    Host,
+}
+
+/// A device file in a container, as in a CDI specification.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Device {
+    pub(crate) path: String,
+    /// `None` if it equals `path`.
+    pub(crate) host_path: Option<String>,
+}
+
+/// A program of the node that the OCI runtime calls, for example to update the linker's cache.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Hook {
+    pub(crate) hook_name: String,
+    pub(crate) path: String,
+    #[serde(default)]
+    pub(crate) args: Vec<String>,
+    #[serde(default)]
+    pub(crate) env: Vec<String>,
 }
 
 /// A network namespace for the container.

@@ -208,6 +208,7 @@ fn service_assignment(
             .map(|environment| route::public_host(state, environment, name, service))
             .unwrap_or_default(),
         security: service.runtime.security.clone(),
+        privileged: service.runtime.privileged,
         ..Assignment::new(FrontendId(0), artefact)
     })
 }

@@ -8,8 +8,12 @@ mod containers;
 mod harness;
 #[path = "runtime/lifecycle.rs"]
 mod lifecycle;
+#[path = "runtime/mounts.rs"]
+mod mounts;
 #[path = "runtime/sessions.rs"]
 mod sessions;
+#[path = "runtime/volumes.rs"]
+mod volumes;
 
 use std::{
     fs,
@@ -58,9 +62,16 @@ impl Node {
                 .await
                 .unwrap();
         let supervisor_pid = supervisor.ping().await.unwrap().pid;
-        let runtime = Runtime::new(supervisor.clone(), data_dir, UIDS, harness::settings())
-            .await
-            .unwrap();
+        let volumes = data_dir.join(harness::VOLUMES);
+        let runtime = Runtime::new(
+            supervisor.clone(),
+            data_dir,
+            volumes,
+            UIDS,
+            harness::settings(),
+        )
+        .await
+        .unwrap();
         Self {
             dir,
             supervisor,
@@ -204,6 +215,7 @@ async fn a_start_repeated_by_a_new_agent_has_no_effect() {
     let new_runtime = Runtime::new(
         node.supervisor.clone(),
         node.dir.path().join("node"),
+        node.dir.path().join("node").join(harness::VOLUMES),
         UIDS,
         harness::settings(),
     )

@@ -40,6 +40,8 @@ pub(crate) enum Invalid {
     VariableValue(String),
     #[error("the image configuration is invalid: {0}")]
     Image(#[from] fleet_images::ConfigError),
+    #[error("mount path {0:?} must be absolute and must not contain \"..\"")]
+    MountPath(String),
     #[error("build.path {0:?} leads out of the source")]
     Directory(String),
     #[error("build.path {0:?} of {1} leads out of the source")]
@@ -60,6 +62,9 @@ pub(crate) fn validate(mut assignment: Assignment) -> Result<Assignment, Invalid
         return Err(Invalid::LinkHosts(link.hosts.clone()));
     }
     let has_port = assignment.wants_port || assignment.health.port.is_some();
+    if let Some(mount) = assignment.mounts.iter().find(|it| !is_mount_path(&it.path)) {
+        return Err(Invalid::MountPath(mount.path.clone()));
+    }
     validate_health(&mut assignment.health, has_port)?;
     for check in [&mut assignment.liveness, &mut assignment.startup] {
         // These checks use the network, so they need a port.
@@ -89,6 +94,10 @@ pub(crate) fn check_variables(variables: &BTreeMap<String, String>) -> Result<()
         }
     }
     Ok(())
+}
+
+fn is_mount_path(path: &str) -> bool {
+    path.starts_with('/') && !path.contains('\0') && path.split('/').all(|name| name != "..")
 }
 
 fn validate_health(check: &mut HealthCheck, has_port: bool) -> Result<(), Invalid> {

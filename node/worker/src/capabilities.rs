@@ -7,7 +7,7 @@ use std::{
 };
 
 use fleet_model::{
-    assignment::PORTS_CAPABILITY,
+    assignment::{GPU_CAPABILITY, PORTS_CAPABILITY, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY},
     image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
     job::JOBS_CAPABILITY,
     resource::engine::Engine,
@@ -23,13 +23,13 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Detects the capabilities now, and then regularly until all receivers are dropped.
 pub(super) async fn watch(
-    fixed: Vec<fleet_supervisor::Feature>,
+    supervisor: &fleet_supervisor::Capabilities,
     packages: &[Engine],
     settings: ContainerSettings,
     scratch: PathBuf,
 ) -> watch::Receiver<Vec<wire::Capability>> {
     let mut prober = Prober {
-        fixed: fixed.into_iter().map(capability).collect(),
+        fixed: fixed(supervisor, &settings),
         settings,
         scratch,
         containers: CachedCheck::default(),
@@ -57,6 +57,27 @@ pub(super) async fn watch(
     receiver
 }
 
+/// Returns the capabilities that do not change while the agent runs.
+fn fixed(
+    supervisor: &fleet_supervisor::Capabilities,
+    settings: &ContainerSettings,
+) -> Vec<wire::Capability> {
+    let volumes = match supervisor.claims {
+        true => Ok("volumes, empty directories and files".into()),
+        false => Err(
+            "the supervisor is from an older version; run fleetd stop and start it again".into(),
+        ),
+    };
+    let privileged = match settings.allow_privileged {
+        true => Ok("privileged containers and host paths are allowed".into()),
+        false => Err("the setting allow_privileged is off".into()),
+    };
+    let mut all: Vec<_> = supervisor.features().into_iter().map(capability).collect();
+    all.push(capability_from_result(VOLUMES_CAPABILITY, volumes));
+    all.push(capability_from_result(PRIVILEGED_CAPABILITY, privileged));
+    all
+}
+
 struct Prober {
     fixed: Vec<wire::Capability>,
     settings: ContainerSettings,
@@ -79,6 +100,14 @@ impl Prober {
         if containers.is_ok() {
             let network = fleet_container::network::maintain(&self.settings.network);
             all.push(capability_from_result("container network", network));
+            let gpus = match fleet_container::gpu::detect(&self.settings.cdi_dirs) {
+                Ok(gpus) => gpus.into_iter().map(|gpu| Ok(gpu.name)).collect(),
+                Err(error) => vec![Err(error.to_string())],
+            };
+            all.extend(
+                gpus.into_iter()
+                    .map(|gpu| capability_from_result(GPU_CAPABILITY, gpu)),
+            );
         }
         all.push(capability_from_result(
             BUILDER_CAPABILITY,

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use fleet_model::ids::FrontendId;
-use fleet_supervisor::Refusal;
+use fleet_model::ids::{FrontendId, VolumeId};
+use fleet_supervisor::{ProcessId, Refusal};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RuntimeError {
@@ -19,11 +19,38 @@ pub enum RuntimeError {
     /// The command cannot be executed. The message is for the user.
     #[error("{0}")]
     NotExecutable(String),
+    #[error(transparent)]
+    Volume(#[from] VolumeError),
     #[error("frontend {0} is not known to the runtime")]
     UnknownFrontend(FrontendId),
     /// A problem of the node. A retry may succeed.
     #[error("runtime is unavailable")]
     Unavailable(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum VolumeError {
+    #[error("the node does not have volume {0}")]
+    NotFound(VolumeId),
+    #[error(
+        "the directory of volume {id} is missing: {}; mount its disk or put it back, or restore a snapshot",
+        path.display()
+    )]
+    Missing { id: VolumeId, path: PathBuf },
+    #[error("the node already has volume {0}")]
+    Exists(VolumeId),
+    #[error("volume {id} is in use by process {process}")]
+    InUse { id: VolumeId, process: ProcessId },
+    #[error("cannot {action} {}: {error}", path.display())]
+    Files {
+        action: &'static str,
+        path: PathBuf,
+        error: std::io::Error,
+    },
+    #[error(transparent)]
+    Archive(#[from] fleet_images::Error),
+    #[error(transparent)]
+    Supervisor(#[from] fleet_supervisor::Error),
 }
 
 impl RuntimeError {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use fleet_model::{
-    assignment::{AssignedImage, Assignment},
+    assignment::{AssignedImage, Assignment, Mount},
     manifest::Run,
     port::{Protocol, TransportPort},
 };
@@ -83,6 +83,9 @@ impl Launch {
             ("SERVICE", &assignment.service),
         ];
         environment.extend(system.map(|(name, value)| (name.to_owned(), value.replace('\0', ""))));
+        for Mount { path, .. } in &assignment.mounts {
+            environment.insert(Mount::variable(path), path.clone());
+        }
         if assignment.agent {
             environment.insert("INSTANCE_IP".to_owned(), self.host.clone());
         }

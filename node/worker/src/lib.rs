@@ -33,6 +33,8 @@ mod runtime;
 mod session;
 mod tunnels;
 mod usage;
+mod volume_store;
+mod volumes;
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -51,10 +53,11 @@ use self::{
     logs::Logs,
     reconcile::{Reconciler, WorkerConfig},
     session::{NodeInfo, Session},
+    volumes::Volumes,
 };
 pub use self::{
     build_runtime::BUILD_IMAGE,
-    error::RuntimeError,
+    error::{RuntimeError, VolumeError},
     launch::{Launch, Step},
     runtime::{ContainerSettings, InventoryState, Runtime, UIDS},
 };
@@ -81,17 +84,32 @@ pub async fn run_processes(
                 .map(|network| network.to_string()),
         },
         fleetd,
+        allow_privileged: settings.containers.allow_privileged,
+        cdi_dirs: settings.containers.cdi_dirs(),
     };
     let uids = settings.frontend_uids.first()..settings.frontend_uids.last() + 1;
     let data_dir = settings.data_dir.clone();
-    let runtime = Runtime::new(supervisor.clone(), data_dir, uids, containers.clone()).await?;
+    let volumes = node.paths().volumes().join(&node.identity.cluster_id);
+    let runtime = Runtime::new(
+        supervisor.clone(),
+        data_dir,
+        volumes,
+        uids,
+        containers.clone(),
+    )
+    .await?;
     let runtime = Arc::new(runtime);
     let ledger = Ledger::at(root.join("ledger.pb"));
     logs::adopt(node.paths().logs(), &ledger, supervisor).await?;
-    let features = runtime.capabilities().features();
+
     let packages = &settings.resource_packages;
-    let capabilities =
-        capabilities::watch(features, packages, containers, root.join("probe")).await;
+    let capabilities = capabilities::watch(
+        runtime.capabilities(),
+        packages,
+        containers,
+        root.join("probe"),
+    )
+    .await;
     let (builds, executor) = open_directories(node, &runtime)?;
 
     let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
@@ -109,6 +127,7 @@ pub async fn run_processes(
     let logs = Logs::new(&node.paths().logs());
     let routes = Routes::default()
         .add_service(exec::service::server(runtime.clone(), reconciler.clone()))
+        .add_service(volumes::service::server(runtime.clone()))
         .add_service(log_forwarding::service(node, logs.clone()))
         .add_service(NodeLogsServer::new(logs.clone()));
     let session = Session {
@@ -122,6 +141,7 @@ pub async fn run_processes(
             memory_bytes: usage::memory_bytes(),
             host: config.host,
         },
+        volumes: Volumes::start(runtime.clone()),
         usage: usage::sample(runtime, reconciler.view()),
         reconciler,
         builds,

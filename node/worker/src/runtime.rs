@@ -18,13 +18,17 @@ mod checks;
 mod command;
 mod containers;
 mod directories;
+mod gpus;
 mod inventory;
 mod isolation;
 mod launcher;
 mod limits;
+mod mounts;
 mod names;
 mod ports;
 mod sessions;
+mod start;
+mod volumes;
 
 use std::{
     collections::BTreeMap,
@@ -41,8 +45,8 @@ use fleet_model::assignment::Link;
 use fleet_model::ids::FrontendId;
 use fleet_proto::internal::FrontendUsage;
 use fleet_supervisor::{
-    Capabilities, Cgroups, Client, EventKind, ExitStatus, ProcessExit, ProcessId, ProcessInfo,
-    ProcessSpec, Refusal, User,
+    Capabilities, Client, EventKind, ExitStatus, ProcessExit, ProcessId, ProcessInfo, ProcessSpec,
+    Refusal, User,
 };
 use tokio::sync::mpsc;
 
@@ -53,7 +57,7 @@ use self::{
     directories::{Directories, PrivateDirs},
     isolation::{Owner, Uids},
     launcher::Launcher,
-    limits::with_defaults,
+    mounts::Mounts,
     names::{build_key, frontend_id, owner, step_id},
 };
 use crate::{
@@ -99,6 +103,11 @@ pub struct Runtime {
     code: PathBuf,
     uids: Mutex<Uids>,
     containers: Arc<Containers>,
+    mounts: Mounts,
+    /// Held while the users of a volume are frozen.
+    freezing: tokio::sync::Mutex<()>,
+    /// Held from choosing GPUs until their container has started.
+    choosing_gpus: tokio::sync::Mutex<()>,
     sessions: Arc<Sessions>,
     fleetd: PathBuf,
 }
@@ -107,6 +116,7 @@ impl Runtime {
     pub async fn new(
         supervisor: Client,
         data_dir: PathBuf,
+        volumes: PathBuf,
         uids: Range<u32>,
         containers: ContainerSettings,
     ) -> Result<Self, RuntimeError> {
@@ -117,7 +127,9 @@ impl Runtime {
             data_dir.clone(),
             containers.fleetd.clone(),
         );
+        let mounts = Mounts::new(&data_dir, volumes, capabilities.root);
         let mut uids = Uids::new(uids);
+        mounts.recover_uids(&mut uids);
         // Existing processes keep their uids, so that a repeated start has the same spec.
         for process in supervisor.list().await? {
             // For a job, the supervisor has only the session process, which has no user of its own.
@@ -137,6 +149,9 @@ impl Runtime {
             fleetd: containers.fleetd.clone(),
             containers: Arc::new(Containers::open(&data_dir, containers)?),
             directories,
+            mounts,
+            freezing: tokio::sync::Mutex::default(),
+            choosing_gpus: tokio::sync::Mutex::default(),
             sessions: Arc::new(sessions),
             uids: Mutex::new(uids),
         })
@@ -145,40 +160,6 @@ impl Runtime {
     #[must_use]
     pub fn capabilities(&self) -> &Capabilities {
         &self.capabilities
-    }
-
-    /// Creates the directories of a process and allocates its user. Starts nothing.
-    pub fn prepare(&self, launch: &Launch) -> Result<ProcessSpec, RuntimeError> {
-        let assignment = &launch.assignment;
-        let id = assignment.id;
-        let name = launch
-            .step
-            .map_or_else(|| process_id(id), |step| step_id(id, step));
-        let is_main = launch.step.is_none();
-        let mut process = match launch.image() {
-            None => {
-                let command = launch.command().ok_or_else(command::empty)?;
-                let mut process = self.plain_process(name, launch)?;
-                process.argv = command::argv(command, launch.is_literal(), &process.env)?;
-                process.port_redirects = ports::redirects(launch, command);
-                process
-            }
-            // Without a cgroup, a container would outlive a keeper that is killed.
-            Some(_) if self.capabilities.cgroups == Cgroups::None => {
-                let problem = &self.capabilities.cgroup_problem;
-                return Err(RuntimeError::Impossible(format!(
-                    "containers need cgroups, but {problem}"
-                )));
-            }
-            Some(image) => self.containers.process(name, launch, image)?,
-        };
-        process.limits = with_defaults(assignment.limits, None);
-        process.stop_grace = assignment.termination_grace;
-        process.singleton = assignment.singleton;
-        if let Some(job) = assignment.job.filter(|_| is_main) {
-            process = self.sessions.job(process, job, launch.image().is_some());
-        }
-        Ok(process)
     }
 
     /// Passes the links of a frontend to its containers, including those that start later.
@@ -195,7 +176,9 @@ impl Runtime {
     /// Runs a step to completion, with the directories and the user of its frontend.
     pub async fn run_step(&self, launch: &Launch) -> Result<ProcessExit, RuntimeError> {
         let id = launch.assignment.id;
-        if launch.step != Some(Step::Init) && launch.image().is_some() {
+        if launch.step == Some(Step::Init) {
+            self.create_mounts(launch).await?;
+        } else if launch.image().is_some() {
             self.wait_for_container(id).await?;
         }
         let process = self.launcher.run(self.prepare(launch)?).await?;
@@ -260,13 +243,14 @@ impl Runtime {
     }
 
     /// Forgets the previous run of an exited frontend, so that it can start again after a power
-    /// failure. Keeps its directories and logs.
+    /// failure. Keeps its `HOME`, its volumes and its logs.
     pub async fn reset(&self, id: FrontendId) -> Result<(), RuntimeError> {
         self.kill_steps(id).await?;
         for name in names::all(id) {
             self.supervisor.forget_exit(&name).await?;
         }
-        // Remove the container's writable layer: it is not synced, so it may be damaged.
+        // The writable layer and the empty directories are not synced, so they may be damaged.
+        self.mounts.remove(id).await?;
         self.containers.remove(id).await
     }
 
@@ -278,6 +262,7 @@ impl Runtime {
         }
         self.sessions.remove(&process_id(id)).await;
         self.directories.remove(id).await?;
+        self.mounts.remove(id).await?;
         self.containers.remove(id).await?;
         self.release_uid(Owner::Frontend(id)).await;
         Ok(())
@@ -306,15 +291,17 @@ impl Runtime {
     fn plain_process(&self, name: ProcessId, launch: &Launch) -> Result<ProcessSpec, RuntimeError> {
         let assignment = &launch.assignment;
         let code = artefacts::entry::<Replicas>(&self.code, &assignment.artefact.digest);
-        let user = self.user(&Owner::Frontend(assignment.id))?;
+        let user = self.user(&mounts::uid_owner(assignment))?;
         let private = self.directories.make(assignment.id, user, &code)?;
-        Ok(ProcessSpec {
+        let mut process = ProcessSpec {
             env: environment(launch.environment(), &private),
             cwd: code.join(&assignment.directory).components().collect(),
             user,
             sandbox: isolation::sandbox(&code, &private, ports::bindable(launch)),
             ..ProcessSpec::new(name, Vec::new())
-        })
+        };
+        self.mounts.expose(assignment, &mut process);
+        Ok(process)
     }
 
     fn exit_of(&self, id: FrontendId, process: ProcessInfo) -> Result<ProcessExit, RuntimeError> {

@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use self::connection::{End, run_session};
 use super::builds::Builds;
 use super::reconcile::{Reconciler, View};
+use super::volumes::Volumes;
 use fleet_local::config::{Endpoint, Paths, Peers};
 use fleet_local::leader::{Backoff, LeaderSearch};
 use fleet_local::trust::Trust;
@@ -46,6 +47,7 @@ pub(crate) struct Session {
     pub(crate) node: NodeInfo,
     pub(crate) reconciler: Reconciler,
     pub(crate) builds: Builds,
+    pub(crate) volumes: Volumes,
     /// The latest usage sample.
     pub(crate) usage: watch::Receiver<wire::WorkerUsage>,
     pub(crate) trust: Trust,

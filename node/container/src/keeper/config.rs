@@ -1,13 +1,17 @@
 //! `config.json` of the OCI runtime specification.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use serde_json::{Value, json};
 
 use super::{
+    binds::Staged,
     cgroups::CGROUPS,
     mounts::{Bundle, ROOTFS, SYSFS},
-    security,
+    privileged, security,
     user::User,
 };
 use crate::{IDS_PER_CONTAINER, Spec};
@@ -45,29 +49,24 @@ pub(super) fn container(
     user: &User,
     init: Option<&Path>,
     volumes: &[PathBuf],
+    binds: &[Staged],
 ) -> Value {
     let mut argv = spec.argv.clone();
     let mut mounts = mounts(spec, bundle, volumes);
+    // These have their flags already. They come last, so that one can replace /dev/shm.
+    mounts.extend(binds.iter().map(|it| bind(&it.target, &it.source, "rbind")));
     if let Some(init) = init {
         argv.splice(..0, [INIT.into(), "--".into()]);
         mounts.push(bind(INIT, init, "ro,nosuid,nodev"));
     }
-    let ids = json!([{"containerID": 0, "hostID": spec.first_id, "size": IDS_PER_CONTAINER}]);
-    let namespaces: Vec<_> = ["user", "mount", "pid", "ipc", "uts", "cgroup"]
+    let namespaces: Vec<_> = ["mount", "pid", "ipc", "uts", "cgroup"]
         .into_iter()
+        .chain((!spec.privileged).then_some("user"))
         .chain(spec.network.as_ref().map(|_| "network"))
         .map(|kind| json!({"type": kind}))
         .collect();
-    let mut linux = json!({
-        "namespaces": namespaces,
-        "uidMappings": ids,
-        "gidMappings": ids,
-        "maskedPaths": security::MASKED_PATHS,
-        "readonlyPaths": security::READ_ONLY_PATHS,
-    });
-    if !spec.security.unconfined {
-        linux["seccomp"] = security::seccomp(&spec.security);
-    }
+    let mut linux = isolation(spec);
+    linux["namespaces"] = namespaces.into();
     if spec.network.is_some() {
         // As in Docker, every user may listen on port 80 and use ping.
         linux["sysctl"] = json!({
@@ -82,7 +81,35 @@ pub(super) fn container(
         "process": process(spec, user, &argv),
         "mounts": mounts,
         "linux": linux,
+        "hooks": hooks(spec),
     })
+}
+
+/// Returns the members of `linux` that separate the container from the node.
+fn isolation(spec: &Spec) -> Value {
+    if spec.privileged {
+        return json!({"devices": privileged::devices(Path::new("/dev"))});
+    }
+    let ids = json!([{"containerID": 0, "hostID": spec.first_id, "size": IDS_PER_CONTAINER}]);
+    let mut linux = json!({
+        "uidMappings": ids,
+        "gidMappings": ids,
+        "maskedPaths": security::MASKED_PATHS,
+        "readonlyPaths": security::READ_ONLY_PATHS,
+    });
+    if !spec.security.unconfined {
+        linux["seccomp"] = security::seccomp(&spec.security);
+    }
+    linux
+}
+
+fn hooks(spec: &Spec) -> Value {
+    let mut hooks: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
+    for hook in &spec.hooks {
+        let command = json!({"path": hook.path, "args": hook.args, "env": hook.env});
+        hooks.entry(&hook.hook_name).or_default().push(command);
+    }
+    json!(hooks)
 }
 
 /// Returns the `process` object for the main process, a hook or a health check.
@@ -94,7 +121,11 @@ pub(super) fn process(spec: &Spec, user: &User, argv: &[String]) -> Value {
         .iter()
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
-    let capabilities: Vec<_> = security::capabilities(&spec.security)
+    let capabilities = match spec.privileged {
+        true => privileged::capabilities().collect(),
+        false => security::capabilities(&spec.security),
+    };
+    let capabilities: Vec<_> = capabilities
         .iter()
         .map(|name| format!("CAP_{name}"))
         .collect();
@@ -126,9 +157,14 @@ fn mounts(spec: &Spec, bundle: &Bundle, volumes: &[PathBuf]) -> Vec<Value> {
         mounts.extend(volumes.map(|(target, source)| bind(target, source, "nodev")));
     }
     mounts.extend(FILE_SYSTEMS.map(|(target, kind, options)| mount(target, kind, options)));
+    let sys_options = if spec.privileged {
+        "nosuid,noexec,nodev"
+    } else {
+        READ_ONLY
+    };
     mounts.push(match spec.network {
-        Some(_) => mount("/sys", "sysfs", READ_ONLY),
-        None => bind("/sys", &bundle.path(SYSFS), READ_ONLY),
+        Some(_) => mount("/sys", "sysfs", sys_options),
+        None => bind("/sys", &bundle.path(SYSFS), sys_options),
     });
     mounts.push(mount(CGROUPS, "cgroup", READ_ONLY));
     for name in ["hostname", "hosts", "resolv.conf"] {

@@ -21,7 +21,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{
-    Console,
+    Console, binds,
     mounts::{BUNDLE, ROOTFS},
     oci_runtime::{ID, OciRuntime},
     program,
@@ -34,6 +34,9 @@ pub struct RunningContainer {
     runtime: OciRuntime,
     /// `process` of `config.json`.
     process: Value,
+    /// The paths in the container that are mounted from the node.
+    binds: Vec<String>,
+    has_user_namespace: bool,
     /// The variables of its program.
     pub env: BTreeMap<String, String>,
 }
@@ -55,10 +58,18 @@ impl RunningContainer {
         let config = join(keeper, Namespaces::MOUNT)
             .and_then(|()| std::env::set_current_dir(BUNDLE))
             .and_then(|()| Ok(serde_json::from_slice::<Value>(&fs::read("config.json")?)?));
-        let process = config.context("read the container's configuration")?["process"].take();
+        let mut config = config.context("read the container's configuration")?;
+        let process = config["process"].take();
+        let mounts = config["mounts"].as_array().into_iter().flatten();
+        let binds = mounts.filter_map(|mount| {
+            let is_bind = Path::new(mount["source"].as_str()?).starts_with(binds::directory());
+            is_bind.then_some(mount["destination"].as_str()?.to_owned())
+        });
         let env = strings(&process["env"]).filter_map(|variable| variable.split_once('='));
         Ok(Self {
             runtime: OciRuntime::find()?,
+            binds: binds.collect(),
+            has_user_namespace: config["linux"]["uidMappings"].is_array(),
             env: env
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
@@ -106,10 +117,12 @@ impl RunningContainer {
         let state: Value = serde_json::from_slice(&state.stdout).unwrap_or_default();
         let pid = i32::deserialize(&state["pid"]).ok().and_then(Pid::from_raw);
         let pid = pid.ok_or_else(|| Error::Runtime("the container is not running".into()))?;
+        let mut others = Namespaces::MOUNT;
+        others.set(Namespaces::USER, self.has_user_namespace);
         // Join the network namespace first: it may be the node's, which cannot be joined from
         // inside the user namespace.
         join(pid, Namespaces::NETWORK)
-            .and_then(|()| join(pid, Namespaces::USER | Namespaces::MOUNT))
+            .and_then(|()| join(pid, others))
             .and_then(|()| self.become_user())
             .and_then(|()| std::env::set_current_dir(self.working_dir()))
             .context("enter the container")
@@ -148,7 +161,8 @@ impl RunningContainer {
             ..Spec::default()
         };
         let rootfs = Rootfs::open(ROOTFS.as_ref()).context("open the image")?;
-        match (program::check(&spec, &rootfs), argv) {
+        let binds = self.binds.iter().map(String::as_str);
+        match (program::check(&spec, &rootfs, binds), argv) {
             (Err(Error::NotFound(_)), [name, ..]) => Err(Error::NotFound(format!(
                 "command {name:?} not found in the container"
             ))),

@@ -85,7 +85,12 @@ fn enter_namespace() -> io::Result<()> {
     std::env::set_current_dir(BUNDLE)
 }
 
-fn mount_new(kind: &str, target: &str, flags: MountFlags, options: &str) -> io::Result<()> {
+pub(super) fn mount_new(
+    kind: &str,
+    target: &str,
+    flags: MountFlags,
+    options: &str,
+) -> io::Result<()> {
     fs::create_dir_all(target)?;
     Ok(mount(
         kind,
@@ -113,16 +118,22 @@ fn create_writable_layer(spec: &Spec) -> io::Result<()> {
     Ok(())
 }
 
-fn mount_layer_store(spec: &Spec) -> Result<(), Error> {
-    let ids = sys::user_namespace(spec.first_id, IDS_PER_CONTAINER).map_err(|cause| {
+/// Returns a user namespace like the container's, for idmapped mounts.
+pub(super) fn id_mapping(spec: &Spec) -> Result<Option<fs::File>, Error> {
+    let ids = (!spec.privileged).then(|| sys::user_namespace(spec.first_id, IDS_PER_CONTAINER));
+    ids.transpose().map_err(|cause| {
         Error::Unsupported(format!(
             "cannot create a user namespace: {cause}; check the sysctl user.max_user_namespaces"
         ))
-    })?;
+    })
+}
+
+fn mount_layer_store(spec: &Spec) -> Result<(), Error> {
+    let ids = id_mapping(spec)?;
     let mount = || {
         let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
         let store = open_tree(CWD, &spec.layer_store, flags)?;
-        sys::set_read_only(&store, Some(&ids))?;
+        sys::set_read_only(&store, ids.as_ref())?;
         fs::create_dir("layers")?;
         Ok(move_mount(
             store,

@@ -1,10 +1,7 @@
 //! Explains why the container's program cannot be executed. The kernel reports a missing program, a
 //! missing interpreter and a script with CRLF line endings all as "no such file or directory".
 
-use std::{
-    os::unix::fs::MetadataExt as _,
-    path::{Path, PathBuf},
-};
+use std::{os::unix::fs::MetadataExt as _, path::PathBuf};
 
 use super::{config::working_dir, rootfs::Rootfs};
 use crate::{Error, Spec};
@@ -12,8 +9,17 @@ use crate::{Error, Spec};
 /// Bytes of the program that are searched for the name of its interpreter.
 const HEADER: usize = 4096;
 
-pub(super) fn check(spec: &Spec, rootfs: &Rootfs) -> Result<(), Error> {
+/// `mounts` are paths in the container whose files are not in `rootfs`. A program that may be there
+/// is left to the OCI runtime.
+pub(super) fn check<'a>(
+    spec: &Spec,
+    rootfs: &Rootfs,
+    mut mounts: impl Iterator<Item = &'a str>,
+) -> Result<(), Error> {
     let name = spec.argv.first().map_or("", String::as_str);
+    if mounts.any(|mount| candidates(name, spec).any(|path| path.starts_with(mount))) {
+        return Ok(());
+    }
     let path = find(name, spec, rootfs)?;
     let header = rootfs.read(&path, HEADER).unwrap_or_default();
     let Some(interpreter) = script_interpreter(&header).or_else(|| elf_interpreter(&header)) else {
@@ -35,16 +41,27 @@ pub(super) fn check(spec: &Spec, rootfs: &Rootfs) -> Result<(), Error> {
     }))
 }
 
+fn search_path<'a>(name: &str, spec: &'a Spec) -> Option<&'a String> {
+    spec.env.get("PATH").filter(|_| !name.contains('/'))
+}
+
+/// Returns the paths at which the program may be, in order.
+fn candidates(name: &str, spec: &Spec) -> impl Iterator<Item = PathBuf> {
+    let directories = search_path(name, spec)
+        .map_or("", String::as_str)
+        .split(':');
+    directories.map(move |directory| working_dir(spec).join(directory).join(name))
+}
+
 fn find(name: &str, spec: &Spec, rootfs: &Rootfs) -> Result<PathBuf, Error> {
-    let search = spec.env.get("PATH").filter(|_| !name.contains('/'));
-    let place = search.map_or(format!("WORKDIR is {:?}", working_dir(spec)), |path| {
-        format!("PATH is {path:?}")
-    });
+    let place = search_path(name, spec)
+        .map_or(format!("WORKDIR is {:?}", working_dir(spec)), |path| {
+            format!("PATH is {path:?}")
+        });
     let mut error = Error::NotFound(format!(
         "command {name:?} not found in the image ({place}); check command, ENTRYPOINT and CMD"
     ));
-    for directory in search.map_or("", String::as_str).split(':') {
-        let path = working_dir(spec).join(Path::new(directory).join(name));
+    for path in candidates(name, spec) {
         match rootfs.metadata(&path) {
             Ok(file) if file.is_file() && file.mode() & 0o111 != 0 => return Ok(path),
             Ok(_) => {

@@ -27,6 +27,8 @@ use tempfile::TempDir;
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 pub(crate) const FLEETD: &str = env!("CARGO_BIN_EXE_fleetd");
+/// The directory of volumes in the data directory.
+pub(crate) const VOLUMES: &str = "volumes/test";
 const BUSYBOX: &str = "/bin/busybox";
 const PASSWD: &str = "root:x:0:0::/root:/bin/sh\napp:x:1000:1001::/home/app:/bin/sh\n";
 
@@ -36,6 +38,8 @@ pub(crate) fn settings() -> ContainerSettings {
         ids: 100 << 16..104 << 16,
         network: fleet_container::network::Settings { range: None },
         fleetd: FLEETD.into(),
+        allow_privileged: false,
+        cdi_dirs: Vec::new(),
     }
 }
 
@@ -115,7 +119,7 @@ impl Node {
         // address, and with characters that are special in mount options.
         fs::set_permissions(&temporary, fs::Permissions::from_mode(0o700)).unwrap();
         let data_dir = temporary.path().join("data, dir:".repeat(12));
-        let (runtime, supervisor_pid) = connect(&data_dir).await;
+        let (runtime, supervisor_pid) = connect(&data_dir, settings()).await;
         let node = Self {
             runtime,
             data_dir,
@@ -143,7 +147,11 @@ impl Node {
 
     /// Creates a new runtime, as a restarted agent does. Also starts a supervisor if there is none.
     pub(crate) async fn restart_agent(&mut self) {
-        (self.runtime, self.supervisor_pid) = connect(&self.data_dir).await;
+        self.restart_agent_with(settings()).await;
+    }
+
+    pub(crate) async fn restart_agent_with(&mut self, settings: ContainerSettings) {
+        (self.runtime, self.supervisor_pid) = connect(&self.data_dir, settings).await;
     }
 
     pub(crate) fn layer(&self, name: &str, files: &[(&str, &str)]) -> PathBuf {
@@ -204,10 +212,9 @@ impl Node {
     }
 
     pub(crate) async fn launch(&self, spec: Launch) -> Started {
-        let prepared = self.runtime.prepare(&spec).unwrap();
         Started {
             id: spec.assignment.id,
-            pid: self.runtime.start(prepared).await.unwrap().pid,
+            pid: self.runtime.launch(&spec).await.unwrap().pid,
         }
     }
 
@@ -264,12 +271,18 @@ impl Drop for Node {
     }
 }
 
-async fn connect(data_dir: &Path) -> (Runtime, u32) {
+async fn connect(data_dir: &Path, settings: ContainerSettings) -> (Runtime, u32) {
     let supervisor = Client::connect_or_start(data_dir, FLEETD.as_ref())
         .await
         .unwrap();
     let pid = supervisor.ping().await.unwrap().pid;
-    let runtime = Runtime::new(supervisor, data_dir.into(), UIDS, settings());
+    let runtime = Runtime::new(
+        supervisor,
+        data_dir.into(),
+        data_dir.join(VOLUMES),
+        UIDS,
+        settings,
+    );
     (runtime.await.unwrap(), pid)
 }
 

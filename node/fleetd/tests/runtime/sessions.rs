@@ -365,7 +365,8 @@ async fn a_new_agent_does_not_reuse_the_uid_of_a_job() {
     }
     let agent = async || {
         let (supervisor, data_dir) = (node.supervisor.clone(), node.dir.path().join("node"));
-        Runtime::new(supervisor, data_dir, 799_999..800_000, settings())
+        let volumes = data_dir.join(crate::harness::VOLUMES);
+        Runtime::new(supervisor, data_dir, volumes, 799_999..800_000, settings())
             .await
             .unwrap()
     };

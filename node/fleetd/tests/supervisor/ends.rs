@@ -316,10 +316,19 @@ async fn worker(supervisor: &Supervisor) -> Runtime {
         ids: 0x4000_0000..0x5000_0000,
         network: fleet_container::network::Settings { range: None },
         fleetd: env!("CARGO_BIN_EXE_fleetd").into(),
+        allow_privileged: false,
+        cdi_dirs: Vec::new(),
     };
-    Runtime::new(supervisor.client.clone(), data_dir, UIDS, containers)
-        .await
-        .unwrap()
+    let volumes = data_dir.join("volumes/test");
+    Runtime::new(
+        supervisor.client.clone(),
+        data_dir,
+        volumes,
+        UIDS,
+        containers,
+    )
+    .await
+    .unwrap()
 }
 
 /// Returns a frontend that has `line` as its command and as its init step.

@@ -1,8 +1,8 @@
-//! The settings `container_ids` and `container_network`.
+//! The settings of containers.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, path::PathBuf};
 
-use super::{Network, Range};
+use super::{Flags, Network, Range, file::File};
 
 /// Ids in the user namespace of one container.
 const IDS_PER_CONTAINER: u32 = 1 << 16;
@@ -11,11 +11,16 @@ const IDS_PER_CONTAINER: u32 = 1 << 16;
 /// to container managers.
 const IDS: Range = Range::new(0x4000_0000, 0x4fff_ffff);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The standard directories of the Container Device Interface.
+const CDI_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Containers {
     pub(super) configured_ids: Option<Range>,
     /// `None`: a private range that no route of the machine covers.
     pub network: Option<Network>,
+    pub allow_privileged: bool,
+    pub(super) configured_cdi_dirs: Option<Vec<PathBuf>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -30,10 +35,15 @@ pub enum ContainersError {
 }
 
 impl Containers {
-    pub(super) fn parse(
-        ids: Option<String>,
-        network: Option<String>,
-    ) -> Result<Self, ContainersError> {
+    pub(super) fn resolve(flags: &Flags, file: &File) -> Result<Self, ContainersError> {
+        let ids = flags
+            .container_ids
+            .clone()
+            .or_else(|| file.container_ids.clone());
+        let network = flags
+            .container_network
+            .clone()
+            .or_else(|| file.container_network.clone());
         let ids = ids.map(|text| {
             text.parse()
                 .ok()
@@ -49,7 +59,15 @@ impl Containers {
         Ok(Self {
             configured_ids: ids.transpose()?,
             network: network.transpose()?,
+            allow_privileged: flags.allow_privileged.or(file.allow_privileged) == Some(true),
+            configured_cdi_dirs: flags.cdi_dirs.clone().or_else(|| file.cdi_dirs.clone()),
         })
+    }
+
+    /// The directories with the specifications of GPUs.
+    pub fn cdi_dirs(&self) -> Vec<PathBuf> {
+        let configured = self.configured_cdi_dirs.clone();
+        configured.unwrap_or_else(|| CDI_DIRS.map(PathBuf::from).into())
     }
 
     /// The host ids that users and groups of containers are mapped to.

@@ -37,6 +37,8 @@ pub(super) struct File {
     pub frontend_uids: Option<String>,
     pub container_ids: Option<String>,
     pub container_network: Option<String>,
+    pub allow_privileged: Option<bool>,
+    pub cdi_dirs: Option<Vec<PathBuf>>,
     pub dev: Option<bool>,
     pub labels: BTreeMap<String, String>,
     pub raft: RaftFile,

@@ -266,6 +266,30 @@ pub struct Flags {
         value_name = "CIDR"
     )]
     pub container_network: Option<String>,
+    /// Run services with `privileged: true` or host paths [default: off]
+    ///
+    /// Everyone who can deploy then has root access to this machine.
+    #[arg(
+        long,
+        global = true,
+        env = "FLEETD_ALLOW_PRIVILEGED",
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub allow_privileged: Option<bool>,
+    /// Directories with CDI specifications, which describe the GPUs [default: /etc/cdi,/var/run/cdi]
+    ///
+    /// Comma-separated. In the file, a list.
+    #[arg(
+        long,
+        global = true,
+        env = "FLEETD_CDI_DIRS",
+        value_name = "DIRS",
+        value_delimiter = ','
+    )]
+    pub cdi_dirs: Option<Vec<PathBuf>>,
     /// Create a one-node cluster on loopback, for development [default: off]
     #[arg(long, global = true)]
     pub dev: bool,

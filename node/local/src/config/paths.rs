@@ -134,6 +134,11 @@ impl Paths {
         self.root.join("worker")
     }
 
+    /// The volumes, in one directory for each cluster that the machine has belonged to.
+    pub fn volumes(&self) -> PathBuf {
+        self.root.join("volumes")
+    }
+
     pub fn route_table(&self) -> PathBuf {
         self.root.join("ingress").join("table.pb")
     }

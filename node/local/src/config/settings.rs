@@ -141,6 +141,8 @@ impl Settings {
             frontend_uids: Some(self.frontend_uids.to_string()),
             container_ids: self.containers.configured_ids.map(|ids| ids.to_string()),
             container_network: self.containers.network.map(|network| network.to_string()),
+            allow_privileged: self.containers.allow_privileged.then_some(true),
+            cdi_dirs: self.containers.configured_cdi_dirs.clone(),
             dev: Some(self.dev),
             labels: self.labels.clone(),
             raft: RaftFile {
@@ -164,6 +166,7 @@ impl Settings {
 
     fn resolve(flags: &Flags, file: File) -> Result<Self, SettingsError> {
         let ingress_timeouts = IngressTimeouts::resolve(flags, &file)?;
+        let containers = Containers::resolve(flags, &file)?;
         let dev = flags.dev || file.dev.unwrap_or_default();
         let text = |flag: &Option<String>, file: Option<String>, default: &str| {
             flag.clone().or(file).unwrap_or_else(|| default.to_owned())
@@ -235,10 +238,7 @@ impl Settings {
             )?,
             frontend_ports: ports(flags.frontend_ports.clone().or(file.frontend_ports))?,
             frontend_uids: uids(flags.frontend_uids.clone().or(file.frontend_uids))?,
-            containers: Containers::parse(
-                flags.container_ids.clone().or(file.container_ids),
-                flags.container_network.clone().or(file.container_network),
-            )?,
+            containers,
             raft: timers(&file.raft)?,
             dev,
         })

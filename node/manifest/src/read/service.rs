@@ -133,6 +133,7 @@ fn runtime(fields: &Fields<'_>) -> RuntimeOptions {
             || fields.flag("grpcHealthEnabled") == Some(true),
         security_error: security.as_ref().err().map(ToString::to_string),
         security: security.ok().flatten().unwrap_or_default(),
+        privileged: fields.flag("privileged") == Some(true),
         streams_requests: fields.flag("bufferRequests") == Some(false),
         mounts: Vec::new(),
     }

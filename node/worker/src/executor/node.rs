@@ -96,8 +96,7 @@ impl Executor for NodeExecutor {
     }
 
     async fn start(&self, launch: Launch) -> Started {
-        let start = || async { self.runtime.start(self.runtime.prepare(&launch)?).await };
-        match self.launch(&launch, start).await {
+        match self.launch(&launch, || self.runtime.launch(&launch)).await {
             Ok(process) => match (process.exit, process.pid) {
                 (None, Some(pid)) => Started::Running { pid },
                 (exit, _) => Started::Exited(exit.unwrap_or_default()),
@@ -117,17 +116,25 @@ impl Executor for NodeExecutor {
         check: &HealthCheck,
         address: &str,
     ) -> Result<(), String> {
-        probe::probe(check, address, &frontend.assignment.check_host).await?;
-        match check.kind {
-            CheckKind::Command if frontend.image().is_some() => {
-                let id = frontend.assignment.id;
-                self.runtime
-                    .exec_check(id, &check.argv, check.timeout)
-                    .await
+        let id = frontend.assignment.id;
+        let attempt = || async {
+            probe::probe(check, address, &frontend.assignment.check_host).await?;
+            match check.kind {
+                CheckKind::Command if frontend.image().is_some() => {
+                    self.runtime
+                        .exec_check(id, &check.argv, check.timeout)
+                        .await
+                }
+                CheckKind::Command => self.runtime.run_check(frontend, check).await,
+                _ => Ok(()),
             }
-            CheckKind::Command => self.runtime.run_check(frontend, check).await,
-            _ => Ok(()),
+        };
+        let result = attempt().await;
+        // A frontend that is frozen for a snapshot is not at fault.
+        if result.is_err() && self.runtime.wait_if_frozen(id).await {
+            return attempt().await;
         }
+        result
     }
 
     async fn stop(

@@ -15,7 +15,9 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use fleet_container::{IDS_PER_CONTAINER, Network, Spec, exec, network, proxy::LinkFile};
+use fleet_container::{
+    Bind, IDS_PER_CONTAINER, Network, Spec, exec, gpu::Gpu, network, proxy::LinkFile,
+};
 
 use fleet_images::ImageConfig;
 use fleet_model::{
@@ -45,6 +47,10 @@ pub struct ContainerSettings {
     pub network: network::Settings,
     /// The executable that runs as the keeper.
     pub fleetd: PathBuf,
+    /// Privileged containers and host paths are allowed.
+    pub allow_privileged: bool,
+    /// The directories of CDI specifications, which describe GPUs.
+    pub cdi_dirs: Vec<PathBuf>,
 }
 
 pub(super) struct Containers {
@@ -53,6 +59,8 @@ pub(super) struct Containers {
     port_sockets: PathBuf,
     fleetd: String,
     network: network::Settings,
+    pub(super) allow_privileged: bool,
+    pub(super) cdi_dirs: Vec<PathBuf>,
     /// The allocated ranges of user ids, by number. Range N begins at id N × [`IDS_PER_CONTAINER`].
     ranges: Mutex<Uids>,
 }
@@ -72,6 +80,8 @@ impl Containers {
             port_sockets: data_dir.join("run/ports"),
             fleetd: settings.fleetd.to_string_lossy().into(),
             network: settings.network,
+            allow_privileged: settings.allow_privileged,
+            cdi_dirs: settings.cdi_dirs,
             ranges: Mutex::new(ranges),
         })
     }
@@ -82,6 +92,8 @@ impl Containers {
         name: ProcessId,
         launch: &Launch,
         image: &AssignedImage,
+        binds: Vec<Bind>,
+        gpus: &[Gpu],
     ) -> Result<ProcessSpec, RuntimeError> {
         let impossible =
             |error: &dyn std::error::Error| RuntimeError::Impossible(error.to_string());
@@ -97,7 +109,11 @@ impl Containers {
             process.argv.extend([exec::SUBCOMMAND.into(), directory]);
             process.argv.extend(words);
         } else {
-            let spec = self.spec(&process.id, launch, image)?;
+            let mut spec = Spec {
+                binds,
+                ..self.spec(&process.id, launch, image)?
+            };
+            gpus.iter().for_each(|gpu| gpu.add_to(&mut spec));
             process.env = spec.to_environment().map_err(|e| impossible(&e))?;
             process.argv.extend([
                 fleet_container::KEEPER_SUBCOMMAND.into(),
@@ -146,7 +162,11 @@ impl Containers {
             stop_signal: image.stop_signal.as_deref().map(stop_signal).transpose()?,
             layer_store: self.layer_store(&image)?,
             layers: image.layers.iter().map(layer_name).collect(),
-            first_id: self.reserve_ids(assignment.id)?,
+            first_id: match assignment.privileged {
+                true => make_dir(&self.directory(assignment.id)).map(|()| 0)?,
+                false => self.reserve_ids(assignment.id)?,
+            },
+            privileged: assignment.privileged,
             directory: self.keeper_directory(assignment.id, name),
             working_dir: image.working_dir,
             user: image.user,
@@ -159,6 +179,7 @@ impl Containers {
                 ports: ports::for_container(launch, &self.port_sockets),
                 links: (!assignment.links.is_empty()).then(|| self.link_file(assignment.id)),
             }),
+            ..Spec::default()
         })
     }
 

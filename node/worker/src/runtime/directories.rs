@@ -99,7 +99,7 @@ impl Directories {
 
     /// Checks that `user` can enter every directory down to `path`. Adds the permission to
     /// directories inside the data directory, and fails for one above it.
-    fn allow_traversal(&self, path: &Path, user: User) -> Result<(), RuntimeError> {
+    pub(super) fn allow_traversal(&self, path: &Path, user: User) -> Result<(), RuntimeError> {
         let mut dirs: Vec<&Path> = path.ancestors().collect();
         dirs.reverse();
         for dir in dirs {

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, ops::Range, path::Path};
 
-use fleet_model::ids::FrontendId;
+use fleet_model::ids::{FrontendId, VolumeId};
 use fleet_supervisor::{Landlock, Sandbox};
 
 use super::directories::PrivateDirs;
@@ -55,26 +55,30 @@ pub(super) fn sandbox(code: &Path, private_dirs: &PrivateDirs, bind_tcp: Vec<u16
     }
 }
 
-/// A frontend or build that has its own uid.
+/// What has its own uid.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Owner {
     Frontend(FrontendId),
     Build(BuildKey),
+    /// The exclusive user of a volume, such as a database.
+    Volume(VolumeId),
+    /// All other users of the volumes of `APP/ENVIRONMENT`.
+    Environment(String),
 }
 
 impl Owner {
     /// Returns the offset at which the search for a free uid starts. It differs between consecutive
     /// ids.
     fn number(&self) -> u64 {
+        let hash = |text: &str| {
+            let add = |sum: u64, letter: u8| sum.wrapping_mul(26).wrapping_add(letter.into());
+            text.bytes().fold(0, add)
+        };
         match self {
             Self::Frontend(id) => id.0,
-            Self::Build(key) => {
-                let letters = key.build.as_str().bytes();
-                let build = letters.fold(0_u64, |sum, letter| {
-                    sum.wrapping_mul(26).wrapping_add(letter.into())
-                });
-                build.wrapping_add(key.attempt.into())
-            }
+            Self::Volume(id) => id.0,
+            Self::Environment(name) => hash(name),
+            Self::Build(key) => hash(key.build.as_str()).wrapping_add(key.attempt.into()),
         }
     }
 }

@@ -121,6 +121,7 @@ async fn receive_orders(
             Err(status) => return status.message().to_owned(),
         };
         let builds = order.builds.take();
+        let volumes = order.volumes.take();
         let confirmed = order.confirmed;
         let order = match Order::try_from(order) {
             Ok(order) => order,
@@ -139,6 +140,9 @@ async fn receive_orders(
         let lease = confirmed.and_then(|sequence| locked(beats).confirmed(sequence));
         if let Some(until) = lease {
             session.reconciler.extend_lease(until);
+        }
+        if let Some(orders) = volumes {
+            session.volumes.orders.send_replace(orders.delete);
         }
         if let Some(orders) = builds {
             let orders = orders
@@ -165,6 +169,10 @@ async fn send_reports(
     // Skip the sample from before this session, which may be old.
     usage.mark_unchanged();
     let mut capabilities = session.node.capabilities.clone();
+    let mut volumes = session.volumes.report.subscribe();
+    if *volumes.borrow() != wire::WorkerVolumes::default() {
+        volumes.mark_changed();
+    }
     let mut heartbeat = interval(HEARTBEAT);
     // After a pause of the process, send one heartbeat instead of a burst.
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -195,6 +203,7 @@ async fn send_reports(
                 let capabilities = capabilities.borrow_and_update().clone();
                 Report::Capabilities(wire::WorkerCapabilities { capabilities })
             }
+            Ok(()) = volumes.changed() => Report::Volumes(volumes.borrow_and_update().clone()),
             _ = heartbeat.tick() => {
                 let sequence = locked(beats).next(BootTime::now());
                 Report::Heartbeat(wire::WorkerHeartbeat { sequence })

@@ -201,6 +201,7 @@ impl Worker {
             },
             reconciler: node.start().await,
             builds: testing::idle(&dir.path().join("builds")),
+            volumes: Default::default(),
             usage,
             trust: authority.node(4, &["worker"]),
             paths: paths.clone(),

@@ -83,7 +83,7 @@ pub(super) fn runtime() -> BoxedStrategy<RuntimeOptions> {
     let names = || btree_set(text(), 0..2);
     (
         vec(option::of(text()), 3),
-        any::<[bool; 6]>(),
+        any::<[bool; 7]>(),
         any::<[Option<u32>; 2]>(),
         names(),
         names(),
@@ -95,6 +95,7 @@ pub(super) fn runtime() -> BoxedStrategy<RuntimeOptions> {
             overrides_healthcheck: flags[0],
             streams_requests: flags[5],
             mounts: Vec::new(),
+            privileged: flags[6],
             security: SecurityContext {
                 run_as_non_root: flags[1],
                 read_only_root: flags[2],

@@ -1,0 +1,141 @@
+//! The volumes, files and devices that a container gets from the node.
+//!
+//! Each is first mounted in the bundle, because the OCI runtime opens it as the container's root,
+//! which cannot enter the data directory. The runtime then resolves the target within the image.
+//! The kernel locks the flags that are set here, so a container cannot make a mount writable.
+
+use std::{
+    fs::{self, File, Permissions},
+    io,
+    os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _},
+    path::{Path, PathBuf},
+};
+
+use fleet_images::tree;
+use libc::{MOUNT_ATTR_NODEV, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY};
+use rustix::{
+    fs::{CWD, FileType, Mode, mknodat},
+    mount::{MountFlags, MoveMountFlags, OpenTreeFlags, move_mount, open_tree},
+};
+
+use super::{
+    mounts::{BUNDLE, id_mapping, mount_new},
+    user::User,
+};
+use crate::{
+    Bind, BindKind, Error, IDS_PER_CONTAINER, Spec, error::Context as _, spec::Device, sys,
+};
+
+/// The directory of the bundle that has the sources.
+const BINDS: &str = "binds";
+
+/// A mount in the bundle, and its path in the container.
+pub(super) struct Staged {
+    pub(super) source: PathBuf,
+    pub(super) target: String,
+}
+
+pub(super) fn directory() -> PathBuf {
+    Path::new(BUNDLE).join(BINDS)
+}
+
+/// Returns the mounts, each after those that contain it.
+pub(super) fn stage(spec: &Spec, user: &User) -> Result<Vec<Staged>, Error> {
+    let mut staged = Vec::new();
+    if spec.binds.is_empty() && spec.devices.is_empty() {
+        return Ok(staged);
+    }
+    // Unlike the bundle, this file system allows devices.
+    mount_new("tmpfs", BINDS, MountFlags::NOSUID, "mode=711,size=1m")
+        .context("create a directory for mounts")?;
+    let ids = id_mapping(spec)?;
+    let mut next = |target: &str| {
+        let source = directory().join(staged.len().to_string());
+        let target = target.to_owned();
+        staged.push(Staged {
+            source: source.clone(),
+            target,
+        });
+        source
+    };
+    for bind in &spec.binds {
+        give_to_user(bind, spec, user)
+            .and_then(|()| mount(bind, ids.as_ref(), &next(&bind.target)))
+            .context(format!(
+                "mount {} at {}",
+                bind.source.display(),
+                bind.target
+            ))?;
+    }
+    for device in &spec.devices {
+        copy_device(device, &next(&device.path))
+            .context(format!("add the device {}", device.path))?;
+    }
+    staged.sort_by_key(|mount| Path::new(&mount.target).components().count());
+    Ok(staged)
+}
+
+/// Makes the container's user the owner of a directory that is new, or that a plain process has
+/// used. Databases require that of their data directory.
+fn give_to_user(bind: &Bind, spec: &Spec, user: &User) -> io::Result<()> {
+    let first_id = match bind.kind {
+        BindKind::Disk => 0,
+        BindKind::Memory => spec.first_id,
+        BindKind::Host => return Ok(()),
+    };
+    if bind.read_only {
+        return Ok(());
+    }
+    let must_change = match fs::metadata(&bind.source)?.uid() {
+        0 => fs::read_dir(&bind.source)?.next().is_none(),
+        owner => !(first_id..first_id + IDS_PER_CONTAINER).contains(&owner),
+    };
+    if must_change {
+        tree::set_owner(&bind.source, first_id + user.uid, first_id + user.gid)?;
+    }
+    Ok(())
+}
+
+fn mount(bind: &Bind, ids: Option<&File>, at: &Path) -> io::Result<()> {
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE
+        | OpenTreeFlags::OPEN_TREE_CLOEXEC
+        | OpenTreeFlags::AT_RECURSIVE;
+    let tree = open_tree(CWD, &bind.source, flags)?;
+    let access = if bind.read_only { MOUNT_ATTR_RDONLY } else { 0 };
+    let restricted = access | MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV;
+    match bind.kind {
+        BindKind::Disk => sys::set_attributes(&tree, restricted, ids),
+        BindKind::Memory => sys::set_attributes(&tree, restricted, None),
+        // File systems such as /proc have no idmapped mounts. Their owner appears as `nobody`.
+        BindKind::Host => sys::set_attributes(&tree, access, ids)
+            .or_else(|_| sys::set_attributes(&tree, access, None)),
+    }?;
+    match fs::metadata(&bind.source)?.is_dir() {
+        true => fs::create_dir(at)?,
+        false => drop(File::create(at)?),
+    }
+    Ok(move_mount(
+        tree,
+        "",
+        CWD,
+        at,
+        MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
+    )?)
+}
+
+/// Creates a device file that every user of the container may open. That of the node often
+/// requires a group, such as `render`, which the container does not have.
+fn copy_device(device: &Device, at: &Path) -> io::Result<()> {
+    let original = fs::metadata(device.host_path.as_ref().unwrap_or(&device.path))?;
+    if !original.file_type().is_char_device() {
+        return Err(io::Error::other("it is not a character device"));
+    }
+    mknodat(
+        CWD,
+        at,
+        FileType::CharacterDevice,
+        Mode::empty(),
+        original.rdev(),
+    )?;
+    fs::set_permissions(at, Permissions::from_mode(0o666))
+}

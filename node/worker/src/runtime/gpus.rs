@@ -1,0 +1,53 @@
+//! Chooses the GPUs of a container. The supervisor's claims record which are in use, so they become
+//! free when the container ends, and the agent keeps no state.
+
+use fleet_container::gpu::{self, Gpu};
+use fleet_supervisor::{Claim, Phase, ProcessInfo};
+
+use super::{Runtime, names::process_id};
+use crate::{
+    error::{RuntimeError, blocking},
+    launch::Launch,
+};
+
+pub(super) fn claim(gpu: &Gpu) -> Claim {
+    Claim {
+        name: format!("GPU {}", gpu.name),
+        exclusive: true,
+    }
+}
+
+impl Runtime {
+    /// Returns as many free GPUs as a frontend needs. The caller must start it before the next call.
+    pub(super) async fn choose_gpus(&self, launch: &Launch) -> Result<Vec<Gpu>, RuntimeError> {
+        if launch.image().is_none() {
+            return Err(RuntimeError::Impossible(
+                "only containers get GPUs; add a Dockerfile or an image to the service".into(),
+            ));
+        }
+        let directories = self.containers.cdi_dirs.clone();
+        let gpus = blocking(move || gpu::detect(&directories)).await;
+        let mut gpus = gpus.map_err(|error| RuntimeError::Impossible(error.to_string()))?;
+        let (total, wanted) = (gpus.len(), launch.assignment.gpus as usize);
+        let mut others = self.supervisor.list().await?;
+        // The frontend has a process already if this start is a repeated one.
+        others.retain(|process| process.id != process_id(launch.assignment.id));
+        let user = |gpu: &Gpu| others.iter().find(|it| it.uses(&claim(gpu).name));
+        let is_ending = |it: &ProcessInfo| matches!(it.phase, Phase::Stopping | Phase::Clearing);
+        let soon_free = gpus
+            .iter()
+            .filter(|gpu| user(gpu).is_none_or(is_ending))
+            .count();
+        gpus.retain(|gpu| user(gpu).is_none());
+        let free = gpus.len();
+        let shortage = format!("it needs {wanted} GPUs, but {free} of the node's {total} are free");
+        if free >= wanted {
+            gpus.truncate(wanted);
+            Ok(gpus)
+        } else if soon_free >= wanted {
+            Err(RuntimeError::Unavailable(shortage.into()))
+        } else {
+            Err(RuntimeError::Impossible(shortage))
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! Prepares the mounts of a frontend on the node, and describes them to its processes.
+//!
+//! `worker/mounts/<frontend id>` has its empty directories and its files. A container gets them and
+//! its volumes as bind mounts. A plain process has no mount namespace: it gets their paths in
+//! variables, and access to them through its uid and its sandbox.
+
+use std::{
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use fleet_container::{Bind, BindKind};
+use fleet_images::tree;
+use fleet_model::{
+    assignment::{Assignment, Mount, MountSource},
+    ids::{FrontendId, VolumeId},
+};
+use fleet_supervisor::{Claim, ProcessSpec, Tmpfs, User};
+
+use super::{
+    directories::{failed, make_dir, remove_tree},
+    isolation::{Owner, Uids},
+};
+use crate::{
+    error::RuntimeError,
+    launch::{Launch, Step},
+    volume_store::{Store, claim},
+};
+
+#[derive(Clone)]
+pub(super) struct Mounts {
+    root: PathBuf,
+    pub(super) volumes: Arc<Store>,
+    /// Without root, a directory that is meant to be in memory is on disk.
+    has_tmpfs: bool,
+}
+
+/// Returns whose uid a plain process has. With volumes it cannot be the frontend's own, because the
+/// files outlive it and other frontends share them.
+pub(super) fn uid_owner(assignment: &Assignment) -> Owner {
+    match volumes(assignment).max_by_key(|(_, mount)| mount.exclusive) {
+        Some((id, mount)) if mount.exclusive => Owner::Volume(id),
+        Some(_) => Owner::Environment(format!("{}/{}", assignment.app, assignment.environment)),
+        None => Owner::Frontend(assignment.id),
+    }
+}
+
+fn volumes(assignment: &Assignment) -> impl Iterator<Item = (VolumeId, &Mount)> {
+    assignment
+        .mounts
+        .iter()
+        .filter_map(|mount| match mount.source {
+            MountSource::Volume(id) => Some((id, mount)),
+            _ => None,
+        })
+}
+
+impl Mounts {
+    pub(super) fn new(data_dir: &Path, volumes: PathBuf, has_tmpfs: bool) -> Self {
+        Self {
+            root: data_dir.join("worker/mounts"),
+            volumes: Arc::new(Store::new(volumes, data_dir.join("worker/volumes"))),
+            has_tmpfs,
+        }
+    }
+
+    /// Reserves the uids that own volumes. The note of a volume is its uid, followed by the
+    /// environment if that is the uid's owner.
+    pub(super) fn recover_uids(&self, uids: &mut Uids) {
+        for id in self.volumes.list() {
+            let note = self.volumes.note(id);
+            let (uid, owner) = match note.split_once(' ') {
+                Some((uid, environment)) => (uid, Owner::Environment(environment.into())),
+                None => (&*note, Owner::Volume(id)),
+            };
+            if let Ok(uid) = uid.parse() {
+                uids.keep(owner, uid);
+            }
+        }
+    }
+
+    /// Creates the sources that do not exist yet, and gives them to the `user` of a plain process.
+    /// Returns the directories that this user must be able to enter. Blocks.
+    pub(super) fn create(
+        &self,
+        assignment: &Assignment,
+        user: Option<User>,
+    ) -> Result<Vec<PathBuf>, RuntimeError> {
+        let mut parents = Vec::new();
+        for (mount, path) in self.sources(assignment) {
+            let parent = path.parent().unwrap_or(&path);
+            match &mount.source {
+                MountSource::Volume(id) => drop(self.volumes.open_or_create(*id)?),
+                MountSource::Empty { .. } => {
+                    make_dir(parent)?;
+                    create_empty(&path).map_err(failed("create directory", &path))?;
+                }
+                MountSource::File(content) => {
+                    make_dir(parent)?;
+                    create_file(&path, content).map_err(failed("write", &path))?;
+                }
+                MountSource::Host(_) => {
+                    fs::metadata(&path).map_err(failed("use the host path", &path))?;
+                    continue;
+                }
+                MountSource::Nfs { .. } => {
+                    return Err(RuntimeError::Impossible(
+                        "this node cannot mount NFS".into(),
+                    ));
+                }
+            }
+            if let Some(user) = user {
+                if let MountSource::Volume(id) = mount.source {
+                    let note = match uid_owner(assignment) {
+                        Owner::Environment(name) => format!("{} {name}", user.uid),
+                        _ => user.uid.to_string(),
+                    };
+                    self.volumes.set_note(id, &note)?;
+                }
+                give(mount, &path, parent, user).map_err(failed("change the owner of", &path))?;
+                parents.push(parent.to_owned());
+            }
+        }
+        Ok(parents)
+    }
+
+    /// Returns the mounts of a container.
+    pub(super) fn binds(&self, assignment: &Assignment) -> Vec<Bind> {
+        let bind = |(mount, source): (&Mount, PathBuf)| Bind {
+            source,
+            target: mount.path.clone(),
+            kind: match mount.source {
+                MountSource::Empty { memory: true, .. } => BindKind::Memory,
+                MountSource::Host(_) => BindKind::Host,
+                _ => BindKind::Disk,
+            },
+            read_only: !is_writable(mount),
+        };
+        self.sources(assignment).map(bind).collect()
+    }
+
+    /// Gives a plain process the paths of its mounts, and access to them.
+    pub(super) fn expose(&self, assignment: &Assignment, process: &mut ProcessSpec) {
+        for (mount, path) in self.sources(assignment) {
+            let value = path.to_string_lossy().into_owned();
+            process.env.insert(Mount::variable(&mount.path), value);
+            if let Some(rules) = &mut process.sandbox.landlock {
+                if is_writable(mount) {
+                    rules.write.push(path.clone());
+                }
+                rules.execute.push(path);
+            }
+        }
+    }
+
+    /// Adds what the supervisor must know: the volumes of a process and its directories in memory.
+    pub(super) fn declare(&self, launch: &Launch, process: &mut ProcessSpec) {
+        // Hooks run beside the main process.
+        let is_alone = matches!(launch.step, None | Some(Step::Init));
+        for (mount, path) in self.sources(&launch.assignment) {
+            match mount.source {
+                MountSource::Volume(id) => process.claims.push(Claim {
+                    name: claim(id),
+                    exclusive: mount.exclusive && is_alone,
+                }),
+                MountSource::Empty {
+                    memory: true,
+                    size_limit: size_bytes,
+                    ..
+                } if self.has_tmpfs => process.tmpfs.push(Tmpfs { path, size_bytes }),
+                _ => {}
+            }
+        }
+    }
+
+    /// Removes the empty directories and files of a frontend that the supervisor has forgotten.
+    pub(super) async fn remove(&self, id: FrontendId) -> Result<(), RuntimeError> {
+        remove_tree(&self.root.join(id.to_string())).await
+    }
+
+    /// Returns each mount with its path on the node.
+    fn sources<'a>(
+        &'a self,
+        assignment: &'a Assignment,
+    ) -> impl Iterator<Item = (&'a Mount, PathBuf)> {
+        let (all, own) = (
+            &assignment.mounts,
+            self.root.join(assignment.id.to_string()),
+        );
+        all.iter().enumerate().map(move |(index, mount)| {
+            let path = match &mount.source {
+                MountSource::Volume(id) => self.volumes.directory(*id),
+                MountSource::Host(path) => path.into(),
+                MountSource::Empty { name, .. } => {
+                    let is_same = |it: &Mount| matches!(&it.source, MountSource::Empty { name: other, .. } if other == name);
+                    own.join(all.iter().position(is_same).unwrap_or(index).to_string())
+                }
+                // A plain process sees this name, and may derive the format from its extension.
+                MountSource::File(_) => {
+                    let extension = Path::new(&mount.path).extension().unwrap_or_default();
+                    own.join(index.to_string()).with_extension(extension)
+                }
+                MountSource::Nfs { .. } => own.join(index.to_string()),
+            };
+            (mount, path)
+        })
+    }
+}
+
+fn is_writable(mount: &Mount) -> bool {
+    !mount.read_only && !matches!(mount.source, MountSource::File(_))
+}
+
+/// The init step may have another user than the main process, so every user may write.
+fn create_empty(path: &Path) -> io::Result<()> {
+    match fs::create_dir(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created.and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o777))),
+    }
+}
+
+/// Leaves a file with this content unchanged, because a process may be reading it.
+fn create_file(path: &Path, content: &[u8]) -> io::Result<()> {
+    if !fs::read(path).is_ok_and(|found| found == content) {
+        fs::write(path, content)?;
+    }
+    fs::set_permissions(path, Permissions::from_mode(0o644))
+}
+
+/// Lets only `user` enter `parent`, and makes it the owner of a writable directory.
+fn give(mount: &Mount, path: &Path, parent: &Path, user: User) -> io::Result<()> {
+    chown(parent, None, Some(user.gid))?;
+    fs::set_permissions(parent, Permissions::from_mode(0o710))?;
+    if is_writable(mount) && fs::metadata(path)?.uid() != user.uid {
+        tree::set_owner(path, user.uid, user.gid)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! Exports, imports and deletes volumes, with regard to the processes that use them.
+
+use std::{io::Read, sync::Arc};
+
+use fleet_images::volume::Archive;
+use fleet_model::ids::{FrontendId, VolumeId};
+use fleet_supervisor::ProcessId;
+
+use super::{Runtime, isolation::Owner, names::process_id};
+use crate::{
+    error::{VolumeError, blocking},
+    volume_store::{Store, claim},
+};
+
+impl Runtime {
+    pub(crate) fn volumes(&self) -> Arc<Store> {
+        self.mounts.volumes.clone()
+    }
+
+    /// Returns the files of a volume as they were at one moment, as a tar archive. Its users are
+    /// frozen while the files that changed during the call are copied.
+    pub async fn export_volume(&self, id: VolumeId) -> Result<Archive, VolumeError> {
+        let (store, is_used) = (self.volumes(), self.user_of(id).await?.is_some());
+        let packer = blocking(move || {
+            let mut packer = store.packer(id)?;
+            if is_used {
+                packer.copy_ahead()?;
+            }
+            Ok::<_, VolumeError>(packer)
+        });
+        let packer = packer.await?;
+        let _freezing = self.freezing.lock().await;
+        let frozen = self.supervisor.freeze(&claim(id)).await?;
+        let archive = blocking(move || packer.finish()).await;
+        frozen.thaw().await?;
+        Ok(archive?)
+    }
+
+    /// If a frontend may be frozen, waits until it is thawed and returns true.
+    pub(crate) async fn wait_if_frozen(&self, id: FrontendId) -> bool {
+        if self.freezing.try_lock().is_ok() {
+            return false;
+        }
+        let (all, id) = (
+            self.supervisor.list().await.unwrap_or_default(),
+            process_id(id),
+        );
+        let has_claims = all.iter().any(|it| it.id == id && !it.claims.is_empty());
+        if has_claims {
+            drop(self.freezing.lock().await);
+        }
+        has_claims
+    }
+
+    /// Creates a volume with all files of a tar archive, or not at all. `archive` may block.
+    pub async fn import_volume(
+        &self,
+        id: VolumeId,
+        archive: impl Read + Send + 'static,
+    ) -> Result<(), VolumeError> {
+        let store = self.volumes();
+        blocking(move || store.import(id, archive)).await
+    }
+
+    /// Deletes a volume that no process uses. Succeeds if it does not exist.
+    pub async fn delete_volume(&self, id: VolumeId) -> Result<(), VolumeError> {
+        if let Some(process) = self.user_of(id).await? {
+            return Err(VolumeError::InUse { id, process });
+        }
+        let store = self.volumes();
+        blocking(move || store.delete(id)).await?;
+        self.release_uid(Owner::Volume(id)).await;
+        Ok(())
+    }
+
+    async fn user_of(&self, id: VolumeId) -> Result<Option<ProcessId>, VolumeError> {
+        let (mut all, claim) = (self.supervisor.list().await?.into_iter(), claim(id));
+        Ok(all.find(|process| process.uses(&claim)).map(|it| it.id))
+    }
+}

@@ -1,0 +1,248 @@
+//! The volumes of this node: directories that outlive frontends, the agent and membership.
+//!
+//! A volume is `volumes/<cluster id>/<id>/data`, outside `worker/`, which `node leave` removes. The
+//! cluster id keeps the next cluster of the machine from using or deleting it. Apps control `data`
+//! and may put set-user-id programs there, so its parent is closed to other users.
+//!
+//! The file `worker/volumes/<id>` records that the volume was created. If the directory is lost, for
+//! example because its disk is not mounted, that is an error instead of a new, empty volume.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, Permissions},
+    io::{self, Read},
+    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
+    path::{Path, PathBuf},
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use fleet_images::{tree, volume::Packer};
+use fleet_local::config::{sync_directory, write_atomic};
+use fleet_model::ids::VolumeId;
+use tempfile::TempDir;
+
+use crate::error::VolumeError;
+
+const DATA: &str = "data";
+
+/// All methods block.
+pub(crate) struct Store {
+    root: PathBuf,
+    records: PathBuf,
+    /// The names of this agent's temporary directories begin with it.
+    staging_prefix: String,
+    /// The volumes that this agent has deleted. The lock also serialises creation and deletion.
+    deleted: Mutex<BTreeSet<VolumeId>>,
+}
+
+/// The name of the supervisor's claim that the users of a volume have.
+pub(crate) fn claim(id: VolumeId) -> String {
+    format!("volume {id}")
+}
+
+impl Store {
+    pub(crate) fn new(root: PathBuf, records: PathBuf) -> Self {
+        Self {
+            root,
+            records,
+            staging_prefix: format!(".{:x}-", rand::random::<u64>()),
+            deleted: Mutex::default(),
+        }
+    }
+
+    /// Returns the place of a volume's files, whether or not it exists.
+    pub(crate) fn directory(&self, id: VolumeId) -> PathBuf {
+        self.parent(id).join(DATA)
+    }
+
+    /// Returns the directory of an existing volume.
+    pub(crate) fn open(&self, id: VolumeId) -> Result<PathBuf, VolumeError> {
+        let (path, record) = (self.directory(id), self.record(id));
+        let exists = |path: &Path| path.try_exists().map_err(failed("inspect", path));
+        if exists(&path)? {
+            Ok(path)
+        } else if exists(&record)? || exists(&self.parent(id))? {
+            Err(VolumeError::Missing { id, path })
+        } else {
+            Err(VolumeError::NotFound(id))
+        }
+    }
+
+    /// Returns the directory of a volume, and creates it if the node has never had the volume.
+    pub(crate) fn open_or_create(&self, id: VolumeId) -> Result<PathBuf, VolumeError> {
+        let deleted = self.lock();
+        match self.open(id) {
+            Err(VolumeError::NotFound(_)) if !deleted.contains(&id) => {
+                self.publish(id, &self.stage()?)?;
+            }
+            // The previous agent may have been killed before it wrote the record.
+            result => result.and_then(|_| self.ensure_record(id))?,
+        }
+        Ok(self.directory(id))
+    }
+
+    /// Creates a volume with all files of `archive`, or not at all.
+    pub(crate) fn import(&self, id: VolumeId, archive: impl Read) -> Result<(), VolumeError> {
+        let check_new = |deleted: &BTreeSet<VolumeId>| match self.open(id) {
+            Err(VolumeError::NotFound(_)) if !deleted.contains(&id) => Ok(()),
+            Ok(_) => Err(VolumeError::Exists(id)),
+            Err(error) => Err(error),
+        };
+        check_new(&self.lock())?;
+        let staging = self.stage()?;
+        fleet_images::volume::unpack(archive, &staging.path().join(DATA))?;
+        let deleted = self.lock();
+        check_new(&deleted)?;
+        self.publish(id, &staging)
+    }
+
+    pub(crate) fn packer(&self, id: VolumeId) -> Result<Packer, VolumeError> {
+        Ok(Packer::new(&self.open(id)?, &self.root)?)
+    }
+
+    /// Deletes a volume durably. Succeeds if it does not exist.
+    pub(crate) fn delete(&self, id: VolumeId) -> Result<(), VolumeError> {
+        let (path, trash) = (self.parent(id), self.root.join(format!(".deleted-{id}")));
+        let record = self.record(id);
+        {
+            let mut deleted = self.lock();
+            deleted.insert(id);
+            // Rename first, so that a partly deleted volume is never used.
+            let renamed = fs::rename(&path, &trash).and_then(|()| sync_directory(&self.root));
+            ignore_absent(renamed).map_err(failed("remove", &path))?;
+            let removed = fs::remove_file(&record).and_then(|()| sync_directory(&self.records));
+            ignore_absent(removed).map_err(failed("remove", &record))?;
+        }
+        remove_tree(&trash).map_err(failed("remove", &trash))
+    }
+
+    /// Removes what an earlier agent left of interrupted imports and deletions.
+    pub(crate) fn remove_leftovers(&self) -> Result<(), VolumeError> {
+        let is_left =
+            |name: &String| name.starts_with('.') && !name.starts_with(&self.staging_prefix);
+        for path in names(&self.root)
+            .filter(is_left)
+            .map(|name| self.root.join(name))
+        {
+            remove_tree(&path).map_err(failed("remove", &path))?;
+        }
+        Ok(())
+    }
+
+    /// Returns all volumes, including those whose directory is missing.
+    pub(crate) fn list(&self) -> BTreeSet<VolumeId> {
+        let all = names(&self.root).chain(names(&self.records));
+        all.filter_map(|name| name.parse().ok())
+            .map(VolumeId)
+            .collect()
+    }
+
+    /// Returns the text that was last passed to [`Self::set_note`].
+    pub(crate) fn note(&self, id: VolumeId) -> String {
+        fs::read_to_string(self.record(id)).unwrap_or_default()
+    }
+
+    /// Stores a text in the record of an existing volume.
+    pub(crate) fn set_note(&self, id: VolumeId, note: &str) -> Result<(), VolumeError> {
+        let deleted = self.lock();
+        if deleted.contains(&id) || self.note(id) == note {
+            return Ok(());
+        }
+        self.write_record(id, note)
+    }
+
+    /// Returns a temporary directory with an empty `data`, in which every user may create files.
+    fn stage(&self) -> Result<TempDir, VolumeError> {
+        let create = || {
+            create_durably(&self.root)?;
+            let staging = tempfile::Builder::new()
+                .prefix(&self.staging_prefix)
+                .permissions(Permissions::from_mode(0o700))
+                .tempdir_in(&self.root)?;
+            let data = staging.path().join(DATA);
+            fs::create_dir(&data)?;
+            fs::set_permissions(&data, Permissions::from_mode(0o777))?;
+            sync_directory(&data)?;
+            sync_directory(staging.path()).map(|()| staging)
+        };
+        create().map_err(failed("create a directory in", &self.root))
+    }
+
+    fn publish(&self, id: VolumeId, staging: &TempDir) -> Result<(), VolumeError> {
+        let path = self.parent(id);
+        let renamed = fs::rename(staging, &path).and_then(|()| sync_directory(&self.root));
+        renamed.map_err(failed("create", &path))?;
+        self.ensure_record(id)
+    }
+
+    fn ensure_record(&self, id: VolumeId) -> Result<(), VolumeError> {
+        match self.record(id).exists() {
+            true => Ok(()),
+            false => self.write_record(id, ""),
+        }
+    }
+
+    fn write_record(&self, id: VolumeId, note: &str) -> Result<(), VolumeError> {
+        let record = self.record(id);
+        create_durably(&self.records)
+            .and_then(|()| write_atomic(&record, note.as_bytes(), 0o600))
+            .map_err(failed("write", &record))
+    }
+
+    fn parent(&self, id: VolumeId) -> PathBuf {
+        self.root.join(id.to_string())
+    }
+
+    fn record(&self, id: VolumeId) -> PathBuf {
+        self.records.join(id.to_string())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<VolumeId>> {
+        self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Creates a directory of the form `<data directory>/A/B`.
+fn create_durably(directory: &Path) -> io::Result<()> {
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory)?;
+    directory
+        .ancestors()
+        .skip(1)
+        .take(2)
+        .try_for_each(sync_directory)
+}
+
+fn remove_tree(path: &Path) -> io::Result<()> {
+    ignore_absent(fs::remove_dir_all(path)).or_else(|_| {
+        // Without root, a directory that an app made read-only cannot be emptied.
+        tree::walk(path, |node| match node.metadata.is_dir() {
+            true => fs::set_permissions(node.stable_path(), Permissions::from_mode(0o700)),
+            false => Ok(()),
+        })?;
+        fs::remove_dir_all(path)
+    })
+}
+
+fn names(directory: &Path) -> impl Iterator<Item = String> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().into_string().ok())
+}
+
+fn ignore_absent(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> VolumeError {
+    let path = path.to_owned();
+    move |error| VolumeError::Files {
+        action,
+        path,
+        error,
+    }
+}

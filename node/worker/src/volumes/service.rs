@@ -1,0 +1,105 @@
+//! Serves the export and import of volumes to control nodes.
+
+use std::{
+    io::{self, Read},
+    sync::Arc,
+};
+
+use bytes::{Buf as _, Bytes};
+use fleet_model::ids::VolumeId;
+use fleet_proto::internal::{
+    ExportVolumeRequest, ImportVolumeRequest, ImportVolumeResponse, VolumeChunk,
+    node_volumes_server::{NodeVolumes, NodeVolumesServer},
+};
+use futures::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
+use tokio::runtime::Handle;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+use crate::{
+    error::{VolumeError, blocking, chain},
+    runtime::Runtime,
+};
+
+const CHUNK_BYTES: u64 = 256 << 10;
+
+type Chunks = BoxStream<'static, Result<VolumeChunk, Status>>;
+
+pub(crate) struct Service(Arc<Runtime>);
+
+pub(crate) fn server(runtime: Arc<Runtime>) -> NodeVolumesServer<Service> {
+    NodeVolumesServer::new(Service(runtime))
+}
+
+#[tonic::async_trait]
+impl NodeVolumes for Service {
+    type ExportStream = Chunks;
+
+    async fn export(
+        &self,
+        request: Request<ExportVolumeRequest>,
+    ) -> Result<Response<Chunks>, Status> {
+        let id = VolumeId(request.into_inner().volume_id);
+        let archive = self.0.export_volume(id).await.map_err(status)?;
+        let chunks = stream::try_unfold(archive, |mut archive| {
+            blocking(move || {
+                let mut data = Vec::with_capacity(CHUNK_BYTES as usize);
+                let length = archive.by_ref().take(CHUNK_BYTES).read_to_end(&mut data)?;
+                let chunk = VolumeChunk { data: data.into() };
+                Ok::<_, Status>((length > 0).then_some((chunk, archive)))
+            })
+        });
+        Ok(Response::new(chunks.boxed()))
+    }
+
+    async fn import(
+        &self,
+        request: Request<Streaming<ImportVolumeRequest>>,
+    ) -> Result<Response<ImportVolumeResponse>, Status> {
+        let mut requests = request.into_inner();
+        let first = requests.message().await?;
+        let first = first.ok_or_else(|| Status::invalid_argument("the stream is empty"))?;
+        let upload = Upload {
+            requests,
+            data: first.data,
+            is_last: first.last,
+        };
+        let imported = self.0.import_volume(VolumeId(first.volume_id), upload);
+        imported.await.map_err(status)?;
+        Ok(Response::new(ImportVolumeResponse {}))
+    }
+}
+
+/// The data of an import, for a thread that may block. It fails if the last message is missing.
+struct Upload {
+    requests: Streaming<ImportVolumeRequest>,
+    data: Bytes,
+    is_last: bool,
+}
+
+impl Read for Upload {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.data.is_empty() && !self.is_last {
+            let next = Handle::current().block_on(self.requests.message());
+            let next = next.ok().flatten();
+            let next = next.ok_or_else(|| io::Error::other("the upload was interrupted"))?;
+            (self.data, self.is_last) = (next.data, next.last);
+        }
+        (&mut self.data).reader().read(buffer)
+    }
+}
+
+fn status(error: VolumeError) -> Status {
+    let code = match &error {
+        VolumeError::NotFound(_) => Code::NotFound,
+        VolumeError::Missing { .. } => Code::DataLoss,
+        VolumeError::Exists(_) => Code::AlreadyExists,
+        VolumeError::Archive(error) if error.is_invalid() => Code::InvalidArgument,
+        VolumeError::Archive(error) if error.is_disk_full() => Code::ResourceExhausted,
+        VolumeError::Archive(_) | VolumeError::Files { .. } => Code::Internal,
+        VolumeError::InUse { .. } | VolumeError::Supervisor(_) => Code::Aborted,
+    };
+    Status::new(code, chain(&error))
+}

@@ -5,6 +5,8 @@
 
 #[path = "supervisor/adopt.rs"]
 mod adopt;
+#[path = "supervisor/claims.rs"]
+mod claims;
 #[path = "supervisor/ends.rs"]
 mod ends;
 #[path = "supervisor/harness.rs"]

@@ -58,7 +58,7 @@ use self::{
     isolation::{Owner, Uids},
     launcher::Launcher,
     mounts::Mounts,
-    names::{build_key, frontend_id, owner, step_id},
+    names::{build_key, frontend_id, owner},
 };
 use crate::{
     artefacts::{self, Replicas},

@@ -82,3 +82,38 @@ async fn a_tool_loads_no_library_of_the_image() {
     };
     assert!(is_loaded("libc.so") && !is_loaded(module), "{maps}");
 }
+
+#[tokio::test]
+async fn commands_tools_and_jobs_have_the_mounts() {
+    let Some(mut node) = Node::start().await else {
+        return;
+    };
+    let mut settings = settings();
+    settings.allow_privileged = true;
+    node.restart_agent_with(settings).await;
+    for privileged in [false, true] {
+        let spec = |script| {
+            let mut spec = node.spec(script, |_| {});
+            spec.assignment.privileged = privileged;
+            spec.assignment
+                .mounts
+                .push(crate::volumes::volume(1, "/data"));
+            spec
+        };
+        let mut job =
+            spec("printf '#!/bin/sh\\necho from the job' > /data/run; chmod +x /data/run");
+        job.assignment.job = Some(AssignedJob::default());
+        node.output(job).await;
+
+        let spec = spec("echo ready; exec sleep 600");
+        node.launch(spec.clone()).await;
+        node.wait_for_output(spec.assignment.id, "ready").await;
+        let frontend = Frontend(&node.runtime, &spec);
+        frontend
+            .check(command(&["/data/run"]), 0, "from the job")
+            .await;
+        frontend
+            .check(tool(&["pack", "/data/run"]), 0, "from the job")
+            .await;
+    }
+}

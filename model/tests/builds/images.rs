@@ -437,3 +437,41 @@ fn all_problems_of_a_service_are_reported() {
         assert!(problem.message.contains(text), "{}", problem.message);
     }
 }
+
+#[test]
+fn a_privileged_container_needs_a_worker_that_allows_it() {
+    for agent in [false, true] {
+        let mut service = Service { agent, ..web() };
+        service.runtime.privileged = true;
+        let services = [("web", service.clone())];
+        let mut shop = Shop::with_capabilities([ALL_CAPABILITIES; 3]);
+        assert_eq!(
+            problems(&shop.select(&services, &["Dockerfile"])),
+            ["service web is privileged, but no worker allows that"]
+        );
+        let plain = shop.select(&services, &[]);
+        assert!(plain.problems.is_empty());
+        assert!(plain.notices.concat().contains("privileged has no effect"));
+
+        let mut facts = shop.checked.state.nodes[&NodeId(3)].facts.clone().unwrap();
+        facts.capabilities.push(Capability {
+            name: fleet_model::assignment::PRIVILEGED_CAPABILITY.into(),
+            enforced: true,
+            detail: String::new(),
+        });
+        let node = NodeId(3);
+        shop.commit(Command::RecordFacts { node, facts });
+        shop.start("aaaa111", service);
+        shop.finish("aaaa111", &[10], &[10]);
+        shop.copy(10);
+        shop.commit(Command::Load {
+            environment: environment("shop/prod"),
+            reference: "aaaa111".to_owned(),
+        });
+        shop.settle();
+        let state = &shop.checked.state;
+        let desired = state.loaded.values().flat_map(|it| it.desired.values());
+        let placed = [1, 2, 3].map(|node| state.frontends_on(NodeId(node)).count() as u32);
+        assert_eq!(placed, [0, 0, desired.sum::<u32>().max(1)]);
+    }
+}

@@ -10,7 +10,7 @@ use imbl::OrdSet;
 use crate::{
     Time,
     ids::{AppName, BuildId, Digest, NodeId, ServiceName},
-    image::{BuildImage, Image},
+    image::{BuildImage, Image, ImageSource},
     manifest::Manifest,
     time::Millis,
 };
@@ -122,6 +122,21 @@ impl Build {
         self.image_of(service)
             .into_iter()
             .chain(self.init_image_of(service))
+    }
+
+    /// Whether a service runs in a container with a network namespace of its own.
+    #[must_use]
+    pub fn has_own_network(&self, service: &ServiceName) -> bool {
+        let spec = self.manifest.services.get(service);
+        self.image_of(service).is_some() && spec.is_some_and(|service| !service.agent)
+    }
+
+    /// The image that was pulled for a reference.
+    pub(crate) fn pulled_image(&self, wanted: &str) -> Option<&Image> {
+        let found = self.images.iter().find(|image| {
+            matches!(&image.source, ImageSource::Registry { reference } if reference == wanted)
+        });
+        found?.image.as_ref()
     }
 
     /// The images that a worker must still build or pull.

@@ -3,6 +3,8 @@
 //! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
 //! incarnation counts the frontends that were placed in it.
 
+mod resources;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
@@ -29,6 +31,7 @@ pub fn violations(state: &State) -> Vec<String> {
     statuses_match_active_release(state, &mut problems);
     frontends_are_consistent(state, &mut problems);
     jobs_are_consistent(state, &mut problems);
+    resources::are_consistent(state, &mut problems);
     incarnations_are_unique(state, &mut problems);
     counts_are_in_bounds(state, &mut problems);
     promotion_targets_are_in_bounds(state, &mut problems);

@@ -73,6 +73,8 @@ pub enum Kind {
     Certificate,
     #[wire(500)]
     Whitelist,
+    #[wire(2000)]
+    Resource,
 }
 
 impl Kind {
@@ -90,6 +92,7 @@ impl Kind {
             Self::Scaling => "scaling",
             Self::Certificate => "certificate",
             Self::Whitelist => "whitelist",
+            Self::Resource => "resource",
         }
     }
 }

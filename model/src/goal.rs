@@ -7,6 +7,7 @@ use crate::{
     ids::{BuildId, EnvironmentKey, LoadedKey, NodeId, ReleaseId, RolloutId},
     plan::{copies, drain, rolling, warm_up},
     report::{Reason, Waiting},
+    resource::ResourceKey,
     rollout::{Phase, Rollout},
 };
 
@@ -22,6 +23,7 @@ pub enum Goal {
     CountReached(LoadedKey),
     /// A draining node has no frontends left.
     Drained(NodeId),
+    ResourceReady(ResourceKey),
 }
 
 /// The progress towards a [`Goal`].
@@ -44,6 +46,7 @@ impl Goal {
         match self {
             Self::BuildAvailable(_) | Self::Drained(_) => None,
             Self::RolloutComplete(key, ..) | Self::Gone(key) => Some(key),
+            Self::ResourceReady(key) => Some(&key.environment),
             Self::Loaded(key) | Self::Unloaded(key) | Self::CountReached(key) => {
                 Some(&key.environment)
             }
@@ -83,8 +86,26 @@ impl Goal {
                 }
             },
             Self::CountReached(key) => count(state, key),
+            Self::ResourceReady(key) => resource(state, key),
             Self::Drained(node) => drained(state, *node),
         }
+    }
+}
+
+fn resource(state: &State, key: &ResourceKey) -> Progress {
+    match state.resource(key) {
+        Err(unknown) => Progress::Failed(unknown.message),
+        Ok(found) if found.is_ready(state) => {
+            Progress::Reached(format!("resource {} is ready", key.name))
+        }
+        Ok(found) => match found.failure(state) {
+            Some(failure) => Progress::Failed(failure),
+            None => Progress::Pending {
+                phase: "starting",
+                done: 0,
+                total: 1,
+            },
+        },
     }
 }
 
@@ -96,9 +117,17 @@ fn drained(state: &State, id: NodeId) -> Progress {
         return Progress::Failed(format!("node {} is no longer being drained", node.name));
     }
     let left = drain::remaining(state, id);
-    let lost = |left: &drain::Remaining| left.reason == drain::WaitReason::Lost;
-    if left.iter().all(lost) {
-        return Progress::Reached(format!("node {} is drained", node.name));
+    let stays = |left: &&drain::Remaining| left.reason == drain::WaitReason::Data;
+    if left
+        .iter()
+        .all(|left| left.reason == drain::WaitReason::Lost || stays(&left))
+    {
+        let staying: String = left
+            .iter()
+            .filter(stays)
+            .map(|left| format!("; {left}"))
+            .collect();
+        return Progress::Reached(format!("node {} is drained{staying}", node.name));
     }
     Progress::Pending {
         phase: "draining",

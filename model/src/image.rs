@@ -12,7 +12,7 @@ pub use self::select::{BuildInput, BuildOptions, Selection, SourceTree, select, 
 use fleet_wire::Wire;
 
 use crate::{
-    ids::{Digest, EnvironmentName, ServiceName},
+    ids::{Digest, EnvironmentName, ResourceName, ServiceName},
     node::Node,
 };
 
@@ -33,6 +33,9 @@ pub struct BuildImage {
     /// The services that name it in `initContainer.image`.
     #[wire(5)]
     pub init_steps: BTreeSet<ServiceName>,
+    /// The resources that run it.
+    #[wire(2000)]
+    pub resources: BTreeSet<ResourceName>,
     /// `None` until a worker has built or pulled it.
     #[wire(6)]
     pub image: Option<Image>,
@@ -89,6 +92,9 @@ pub struct Image {
     /// The OCI configuration without history, as JSON. The model does not read it.
     #[wire(5)]
     pub config: Arc<str>,
+    /// The lowest TCP port that it exposes.
+    #[wire(2000)]
+    pub port: Option<u16>,
 }
 
 impl Image {
@@ -130,11 +136,15 @@ impl fmt::Display for ImageSource {
 }
 
 impl BuildImage {
-    /// Returns the services that use it, for display: `web`, `web (init)`.
+    /// Returns the services that use it, for display: `web`, `web (init)`, `main (resource)`.
     #[must_use]
     pub fn service_labels(&self) -> Vec<String> {
         let services = self.services.iter().map(ToString::to_string);
         let init_steps = self.init_steps.iter().map(|name| format!("{name} (init)"));
-        services.chain(init_steps).collect()
+        let resources = self
+            .resources
+            .iter()
+            .map(|name| format!("{name} (resource)"));
+        services.chain(init_steps).chain(resources).collect()
     }
 }

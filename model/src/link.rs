@@ -40,7 +40,7 @@ impl Clients {
     #[must_use]
     pub fn links(&self, state: &State, build: &Build, manifest: &Manifest) -> Vec<Link> {
         let own = manifest.services.get(&self.service);
-        let Some(own) = own.filter(|_| has_own_network(build, &self.service)) else {
+        let Some(own) = own.filter(|_| build.has_own_network(&self.service)) else {
             return Vec::new();
         };
         let unnamed = manifest
@@ -142,7 +142,7 @@ pub fn variables(
     set: &Variables,
 ) -> BTreeMap<String, String> {
     let own = manifest.services.get(service);
-    let own = own.filter(|_| has_own_network(build, service));
+    let own = own.filter(|_| build.has_own_network(service));
     let links = own.into_iter().flat_map(|own| own.link_variables());
     links
         .filter(|(_, variable)| !set.contains_key(variable.as_str()))
@@ -156,7 +156,7 @@ pub fn variables(
 /// The ports of frontends change, so there is no address that such a process could keep.
 pub(crate) fn check_links(build: &Build, set: &Variables) -> Result<(), Rejection> {
     for (name, service) in &build.manifest.services {
-        if service.links.is_empty() || has_own_network(build, name) {
+        if service.links.is_empty() || build.has_own_network(name) {
             continue;
         }
         let variables = build.manifest.variables_of(name, set);
@@ -176,9 +176,4 @@ pub(crate) fn check_links(build: &Build, set: &Variables) -> Result<(), Rejectio
         }
     }
     Ok(())
-}
-
-fn has_own_network(build: &Build, service: &ServiceName) -> bool {
-    let entry = build.manifest.services.get(service);
-    build.image_of(service).is_some() && entry.is_some_and(|entry| !entry.agent)
 }

@@ -12,6 +12,7 @@ mod interpolate;
 mod mount;
 mod numbers;
 mod ports;
+mod resource;
 mod scale;
 mod security;
 mod service;
@@ -31,6 +32,7 @@ pub use self::{
     mount::{MAX_CONFIG_BYTES, MAX_MOUNTS, ServiceMount, Storage, is_storage_id},
     numbers::{NumberTemplate, NumberTemplates},
     ports::MAX_PORTS,
+    resource::{Binding, Credential, MAX_RESOURCES, ResourceSpec},
     scale::{Resources, Scale, Targets},
     security::SecurityContext,
     service::{
@@ -41,7 +43,7 @@ pub use self::{
 };
 use fleet_wire::{Wire, with};
 
-use crate::ids::{ServiceName, TimerName};
+use crate::ids::{ResourceName, ServiceName, TimerName};
 
 /// The manifest of a build: its original text and the keys that this version supports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
@@ -61,9 +63,11 @@ pub struct Manifest {
     /// Version 0.1.0 stored only the names of timers, so such a build cannot be loaded.
     #[wire(4)]
     pub v1_timers: BTreeSet<String>,
-    /// Names of the resources; see [`Manifest::unsupported`].
+    #[wire(2000)]
+    pub resources: BTreeMap<ResourceName, ResourceSpec>,
+    /// Version 0.1.0 stored only the names of resources, so such a build cannot be loaded.
     #[wire(5)]
-    pub resources: BTreeSet<String>,
+    pub v1_resources: BTreeSet<String>,
     /// Names of the balancers; see [`Manifest::unsupported`].
     #[wire(6)]
     pub balancers: BTreeSet<String>,

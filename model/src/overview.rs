@@ -149,6 +149,10 @@ fn is_problem(reason: &Reason) -> bool {
     !matches!(
         reason,
         Reason::Starting { .. }
+            | Reason::Resource {
+                is_failing: false,
+                ..
+            }
             | Reason::Warming { .. }
             | Reason::Rolling { .. }
             | Reason::Guarding { .. }

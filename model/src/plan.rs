@@ -27,6 +27,7 @@ mod mass_failure;
 pub mod membership;
 pub mod placement;
 mod promotion;
+pub mod resources;
 pub mod rolling;
 pub mod rollout;
 mod scaling;
@@ -103,6 +104,7 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
     let ingresses = ingress::Ingresses::of(state, observations, now);
     lease::plan(state, observations, &mut draft);
     let leases = draft.commands.len();
+    resources::plan(state, &observations.full_disks, &mut draft);
     slots::plan(state, &observations.full_disks, &mut draft);
     jobs::plan(state, &observations.full_disks, &mut draft);
     withdrawal::plan(state, &ingresses, &mut draft);

@@ -108,6 +108,8 @@ pub enum Code {
     UnknownService,
     #[wire(1100)]
     UnknownTimer,
+    #[wire(2000)]
+    UnknownResource,
     #[wire(40)]
     UnknownToken,
     #[wire(1120)]
@@ -192,6 +194,7 @@ impl Code {
             | Self::UnknownVariable
             | Self::UnknownService
             | Self::UnknownTimer
+            | Self::UnknownResource
             | Self::UnknownToken
             | Self::UnknownKey
             | Self::UnknownScript
@@ -219,6 +222,7 @@ impl Code {
             Self::UnknownVariable => "UNKNOWN_VARIABLE",
             Self::UnknownService => "UNKNOWN_SERVICE",
             Self::UnknownTimer => "UNKNOWN_TIMER",
+            Self::UnknownResource => "UNKNOWN_RESOURCE",
             Self::UnknownToken => "UNKNOWN_TOKEN",
             Self::UnknownKey => "UNKNOWN_KEY",
             Self::UnknownScript => "UNKNOWN_SCRIPT",

@@ -4,7 +4,7 @@ use std::{borrow::Cow, fmt};
 
 use crate::{
     Time,
-    ids::{EnvironmentKey, NodeId, ReleaseId, ServiceName},
+    ids::{EnvironmentKey, NodeId, ReleaseId, ResourceName, ServiceName},
     mass_failure::MassFailure,
     time::Millis,
 };
@@ -39,6 +39,19 @@ pub enum Reason {
     },
     /// No node can take a job.
     NoNodeForJob { job: String, refusals: Vec<Refusal> },
+    /// No node can take a resource.
+    NoNodeForResource {
+        resource: ResourceName,
+        refusals: Vec<Refusal>,
+    },
+    /// A resource is not ready.
+    Resource {
+        resource: ResourceName,
+        /// The rest of the sentence.
+        why: String,
+        /// It is not merely starting or stopping.
+        is_failing: bool,
+    },
     /// A frontend must stop before its replacement starts, but no node can take the replacement.
     Stuck { frontend: String, why: String },
     /// Many workers were lost at once, so replacements are throttled.
@@ -140,6 +153,11 @@ impl fmt::Display for Reason {
                 write!(f, "no node can take job {job}")?;
                 write_refusals(f, refusals)
             }
+            Self::NoNodeForResource { resource, refusals } => {
+                write!(f, "no node can take resource {resource}")?;
+                write_refusals(f, refusals)
+            }
+            Self::Resource { resource, why, .. } => write!(f, "resource {resource} {why}"),
             Self::Stuck { frontend, why } => write!(f, "{frontend} {why}"),
             Self::MassFailure { failure, held_back } => {
                 write!(f, "{failure}; {held_back} more are waiting")

@@ -4,7 +4,11 @@
 //! declares it starts, and is removed only on request or with the environment. Its volume ties it to
 //! one node, so its process needs no singleton lease and keeps running without a quorum.
 
+pub mod credentials;
+mod definition;
 pub mod engine;
+pub mod status;
+pub mod users;
 
 use std::{fmt, sync::Arc};
 
@@ -18,6 +22,9 @@ use crate::{
     ids::{BuildId, EnvironmentKey, FrontendId, NodeId, VolumeId},
     manifest::Resources,
 };
+
+/// The maximum number of resources of an environment, including those that no release declares.
+pub const MAX_PER_ENVIRONMENT: usize = 50;
 
 /// A resource of an environment.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Wire)]
@@ -36,7 +43,16 @@ pub struct Resource {
     pub created: Time,
     #[wire(3)]
     pub definition: Definition,
-    /// Empty until the first placement, which carries a random one. It never changes afterwards.
+    /// The newest build that has declared it. Older ones do not change `definition`.
+    #[wire(13)]
+    pub declared_by: BuildId,
+    /// The last definition that worked. It applies again if a changed one fails to start.
+    #[wire(14)]
+    pub fallback: Option<Definition>,
+    /// It has been ready with its present volume, which may therefore have data of users.
+    #[wire(15)]
+    pub has_served: bool,
+    /// Empty until the leader has generated it.
     #[wire(4)]
     pub password: Password,
     /// Its data. `None` if its type keeps none; it can then move to another node.
@@ -48,6 +64,9 @@ pub struct Resource {
     /// Its port on `node`. The first process there chooses it, and later ones keep it.
     #[wire(7)]
     pub port: Option<u16>,
+    /// The `host:port` at which it was last ready.
+    #[wire(16)]
+    pub address: Option<String>,
     /// `None` before the first placement, and between the end of a process and the next one.
     #[wire(8)]
     pub process: Option<Process>,
@@ -85,6 +104,12 @@ pub struct Definition {
     /// `options.cpu` and `options.mem`, which are both requests and limits.
     #[wire(6, with = with::omit_default)]
     pub limits: Resources,
+    /// The port to which containers connect.
+    #[wire(7)]
+    pub port: u16,
+    /// `options.path`.
+    #[wire(8)]
+    pub path: Option<String>,
 }
 
 /// The server process of a resource. Like a job, it has an ordinary assignment.
@@ -94,6 +119,8 @@ pub struct Process {
     pub id: FrontendId,
     #[wire(2)]
     pub node: NodeId,
+    #[wire(5)]
+    pub placed_at: Time,
     /// Why it is being stopped. The next process starts when it has ended.
     #[wire(3)]
     pub stop_reason: Option<String>,
@@ -130,6 +157,10 @@ impl fmt::Debug for Password {
 }
 
 impl Resource {
+    pub(crate) fn needs_password(&self) -> bool {
+        self.password.0.is_empty()
+    }
+
     /// Returns its process if that passes its readiness check and is not being stopped.
     #[must_use]
     pub fn healthy_process(&self) -> Option<&Process> {
@@ -137,7 +168,8 @@ impl Resource {
         process.filter(|p| p.stop_reason.is_none() && p.observed.phase == Phase::Healthy)
     }
 
-    /// The name of its processes in place of a service name, in `ps` and in the logs.
+    /// The name of its processes in place of a service name, in `ps` and in the logs. It is also
+    /// its host name in containers.
     #[must_use]
     pub fn service_name(&self) -> String {
         format!("resource-{}", self.key.name)

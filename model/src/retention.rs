@@ -33,6 +33,8 @@ impl Retention {
         let used: BTreeSet<_> = state.releases.values().flat_map(|r| &r.build).collect();
         self.released.retain(|id| state.builds.contains_key(id));
         self.released.extend(used.iter().copied().cloned());
+        let kept = state.kept_builds().map(|(build, _)| build);
+        let used: BTreeSet<_> = used.into_iter().chain(kept).collect();
         let mut apps: BTreeMap<&AppName, Vec<&Build>> = BTreeMap::new();
         for build in state.builds.values() {
             apps.entry(&build.app).or_default().push(build);

@@ -11,16 +11,18 @@ use crate::{
     node::Lease,
     reference,
     rejection::Code,
+    resource::{self, Resource},
 };
 
 /// The service that is preferred when the user names none.
 const DEFAULT_SERVICE: &str = "admin";
 
-/// A frontend or a job.
+/// A frontend, a job or the process of a resource.
 #[derive(Clone, Copy, Debug)]
 pub enum Process<'a> {
     Frontend(&'a Frontend),
     Job(&'a Job),
+    Resource(&'a Resource, &'a resource::Process),
 }
 
 impl<'a> Process<'a> {
@@ -29,15 +31,31 @@ impl<'a> Process<'a> {
     pub fn by_id(state: &'a State, id: FrontendId) -> Result<Self, Rejection> {
         let frontend = state.frontends.get(&id).map(Self::Frontend);
         let process = frontend.or_else(|| state.jobs.get(id).map(Self::Job));
-        process.ok_or_else(|| {
+        let resource = || {
+            state
+                .resource_process(id)
+                .map(|(r, p)| Self::Resource(r, p))
+        };
+        process.or_else(resource).ok_or_else(|| {
             Rejection::new(Code::UnknownService, format!("frontend {id} has stopped"))
         })
     }
 
-    fn by_name(state: &'a State, name: &str) -> Option<Self> {
+    /// Finds a process by its name in `ps`.
+    #[must_use]
+    pub fn by_name(state: &'a State, name: &str) -> Option<Self> {
         let id = FrontendId(name.rsplit('-').next()?.parse().ok()?);
         let process = Self::by_id(state, id).ok()?;
         (process.name() == name).then_some(process)
+    }
+
+    /// Like [`Self::by_name`], and also accepts the host name of a resource.
+    fn by_name_in(state: &'a State, key: &'a EnvironmentKey, name: &str) -> Option<Self> {
+        let mut resources = state.visible_resources(key);
+        match resources.find(|resource| resource.service_name() == name) {
+            Some(resource) => Some(Self::Resource(resource, resource.process.as_ref()?)),
+            None => Self::by_name(state, name),
+        }
     }
 
     #[must_use]
@@ -45,6 +63,7 @@ impl<'a> Process<'a> {
         match self {
             Self::Frontend(frontend) => frontend.id,
             Self::Job(job) => job.id,
+            Self::Resource(_, process) => process.id,
         }
     }
 
@@ -53,6 +72,7 @@ impl<'a> Process<'a> {
         match self {
             Self::Frontend(frontend) => frontend.name(),
             Self::Job(job) => job.name(),
+            Self::Resource(resource, _) => resource.process_name().unwrap_or_default(),
         }
     }
 
@@ -61,6 +81,7 @@ impl<'a> Process<'a> {
         match self {
             Self::Frontend(frontend) => &frontend.loaded.environment,
             Self::Job(job) => &job.spec.environment,
+            Self::Resource(resource, _) => &resource.key.environment,
         }
     }
 
@@ -79,6 +100,7 @@ impl<'a> Process<'a> {
                 node: Some(node),
                 ..
             }) => return Ok(*node),
+            Self::Resource(_, process) if process.observed.pid.is_some() => return Ok(process.node),
             _ => {
                 return Err(Rejection::new(
                     Code::NotReady,
@@ -117,7 +139,8 @@ pub fn resolve<'a>(
     reference::environment(state, key)?;
     let services = services(state, key);
     if !name.is_empty() && !services.contains(name) {
-        let process = Process::by_name(state, name).filter(|found| found.environment() == key);
+        let process =
+            Process::by_name_in(state, key, name).filter(|found| found.environment() == key);
         let kind = format!("service or process of {key}");
         return process.ok_or_else(|| {
             let unknown =
@@ -182,17 +205,27 @@ pub fn forward<'a>(
         let declared = service_of(state, frontend).and_then(|service| service.port.as_ref());
         declared.is_some_and(|declared| declared.number == port)
     };
-    let (via, host) =
-        match services(state, key).contains(host) || Process::by_name(state, host).is_some() {
-            true => (host, "localhost"),
-            false => (via, host),
-        };
+    let (via, host) = match services(state, key).contains(host)
+        || Process::by_name_in(state, key, host).is_some()
+    {
+        true => (host, "localhost"),
+        false => (via, host),
+    };
     let local = matches!(host, "localhost" | "127.0.0.1" | "::1");
     let by_port = select(state, key, declares_port).filter(|_| local && via.is_empty());
     let from = by_port.map_or_else(|| resolve(state, key, via), Ok)?;
     let assigned = match from {
         Process::Frontend(frontend) if local && declares_port(frontend) => {
             address_on_node(state, frontend)
+        }
+        Process::Resource(resource, process)
+            if local && resource.definition.image.is_none() && resource.definition.port == port =>
+        {
+            process
+                .observed
+                .address
+                .as_ref()
+                .and_then(|a| a.parse().ok())
         }
         _ => None,
     };
@@ -204,10 +237,7 @@ pub fn forward<'a>(
 
 /// A frontend in the node's network listens on an assigned port instead of the manifest's.
 fn address_on_node(state: &State, frontend: &Frontend) -> Option<SocketAddr> {
-    let build = state
-        .builds
-        .get(&state.loaded.get(&frontend.loaded)?.build)?;
-    if build.image_of(&frontend.service).is_some() && !service_of(state, frontend)?.agent {
+    if state.has_own_network(&frontend.loaded, &frontend.service) {
         return None;
     }
     frontend.observed.address.as_ref()?.parse().ok()

@@ -206,6 +206,7 @@ impl State {
                 step,
             } => super::advance::advance(self, &environment, rollout, expected_revision, step),
             Command::Job(command) => super::job::apply(self, *command, actor),
+            Command::Resource(key, command) => super::resource::apply(self, &key, command, actor),
             Command::Place(placements) => frontend::place(self, placements),
             Command::Move {
                 frontend,

@@ -280,6 +280,11 @@ pub(super) fn destroy(
     let jobs = state.jobs.active();
     let users = jobs.filter(|job| job.build(state).is_some_and(|used| used.id == build.id));
     refuse_if_used_by_jobs(users, "release")?;
+    if let Some((_, user)) = state.kept_builds().find(|(id, _)| **id == build.id) {
+        let message = format!("{user} needs the software in release {}", build.name);
+        return Err(Rejection::new(Code::InUse, message)
+            .hint("the release is deleted automatically when nothing needs it"));
+    }
     let environments: Vec<_> = state.environments_of(app).map(|e| e.key.clone()).collect();
     for key in &environments {
         super::base::remove_build(state, key, &build.id);

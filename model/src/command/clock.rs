@@ -66,6 +66,10 @@ fn shift_timers(state: &mut State, shift: Shift) {
         shift.apply(&mut job.started);
         state.jobs.put(job);
     }
+    update(&mut state.resources, |resource| {
+        shift.apply(resource.process.as_mut().map(|p| &mut p.observed.since));
+        shift.apply(resource.last_failure.as_mut().map(|last| &mut last.at));
+    });
     update(&mut state.loaded, |loaded| shift_loaded(loaded, shift));
     update(&mut state.rollouts, |rollout| {
         shift.apply([&mut rollout.started, &mut rollout.since]);

@@ -8,8 +8,8 @@ use super::{
     AccessChange, Advance, AutoscalingChange, BackupResult, BuildReport, CertificateChange,
     EnvironmentOptions, GitChange, JobCommand, KeyChange, LoadResult, LogChange, NewBuild,
     NewSession, NodeChange, Placement, Recovered, Registration, RegistryChange, Report, Rescale,
-    Restored, Scale, Setting, SqlScriptChange, Step, TimerCommand, TrustChange, VariableChange,
-    VolumeCommand,
+    ResourceCommand, Restored, Scale, Setting, SqlScriptChange, Step, TimerCommand, TrustChange,
+    VariableChange, VolumeCommand,
 };
 use crate::{
     Time,
@@ -21,6 +21,7 @@ use crate::{
         RolloutId, ServiceName,
     },
     node::{Facts, Lease},
+    resource::ResourceKey,
 };
 
 /// A committed command with its log metadata.
@@ -353,6 +354,8 @@ pub enum Command {
 
     #[wire(1080)]
     Job(Box<JobCommand>),
+    #[wire(2000)]
+    Resource(#[wire(1)] ResourceKey, #[wire(flatten)] ResourceCommand),
 
     // From the planner. An item is ignored if its object has changed since it was planned.
     #[wire(50)]

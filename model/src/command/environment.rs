@@ -154,6 +154,7 @@ pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
         state.releases.remove(&release);
     }
     state.jobs.remove_history(key);
+    super::resource::forget_environment(state, key);
     state.timers.remove(key);
     for volume in state.clone().volumes_of(key) {
         state.discard_volume(volume.id);

@@ -267,7 +267,10 @@ pub(super) fn record_if_drained(state: &mut State, node: NodeId) {
         return;
     };
     if state.frontends_on(node).next().is_none() && state.jobs.active_on(node).next().is_none() {
-        let message = format!("node {name} is drained: nothing is left on it");
+        let message = match state.resources_on(node).next() {
+            None => format!("node {name} is drained: nothing is left on it"),
+            Some(_) => format!("node {name} is drained: only resources are left on it"),
+        };
         state.record(Kind::Node, &system_actor(), None, name, message);
     }
 }

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     State,
+    environment::Previous,
     event::Kind,
     frontend::{Desired, Exit, Phase},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId},
@@ -27,11 +28,12 @@ pub enum JobCommand {
     Run {
         #[wire(1)]
         spec: Box<JobSpec>,
-        /// The release as the user typed it, for example `active`.
+        /// The release as the user typed it, for example `active`. If empty, it is the active one,
+        /// or the newest before the first successful deploy.
         #[wire(2)]
         release: String,
     },
-    /// Stops a job, or a frontend, which is then replaced.
+    /// Stops a job, or a frontend or the process of a resource, which is then replaced.
     #[wire(2)]
     Stop(FrontendId),
     /// From the planner: assigns jobs to nodes.
@@ -76,6 +78,18 @@ fn resolve_release(
     name: &str,
 ) -> Result<ReleaseId, Rejection> {
     let environment = reference::environment(state, key)?;
+    if name.is_empty() {
+        let releases = state.releases.values().filter(|r| r.environment == *key);
+        let built = releases.filter(|release| release.build.is_some());
+        return match built.max_by_key(|release| release.id.index()) {
+            Some(newest)
+                if environment.active.is_none() && environment.previous == Previous::Never =>
+            {
+                Ok(newest.id.clone())
+            }
+            _ => resolve_release(state, key, "active"),
+        };
+    }
     match reference::loaded(state, environment, name) {
         Ok(loaded) => Ok(loaded.release),
         Err(error) if error.code == Code::NotLoaded => reference::release(state, environment, name),
@@ -86,7 +100,7 @@ fn resolve_release(
     }
 }
 
-/// Adds a pending job. Changes nothing if it fails.
+/// Adds a pending job. If its release is running, a failure changes nothing.
 pub(super) fn create(
     state: &mut State,
     mut spec: JobSpec,
@@ -101,11 +115,16 @@ pub(super) fn create(
         release: release.clone(),
     };
     let loaded = match state.loaded.get(&key) {
-        Some(loaded) => loaded,
-        None => &prepare(state, environment, release)?,
+        Some(loaded) => loaded.clone(),
+        None => prepare(state, environment, release)?,
     };
-    spec.inherit(loaded, &environment.settings)?;
+    spec.inherit(&loaded, &environment.settings)?;
     check_count(state, &spec.environment)?;
+    // A release that runs has its resources already.
+    let running = state.loaded.get(&key).map(|l| l.status.wants_frontends());
+    if running != Some(true) {
+        super::resource::declare(state, &spec.environment, &loaded)?;
+    }
     let id = FrontendId(state.next_frontend);
     let job = Job {
         id,
@@ -181,7 +200,10 @@ fn stop_process(state: &mut State, id: FrontendId, actor: &Arc<str>) -> Result<D
             frontend::step(state, vec![step])?;
         }
         Some(_) => {}
-        None => stop(state, id, &why),
+        None => match state.resource_process(id).map(|(r, _)| r.key.clone()) {
+            Some(key) => super::resource::stop(state, &key, &why),
+            None => stop(state, id, &why),
+        },
     }
     Ok(Detail::Done)
 }

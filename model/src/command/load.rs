@@ -65,6 +65,7 @@ pub(super) fn load(
         Some(loaded) => reload(state, loaded, key)?,
         None => prepare(state, &environment, &release)?,
     };
+    super::resource::declare(state, key, &loaded)?;
     let name = loaded.name.clone();
     let fresh = Loaded {
         desired: first_counts(state, &loaded, &environment),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::{
     Code, Detail, Rejection,
     frontend::{Report, record},
-    job,
+    job, resource,
 };
 use crate::{
     State,
@@ -27,6 +27,7 @@ impl Report {
         frontend.is_some_and(|frontend| {
             frontend.node == node && observed(state, frontend, self.clone()).is_some()
         }) || job::changed_by(state, node, self).is_some()
+            || resource::changed_by(state, node, self).is_some()
     }
 }
 
@@ -48,6 +49,11 @@ pub(super) fn observe(
     for report in reports {
         if let Some(job) = job::changed_by(state, node, &report).cloned() {
             job::observe(state, job, report);
+            applied += 1;
+            continue;
+        }
+        if let Some(resource) = resource::changed_by(state, node, &report).cloned() {
+            resource::observe(state, resource, report);
             applied += 1;
             continue;
         }

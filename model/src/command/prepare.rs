@@ -128,9 +128,15 @@ fn manifest_of(
             );
         }
     }
-    if level > FormatLevel::V1 && !build.manifest.v1_timers.is_empty() {
+    let names_only = [
+        ("timers", &build.manifest.v1_timers),
+        ("resources", &build.manifest.v1_resources),
+    ];
+    if level > FormatLevel::V1
+        && let Some((section, _)) = names_only.iter().find(|(_, names)| !names.is_empty())
+    {
         let message = format!(
-            "build {} has timers, but was made by fleet 0.1.0",
+            "build {} has {section}, but was made by fleet 0.1.0",
             build.name
         );
         return Err(Rejection::new(Code::Unsupported, message).hint("build it again: fleet build"));

@@ -120,7 +120,7 @@ pub struct Slot {
     pub last_failure: Option<Failure>,
 }
 
-/// The last failure of a frontend in a slot.
+/// The last failure of a frontend in a slot, or of the process of a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Failure {
     #[wire(1)]
@@ -130,6 +130,21 @@ pub struct Failure {
     /// The last lines it wrote.
     #[wire(3)]
     pub output: Vec<String>,
+}
+
+impl Failure {
+    /// Appends to `what` how the process ended, and its last output.
+    pub(crate) fn explain(&self, what: &str) -> String {
+        let mut text = format!("{what}: {}", self.reason);
+        if !self.output.is_empty() {
+            text.push_str("; last output:");
+            for line in &self.output {
+                text.push_str("\n  ");
+                text.push_str(line);
+            }
+        }
+        text
+    }
 }
 
 /// The status of a loaded release. [`LoadedStatus::may_become`] defines the transitions.

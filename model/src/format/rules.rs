@@ -41,6 +41,7 @@ impl Command {
             Self::Observe { reports, .. } if reports.iter().any(|r| !r.ports.is_empty()) => {
                 FormatLevel::V2
             }
+            Self::Resource(..) => FormatLevel::V2,
             Self::Job(_) => FormatLevel::V2,
             Self::Volume(_) | Self::SetConfig { .. } => FormatLevel::V2,
             Self::Key(_) => FormatLevel::V2,
@@ -120,7 +121,10 @@ impl Manifest {
                 || !service.numbers.is_empty()
                 || build.any(|build| build.target.is_some() || !build.secrets.is_empty())
         };
-        if !self.timers.is_empty() || self.services.values().any(needs_v2) {
+        if !self.timers.is_empty()
+            || !self.resources.is_empty()
+            || self.services.values().any(needs_v2)
+        {
             FormatLevel::V2
         } else {
             FormatLevel::V1

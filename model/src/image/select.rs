@@ -1,5 +1,7 @@
 //! Decides for each service of a new build whether it runs an image, and which one.
 
+mod resources;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
@@ -73,6 +75,7 @@ pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
             selector.selection.problems.push(problem);
         }
     }
+    selector.add_resources();
     selector.check_images();
     selector.check_privileged();
     let mut selection = selector.selection;
@@ -164,6 +167,7 @@ impl Selector<'_> {
                 source,
                 services: BTreeSet::new(),
                 init_steps: BTreeSet::new(),
+                resources: BTreeSet::new(),
             });
             images.len() - 1
         });

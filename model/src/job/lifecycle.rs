@@ -8,6 +8,7 @@ use crate::{
     build::Build,
     manifest::Manifest,
     node::{LOST_AFTER, Lease},
+    resource::{Resource, users::Dependencies},
 };
 
 impl Job {
@@ -31,6 +32,22 @@ impl Job {
         Some(Arc::new(manifest))
     }
 
+    /// `None` if its release has been deleted, which can happen once it has ended.
+    #[must_use]
+    pub fn dependencies<'a>(&'a self, state: &'a State) -> Option<Dependencies<'a>> {
+        Some(Dependencies {
+            environment: &self.spec.environment,
+            manifest: &self.build(state)?.manifest,
+            variables: &state.releases.get(&self.release)?.variables,
+        })
+    }
+
+    /// The resources of its service that are not ready.
+    pub fn awaited_resources<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Resource> {
+        let dependencies = self.dependencies(state).into_iter();
+        dependencies.flat_map(|all| all.awaited(state, Some(&self.spec.service)))
+    }
+
     /// Whether it has not started, and has no node that responds.
     #[must_use]
     pub fn needs_node(&self, state: &State) -> bool {
@@ -46,6 +63,11 @@ impl Job {
             if self.started.is_none() {
                 let reason = format!("did not start within {START_DEADLINE}");
                 deadlines.push((self.created.plus(START_DEADLINE), Expiry::Abandon(reason)));
+                if let Some(failure) = self.awaited_resources(state).find_map(|r| r.failure(state))
+                {
+                    let reason = format!("did not start: {failure}");
+                    deadlines.push((self.created, Expiry::Abandon(reason)));
+                }
             }
             if let Some((started, timeout)) = self.started.zip(self.spec.options.timeout) {
                 let reason = format!("timed out after {timeout}");

@@ -32,6 +32,14 @@ impl Manifest {
                 )
             })?;
         }
+        for (name, resource) in &mut manifest.resources {
+            for size in resource.sizes_mut() {
+                *size = substitute(size, variables);
+            }
+            resource.sizes().map_err(|problem| {
+                format!("with the variables of this release, {problem} (resource {name})")
+            })?;
+        }
         for (name, timer) in &mut manifest.timers {
             let template = timer.schedule.as_str();
             if names_in(template).next().is_some() {

@@ -102,7 +102,7 @@ pub struct Service {
     /// Variables declared for this service alone.
     #[wire(28, with = with::omit_default)]
     pub environment: Declared,
-    /// Names of the resources it is linked to.
+    /// The resources that it uses; see [`super::Binding`].
     #[wire(29)]
     pub resources: Vec<String>,
     /// The labels that a node must have.

@@ -20,7 +20,7 @@ impl Manifest {
             .collect();
         for (names, kind, verb) in [
             (&self.v1_timers, "timer", "run"),
-            (&self.resources, "resource", "run"),
+            (&self.v1_resources, "resource", "run"),
             (&self.balancers, "balancer", "listen"),
         ] {
             all.extend(names.iter().map(|name| {
@@ -108,7 +108,7 @@ mod tests {
         let mut timers = manifest(|_| ());
         timers.v1_timers = ["cleanup".to_owned(), "nightly".to_owned()].into();
         let mut resources = manifest(|_| ());
-        resources.resources = ["main".to_owned()].into();
+        resources.v1_resources = ["main".to_owned()].into();
         let mut balancers = manifest(|_| ());
         balancers.balancers = ["udp".to_owned()].into();
         let cases = [

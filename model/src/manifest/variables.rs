@@ -13,8 +13,11 @@ impl Manifest {
     /// Returns the required variables that are not set, sorted. A release cannot run without them.
     #[must_use]
     pub fn missing_variables<'a>(&'a self, variables: &Variables) -> Vec<&'a str> {
-        let required = self.services.values().flat_map(|service| {
-            let declared = self.declared_for(service);
+        let required = self.services.iter().flat_map(|(name, service)| {
+            let mut declared = self.declared_for(service);
+            for (variable, _) in self.bindings(name).flat_map(|(_, b)| b.variables()) {
+                declared.remove(variable.as_str());
+            }
             let is_linked = |name: &&str| service.link_variables().any(|(_, v)| v == *name);
             declared
                 .into_iter()

@@ -41,6 +41,8 @@ pub enum WaitReason {
     Agent,
     /// A job cannot move.
     Job,
+    /// It is a resource whose data is on the node. The drain does not wait for it.
+    Data,
     /// No other node can take it.
     Stuck {
         singleton: bool,
@@ -49,7 +51,7 @@ pub enum WaitReason {
     },
 }
 
-/// Returns the frontends and jobs on a node, oldest first.
+/// Returns the frontends, jobs and resources on a node.
 #[must_use]
 pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
     let live = state
@@ -66,8 +68,21 @@ pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
             WaitReason::Job
         },
     });
+    let resources = state
+        .resources_on(node)
+        .map(|(resource, process)| Remaining {
+            frontend: process.id,
+            name: resource.service_name(),
+            environment: resource.key.environment.clone(),
+            reason: match resource.data_node(state) {
+                _ if lost => WaitReason::Lost,
+                Some(data) if data == node => WaitReason::Data,
+                _ => WaitReason::Waiting,
+            },
+        });
     live.map(|frontend| describe(state, frontend))
         .chain(jobs)
+        .chain(resources)
         .collect()
 }
 
@@ -158,6 +173,7 @@ impl fmt::Display for WaitReason {
             Self::Replacing { by, on } => write!(f, "waits for {by} on {on} to be healthy"),
             Self::Waiting => f.write_str("waits to be placed on another node"),
             Self::Job => f.write_str("is a job and runs until it ends"),
+            Self::Data => f.write_str("keeps running, because the only copy of its data is there"),
             Self::Agent => f.write_str("is an agent and stops last"),
             Self::Stuck {
                 singleton,

@@ -23,7 +23,10 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             Some((at, _)) => draft.wake(at),
             None => {}
         }
-        if !job.needs_node(state) || timer::waits_for_replaced(state, job) {
+        if !job.needs_node(state)
+            || timer::waits_for_replaced(state, job)
+            || job.awaited_resources(state).next().is_some()
+        {
             continue;
         }
         let tally = tally.get_or_insert_with(|| Tally::of(state, draft.now).avoiding(full_disks));

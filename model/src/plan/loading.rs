@@ -3,7 +3,11 @@
 //! A slot is one numbered position of a service. Failures are counted per slot, across the
 //! frontends that occupy it.
 
-use super::{Draft, warm_up};
+use super::{
+    Draft,
+    resources::{self, Readiness},
+    warm_up,
+};
 use crate::{
     State, Time,
     command::{Command, LoadResult},
@@ -46,6 +50,12 @@ fn loading(
     loaded: &Loaded,
     draft: &mut Draft,
 ) -> Option<LoadResult> {
+    let deadline = loaded.since.plus(LOAD_DEADLINE);
+    match resources::readiness(state, key, loaded, deadline, draft) {
+        Readiness::Ready => {}
+        Readiness::Waiting => return None,
+        Readiness::Failed(reason) => return Some(LoadResult::Failed { reason }),
+    }
     if warm_up::of(state, key).is_warm() {
         return Some(LoadResult::Running);
     }
@@ -54,7 +64,6 @@ fn loading(
             reason: failure(service, slot),
         });
     }
-    let deadline = loaded.since.plus(LOAD_DEADLINE);
     if deadline <= draft.now {
         return Some(LoadResult::Failed {
             reason: timeout_reason(state, key, loaded, draft.now),
@@ -84,18 +93,10 @@ pub(super) fn failure(service: &ServiceName, slot: &Slot) -> String {
 
 /// Adds how the last frontend of a slot ended, and its last output.
 pub(super) fn with_cause(what: String, slot: &Slot) -> String {
-    let Some(last) = &slot.last_failure else {
-        return what;
-    };
-    let mut reason = format!("{what}: {}", last.reason);
-    if !last.output.is_empty() {
-        reason.push_str("; last output:");
-        for line in &last.output {
-            reason.push_str("\n  ");
-            reason.push_str(line);
-        }
+    match &slot.last_failure {
+        Some(last) => last.explain(&what),
+        None => what,
     }
-    reason
 }
 
 fn timeout_reason(state: &State, key: &LoadedKey, loaded: &Loaded, now: Time) -> String {

@@ -3,6 +3,7 @@
 
 pub mod capacity;
 pub(crate) mod jobs;
+pub(crate) mod resources;
 pub(crate) mod volumes;
 
 use std::{
@@ -295,6 +296,9 @@ impl<'a> Tally<'a> {
         }
         for node in state.jobs.active().filter_map(|job| job.node) {
             *tally.total.entry(node).or_default() += 1;
+        }
+        for (_, process) in state.resource_processes() {
+            *tally.total.entry(process.node).or_default() += 1;
         }
         tally
     }

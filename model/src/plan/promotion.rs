@@ -7,7 +7,9 @@
 use super::{
     Draft, Observations, guard,
     ingress::Ingresses,
-    loading, rolling,
+    loading,
+    resources::{self, Readiness},
+    rolling,
     waits::{confirmed, wait},
     warm_up, withdrawal,
 };
@@ -93,6 +95,12 @@ fn rolling(
         && let Some(errors) = guard::sudden_errors(observations, rollout)
     {
         return revert(errors);
+    }
+    // No old frontend is stopped while the new ones cannot start.
+    match resources::readiness(state, &incoming, loaded, rollout.deadline, draft) {
+        Readiness::Ready => {}
+        Readiness::Waiting => return None,
+        Readiness::Failed(reason) => return revert(reason),
     }
     // A rollback does not wait until the frontends of the bad release have ended.
     let known_good = rollout.roll().is_some_and(|roll| roll.known_good);

@@ -12,7 +12,7 @@ use super::{
     Draft,
     mass_failure::Throttle,
     placement::{self, Tally},
-    rolling,
+    resources, rolling,
 };
 use crate::{
     State, Time,
@@ -59,6 +59,9 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             } else {
                 reconciler.reconcile(service, draft)
             };
+            if !missing.is_empty() && resources::delay(state, key, loaded, service) {
+                continue;
+            }
             if let Some(rollout) = rollout {
                 let planned = draft.placements.iter().filter(|placement| {
                     placement.loaded.environment == key.environment && placement.service == *service

@@ -1,9 +1,11 @@
-//! Finds resources and their processes.
+//! Finds resources, their processes and their users.
 
 use super::State;
 use crate::{
-    ids::{EnvironmentKey, FrontendId, NodeId},
-    resource::{Process, Resource},
+    Rejection,
+    ids::{BuildId, EnvironmentKey, FrontendId, LoadedKey, NodeId, ServiceName},
+    rejection::Code,
+    resource::{Process, Resource, ResourceKey, users::Dependencies},
 };
 
 impl State {
@@ -14,6 +16,29 @@ impl State {
     ) -> impl Iterator<Item = &'a Resource> {
         let all = self.resources.values();
         all.filter(move |resource| resource.key.environment == *environment)
+    }
+
+    /// Returns the resources of an environment that are not temporary.
+    pub fn visible_resources<'a>(
+        &'a self,
+        environment: &'a EnvironmentKey,
+    ) -> impl Iterator<Item = &'a Resource> {
+        self.resources_of(environment).filter(|r| !r.temporary)
+    }
+
+    /// Returns the resource that a user names.
+    ///
+    /// # Errors
+    /// If it does not exist.
+    pub fn resource(&self, key: &ResourceKey) -> Result<&Resource, Rejection> {
+        let found = self.resources.get(key).filter(|r| !r.temporary);
+        found.ok_or_else(|| {
+            let names = self.visible_resources(&key.environment);
+            let names = names.map(|resource| resource.key.name.as_str());
+            let kind = format!("resource of {}", key.environment);
+            Rejection::unknown(Code::UnknownResource, &kind, key.name.as_str(), names)
+                .hint_if_none("list them: fleet resources".to_owned())
+        })
     }
 
     /// Returns the resources that have a process, each with that process.
@@ -31,6 +56,55 @@ impl State {
     /// Returns the resource whose process has this id.
     #[must_use]
     pub fn resource_process(&self, id: FrontendId) -> Option<(&Resource, &Process)> {
+        if self.frontends.contains_key(&id) {
+            return None;
+        }
         self.resource_processes().find(|(_, p)| p.id == id)
+    }
+
+    /// Returns the services of loaded releases that are connected to a resource.
+    pub fn services_using<'a>(
+        &'a self,
+        key: &'a ResourceKey,
+    ) -> impl Iterator<Item = (&'a LoadedKey, &'a ServiceName)> {
+        self.loaded_in(&key.environment)
+            .filter(|(_, loaded)| loaded.status.wants_frontends())
+            .filter(|(_, loaded)| key.name.external_url(&loaded.variables).is_none())
+            .flat_map(move |(loaded_key, loaded)| {
+                let services = loaded.manifest.services.keys();
+                let bound = services.filter(|service| loaded.manifest.binds(service, &key.name));
+                bound.map(move |service| (loaded_key, service))
+            })
+    }
+
+    /// Whether the frontends of a service are containers with a network namespace of their own.
+    #[must_use]
+    pub fn has_own_network(&self, key: &LoadedKey, service: &ServiceName) -> bool {
+        let build = self.loaded.get(key).and_then(|l| self.builds.get(&l.build));
+        build.is_some_and(|build| build.has_own_network(service))
+    }
+
+    /// Describes a release or job that needs a resource.
+    #[must_use]
+    pub fn user_of_resource(&self, key: &ResourceKey) -> Option<String> {
+        let needs = |needed: Dependencies<'_>| needed.all(self).any(|r| r.key == *key);
+        let release = self.loaded_in(&key.environment).find(|(key, loaded)| {
+            loaded.status.wants_frontends() && needs(Dependencies::of_loaded(key, loaded))
+        });
+        if let Some((key, _)) = release {
+            return Some(format!("release {}", self.release_label(&key.release)));
+        }
+        let mut jobs = self.jobs.active_in(&key.environment);
+        let job = jobs.find(|job| job.dependencies(self).is_some_and(needs))?;
+        Some(format!("job {}", job.name()))
+    }
+
+    /// Returns the builds that must be kept for their images, each with a description of its user.
+    pub(crate) fn kept_builds(&self) -> impl Iterator<Item = (&BuildId, String)> {
+        self.resources.values().flat_map(|resource| {
+            let ResourceKey { environment, name } = &resource.key;
+            let definitions = std::iter::once(&resource.definition).chain(&resource.fallback);
+            definitions.map(move |d| (&d.build, format!("resource {name} of {environment}")))
+        })
     }
 }

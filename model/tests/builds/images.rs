@@ -91,6 +91,7 @@ impl Shop {
             architecture: "amd64".to_owned(),
             layers: layers.iter().copied().map(digest).collect(),
             config: "{}".into(),
+            port: None,
         };
         self.commit(Command::ReportBuild(BuildReport {
             images: vec![image],

@@ -109,6 +109,10 @@ impl Checked {
     /// Plans and applies commands until a plan is empty.
     pub fn settle(&mut self, observations: &Observations, now: Time) -> Plan {
         for _ in 0..ROUNDS {
+            let seed = u128::from(self.state.index).to_be_bytes();
+            for command in fleet_model::plan::resources::passwords(&self.state, || seed) {
+                self.planned(now, command);
+            }
             let planned = plan(&self.state, observations, now);
             assert_eq!(
                 planned,

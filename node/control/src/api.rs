@@ -29,6 +29,7 @@ mod receipt;
 mod registries;
 mod releases;
 mod resolve;
+mod resources;
 mod services;
 mod sql_scripts;
 mod timers;
@@ -110,6 +111,7 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
         .add_service(v1::progress_server::ProgressServer::new(api()))
         .add_service(v1::registries_server::RegistriesServer::new(api()))
         .add_service(v1::releases_server::ReleasesServer::new(api()))
+        .add_service(v1::resources_server::ResourcesServer::new(api()))
         .add_service(v1::services_server::ServicesServer::new(api()))
         .add_service(v1::sql_scripts_server::SqlScriptsServer::new(api()))
         .add_service(v1::timers_server::TimersServer::new(api()))

@@ -3,6 +3,7 @@
 
 mod job;
 mod links;
+mod resource;
 
 use std::collections::BTreeMap;
 
@@ -22,6 +23,7 @@ use fleet_model::{
     manifest::{Manifest, Service, Timings},
     node::{Node, Role},
     release::Variables,
+    resource::{Process, users::Dependencies},
     route,
     volume::mounts,
 };
@@ -61,6 +63,13 @@ impl Instruction {
             (Some(_), _) => Self::Stop,
             (None, Some(_)) => Self::Run,
             (None, None) => Self::Prepare,
+        }
+    }
+
+    fn for_resource(process: &Process) -> Self {
+        match process.stop_reason {
+            Some(_) => Self::Stop,
+            None => Self::Run,
         }
     }
 
@@ -114,10 +123,15 @@ fn instructions(state: &State, node: NodeId) -> BTreeMap<FrontendId, Instruction
     let frontends = frontends.map(|f| (f.id, Instruction::for_frontend(f)));
     let jobs = state.jobs.active_on(node);
     let jobs = jobs.map(|job| (job.id, Instruction::for_job(job)));
-    frontends.chain(jobs).collect()
+    let resources = state.resources_on(node);
+    let resources = resources.map(|(_, process)| (process.id, Instruction::for_resource(process)));
+    frontends.chain(jobs).chain(resources).collect()
 }
 
 fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {
+    if let Some((resource, process)) = state.resource_process(id) {
+        return resource::assignment(state, resource, process);
+    }
     let Some(frontend) = state.frontends.get(&id) else {
         return job::assignment(state, state.jobs.get(id)?);
     };
@@ -163,6 +177,12 @@ fn service_assignment(
     let environment = state.environments.get(&key.environment);
     let mut passed = manifest.variables_of(name, variables);
     passed.extend(link::variables(build, manifest, name, variables));
+    let release = Dependencies {
+        environment: &key.environment,
+        manifest,
+        variables,
+    };
+    passed.extend(release.variables(state, name, build.has_own_network(name)));
     Some(Assignment {
         app: key.environment.app.to_string(),
         environment: key.environment.name.to_string(),

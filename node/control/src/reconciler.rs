@@ -70,7 +70,9 @@ async fn plan_continuously(context: &Context) {
         let now = context.now();
         let mut observations = context.observations.take_for_plan(now);
         observations.full_disks = context.monitor.full_disks(&snapshot);
-        let plan = plan::plan(&snapshot, &observations, now);
+        let mut plan = plan::plan(&snapshot, &observations, now);
+        plan.commands
+            .extend(plan::resources::passwords(&snapshot, rand::random));
         publish(context, plan.waiting);
         if !plan.commands.is_empty() {
             if commit_all(context, &plan.commands).await == 0 {

@@ -147,6 +147,7 @@ pub fn image_from_config(json: &[u8], pinned: Option<String>) -> Result<Image, C
         id: stream::digest(Sha256::new_with_prefix(json)),
         pinned,
         config: config.to_json().into(),
+        port: config.exposed_ports.first().copied(),
         architecture: config.architecture,
         layers: config.layers,
     })

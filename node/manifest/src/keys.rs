@@ -7,6 +7,7 @@ mod checks;
 mod mounts;
 mod parts;
 mod port;
+mod resource;
 mod scale;
 mod security;
 mod service;

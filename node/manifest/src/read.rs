@@ -4,6 +4,7 @@ mod checks;
 mod external;
 mod links;
 mod mounts;
+mod resources;
 mod scale;
 mod security;
 mod service;
@@ -33,6 +34,7 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
     links::read(&top, &mut services, report);
     let names =
         |section| -> BTreeSet<String> { top.within(section).names().map(str::to_owned).collect() };
+    resources::check_references(&top, report);
     Manifest {
         text: text.to_owned(),
         environment: report.keep(declared(&top)).unwrap_or_default(),
@@ -40,7 +42,8 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
         configs: mounts::configs(&top, &services, report),
         v1_timers: BTreeSet::new(),
         services,
-        resources: names("resources"),
+        resources: resources::read(text, &top, report),
+        v1_resources: BTreeSet::new(),
         balancers: names("balancers"),
     }
 }

@@ -17,7 +17,7 @@ use crate::{
     event::Kind,
     ids::NodeId,
     node::{Lease, Node, Role, Vote},
-    plan::copies,
+    plan::{copies, drain},
     time::Millis,
 };
 
@@ -134,9 +134,12 @@ fn drain(state: &mut State, node: &Node, deadline: Option<Millis>) -> String {
     let limit = deadline.map_or_else(String::new, |deadline| {
         format!("; remaining frontends are stopped after {deadline}")
     });
+    let staying = drain::remaining(state, node.id).into_iter();
+    let staying = staying.filter(|left| left.reason == drain::WaitReason::Data);
+    let staying: String = staying.map(|left| format!("; {left}")).collect();
     match state.frontends_on(node.id).count() + state.jobs.active_on(node.id).count() {
-        0 => format!("node {name} is drained: it has no frontends and gets no new ones"),
-        _ => format!("node {name} is being drained{limit}"),
+        0 => format!("node {name} is drained: it has no frontends and gets no new ones{staying}"),
+        _ => format!("node {name} is being drained{limit}{staying}"),
     }
 }
 

@@ -50,6 +50,7 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
     crate::command::volume::forget_nodes(state, nodes);
     for id in nodes {
         crate::command::job::forget_node(state, *id);
+        crate::command::resource::forget_node(state, *id);
         state.nodes.remove(id);
         state.trust.node_certificates.remove(id);
     }

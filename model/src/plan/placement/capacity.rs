@@ -21,7 +21,8 @@ pub struct Requested {
 }
 
 impl Requested {
-    /// Returns the sum for the live frontends and active jobs of a node.
+    /// Returns the sum for the live frontends, active jobs and resources of a node. A resource keeps
+    /// its reservation between two processes.
     #[must_use]
     pub fn on(state: &State, node: NodeId) -> Self {
         let mut sum = Self::default();
@@ -29,6 +30,9 @@ impl Requested {
         live.for_each(|frontend| sum.add(request_of(state, frontend)));
         for job in state.jobs.active_on(node) {
             sum.add(job.spec.options.requests);
+        }
+        for resource in state.resources.values().filter(|r| r.node == Some(node)) {
+            sum.add(resource.definition.limits);
         }
         sum
     }
@@ -44,6 +48,13 @@ impl Requested {
         for job in state.jobs.active() {
             if let Some(node) = job.node {
                 sums.entry(node).or_default().add(job.spec.options.requests);
+            }
+        }
+        for resource in state.resources.values() {
+            if let Some(node) = resource.node {
+                sums.entry(node)
+                    .or_default()
+                    .add(resource.definition.limits);
             }
         }
         sums

@@ -65,6 +65,7 @@ pub(super) fn description(
     v1::EnvironmentDescription {
         environment: Some(self::environment(state, environment)),
         whitelist: environment.settings.whitelist.clone(),
+        resources: super::resources::list(state, key),
         // Whether unhealthy frontends are replaced.
         recycling: environment.settings.recycling,
         maintenance: environment.settings.maintenance,
@@ -306,7 +307,10 @@ fn local_waiting(context: &Context, key: &EnvironmentKey) -> Vec<v1::Waiting> {
 pub(super) fn waiting_to_api(waiting: &Waiting) -> v1::Waiting {
     let reason = match waiting.reason {
         Reason::Starting { .. } => "FRONTENDS_STARTING",
-        Reason::NoNode { .. } | Reason::NoNodeForJob { .. } => "NO_NODE",
+        Reason::NoNode { .. } | Reason::NoNodeForJob { .. } | Reason::NoNodeForResource { .. } => {
+            "NO_NODE"
+        }
+        Reason::Resource { .. } => "RESOURCE_NOT_READY",
         Reason::Stuck { .. } => "CANNOT_MOVE",
         Reason::MassFailure { .. } => "MANY_WORKERS_LOST",
         Reason::BackOff { .. } => "BACK_OFF",

@@ -1,4 +1,4 @@
-//! `fleet.v1.Processes`: frontends and jobs.
+//! `fleet.v1.Processes`: frontends, jobs and the processes of resources.
 
 pub(super) mod job;
 
@@ -7,15 +7,16 @@ use fleet_model::{
     Command, Detail, State,
     command::JobCommand,
     frontend::{Desired, Frontend, Phase},
-    ids::{EnvironmentKey, FrontendId, LoadedKey, ServiceName},
+    ids::{LoadedKey, ServiceName},
     image::Image,
     manifest::Run,
     plan::{placement::capacity, standby},
+    session,
 };
 use fleet_proto::v1::{self, ProcessStatus, processes_server::Processes};
 use tonic::{Request, Status};
 
-use super::{Api, Reply, instant, message, page, receipt, reply, request_id, resolve};
+use super::{Api, Reply, instant, message, page, receipt, reply, request_id, resolve, resources};
 use crate::errors::not_found;
 
 #[tonic::async_trait]
@@ -63,6 +64,16 @@ impl Processes for Api {
                 rows.push((key, job::process(&state, job)));
             }
         }
+        for (resource, process) in state.resource_processes() {
+            let key = &resource.key.environment;
+            let selected = key.app == app
+                && environment.as_ref().is_none_or(|wanted| key == wanted)
+                && ["", resource.service_name().as_str()].contains(&request.service.as_str());
+            if selected && release.is_none() && !resource.temporary {
+                let key = format!("{}\u{3}{}", key.name, resource.key.name);
+                rows.push((key, resources::process(&state, resource, process)));
+            }
+        }
 
         let (processes, next_page_token) =
             page::paginate(page::sorted(rows), request.page_size, &request.page_token);
@@ -75,14 +86,13 @@ impl Processes for Api {
     async fn get(&self, call: Request<v1::GetProcessRequest>) -> Reply<v1::GetProcessResponse> {
         let request = message(call);
         let state = self.0.read(request.stale).await?;
-        let (id, _) = find(&state, &request.app, &request.environment, &request.id)?;
-        let process = match state.frontends.get(&id) {
-            Some(frontend) => Some(process(&state, frontend)),
-            None => state
-                .jobs
-                .get(id)
-                .map(|job| job::process_with_reason(&state, job)),
-        };
+        let process = Some(
+            match find(&state, &request.app, &request.environment, &request.id)? {
+                session::Process::Frontend(frontend) => process(&state, frontend),
+                session::Process::Job(job) => job::process_with_reason(&state, job),
+                session::Process::Resource(of, process) => resources::process(&state, of, process),
+            },
+        );
         reply(v1::GetProcessResponse { process })
     }
 
@@ -110,36 +120,28 @@ impl Processes for Api {
     async fn stop(&self, call: Request<v1::StopProcessRequest>) -> Reply<v1::StopProcessResponse> {
         let request = message(call);
         let state = self.0.read(false).await?;
-        let (id, key) = find(&state, &request.app, &request.environment, &request.id)?;
-        let command = Command::Job(Box::new(JobCommand::Stop(id)));
+        let process = find(&state, &request.app, &request.environment, &request.id)?;
+        let command = Command::Job(Box::new(JobCommand::Stop(process.id())));
         let id = request_id(&request.request_id)?;
         let outcome = self.commit(&id, command).await?;
-        let receipt = Some(receipt::of_environment(&outcome, &key));
+        let receipt = Some(receipt::of_environment(&outcome, process.environment()));
         reply(v1::StopProcessResponse { receipt })
     }
 }
 
-/// Finds a frontend or job by name. An empty `environment` matches any.
-fn find(
-    state: &State,
+/// Finds a process by name. An empty `environment` matches any.
+fn find<'a>(
+    state: &'a State,
     app: &str,
     environment: &str,
     name: &str,
-) -> Result<(FrontendId, EnvironmentKey), Status> {
+) -> Result<session::Process<'a>, Status> {
     let app = resolve::app(state, app)?;
-    let lookup = || {
-        let id = FrontendId(name.rsplit_once('-')?.1.parse().ok()?);
-        let (found, key) = match state.frontends.get(&id) {
-            Some(frontend) => (frontend.name(), &frontend.loaded.environment),
-            None => state
-                .jobs
-                .get(id)
-                .map(|job| (job.name(), &job.spec.environment))?,
-        };
-        let in_scope = key.app == app && ["", key.name.as_str()].contains(&environment);
-        (found == name && in_scope).then(|| (id, key.clone()))
-    };
-    lookup().ok_or_else(|| {
+    let found = session::Process::by_name(state, name).filter(|process| {
+        let key = process.environment();
+        key.app == app && ["", key.name.as_str()].contains(&environment)
+    });
+    found.ok_or_else(|| {
         let scope = format!("{app}/{environment}");
         let message = format!(
             "there is no process {name:?} in {}",

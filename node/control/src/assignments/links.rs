@@ -7,6 +7,7 @@ use fleet_model::{
     assignment::Link,
     ids::{FrontendId, NodeId},
     link::Clients,
+    resource::users::Dependencies,
 };
 
 /// The links that a worker has last received.
@@ -88,7 +89,17 @@ fn links(state: &State, id: FrontendId) -> Vec<Link> {
                 (job.build(state)?, job.manifest(state)?)
             }
         };
-        Some(clients.links(state, build, &manifest))
+        let release = Dependencies {
+            environment: &clients.release.environment,
+            manifest: &manifest,
+            variables: &state.releases.get(&clients.release.release)?.variables,
+        };
+        let mut links = match build.has_own_network(&clients.service) {
+            true => release.links(state, &clients.service),
+            false => Vec::new(),
+        };
+        links.extend(clients.links(state, build, &manifest));
+        Some(links)
     });
     links.unwrap_or_default()
 }

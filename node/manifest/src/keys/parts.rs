@@ -1,4 +1,4 @@
-//! The keys of timers, resources and balancers.
+//! The keys of timers and balancers.
 
 use super::{Key, Kind, key};
 
@@ -37,34 +37,6 @@ pub(super) const TIMER: &[Key] = &[
         Kind::Text,
         "www",
         "the service whose code, variables and limits it uses",
-    )
-    .required(),
-];
-
-pub(super) const RESOURCE: &[Key] = &[
-    key(
-        "image",
-        Kind::Text,
-        "postgres:16",
-        "overrides the default image of the type",
-    ),
-    key(
-        "options",
-        Kind::Anything,
-        "{storage: 20}",
-        "options such as version and storage",
-    ),
-    key(
-        "provider",
-        Kind::Text,
-        "aws",
-        "the provider of the resource",
-    ),
-    key(
-        "type",
-        Kind::Text,
-        "postgres",
-        "postgres, mysql, mariadb, redis, memcached or postgis",
     )
     .required(),
 ];

@@ -146,7 +146,7 @@ pub(super) const SERVICE: &[Key] = &[
     .defaults_to("none: no endpoint, healthy while it runs"),
     key("ports", Kind::Ports, "[5000, 5001/udp]", "up to 32 further ports, for other services and balancers; an agent listens on them on its node (docs/containers.md)"),
     key("privileged", Kind::Flag, "true", "give the container all capabilities and devices of its node, which must have the setting `allow_privileged`").defaults_to("false"),
-    key("resources", Kind::Texts, "[main]", "the resources whose addresses the service receives"),
+    key("resources", Kind::Texts, "[main]", "the resources whose variables the service receives; `main:DATABASE_URL` sets only that variable"),
     key(
         "scale",
         Kind::Or(&Kind::Count, SCALE),

@@ -3,7 +3,8 @@
 use super::{
     Key, Kind, key,
     mounts::CONFIG,
-    parts::{BALANCER, RESOURCE, TIMER},
+    parts::{BALANCER, TIMER},
+    resource::RESOURCE,
     service::SERVICE,
 };
 
@@ -61,9 +62,8 @@ pub(crate) const TOP: &[Key] = &[
         "resources",
         Kind::Each(RESOURCE),
         "{main: {type: postgres}}",
-        "databases and caches that belong to an environment",
-    )
-    .refused(),
+        "databases and caches that belong to an environment; see [data.md](data.md#resources)",
+    ),
     key(
         "services",
         Kind::Each(SERVICE),

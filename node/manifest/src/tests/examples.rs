@@ -198,7 +198,11 @@ fn unsupported_keys_are_recorded() {
         ["cleanup", "report"]
     );
     assert_eq!(
-        manifest.resources.iter().collect::<Vec<_>>(),
+        manifest
+            .resources
+            .keys()
+            .map(|name| name.as_str())
+            .collect::<Vec<_>>(),
         ["cache", "main"]
     );
     assert_eq!(manifest.balancers.iter().collect::<Vec<_>>(), ["stream"]);

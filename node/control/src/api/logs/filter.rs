@@ -52,8 +52,9 @@ fn select_environment<'a>(
         return Ok(named);
     }
     let own = split_process(&request.target).and_then(|(_, id)| {
-        let frontend = state.frontends.get(&id).map(|f| &f.loaded.environment);
-        let key = frontend.or_else(|| Some(&state.jobs.get(id)?.spec.environment))?;
+        let key = fleet_model::session::Process::by_id(state, id)
+            .ok()?
+            .environment();
         state.environments.get(key).filter(|_| key.app == app)
     });
     Ok(own.unwrap_or(named))
@@ -94,7 +95,10 @@ fn filter(
         .flat_map(|(_, build)| build.manifest.timers.keys())
         .map(|name| format!("timer-{name}"))
         .collect();
+    let resources = state.visible_resources(&environment.key);
+    let resources: Vec<_> = resources.map(|resource| resource.service_name()).collect();
     let mut groups = services.clone();
+    groups.extend(resources.iter().map(String::as_str));
     groups.extend(timers.iter().map(String::as_str));
     groups.extend(stored.iter().map(|group| group.group.as_str()));
     groups.extend([builds::GROUP, "run"]);

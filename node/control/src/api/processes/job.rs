@@ -63,18 +63,19 @@ pub(super) fn command(
         },
     });
     spec.check().map_err(rejected)?;
-    let release = match request.release.is_empty() {
-        true => "active".to_owned(),
-        false => request.release,
-    };
+    let release = request.release;
     Ok(JobCommand::Run { spec, release })
 }
 
-/// Like [`process`], but adds the reason why no node can run the job. That is too expensive for
+/// Like [`process`], but adds the reason why the job has no node. That is too expensive for
 /// lists.
 pub(super) fn process_with_reason(state: &State, job: &Job) -> v1::Process {
     let mut process = process(state, job);
-    if job.needs_node(state)
+    let awaited = job.awaited_resources(state).next();
+    if let Some(resource) = awaited.filter(|_| job.needs_node(state)) {
+        let why = resource.reason(state).unwrap_or_default();
+        process.reason = format!("resource {} {why}", resource.key.name);
+    } else if job.needs_node(state)
         && let Err(refusals) = Tally::of(state, state.now).place_job(job)
     {
         let job = job.name();

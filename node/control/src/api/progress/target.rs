@@ -14,7 +14,7 @@ use fleet_proto::v1::{self, WaitGoal};
 use tonic::Status;
 
 use crate::{
-    api::resolve,
+    api::{resolve, resources},
     errors::{invalid, rejected},
 };
 
@@ -166,11 +166,14 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
             Goal::RolloutComplete(key.clone(), rollout(), ReleaseId::parse(&target.release))
         }
         WaitGoal::EnvironmentGone => Goal::Gone(key),
+        WaitGoal::ResourceReady => {
+            let (app, name) = (app.as_str(), key.name.as_str());
+            Goal::ResourceReady(resources::key(state, app, name, &target.resource)?)
+        }
         WaitGoal::Unspecified
         | WaitGoal::EnvironmentRunning
         | WaitGoal::BuildAvailable
         | WaitGoal::Routed
-        | WaitGoal::ResourceReady
         | WaitGoal::SnapshotVerified
         | WaitGoal::Restored
         | WaitGoal::NodeDrained => {

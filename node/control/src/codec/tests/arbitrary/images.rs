@@ -4,6 +4,7 @@ use fleet_model::{
     Command,
     command::RegistryChange,
     ids::Digest,
+    ids::ResourceName,
     image::{BuildImage, Dockerfile, Image, ImageSource},
     manifest::{RuntimeOptions, SecurityContext},
     registry::Login,
@@ -24,6 +25,10 @@ pub(super) fn with_layers() -> BoxedStrategy<(Vec<BuildImage>, Layers)> {
         |(source, services, init_steps, image)| BuildImage {
             source,
             services,
+            resources: init_steps
+                .iter()
+                .map(|name| ResourceName::parse(name.as_str()).unwrap())
+                .collect(),
             init_steps,
             image,
         },
@@ -42,6 +47,7 @@ pub(super) fn image() -> BoxedStrategy<Image> {
         text(),
     )
         .prop_map(|(id, pinned, architecture, layers, config)| Image {
+            port: u16::try_from(layers.len()).ok().filter(|port| *port > 0),
             id,
             pinned,
             architecture,

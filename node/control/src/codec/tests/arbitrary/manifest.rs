@@ -29,9 +29,17 @@ pub(super) fn manifest() -> impl Strategy<Value = Manifest> {
         btree_map(service_name(), service(), 0..3),
         btree_map(timer_name(), timer(), 0..2),
         (names(), names(), names()),
+        super::resources::specs(),
     )
         .prop_map(
-            |(text, environment, services, timers, (v1_timers, resources, balancers))| Manifest {
+            |(
+                text,
+                environment,
+                services,
+                timers,
+                (v1_timers, v1_resources, balancers),
+                resources,
+            )| Manifest {
                 text,
                 environment,
                 services,
@@ -39,6 +47,7 @@ pub(super) fn manifest() -> impl Strategy<Value = Manifest> {
                 configs: Default::default(),
                 v1_timers,
                 resources,
+                v1_resources,
                 balancers,
             },
         )

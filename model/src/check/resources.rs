@@ -1,0 +1,50 @@
+//! Invariants of resources.
+
+use std::collections::BTreeSet;
+
+use crate::{State, resource::users::Dependencies};
+
+pub(super) fn are_consistent(state: &State, problems: &mut Vec<String>) {
+    let (mut processes, mut volumes) = (BTreeSet::new(), BTreeSet::new());
+    for resource in state.resources.values() {
+        let mut require = |holds: bool, problem: &str| {
+            let (name, environment) = (&resource.key.name, &resource.key.environment);
+            problems
+                .extend((!holds).then(|| format!("resource {name} of {environment} {problem}")));
+        };
+        let environment = state.environments.get(&resource.key.environment);
+        require(environment.is_some(), "has no environment");
+        let build = state.builds.get(&resource.definition.build);
+        require(build.is_some(), "has no build");
+        let keeps_data = resource.definition.keeps_data();
+        let data = resource.data(state);
+        require(
+            data.is_some() == keeps_data,
+            "lacks its volume or needs none",
+        );
+        let unshared = resource.volume.is_none_or(|id| volumes.insert(id));
+        require(unshared, "shares its volume");
+        let Some(process) = &resource.process else {
+            continue;
+        };
+        let id = process.id;
+        let taken = state.frontends.contains_key(&id) || state.jobs.get(id).is_some();
+        let is_unique = id.0 < state.next_frontend && !taken && processes.insert(id);
+        require(is_unique, "has a process id that is not unique");
+        require(state.nodes.contains_key(&process.node), "has no node");
+        require(!resource.needs_password(), "runs without a password");
+        let with_data = data.is_none_or(|volume| volume.node == Some(process.node));
+        let stopping = process.stop_reason.is_some();
+        require(with_data || stopping, "runs on a node without its data");
+    }
+    for (key, loaded) in &state.loaded {
+        let declared = loaded
+            .manifest
+            .built_in_resources(&loaded.variables)
+            .count();
+        let existing = Dependencies::of_loaded(key, loaded).all(state).count();
+        if loaded.status.wants_frontends() && existing < declared {
+            problems.push(format!("release {} lacks a resource", key.release));
+        }
+    }
+}

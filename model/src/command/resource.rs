@@ -1,0 +1,223 @@
+//! Creates, places, restarts and removes resources, and applies the reports of their processes.
+
+mod declare;
+mod process;
+
+use std::sync::Arc;
+
+use fleet_wire::Wire;
+
+pub(super) use self::{
+    declare::declare,
+    process::{changed_by, forget_node, observe, stop},
+};
+use super::{
+    Code, Detail, Rejection,
+    checks::{refuse_if_destroying, refuse_if_protected},
+    system_actor,
+};
+use crate::{
+    State,
+    event::Kind,
+    ids::{EnvironmentKey, NodeId, VolumeId},
+    reference,
+    resource::{Definition, Password, Resource, ResourceKey},
+    volume,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum ResourceCommand {
+    /// From the leader: the password of a new resource.
+    #[wire(2)]
+    SetPassword(Password),
+    /// From the planner: starts a process.
+    #[wire(3)]
+    Place {
+        #[wire(1)]
+        node: NodeId,
+        #[wire(2)]
+        expected_revision: u64,
+    },
+    /// From the planner: takes a process off a lost or draining node that does not have its data.
+    #[wire(4)]
+    Evict { expected_revision: u64 },
+    #[wire(5)]
+    Restart,
+    /// Deletes the data. With `force`, a resource that is in use is replaced by an empty one.
+    #[wire(6)]
+    Destroy { force: bool },
+}
+
+pub(super) fn apply(
+    state: &mut State,
+    key: &ResourceKey,
+    command: ResourceCommand,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    let stale = || Rejection::stale(format_args!("resource {}", key.name));
+    let planned = |state: &State, revision: u64| {
+        let resource = state.resources.get(key);
+        resource.filter(|r| r.revision == revision).cloned()
+    };
+    match command {
+        ResourceCommand::SetPassword(password) => {
+            let resource = state.resources.get(key).filter(|r| r.needs_password());
+            let resource = resource.ok_or_else(stale)?.clone();
+            put(
+                state,
+                Resource {
+                    password,
+                    ..resource
+                },
+            );
+        }
+        ResourceCommand::Place {
+            node,
+            expected_revision,
+        } => planned(state, expected_revision)
+            .and_then(|resource| process::place(state, resource, node))
+            .ok_or_else(stale)?,
+        ResourceCommand::Evict { expected_revision } => planned(state, expected_revision)
+            .and_then(|resource| process::evict(state, &resource))
+            .ok_or_else(stale)?,
+        ResourceCommand::Restart => restart(state, key, actor)?,
+        ResourceCommand::Destroy { force } => destroy(state, key, force, actor)?,
+    }
+    Ok(Detail::Done)
+}
+
+/// Adds a resource with an empty volume. The planner starts it once it has a password.
+pub(super) fn create(state: &mut State, key: ResourceKey, definition: Definition) -> &mut Resource {
+    let resource = Resource {
+        key: key.clone(),
+        created: state.now,
+        password: Password::default(),
+        volume: definition.keeps_data().then(|| new_volume(state, &key)),
+        declared_by: definition.build.clone(),
+        definition,
+        fallback: None,
+        has_served: false,
+        node: None,
+        port: None,
+        address: None,
+        process: None,
+        failures: 0,
+        last_failure: None,
+        temporary: false,
+        revision: state.index,
+    };
+    state.resources.entry(key).or_insert(resource)
+}
+
+/// Removes a resource and discards its volume. Its worker stops the process, which is no longer
+/// assigned, before it deletes the data.
+pub(super) fn remove(state: &mut State, key: &ResourceKey) {
+    if let Some(volume) = state.resources.remove(key).and_then(|r| r.volume) {
+        state.discard_volume(volume);
+    }
+}
+
+pub(super) fn forget_environment(state: &mut State, environment: &EnvironmentKey) {
+    for resource in state.clone().resources_of(environment) {
+        remove(state, &resource.key);
+    }
+}
+
+/// Discards the data of a resource, and starts it again on `volume`.
+pub(super) fn replace_volume(state: &mut State, key: &ResourceKey, volume: VolumeId) {
+    reset(state, key, Some(volume));
+}
+
+fn reset(state: &mut State, key: &ResourceKey, volume: Option<VolumeId>) {
+    let Some(old) = state.resources.get(key).cloned() else {
+        return;
+    };
+    if let Some(volume) = old.volume {
+        state.discard_volume(volume);
+    }
+    let bound = volume.and_then(|id| state.volumes.get(&id)?.node);
+    let resource = Resource {
+        volume,
+        has_served: bound.is_some(),
+        fallback: None,
+        failures: 0,
+        last_failure: None,
+        ..old
+    };
+    put(state, resource);
+    stop(state, key, "its data is replaced");
+}
+
+/// Starts a resource again without its data.
+fn empty(state: &mut State, key: &ResourceKey) {
+    let resource = state.resources.get(key);
+    let keeps_data = resource.is_some_and(|r| r.definition.keeps_data());
+    let volume = keeps_data.then(|| new_volume(state, key));
+    reset(state, key, volume);
+}
+
+fn new_volume(state: &mut State, key: &ResourceKey) -> VolumeId {
+    state.create_volume(&key.environment, key.name.as_str(), volume::Kind::Resource)
+}
+
+fn restart(state: &mut State, key: &ResourceKey, actor: &Arc<str>) -> Result<(), Rejection> {
+    let mut resource = state.resource(key)?.clone();
+    if let Some(outage) = resource.outage(state) {
+        let message = format!("resource {} {outage}", key.name);
+        return Err(Rejection::new(Code::NotReady, message)
+            .hint("bring the node back, or restore a snapshot: fleet snapshot list"));
+    }
+    resource.failures = 0;
+    record_as(state, &resource, actor, "is being restarted");
+    put(state, resource);
+    stop(state, key, &format!("restarted by {actor}"));
+    Ok(())
+}
+
+fn destroy(
+    state: &mut State,
+    key: &ResourceKey,
+    force: bool,
+    actor: &Arc<str>,
+) -> Result<(), Rejection> {
+    let resource = state.resource(key)?.clone();
+    let environment = reference::environment(state, &key.environment)?;
+    refuse_if_destroying(environment)?;
+    refuse_if_protected(environment, "have a resource destroyed")?;
+    let name = &key.name;
+    match state.user_of_resource(key) {
+        None => {
+            record_as(state, &resource, actor, "is destroyed with its data");
+            remove(state, key);
+        }
+        Some(_) if force => {
+            record_as(state, &resource, actor, "is replaced by an empty instance");
+            empty(state, key);
+        }
+        Some(user) => {
+            let message = format!("{user} uses resource {name}");
+            return Err(Rejection::new(Code::InUse, message).hint(format!(
+                "deploy a manifest without it first, or replace it with an empty instance: \
+                 fleet resources destroy {name} --force"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn put(state: &mut State, mut resource: Resource) {
+    resource.revision = state.index;
+    state.resources.insert(resource.key.clone(), resource);
+}
+
+fn record(state: &mut State, resource: &Resource, what: &str) {
+    record_as(state, resource, &system_actor(), what);
+}
+
+fn record_as(state: &mut State, resource: &Resource, actor: &Arc<str>, what: &str) {
+    if !resource.temporary {
+        let (name, environment) = (resource.service_name(), &resource.key.environment);
+        let message = format!("{name} {what}");
+        state.record(Kind::Resource, actor, Some(environment), name, message);
+    }
+}

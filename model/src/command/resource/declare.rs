@@ -1,0 +1,141 @@
+//! Creates and updates the resources that a release declares.
+//!
+//! A resource follows the newest build that has declared it. An older build, as in a rollback,
+//! leaves it unchanged.
+
+use super::{create, empty, put, record, stop};
+use crate::{
+    State,
+    build::Build,
+    command::{Code, Rejection},
+    environment::Loaded,
+    ids::EnvironmentKey,
+    manifest::ResourceSpec,
+    resource::{Definition, MAX_PER_ENVIRONMENT, Resource, ResourceKey},
+};
+
+/// Called when a release or one of its jobs is about to start.
+pub(in crate::command) fn declare(
+    state: &mut State,
+    environment: &EnvironmentKey,
+    loaded: &Loaded,
+) -> Result<(), Rejection> {
+    let Some(build) = state.builds.get(&loaded.build).cloned() else {
+        return Ok(());
+    };
+    for (name, spec) in loaded.manifest.built_in_resources(&loaded.variables) {
+        let key = ResourceKey {
+            environment: environment.clone(),
+            name: name.clone(),
+        };
+        let definition = Definition::resolve(&build, name, spec)?;
+        match (state.resources.get(&key).cloned(), definition) {
+            (Some(existing), Some(new)) => update(state, existing, spec, new)?,
+            (Some(existing), None) if existing.definition.kind == spec.kind => {}
+            (None, Some(definition)) => add(state, key, definition)?,
+            (_, None) => return Err(no_image(&build, &key)),
+        }
+    }
+    Ok(())
+}
+
+fn add(state: &mut State, key: ResourceKey, definition: Definition) -> Result<(), Rejection> {
+    if state.visible_resources(&key.environment).count() >= MAX_PER_ENVIRONMENT {
+        let message = format!(
+            "environment {} has reached its limit of {MAX_PER_ENVIRONMENT} resources",
+            key.environment
+        );
+        return Err(Rejection::new(Code::LimitReached, message)
+            .hint("remove those that are no longer used: fleet resources destroy NAME"));
+    }
+    let what = format!("is created from {}", definition.software());
+    let resource = create(state, key, definition).clone();
+    record(state, &resource, &what);
+    Ok(())
+}
+
+fn update(
+    state: &mut State,
+    mut resource: Resource,
+    spec: &ResourceSpec,
+    mut new: Definition,
+) -> Result<(), Rejection> {
+    let (key, old) = (resource.key.clone(), resource.definition.clone());
+    // The release gets all start attempts, whatever has failed before it.
+    if !resource.is_ready(state) {
+        resource.failures = 0;
+    }
+    if new.kind == old.kind && new.build.index() < resource.declared_by.index() {
+        put(state, resource);
+        return Ok(());
+    }
+    resource.declared_by = new.build.clone();
+    if keeps_software(state, &resource, spec, &new) {
+        (new.image, new.build) = (old.image.clone(), old.build.clone());
+    }
+    let (unchanged, compatible) = (new.runs_like(&old), new.opens_data_of(&old));
+    if resource.has_served && old.keeps_data() && !compatible {
+        return Err(incompatible(&resource, &new));
+    }
+    if !unchanged {
+        record(state, &resource, &format!("changes to {}", new.software()));
+        if resource.has_served && compatible {
+            resource.fallback.get_or_insert(old);
+        }
+    }
+    let has_served = resource.has_served;
+    resource.definition = new;
+    put(state, resource);
+    match (unchanged, has_served && compatible) {
+        (true, _) => {}
+        (false, true) => stop(state, &key, "its definition has changed"),
+        // No user has written to it, and a failed start may have left files behind.
+        (false, false) => empty(state, &key),
+    }
+    Ok(())
+}
+
+/// Whether the resource keeps its image or packages, because the manifest asks for the same as
+/// before. A tag that has moved, or a changed setting of a node, must not change a running
+/// database.
+fn keeps_software(
+    state: &State,
+    resource: &Resource,
+    spec: &ResourceSpec,
+    new: &Definition,
+) -> bool {
+    let old = &resource.definition;
+    let is_stored = state.builds.get(&old.build).is_some_and(|b| b.copies() > 0);
+    if !resource.has_served || !is_stored || (&old.kind, &old.version) != (&new.kind, &new.version)
+    {
+        return false;
+    }
+    let (Some(before), Some(after)) = (&old.image, &new.image) else {
+        return spec.image.is_none() && old.image != new.image;
+    };
+    // If the content is the same, the new build takes over, so that the old one can be deleted.
+    let pulled = state.builds.get(&new.build);
+    let pulled = pulled.and_then(|build| build.pulled_image(after));
+    before == after && pulled.map(|i| &i.id) != resource.image(state).map(|i| &i.id)
+}
+
+fn incompatible(resource: &Resource, new: &Definition) -> Rejection {
+    let name = &resource.key.name;
+    let (old, new) = (resource.definition.software(), new.software());
+    let message = format!("resource {name} has data of {old}, which {new} cannot take over");
+    Rejection::new(Code::InvalidValue, message).hint(format!(
+        "keep {name} as it is, and add a resource NEW; copy the data with `fleet resources export \
+         {name}` and `fleet resources import NEW`; then give it to the services as NEW:{}",
+        name.url_variable()
+    ))
+}
+
+fn no_image(build: &Build, key: &ResourceKey) -> Rejection {
+    let message = format!(
+        "build {} has no image for resource {}, because {} was set when it was built",
+        build.name,
+        key.name,
+        key.name.url_variable()
+    );
+    Rejection::new(Code::Unsupported, message).hint("build it again: fleet build")
+}

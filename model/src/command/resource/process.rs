@@ -1,0 +1,178 @@
+//! Starts and stops the process of a resource, and applies its worker's reports.
+
+use super::{put, record};
+use crate::{
+    State,
+    command::Report,
+    environment::Failure,
+    frontend::{Observed, Phase},
+    health::{STABLE_AFTER, START_ATTEMPTS},
+    ids::{FrontendId, NodeId},
+    node::Lease,
+    plan::placement,
+    resource::{Process, Resource, ResourceKey},
+};
+
+/// Returns `None` if the placement is stale.
+pub(super) fn place(state: &mut State, mut resource: Resource, node: NodeId) -> Option<()> {
+    if resource.process.is_some() || !placement::resources::admits(state, &resource, node) {
+        return None;
+    }
+    if resource.failures >= START_ATTEMPTS
+        && let Some(fallback) = resource.fallback.take()
+    {
+        let what = format!("returns to its last definition, {}", fallback.software());
+        record(state, &resource, &what);
+        resource.declared_by = fallback.build.clone();
+        resource.definition = fallback;
+    }
+    if let Some(volume) = resource.volume {
+        state.bind_volume(volume, node);
+    }
+    if resource.node.replace(node) != Some(node) {
+        resource.port = None;
+    }
+    resource.process = Some(Process {
+        id: FrontendId(state.next_frontend),
+        node,
+        placed_at: state.now,
+        stop_reason: None,
+        observed: Observed::assigned(state.now),
+    });
+    state.next_frontend += 1;
+    let what = format!("is starting on node {}", state.nodes.get(&node)?.name);
+    record(state, &resource, &what);
+    put(state, resource);
+    Some(())
+}
+
+/// Returns `None` if the eviction is stale.
+pub(super) fn evict(state: &mut State, resource: &Resource) -> Option<()> {
+    let node = state.nodes.get(&resource.process.as_ref()?.node)?;
+    if resource.data_node(state) == Some(node.id) {
+        return None;
+    }
+    if node.lease == Lease::Lost {
+        let what = format!("is lost with node {}, and starts again", node.name);
+        record(state, resource, &what);
+        let mut resource = resource.clone();
+        resource.process = None;
+        put(state, resource);
+    } else if node.draining {
+        stop(state, &resource.key, "its node is being drained");
+    } else {
+        return None;
+    }
+    Some(())
+}
+
+/// Stops the process, if there is one. The planner then starts the next.
+pub(in crate::command) fn stop(state: &mut State, key: &ResourceKey, reason: &str) {
+    let Some(mut resource) = state.resources.get(key).cloned() else {
+        return;
+    };
+    if let Some(process) = &mut resource.process {
+        process.stop_reason.get_or_insert_with(|| reason.to_owned());
+        put(state, resource);
+    }
+}
+
+/// Volumes stay bound to the removed node, so a resource with data does not start elsewhere.
+pub(in crate::command) fn forget_node(state: &mut State, node: NodeId) {
+    for mut resource in state.resources.clone().values().cloned() {
+        if resource.node == Some(node) {
+            (resource.node, resource.port, resource.process) = (None, None, None);
+            put(state, resource);
+        }
+    }
+}
+
+/// Returns the resource that `report` changes, if any.
+pub(in crate::command) fn changed_by<'a>(
+    state: &'a State,
+    node: NodeId,
+    report: &Report,
+) -> Option<&'a Resource> {
+    let (resource, process) = state.resource_process(report.frontend)?;
+    let changes = observed(state, &process.observed, report) != process.observed;
+    (changes && process.node == node && report.phase != Phase::Lost).then_some(resource)
+}
+
+fn observed(state: &State, before: &Observed, report: &Report) -> Observed {
+    let same_phase = report.phase == before.phase;
+    Observed {
+        phase: report.phase,
+        since: if same_phase { before.since } else { state.now },
+        address: report.address.clone().or_else(|| before.address.clone()),
+        pid: report.pid.or(before.pid),
+        reason: report.reason.clone(),
+        ..before.clone()
+    }
+}
+
+pub(in crate::command) fn observe(state: &mut State, mut resource: Resource, report: Report) {
+    let Some(mut process) = resource.process.take() else {
+        return;
+    };
+    let before = &process.observed;
+    if before.phase == Phase::Healthy && state.now.since(before.since) >= STABLE_AFTER {
+        resource.failures = 0;
+    }
+    let expected = process.stop_reason.is_some();
+    let what = match report.phase {
+        phase if phase == before.phase => None,
+        Phase::Failed if !expected => Some(format!("failed: {}", report.reason)),
+        Phase::Failed | Phase::Stopped => Some("stopped".to_owned()),
+        Phase::Healthy => Some("is ready".to_owned()),
+        Phase::Unhealthy => Some(format!("is unhealthy: {}", report.reason)),
+        _ => None,
+    };
+    if let Some(what) = what {
+        record(state, &resource, &what);
+    }
+    if report.phase == Phase::Failed && !expected {
+        resource.failures = resource.failures.saturating_add(1);
+        resource.last_failure = Some(Failure {
+            at: state.now,
+            reason: report.reason,
+            output: report.exit.map(|exit| exit.output).unwrap_or_default(),
+        });
+    } else if !report.phase.has_ended() {
+        process.observed = observed(state, before, &report);
+        if report.phase == Phase::Healthy && !expected {
+            became_ready(state, &mut resource, &process);
+        }
+        resource.process = Some(process);
+    }
+    put(state, resource);
+}
+
+fn became_ready(state: &mut State, resource: &mut Resource, process: &Process) {
+    resource.has_served = true;
+    resource.fallback = None;
+    let Some(address) = &process.observed.address else {
+        return;
+    };
+    let port = address.rsplit_once(':');
+    resource.port = port.and_then(|(_, port)| port.parse().ok());
+    let before = resource.address.replace(address.clone());
+    if before.is_some_and(|before| before != *address) {
+        // Links are sent again when the routes of their environment change.
+        state.reroute(&resource.key.environment);
+        restart_users_of_address(state, &resource.key);
+    }
+}
+
+/// Replaces the frontends that have the old address in their variables. Containers need no restart,
+/// because their links follow the address.
+fn restart_users_of_address(state: &mut State, key: &ResourceKey) {
+    let before = state.clone();
+    for (loaded_key, service) in before.services_using(key) {
+        if !before.has_own_network(loaded_key, service)
+            && let Some(loaded) = state.loaded.get_mut(loaded_key)
+        {
+            loaded.restarts.insert(service.clone(), state.now);
+            loaded.revision = state.index;
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Decides for each resource of a new build whether it runs an image or the packages of a node.
+
+use super::Selector;
+use crate::{
+    Rejection,
+    ids::ResourceName,
+    image::{CONTAINERS_CAPABILITY, ImageSource},
+    manifest::{ResourceSpec, names_in},
+    node::Role,
+    resource::{ResourceKey, engine::Engine},
+};
+
+impl Selector<'_> {
+    pub(super) fn add_resources(&mut self) {
+        for (name, template) in &self.input.manifest.resources {
+            let problem = self.add_resource(name, template).err();
+            self.selection.problems.extend(problem);
+        }
+    }
+
+    fn add_resource(
+        &mut self,
+        name: &ResourceName,
+        template: &ResourceSpec,
+    ) -> Result<(), Rejection> {
+        let version = template.version.as_ref().map(|text| self.fill_in(text));
+        let mut spec = ResourceSpec {
+            kind: self.fill_in(&template.kind),
+            image: template.image.as_ref().map(|text| self.fill_in(text)),
+            version: version.filter(|version| !version.is_empty()),
+            ..template.clone()
+        };
+        let required = [Some(&template.kind), template.image.as_ref()];
+        let required = required.into_iter().flatten().flat_map(|t| names_in(t));
+        let runnable = self
+            .require(required, &format!("resource {name}"))
+            .and_then(|()| spec.check_type(name));
+        let engine = Engine::named(&spec.kind).filter(|_| spec.image.is_none());
+        spec.packages = engine.is_some_and(|engine| self.uses_packages(name, engine, &spec));
+        let official = engine.map(|engine| engine.image(spec.version.as_deref()));
+        let reference = official.or(spec.image.clone()).filter(|_| !spec.packages);
+        self.selection.manifest.resources.insert(name.clone(), spec);
+        if self.is_external(name) && (runnable.is_err() || !self.is_wanted_elsewhere(name)) {
+            return Ok(());
+        }
+        runnable?;
+        if let Some(reference) = reference {
+            let image = self.image(ImageSource::Registry { reference });
+            image.resources.insert(name.clone());
+        }
+        Ok(())
+    }
+
+    /// An existing resource stays with what it runs. A new one uses the packages if an operator has
+    /// enabled them on a worker.
+    fn uses_packages(&self, name: &ResourceName, engine: Engine, spec: &ResourceSpec) -> bool {
+        let existing = self.state.resources.get(&ResourceKey {
+            environment: self.input.environment.clone(),
+            name: name.clone(),
+        });
+        if let Some(existing) = existing.filter(|resource| resource.has_served) {
+            return existing.definition.image.is_none();
+        }
+        let mut workers = self.state.nodes_with(Role::Worker);
+        workers.any(|node| engine.is_installed(node, spec.version.as_deref()))
+    }
+
+    fn is_external(&self, name: &ResourceName) -> bool {
+        let environment = self.state.environments.get(self.input.environment);
+        environment.is_some_and(|environment| name.external_url(&environment.variables).is_some())
+    }
+
+    /// Whether another environment could run the image, if the build is loaded there.
+    fn is_wanted_elsewhere(&self, name: &ResourceName) -> bool {
+        let mut environments = self.state.environments_of(&self.input.environment.app);
+        let mut workers = self.state.nodes_with(Role::Worker);
+        environments.any(|environment| name.external_url(&environment.variables).is_none())
+            && workers.any(|node| node.supports(CONTAINERS_CAPABILITY))
+    }
+}

@@ -1,0 +1,182 @@
+//! An entry of `resources`, and the references of services to it.
+
+use fleet_wire::Wire;
+
+use super::{Manifest, Resources};
+use crate::{
+    ids::{ResourceName, ServiceName},
+    release::Variables,
+};
+
+/// The maximum number of resources in a manifest.
+pub const MAX_RESOURCES: usize = 20;
+
+/// The default of `options.storage`, in GiB.
+const DEFAULT_STORAGE: u32 = 10;
+
+/// An entry of `resources`. `${NAME}` in `kind`, `image` and `version` is replaced when the build
+/// is created, because they select its image, and in the sizes when a release is loaded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct ResourceSpec {
+    /// `type`.
+    #[wire(1)]
+    pub kind: String,
+    #[wire(2)]
+    pub image: Option<String>,
+    #[wire(3)]
+    pub version: Option<String>,
+    /// In GiB. Like the other sizes, it is empty if it is not set.
+    #[wire(4)]
+    pub storage: String,
+    /// In thousandths of a core.
+    #[wire(5)]
+    pub cpu: String,
+    /// In MiB.
+    #[wire(6)]
+    pub memory: String,
+    /// The port of a custom type. The default is the first port that its image exposes.
+    #[wire(7)]
+    pub port: Option<u16>,
+    /// The data directory of a custom type. The default is the first volume of its image.
+    #[wire(8)]
+    pub path: Option<String>,
+    /// It runs the packages of a node instead of an image. Set when the build is created.
+    #[wire(9)]
+    pub packages: bool,
+}
+
+impl ResourceSpec {
+    /// Returns the storage in bytes, and the limits of CPU and memory.
+    ///
+    /// # Errors
+    /// The rule that a size violates. It does not quote the value, which may come from a variable.
+    pub fn sizes(&self) -> Result<(u64, Resources), String> {
+        let number = |key: &str, text: &str, low: u32, high: u32| match text.trim() {
+            "" => Ok(None),
+            text => match text.parse() {
+                Ok(number) if (low..=high).contains(&number) => Ok(Some(number)),
+                _ => Err(format!(
+                    "options.{key} must be a whole number from {low} to {high}"
+                )),
+            },
+        };
+        let storage = number("storage", &self.storage, 1, 1 << 20)?;
+        let memory = number("mem", &self.memory, 16, 1 << 24)?;
+        let limits = Resources {
+            cpu_millicores: number("cpu", &self.cpu, 10, 1_024_000)?,
+            memory_bytes: memory.map(|mib| u64::from(mib) << 20),
+            ..Resources::default()
+        };
+        Ok((u64::from(storage.unwrap_or(DEFAULT_STORAGE)) << 30, limits))
+    }
+
+    pub(super) fn sizes_mut(&mut self) -> [&mut String; 3] {
+        [&mut self.storage, &mut self.cpu, &mut self.memory]
+    }
+}
+
+/// One value of the credentials of a resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Credential {
+    Url,
+    User,
+    Password,
+    Host,
+    Port,
+    Database,
+}
+
+impl Credential {
+    /// Each with the end of the name of its variable.
+    const SUFFIXES: [(Self, &str); 6] = [
+        (Self::Url, "URL"),
+        (Self::User, "USER"),
+        (Self::Password, "PASS"),
+        (Self::Host, "HOST"),
+        (Self::Port, "PORT"),
+        (Self::Database, "NAME"),
+    ];
+}
+
+/// An entry of a service's `resources`: `main`, or `main:DATABASE_URL`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Binding<'a> {
+    pub resource: &'a str,
+    /// The only variable that the service receives.
+    pub variable: Option<&'a str>,
+}
+
+impl<'a> Binding<'a> {
+    #[must_use]
+    pub fn parse(text: &'a str) -> Self {
+        let (resource, variable) = text.split_once(':').unzip();
+        Self {
+            resource: resource.unwrap_or(text),
+            variable: variable.map(str::trim),
+        }
+    }
+
+    /// Returns the variables that it sets. As in Convox, the last word of a chosen name selects the
+    /// value, and an unknown word selects the URL.
+    #[must_use]
+    pub fn variables(self) -> Vec<(String, Credential)> {
+        let mut all = Credential::SUFFIXES.into_iter();
+        let Some(variable) = self.variable else {
+            let named = |(value, suffix)| (variable_name(self.resource, suffix), value);
+            return all.map(named).collect();
+        };
+        let chosen = all.find(|(_, suffix)| variable.rsplit('_').next() == Some(*suffix));
+        let value = chosen.map_or(Credential::Url, |(value, _)| value);
+        vec![(variable.to_owned(), value)]
+    }
+}
+
+fn variable_name(resource: &str, suffix: &str) -> String {
+    format!("{}_{suffix}", resource.to_uppercase().replace('-', "_"))
+}
+
+impl ResourceName {
+    /// Returns `MY_DB_URL` for `my-db`.
+    #[must_use]
+    pub fn url_variable(&self) -> String {
+        variable_name(self.as_str(), "URL")
+    }
+
+    /// Returns the URL that the user has set in place of a built-in instance.
+    #[must_use]
+    pub fn external_url<'a>(&self, variables: &'a Variables) -> Option<&'a str> {
+        let url = variables.get(self.url_variable().as_str())?.trim();
+        (!url.is_empty()).then_some(url)
+    }
+}
+
+impl Manifest {
+    /// Returns the resources that need an instance in a release with these variables.
+    pub fn built_in_resources<'a>(
+        &'a self,
+        variables: &'a Variables,
+    ) -> impl Iterator<Item = (&'a ResourceName, &'a ResourceSpec)> {
+        let all = self.resources.iter();
+        all.filter(|(name, _)| name.external_url(variables).is_none())
+    }
+
+    /// Returns the entries of a service's `resources` that name a resource of this manifest.
+    pub fn bindings<'a>(
+        &'a self,
+        service: &ServiceName,
+    ) -> impl Iterator<Item = (&'a ResourceName, Binding<'a>)> + use<'a> {
+        let entries = self.services.get(service).into_iter();
+        entries.flat_map(|s| &s.resources).filter_map(|entry| {
+            let binding = Binding::parse(entry);
+            let mut names = self.resources.keys();
+            let name = names.find(|name| name.as_str() == binding.resource)?;
+            Some((name, binding))
+        })
+    }
+
+    /// Whether a service receives variables of a resource.
+    #[must_use]
+    pub fn binds(&self, service: &ServiceName, resource: &ResourceName) -> bool {
+        self.bindings(service).any(|(name, _)| name == resource)
+    }
+}

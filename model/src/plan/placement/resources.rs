@@ -1,0 +1,102 @@
+//! Chooses the node for a resource: the one that has its data, or else one that passes the general
+//! filters and can run its software.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use super::{Candidate, FILTERS, Tally, capacity::Requested};
+use crate::{
+    State, Time,
+    assignment::{PORTS_CAPABILITY, VOLUMES_CAPABILITY},
+    ids::NodeId,
+    node::{Lease, Node},
+    report::Refusal,
+    resource::Resource,
+};
+
+/// `fits` returns whether the node has the requested CPU and memory.
+fn refusal(
+    state: &State,
+    resource: &Resource,
+    node: &Node,
+    fits: impl FnOnce() -> (bool, bool),
+    now: Time,
+) -> Option<&'static str> {
+    // There is no alternative to the node with the data, so it may be draining or quarantined. The
+    // requests of the resource are already reserved there.
+    match resource.data_node(state) {
+        Some(id) if id != node.id => return Some("do not have its data"),
+        Some(_) => return (node.lease != Lease::Ready).then_some("do not respond"),
+        None => {}
+    }
+    let image = resource.image(state);
+    let candidate = Candidate {
+        node,
+        now,
+        service: None,
+        images: image.as_slice(),
+        fits: match resource.node == Some(node.id) {
+            true => (true, true),
+            false => fits(),
+        },
+        occupied: false,
+    };
+    if let Some((_, why)) = FILTERS.iter().find(|(admits, _)| !admits(&candidate)) {
+        return Some(why);
+    }
+    if !node.supports(PORTS_CAPABILITY) || !node.supports(VOLUMES_CAPABILITY) {
+        return Some("need a newer fleetd to run resources");
+    }
+    let definition = &resource.definition;
+    let packages = definition.engine().filter(|_| definition.image.is_none());
+    packages
+        .is_some_and(|engine| !engine.is_installed(node, definition.version.as_deref()))
+        .then_some("do not have its packages")
+}
+
+/// Checks a planned placement again when it is applied.
+pub(crate) fn admits(state: &State, resource: &Resource, node: NodeId) -> bool {
+    state.nodes.get(&node).is_some_and(|node| {
+        let fits = || Requested::on(state, node.id).has_capacity(node, resource.definition.limits);
+        refusal(state, resource, node, fits, state.now).is_none()
+    })
+}
+
+impl Tally<'_> {
+    /// Chooses a node for a resource and counts it there.
+    ///
+    /// # Errors
+    /// How many nodes each filter rejected, if none is left.
+    pub fn place_resource(&mut self, resource: &Resource) -> Result<NodeId, Vec<Refusal>> {
+        let request = resource.definition.limits;
+        let mut refused = BTreeMap::new();
+        let mut candidates = Vec::new();
+        for node in &self.nodes {
+            let fits = || self.fits(node, request);
+            match refusal(self.state, resource, node, fits, self.now) {
+                Some(why) => *refused.entry(why).or_insert(0) += 1,
+                None => candidates.push((
+                    self.full_disks.contains(&node.id),
+                    // Its last node keeps its address unchanged.
+                    resource.node != Some(node.id),
+                    self.state.resources_on(node.id).count(),
+                    self.total.get(&node.id).copied(),
+                    node.id,
+                )),
+            }
+        }
+        let Some((.., node)) = candidates.into_iter().min() else {
+            let refusal = |(why, nodes): (&'static str, u32)| Refusal {
+                nodes,
+                why: why.into(),
+            };
+            let mut refusals: Vec<_> = refused.into_iter().map(refusal).collect();
+            refusals.sort_by_key(|refusal| Reverse(refusal.nodes));
+            return Err(refusals);
+        };
+        *self.total.entry(node).or_default() += 1;
+        if let Some(requested) = self.requested.get_mut() {
+            requested.entry(node).or_default().add(request);
+        }
+        Ok(node)
+    }
+}

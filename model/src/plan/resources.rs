@@ -1,0 +1,148 @@
+//! Keeps one process running for each resource, and reports those that are not ready.
+
+use std::collections::BTreeSet;
+
+use super::{Draft, placement::Tally};
+use crate::{
+    State, Time,
+    command::{Command, ResourceCommand},
+    environment::{Loaded, LoadedStatus},
+    health::back_off,
+    ids::{LoadedKey, NodeId, ServiceName},
+    node::Lease,
+    report::{Reason, Waiting},
+    resource::{Password, Process, Resource, status::Status, users::Dependencies},
+};
+
+/// Returns the commands that give new resources their passwords. They are not part of the plan,
+/// because they need randomness.
+pub fn passwords(state: &State, mut random: impl FnMut() -> [u8; 16]) -> Vec<Command> {
+    let new = state.resources.values().filter(|r| r.needs_password());
+    new.map(|resource| {
+        let command = ResourceCommand::SetPassword(Password::from_random(random()));
+        Command::Resource(resource.key.clone(), command)
+    })
+    .collect()
+}
+
+pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
+    let mut tally = None;
+    let now = draft.now;
+    let new_tally = || Tally::of(state, now).avoiding(full_disks);
+    for resource in state.resources.values() {
+        let expected_revision = resource.revision;
+        let mut reason = None;
+        let command = match &resource.process {
+            Some(process) => must_leave(state, resource, process, new_tally)
+                .then_some(ResourceCommand::Evict { expected_revision }),
+            None if !may_start(state, resource, draft) => None,
+            None => match tally.get_or_insert_with(new_tally).place_resource(resource) {
+                Ok(node) => Some(ResourceCommand::Place {
+                    node,
+                    expected_revision,
+                }),
+                Err(refusals) => {
+                    let resource = resource.key.name.clone();
+                    reason = Some(Reason::NoNodeForResource { resource, refusals });
+                    None
+                }
+            },
+        };
+        let command = command.map(|command| Command::Resource(resource.key.clone(), command));
+        draft.commands.extend(command);
+        if let Some(reason) = reason.or_else(|| not_ready(state, resource)) {
+            let process = resource.process.as_ref();
+            draft.waiting.push(Waiting {
+                environment: Some(resource.key.environment.clone()),
+                release: None,
+                since: process.map_or(resource.created, |process| process.observed.since),
+                reason,
+            });
+        }
+    }
+}
+
+/// Whether a process must leave its node. It never does if its data is there.
+fn must_leave<'a>(
+    state: &State,
+    resource: &Resource,
+    process: &Process,
+    tally: impl FnOnce() -> Tally<'a>,
+) -> bool {
+    state.nodes.get(&process.node).is_some_and(|node| {
+        let drained = node.draining && process.stop_reason.is_none();
+        resource.data_node(state) != Some(node.id)
+            && (node.lease == Lease::Lost || drained && tally().place_resource(resource).is_ok())
+    })
+}
+
+fn may_start(state: &State, resource: &Resource, draft: &mut Draft) -> bool {
+    let failure = resource.last_failure.as_ref();
+    let until = failure.map(|failure| failure.at.plus(back_off(resource.failures)));
+    if let Some(until) = until.filter(|until| resource.failures > 0 && *until > draft.now) {
+        draft.wake(until);
+        return false;
+    }
+    !resource.needs_password() && resource.outage(state).is_none()
+}
+
+fn not_ready(state: &State, resource: &Resource) -> Option<Reason> {
+    let status = resource.status(state);
+    Some(Reason::Resource {
+        why: resource.reason(state)?,
+        resource: resource.key.name.clone(),
+        is_failing: matches!(status, Status::Unhealthy | Status::Failed | Status::Lost),
+    })
+}
+
+/// Whether new frontends of a service wait for a resource.
+///
+/// Those of a serving release do not wait for a lost one. Otherwise the loss of a node with a cache
+/// would also prevent the replacement of the frontends that were on it.
+pub(super) fn delay(state: &State, key: &LoadedKey, loaded: &Loaded, name: &ServiceName) -> bool {
+    let serving = matches!(
+        loaded.status,
+        LoadedStatus::Active | LoadedStatus::Deactivating
+    );
+    let mut awaited = Dependencies::of_loaded(key, loaded).awaited(state, Some(name));
+    awaited.any(|resource| !serving || resource.outage(state).is_none())
+}
+
+/// Whether a release that is starting has its resources.
+pub(super) enum Readiness {
+    Ready,
+    Waiting,
+    Failed(String),
+}
+
+/// Call it after [`plan`], whose reason for waiting it quotes when the deadline has passed.
+pub(super) fn readiness(
+    state: &State,
+    key: &LoadedKey,
+    loaded: &Loaded,
+    deadline: Time,
+    draft: &mut Draft,
+) -> Readiness {
+    let awaited = || Dependencies::of_loaded(key, loaded).awaited(state, None);
+    if let Some(failure) = awaited().find_map(|resource| resource.failure(state)) {
+        return Readiness::Failed(failure);
+    }
+    let Some(first) = awaited().next() else {
+        return Readiness::Ready;
+    };
+    if draft.now < deadline {
+        draft.wake(deadline);
+        return Readiness::Waiting;
+    }
+    let waiting = draft.waiting.iter().find(|waiting| {
+        waiting.environment.as_ref() == Some(&key.environment)
+            && matches!(
+                &waiting.reason,
+                Reason::Resource { resource, .. } | Reason::NoNodeForResource { resource, .. }
+                    if *resource == first.key.name
+            )
+    });
+    let reason = waiting.map(|waiting| waiting.reason.to_string());
+    let waited = draft.now.since(loaded.since);
+    Readiness::Failed(format!("after {waited}, {}", reason.unwrap_or_default()))
+}

@@ -1,0 +1,137 @@
+//! Resolves the entry of a manifest to a [`Definition`], and decides which changes of it the data
+//! survives.
+
+use super::{Definition, ResourceName, engine::Engine};
+use crate::{Rejection, build::Build, manifest::ResourceSpec, rejection::Code};
+
+/// The prefixes of the types with which Convox creates a database at AWS.
+const CLOUD_PREFIXES: [&str; 2] = ["rds-", "elasticache-"];
+
+impl ResourceSpec {
+    /// Returns the type without its prefix, if a cloud provider runs it: `postgres` for
+    /// `rds-postgres`.
+    #[must_use]
+    pub fn cloud_engine(&self) -> Option<&str> {
+        let mut prefixes = CLOUD_PREFIXES.iter();
+        prefixes.find_map(|prefix| self.kind.strip_prefix(prefix))
+    }
+
+    /// Checks that fleet can run an instance of this type.
+    ///
+    /// # Errors
+    /// If it belongs to a cloud provider, or is unknown and has no image.
+    pub fn check_type(&self, name: &ResourceName) -> Result<(), Rejection> {
+        let kind = &self.kind;
+        let (problem, hint) = if let Some(engine) = self.cloud_engine() {
+            let url = name.url_variable();
+            let hint = format!(
+                "use the type {engine} to run it in the cluster, or keep the database at AWS: \
+                 fleet env set {url}=URL"
+            );
+            ("which is a service of AWS", hint)
+        } else if self.image.is_none() && Engine::named(kind).is_none() {
+            let known = Engine::ALL.map(Engine::name).join(", ");
+            let hint = format!("use one of {known}, or set `image`");
+            ("which is unknown", hint)
+        } else {
+            return Ok(());
+        };
+        let message = format!("resource {name} has the type {kind:?}, {problem}");
+        Err(Rejection::new(Code::Unsupported, message).hint(hint))
+    }
+}
+
+impl Definition {
+    /// Resolves an entry of the interpolated manifest of `build`. Returns `None` if the build has
+    /// no image for it, because it was external when the build was created.
+    pub(crate) fn resolve(
+        build: &Build,
+        name: &ResourceName,
+        spec: &ResourceSpec,
+    ) -> Result<Option<Self>, Rejection> {
+        let invalid = |problem: &str| {
+            Rejection::new(Code::InvalidValue, format!("resource {name}: {problem}"))
+        };
+        spec.check_type(name)?;
+        let (storage_bytes, limits) = spec.sizes().map_err(|problem| invalid(&problem))?;
+        let mut images = build.images.iter();
+        let image = images.find(|image| image.resources.contains(name));
+        if image.is_none() && !spec.packages {
+            return Ok(None);
+        }
+        let exposed = image.and_then(|image| image.image.as_ref()?.port);
+        let standard = Engine::named(&spec.kind).map(Engine::port);
+        let port = standard.or(spec.port).or(exposed).ok_or_else(|| {
+            invalid("its image exposes no port").hint("set options.port in the manifest")
+        })?;
+        Ok(Some(Self {
+            kind: spec.kind.clone(),
+            version: spec.version.clone().filter(|_| spec.image.is_none()),
+            image: image.map(|image| image.source.to_string()),
+            build: build.id.clone(),
+            storage_bytes,
+            limits,
+            port,
+            path: spec.path.clone(),
+        }))
+    }
+
+    /// Returns `None` for a custom type, which runs its image unchanged.
+    #[must_use]
+    pub fn engine(&self) -> Option<Engine> {
+        Engine::named(&self.kind)
+    }
+
+    #[must_use]
+    pub fn keeps_data(&self) -> bool {
+        self.engine().is_none_or(Engine::keeps_data)
+    }
+
+    /// Returns what it runs, for messages: its image, or `postgres 15 (packages)`.
+    #[must_use]
+    pub fn software(&self) -> String {
+        match (&self.image, &self.version) {
+            (Some(image), _) => image.clone(),
+            (None, Some(version)) => format!("{} {version} (packages)", self.kind),
+            (None, None) => format!("{} (packages)", self.kind),
+        }
+    }
+
+    /// Whether the two would start the same process.
+    pub(crate) fn runs_like(&self, other: &Self) -> bool {
+        self.software() == other.software()
+            && (&self.kind, self.limits) == (&other.kind, other.limits)
+            && (self.port, &self.path) == (other.port, &other.path)
+    }
+
+    /// Whether it may be started on the files that `older` wrote. If a version is unknown, as with
+    /// the tag `latest`, the server decides.
+    pub(crate) fn opens_data_of(&self, older: &Self) -> bool {
+        if self.kind != older.kind || self.image.is_some() != older.image.is_some() {
+            return false;
+        }
+        let Some(engine) = self.engine() else {
+            return true;
+        };
+        let (old, new) = (older.series(engine), self.series(engine));
+        // `8` is the newest `8.x`, so only the numbers that both have are compared.
+        let difference = old.iter().zip(&new).find(|(old, new)| old != new);
+        // MySQL and MariaDB can convert their files, but not back, so a rollback would fail.
+        difference.is_none_or(|(old, new)| !engine.is_sql() && old < new)
+    }
+
+    /// Returns the numbers of its version that select the format of the data.
+    fn series(&self, engine: Engine) -> Vec<u32> {
+        let version = match &self.image {
+            Some(reference) => tag(reference),
+            None => self.version.as_deref(),
+        };
+        let numbers = engine.series(version.unwrap_or_default()).split('.');
+        numbers.map_while(|number| number.parse().ok()).collect()
+    }
+}
+
+fn tag(reference: &str) -> Option<&str> {
+    let name = reference.split('@').next()?.rsplit('/').next()?;
+    Some(name.split_once(':')?.1)
+}

@@ -1,0 +1,288 @@
+//! `fleet.v1.Resources`.
+
+use fleet_model::{
+    Command, State,
+    command::ResourceCommand,
+    frontend::Phase,
+    ids::{EnvironmentKey, LoadedKey, ResourceName},
+    manifest::ResourceSpec,
+    plan::placement::Tally,
+    report::Reason,
+    resource::{
+        Process, Resource, ResourceKey,
+        credentials::Credentials,
+        engine::{Engine, Tool},
+        status::Status as Condition,
+    },
+};
+use fleet_proto::v1::{self, ProcessStatus, ResourceStatus, resources_server::Resources};
+use tonic::{Request, Status};
+
+use super::{Api, Reply, instant, message, or_empty, receipt, reply, request_id, resolve};
+use crate::errors::{invalid_field, rejected};
+
+#[tonic::async_trait]
+impl Resources for Api {
+    async fn list(
+        &self,
+        call: Request<v1::ListResourcesRequest>,
+    ) -> Reply<v1::ListResourcesResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let key = resolve::environment_or_default(&state, &request.app, &request.environment)?;
+        let resources = list(&state, &key);
+        reply(v1::ListResourcesResponse { resources })
+    }
+
+    async fn get(&self, call: Request<v1::GetResourceRequest>) -> Reply<v1::GetResourceResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let key = key(&state, &request.app, &request.environment, &request.name)?;
+        let external = externals(&state, &key.environment).find(|e| *e.name == key.name);
+        if let Some(external) = external {
+            return reply(v1::GetResourceResponse {
+                resource: Some(external.to_api()),
+                credentials: Some(credentials_to_api(Credentials::from_url(external.url))),
+            });
+        }
+        let resource = state.resource(&key).map_err(rejected)?;
+        reply(v1::GetResourceResponse {
+            resource: Some(to_api(&state, resource)),
+            credentials: credentials(&state, resource).map(credentials_to_api),
+        })
+    }
+
+    async fn restart(
+        &self,
+        call: Request<v1::RestartResourceRequest>,
+    ) -> Reply<v1::RestartResourceResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let state = self.0.read(false).await?;
+        let key = key(&state, &request.app, &request.environment, &request.name)?;
+        let command = Command::Resource(key.clone(), ResourceCommand::Restart);
+        let outcome = self.commit(&id, command).await?;
+        let goal = v1::WaitGoal::ResourceReady;
+        let mut receipt = receipt::with_goal(&outcome, &key.environment, goal);
+        if let Some(wait) = &mut receipt.wait {
+            wait.resource = request.name;
+        }
+        reply(v1::RestartResourceResponse {
+            receipt: Some(receipt),
+        })
+    }
+
+    async fn destroy(
+        &self,
+        call: Request<v1::DestroyResourceRequest>,
+    ) -> Reply<v1::DestroyResourceResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let state = self.0.read(false).await?;
+        let key = key(&state, &request.app, &request.environment, &request.name)?;
+        let force = request.force;
+        let command = Command::Resource(key.clone(), ResourceCommand::Destroy { force });
+        let outcome = self.commit(&id, command).await?;
+        let mut receipt = receipt::of_environment(&outcome, &key.environment);
+        if let Some(user) = state.user_of_resource(&key) {
+            let notice = format!("{user} uses it, so an empty instance replaces it");
+            receipt.notices.push(notice);
+        }
+        reply(v1::DestroyResourceResponse {
+            receipt: Some(receipt),
+        })
+    }
+}
+
+pub(super) fn key(
+    state: &State,
+    app: &str,
+    environment: &str,
+    name: &str,
+) -> Result<ResourceKey, Status> {
+    Ok(ResourceKey {
+        environment: resolve::environment_or_default(state, app, environment)?,
+        name: ResourceName::parse(name).map_err(|error| {
+            invalid_field("name", error.to_string(), "list them: fleet resources")
+        })?,
+    })
+}
+
+/// Returns the instances and the external resources of an environment, by name.
+pub(super) fn list(state: &State, key: &EnvironmentKey) -> Vec<v1::Resource> {
+    let instances = state.visible_resources(key).map(|r| to_api(state, r));
+    let externals = externals(state, key).map(|external| external.to_api());
+    let mut all: Vec<_> = instances.chain(externals).collect();
+    all.sort_by(|a, b| a.name.cmp(&b.name));
+    all
+}
+
+fn to_api(state: &State, resource: &Resource) -> v1::Resource {
+    let (definition, condition) = (&resource.definition, resource.status(state));
+    let data = resource.data(state).filter(|volume| volume.node.is_some());
+    let node = || resource.node.map(|node| resolve::node_name(state, node));
+    let services = state.services_using(&resource.key);
+    let mut services: Vec<_> = services.map(|(_, name)| name.to_string()).collect();
+    services.sort();
+    services.dedup();
+    let status = match condition {
+        Condition::Pending => ResourceStatus::Pending,
+        Condition::Starting => ResourceStatus::Starting,
+        Condition::Running => ResourceStatus::Running,
+        Condition::Unhealthy => ResourceStatus::Unhealthy,
+        Condition::Stopping => ResourceStatus::Stopping,
+        Condition::Failed => ResourceStatus::Failed,
+        Condition::Lost => ResourceStatus::Lost,
+    };
+    v1::Resource {
+        name: resource.key.name.to_string(),
+        r#type: definition.kind.clone(),
+        status: status.into(),
+        reason: or_empty(reason(state, resource)),
+        url: or_empty(credentials(state, resource).map(|c| c.masked_url())),
+        version: or_empty(definition.version.as_ref()),
+        image: or_empty(definition.image.as_ref()),
+        storage_bytes: definition.storage_bytes,
+        node: or_empty(data.map(|volume| volume.node_name.clone()).or_else(node)),
+        node_lost: condition == Condition::Lost,
+        copies: definition.keeps_data().into(),
+        process: or_empty(resource.process_name()),
+        address: or_empty(resource.address.as_ref()),
+        services,
+        created: Some(instant(resource.created)),
+        commands: definition.engine().map(commands),
+    }
+}
+
+fn commands(engine: Engine) -> v1::ResourceCommands {
+    let argv = |tool| engine.tool(tool).unwrap_or_default();
+    v1::ResourceCommands {
+        sql: engine.is_sql(),
+        console: argv(Tool::Console),
+        export: argv(Tool::Export),
+        import: argv(Tool::Import),
+    }
+}
+
+fn reason(state: &State, resource: &Resource) -> Option<String> {
+    let name = &resource.key.name;
+    if resource.status(state) == Condition::Pending
+        && let Err(refusals) = Tally::of(state, state.now).place_resource(resource)
+    {
+        let resource = name.clone();
+        return Some(Reason::NoNodeForResource { resource, refusals }.to_string());
+    }
+    let replaced = || {
+        let active = state
+            .loaded
+            .get(&active(state, &resource.key.environment)?)?;
+        name.external_url(&active.variables)?;
+        Some(format!(
+            "is not used, because {} is set",
+            name.url_variable()
+        ))
+    };
+    resource.reason(state).or_else(replaced)
+}
+
+/// Returns the values that its users receive: with its host name, unless all are plain processes.
+fn credentials(state: &State, resource: &Resource) -> Option<Credentials> {
+    let by_address = resource.credentials_by_address()?;
+    let mut users = state.services_using(&resource.key).peekable();
+    let by_name = match users.peek() {
+        Some(_) => users.any(|(key, service)| state.has_own_network(key, service)),
+        None => resource.definition.image.is_some(),
+    };
+    Some(match by_name {
+        true => resource.credentials_by_name(),
+        false => by_address,
+    })
+}
+
+fn credentials_to_api(credentials: Credentials) -> v1::ResourceCredentials {
+    v1::ResourceCredentials {
+        url: credentials.url,
+        user: credentials.user,
+        password: credentials.password,
+        host: credentials.host,
+        port: credentials.port.parse().unwrap_or(0),
+        database: credentials.database,
+    }
+}
+
+/// A resource of the active release that has a URL from the user, and no instance.
+struct External<'a> {
+    name: &'a ResourceName,
+    spec: &'a ResourceSpec,
+    url: &'a str,
+    services: Vec<String>,
+}
+
+fn active(state: &State, key: &EnvironmentKey) -> Option<LoadedKey> {
+    Some(LoadedKey {
+        environment: key.clone(),
+        release: state.environments.get(key)?.active.clone()?,
+    })
+}
+
+fn externals<'a>(state: &'a State, key: &'a EnvironmentKey) -> impl Iterator<Item = External<'a>> {
+    let active = active(state, key).and_then(|key| state.loaded.get(&key));
+    active.into_iter().flat_map(move |loaded| {
+        let manifest = &loaded.manifest;
+        manifest.resources.iter().filter_map(move |(name, spec)| {
+            let url = name.external_url(&loaded.variables)?;
+            let services = manifest.services.keys().filter(|s| manifest.binds(s, name));
+            let has_instance = state.visible_resources(key).any(|r| r.key.name == *name);
+            (!has_instance).then(|| External {
+                name,
+                spec,
+                url,
+                services: super::strings(services),
+            })
+        })
+    })
+}
+
+impl External<'_> {
+    fn to_api(&self) -> v1::Resource {
+        v1::Resource {
+            name: self.name.to_string(),
+            r#type: self.spec.kind.clone(),
+            status: ResourceStatus::External.into(),
+            reason: format!("{} is set", self.name.url_variable()),
+            url: Credentials::from_url(self.url).masked_url(),
+            services: self.services.clone(),
+            ..v1::Resource::default()
+        }
+    }
+}
+
+/// Returns the row of its process in `ps`.
+pub(super) fn process(state: &State, resource: &Resource, process: &Process) -> v1::Process {
+    let (observed, limits) = (&process.observed, resource.definition.limits);
+    let status = match resource.status(state) {
+        Condition::Starting if observed.phase >= Phase::Starting => ProcessStatus::Starting,
+        Condition::Pending | Condition::Starting => ProcessStatus::Pending,
+        Condition::Running => ProcessStatus::Running,
+        Condition::Unhealthy => ProcessStatus::Unhealthy,
+        Condition::Stopping => ProcessStatus::Stopping,
+        Condition::Failed => ProcessStatus::Failed,
+        Condition::Lost => ProcessStatus::Lost,
+    };
+    v1::Process {
+        id: or_empty(resource.process_name()),
+        app: resource.key.environment.app.to_string(),
+        environment: resource.key.environment.name.to_string(),
+        service: resource.service_name(),
+        status: status.into(),
+        started: observed.pid.map(|_| instant(process.placed_at)),
+        command: resource.definition.software(),
+        node_id: process.node.0,
+        node: resolve::node_name(state, process.node),
+        address: or_empty(observed.address.as_ref()),
+        reason: observed.reason.clone(),
+        cpu_millicores: limits.cpu_millicores.unwrap_or(0),
+        memory_bytes: limits.memory_bytes.unwrap_or(0),
+        ..v1::Process::default()
+    }
+}

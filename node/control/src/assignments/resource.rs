@@ -1,0 +1,75 @@
+//! The assignment of a resource's process.
+
+use fleet_images::ImageConfig;
+use fleet_model::{
+    State,
+    assignment::{Assignment, CheckKind, FixedPort, HealthCheck, Mount, MountSource},
+    image::Image,
+    resource::{
+        Process, Resource,
+        engine::{DATA_PATH, Runtime, TERMINATION_GRACE},
+    },
+};
+
+use super::{Instruction, artefact, assigned_image};
+
+/// The data directory of a custom type whose manifest and image name none.
+const DEFAULT_PATH: &str = "/data";
+
+pub(super) fn assignment(
+    state: &State,
+    resource: &Resource,
+    process: &Process,
+) -> Option<Assignment> {
+    let (definition, key) = (&resource.definition, &resource.key.environment);
+    let build = state.builds.get(&definition.build)?;
+    let image = resource.image(state);
+    let artefact = artefact(state, &build.digest, build.size, &build.replicas);
+    let mut assignment = Assignment {
+        app: key.app.to_string(),
+        environment: key.name.to_string(),
+        environment_created_unix_ms: state.environments.get(key)?.created.0,
+        service: resource.service_name(),
+        desired: Instruction::for_resource(process).desired(),
+        image: image.map(|image| assigned_image(state, build, image)),
+        init: true,
+        wants_port: true,
+        manifest_port: image.map(|_| definition.port),
+        fixed_port: Some(resource.port.map_or(FixedPort::Choose, FixedPort::Chosen)),
+        health: HealthCheck {
+            kind: CheckKind::Tcp,
+            start_deadline: fleet_model::health::LOAD_DEADLINE.into(),
+            ..HealthCheck::default()
+        },
+        termination_grace: TERMINATION_GRACE,
+        limits: definition.limits.into(),
+        ..Assignment::new(process.id, artefact)
+    };
+    let path = match definition.engine() {
+        Some(engine) => {
+            let version = definition.version.as_deref();
+            let runtime = image.map_or(Runtime::Packages { version }, |_| Runtime::Image);
+            assignment.command = Some(engine.command());
+            assignment.variables = engine.variables(runtime, resource.password.as_str());
+            assignment.health = engine.readiness();
+            Some(DATA_PATH.to_owned())
+        }
+        None => definition.path.clone().or_else(|| first_volume(image?)),
+    };
+    // A stopping process may belong to data that has been replaced, and must not create the new
+    // volume on its node.
+    let volume = resource.volume.filter(|_| process.stop_reason.is_none());
+    assignment.mounts.extend(volume.map(|id| Mount {
+        exclusive: true,
+        ..Mount::new(
+            MountSource::Volume(id),
+            path.as_deref().unwrap_or(DEFAULT_PATH),
+        )
+    }));
+    Some(assignment)
+}
+
+fn first_volume(image: &Image) -> Option<String> {
+    let config = ImageConfig::parse(image.config.as_bytes()).ok()?;
+    config.volumes.into_iter().next()
+}

@@ -1,0 +1,93 @@
+//! The keys of a resource.
+
+use super::{Key, Kind, key};
+
+pub(super) const RESOURCE: &[Key] = &[
+    key(
+        "image",
+        Kind::Text,
+        "pgvector/pgvector:pg16",
+        "the image to run instead of the official one; `options.version` then has no effect",
+    ),
+    key(
+        "options",
+        Kind::Section(OPTIONS),
+        "{version: 16, storage: 20}",
+        "the version and size",
+    ),
+    key(
+        "provider",
+        Kind::Text,
+        "aws",
+        "the provider of the resource",
+    )
+    .ignored(),
+    key(
+        "type",
+        Kind::Text,
+        "postgres",
+        "postgres, postgis, mysql, mariadb, redis or memcached; with `image`, any word",
+    )
+    .required(),
+];
+
+/// The sizes and the version are checked when they are read, because they can be numbers or strings
+/// with variables.
+const OPTIONS: &[Key] = &[
+    key(
+        "class",
+        Kind::Anything,
+        "db.t3.small",
+        "the instance class at a cloud provider",
+    )
+    .ignored(),
+    key(
+        "cpu",
+        Kind::Anything,
+        "500",
+        "the CPU that is reserved and not exceeded, in thousandths of a core",
+    ),
+    key(
+        "durable",
+        Kind::Anything,
+        "true",
+        "a standby copy at a cloud provider",
+    )
+    .ignored(),
+    key(
+        "encrypted",
+        Kind::Anything,
+        "true",
+        "encrypted disks at a cloud provider",
+    )
+    .ignored(),
+    key(
+        "mem",
+        Kind::Anything,
+        "1024",
+        "the memory that is reserved and not exceeded, in MiB",
+    ),
+    key(
+        "path",
+        Kind::Text,
+        "/var/solr",
+        "the data directory of a custom type",
+    )
+    .defaults_to("the first `VOLUME` of the image, or /data"),
+    key("port", Kind::Anything, "8983", "the port of a custom type")
+        .defaults_to("the lowest `EXPOSE` of the image"),
+    key(
+        "storage",
+        Kind::Anything,
+        "20",
+        "the expected size of the data in GiB; it is not enforced",
+    )
+    .defaults_to("10"),
+    key(
+        "version",
+        Kind::Anything,
+        "16",
+        "the tag of the official image",
+    )
+    .defaults_to("see [data.md](data.md#resources)"),
+];

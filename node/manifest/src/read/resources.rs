@@ -1,0 +1,191 @@
+//! The section `resources`, and the references of services to it.
+
+use std::collections::BTreeMap;
+
+use fleet_model::{
+    builtin::SYSTEM_VARIABLES,
+    ids::ResourceName,
+    manifest::{Binding, MAX_RESOURCES, ResourceSpec, names_in},
+    resource::engine::Engine,
+};
+
+use super::super::{
+    ManifestError, Report,
+    fields::Fields,
+    node::{Key, Node, Value},
+    values,
+};
+
+/// The options of Convox's databases at AWS. An author who sets them expects more than one copy, or
+/// another machine.
+const CLOUD_OPTIONS: [&str; 3] = ["class", "durable", "encrypted"];
+
+/// `source` is the text of the manifest.
+pub(super) fn read(
+    source: &str,
+    top: &Fields<'_>,
+    report: &mut Report,
+) -> BTreeMap<ResourceName, ResourceSpec> {
+    let mut resources = BTreeMap::new();
+    for (key, node) in top.within("resources").entries() {
+        if resources.len() == MAX_RESOURCES {
+            let problem = format!("an app can have at most {MAX_RESOURCES} resources");
+            report.errors.push(ManifestError::at(key.at, problem));
+            break;
+        }
+        let fields = Fields::of(node);
+        for option in CLOUD_OPTIONS {
+            if let Some(node) = fields.within("options").get(option) {
+                let name = &key.name;
+                report.warn(|| {
+                    node.error(format!(
+                        "options.{option} has no effect: resource {name} runs as one instance \
+                         on a node of the cluster"
+                    ))
+                });
+            }
+        }
+        resources.extend(report.keep(resource(source, key, &fields, top)));
+    }
+    resources
+}
+
+fn resource(
+    source: &str,
+    key: &Key,
+    fields: &Fields<'_>,
+    top: &Fields<'_>,
+) -> Result<(ResourceName, ResourceSpec), ManifestError> {
+    let error = |problem: String| ManifestError::at(key.at, problem);
+    let name = ResourceName::parse(&key.name).map_err(|invalid| error(invalid.to_string()))?;
+    let host = format!("resource-{name}");
+    if top.within("services").names().any(|name| name == host) {
+        return Err(error(format!(
+            "resource {name} has the host name {host}, which is also a service; rename one"
+        )));
+    }
+    let kind = fields.get("type");
+    let kind = kind.ok_or_else(|| error(format!("resource {name} has no type")))?;
+    let options = fields.within("options");
+    let option = |name| options.get(name).map(|node| scalar(source, node, name));
+    let size = |name| option(name).transpose().map(Option::unwrap_or_default);
+    let port = options.get("port").map(|node| values::port(node, "port"));
+    let spec = ResourceSpec {
+        kind: values::text(kind, "type")?,
+        image: fields.text("image"),
+        version: option("version").transpose()?,
+        storage: size("storage")?,
+        cpu: size("cpu")?,
+        memory: size("mem")?,
+        port: port.transpose()?.map(|port| port.number),
+        path: options.get("path").map(path).transpose()?,
+        packages: false,
+    };
+    check_type(&name, &spec).map_err(|problem| kind.error(problem))?;
+    // Sizes with variables are checked when a release supplies their values.
+    let literal = |text: &String| match names_in(text).next() {
+        Some(_) => String::new(),
+        None => text.clone(),
+    };
+    let sizes = ResourceSpec {
+        storage: literal(&spec.storage),
+        cpu: literal(&spec.cpu),
+        memory: literal(&spec.memory),
+        ..ResourceSpec::default()
+    };
+    let sizes = sizes.sizes();
+    sizes.map_err(|problem| error(format!("resource {name}: {problem}")))?;
+    Ok((name, spec))
+}
+
+fn check_type(name: &ResourceName, spec: &ResourceSpec) -> Result<(), String> {
+    // A type of a cloud provider is valid if the user sets its URL, which only the cluster knows.
+    if names_in(&spec.kind).next().is_some() || spec.cloud_engine().is_some() {
+        return Ok(());
+    }
+    spec.check_type(name)
+        .map_err(|error| format!("{}; {}", error.message, error.hint.unwrap_or_default()))?;
+    if Engine::named(&spec.kind).is_some() && (spec.port.is_some() || spec.path.is_some()) {
+        let kind = &spec.kind;
+        return Err(format!(
+            "options.port and options.path are for custom types, not for {kind}"
+        ));
+    }
+    // It becomes the scheme of the URL.
+    let as_name = ResourceName::parse(&spec.kind).map(drop);
+    as_name.map_err(|error| format!("type {:?} {}", spec.kind, error.problem))
+}
+
+/// Reads a string or a number as it is written. `14.10` must not become `14.1`.
+fn scalar(source: &str, node: &Node, name: &str) -> Result<String, ManifestError> {
+    match node.value {
+        Value::Integer(number) => Ok(number.to_string()),
+        Value::Float(number) => {
+            let line = (node.at.line as usize).checked_sub(1);
+            let line = line.and_then(|line| source.lines().nth(line));
+            let rest = line.unwrap_or_default().chars();
+            let rest = rest.skip((node.at.column as usize).saturating_sub(1));
+            let written: String = rest
+                .take_while(|c| c.is_ascii_digit() || *c == '.')
+                .collect();
+            // An alias has the position of the reference, not of the number.
+            match written.parse() == Ok(number) {
+                true => Ok(written),
+                false => values::text(node, name),
+            }
+        }
+        _ => values::text(node, name),
+    }
+}
+
+fn path(node: &Node) -> Result<String, ManifestError> {
+    let path = values::text(node, "path")?;
+    let parts = path
+        .strip_prefix('/')
+        .map(|rest| rest.trim_end_matches('/'));
+    let is_name = |part| !matches!(part, "" | "." | "..");
+    match path.len() <= 1024 && parts.is_some_and(|parts| parts.split('/').all(is_name)) {
+        true => Ok(path),
+        false => Err(node.error("path must be an absolute directory, such as /var/solr")),
+    }
+}
+
+/// Checks the `resources` of each service.
+pub(super) fn check_references(top: &Fields<'_>, report: &mut Report) {
+    let known: Vec<_> = top.within("resources").names().collect();
+    for (_, service) in top.within("services").entries() {
+        let entries = match Fields::of(service).get("resources") {
+            Some(Node {
+                value: Value::List(items),
+                ..
+            }) => items.as_slice(),
+            other => other.map(std::slice::from_ref).unwrap_or_default(),
+        };
+        for node in entries {
+            let Value::Text(text) = &node.value else {
+                continue;
+            };
+            let Binding { resource, variable } = Binding::parse(text);
+            let unknown =
+                |advice| node.error(format!("there is no resource {resource:?}; {advice}"));
+            if known.is_empty() {
+                // Version 0.1.0 accepted this. The section may also be missing because of an error.
+                if report.errors.is_empty() {
+                    report.warn(|| unknown("add it to `resources`".to_owned()));
+                }
+            } else if !known.contains(&resource) {
+                let error = unknown(format!("use one of: {}", known.join(", ")));
+                report.errors.push(error);
+            } else if let Some(variable) = variable.filter(|name| !is_assignable(name)) {
+                report.errors.push(node.error(format!(
+                    "{variable:?} cannot be the variable of a resource; use a name such as \
+                     DATABASE_URL"
+                )));
+            }
+        }
+    }
+}
+
+fn is_assignable(name: &str) -> bool {
+    names_in(&format!("${{{name}}}")).eq([name]) && !SYSTEM_VARIABLES.contains(&name)
+}

@@ -20,7 +20,8 @@ pub const SHARED_DIRECTORY: &str = "/nfs/shared";
 /// The maximum number of names of volumes in an environment, without those of resources.
 pub const MAX_VOLUMES: usize = 100;
 
-/// The worker can export volumes. The detail of this capability is the directory that has them.
+/// The worker can export volumes, and mount them too. The detail of this capability is the
+/// directory that has them.
 pub const NFS_SERVER_CAPABILITY: &str = "nfs server";
 
 /// The worker can mount the volumes of other nodes.
@@ -47,8 +48,8 @@ pub struct Volume {
     pub node_name: String,
     #[wire(7)]
     pub created: Time,
-    /// The detail of [`NFS_SERVER_CAPABILITY`] when a user was last placed on another node. While
-    /// it is set, the volume is exported.
+    /// The detail of [`NFS_SERVER_CAPABILITY`] when a user was last placed. Once it is set, the
+    /// volume is exported and all its users mount it with NFS.
     #[wire(8)]
     pub nfs_directory: Option<String>,
 }

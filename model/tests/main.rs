@@ -38,3 +38,4 @@ mod standby;
 mod timers;
 mod trust;
 mod variables;
+mod volumes;

@@ -79,8 +79,8 @@ fn refuse_if_apart(
     Err(Rejection::new(Code::InvalidValue, message).hint(hint))
 }
 
-/// Creates the missing volumes of a frontend or job that is placed on `node`, and has those of
-/// other nodes exported.
+/// Creates the missing volumes of a frontend or job that is placed on `node`, and has the
+/// shared ones exported.
 pub(super) fn attach(
     state: &mut State,
     key: &EnvironmentKey,
@@ -98,12 +98,10 @@ pub(super) fn attach(
             Some(volume) => volume.id,
             None => create(state, key, (name, kind), node),
         };
-        let home = state.volumes.get(&id).and_then(|volume| volume.node);
-        let server = home.filter(|home| *home != node);
-        let server = server.and_then(|server| state.nodes.get(&server));
-        let capability = server.and_then(|server| server.capability(NFS_SERVER_CAPABILITY));
-        if let (Some(capability), Some(volume)) = (capability, state.volumes.get_mut(&id)) {
-            volume.nfs_directory = Some(capability.detail.clone());
+        let volume = state.volumes.get(&id);
+        let directory = volume.and_then(|volume| state.export_directory(volume));
+        if let (Some(directory), Some(volume)) = (directory.cloned(), state.volumes.get_mut(&id)) {
+            volume.nfs_directory = Some(directory);
         }
     }
 }

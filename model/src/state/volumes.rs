@@ -4,7 +4,7 @@ use super::State;
 use crate::{
     ids::{EnvironmentKey, NodeId, VolumeId},
     node::Lease,
-    volume::{Kind, Volume},
+    volume::{Kind, NFS_SERVER_CAPABILITY, Volume},
 };
 
 impl State {
@@ -62,6 +62,13 @@ impl State {
         };
         let node = &volume.node_name;
         Some(format!("has its only copy on node {node}, which {problem}"))
+    }
+
+    /// Returns the detail of [`NFS_SERVER_CAPABILITY`] if a volume can be exported now.
+    pub(crate) fn export_directory(&self, volume: &Volume) -> Option<&String> {
+        let node = self.nodes.get(&volume.node?)?;
+        let server = node.capability(NFS_SERVER_CAPABILITY)?;
+        (volume.kind == Kind::Shared && server.enforced).then_some(&server.detail)
     }
 
     /// Creates an empty volume that is not bound to a node.

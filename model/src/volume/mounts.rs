@@ -59,14 +59,15 @@ pub fn resolve(
 
 fn volume_source(state: &State, volume: &Volume, node: NodeId) -> Option<MountSource> {
     let server = state.nodes.get(&volume.node?)?;
-    if server.id == node {
-        return Some(MountSource::Volume(volume.id));
+    match &volume.nfs_directory {
+        // Also on the server, so that all users have the same owner and permissions.
+        Some(directory) => Some(MountSource::Nfs {
+            server: server.host().to_owned(),
+            directory: directory.clone(),
+            volume: volume.id,
+        }),
+        None => (server.id == node).then_some(MountSource::Volume(volume.id)),
     }
-    Some(MountSource::Nfs {
-        server: server.host().to_owned(),
-        directory: volume.nfs_directory.clone()?,
-        volume: volume.id,
-    })
 }
 
 /// Returns the content of a config: the value of `config set`, else that of the manifest. A config

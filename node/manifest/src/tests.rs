@@ -6,6 +6,7 @@ mod examples;
 mod external;
 mod generated;
 mod malformed;
+mod mounts;
 mod numbers;
 mod ports;
 mod report;

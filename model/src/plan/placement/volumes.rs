@@ -65,10 +65,7 @@ impl<'a> Needs<'a> {
         if let Some(why) = required.find_map(|volume| self.unreachable(volume, node)) {
             return Some(why.into());
         }
-        let has_nfs = || {
-            node.supports(NFS_SERVER_CAPABILITY)
-                || node.supports(NFS_CLIENT_CAPABILITY) && nfs_server(self.state).is_some()
-        };
+        let has_nfs = || node.supports(NFS_CLIENT_CAPABILITY) && nfs_server(self.state).is_some();
         let why = if !node.supports(VOLUMES_CAPABILITY) {
             "need a newer fleetd to mount volumes"
         } else if self.has_host_path && !node.supports(PRIVILEGED_CAPABILITY) {
@@ -83,18 +80,21 @@ impl<'a> Needs<'a> {
 
     fn unreachable(&self, volume: &Volume, node: &Node) -> Option<String> {
         let (name, on) = (&volume.name, &volume.node_name);
-        if volume.node == Some(node.id) {
-            None
-        } else if let Some(outage) = self.state.volume_outage(volume) {
-            Some(format!("do not have volume {name} (it {outage})"))
-        } else if !is_served(self.state, volume) {
-            Some(format!("do not have volume {name} (it is on node {on})"))
-        } else if !node.supports(NFS_CLIENT_CAPABILITY) {
+        let is_served = self.state.export_directory(volume).is_some();
+        if let Some(outage) = self.state.volume_outage(volume) {
+            // The general filters report that its own node does not respond.
+            let why = format!("do not have volume {name} (it {outage})");
+            (volume.node != Some(node.id)).then_some(why)
+        } else if is_served {
+            let why = format!("have no NFS client to mount volume {name} from node {on}");
+            (!node.supports(NFS_CLIENT_CAPABILITY)).then_some(why)
+        } else if volume.nfs_directory.is_some() {
             Some(format!(
-                "have no NFS client to mount volume {name} from node {on}"
+                "cannot mount volume {name} (the NFS server of node {on} is not running)"
             ))
         } else {
-            None
+            let why = format!("do not have volume {name} (it is on node {on})");
+            (volume.node != Some(node.id)).then_some(why)
         }
     }
 }
@@ -106,16 +106,13 @@ pub(crate) fn nfs_server(state: &State) -> Option<&Node> {
     })
 }
 
-fn is_served(state: &State, volume: &Volume) -> bool {
-    let node = volume.node.and_then(|node| state.nodes.get(&node));
-    volume.kind == Kind::Shared && node.is_some_and(|node| node.supports(NFS_SERVER_CAPABILITY))
-}
-
 /// Whether all users of a volume, which need not exist yet, must run on one node.
 pub(crate) fn ties_to_node(state: &State, key: &EnvironmentKey, name: &str, kind: Kind) -> bool {
     match (kind, state.named_volume(key, name)) {
         (Kind::PerNode, _) => false,
-        (_, Some(volume)) => !is_served(state, volume),
+        (_, Some(volume)) => {
+            volume.nfs_directory.is_none() && state.export_directory(volume).is_none()
+        }
         (Kind::Shared, None) => name != SHARED_DIRECTORY && nfs_server(state).is_none(),
         (_, None) => true,
     }

@@ -67,7 +67,11 @@ fn chains(restricted: &BTreeSet<String>) -> [(&'static str, &'static str, Vec<St
         (
             "postrouting",
             "type nat hook postrouting priority srcnat;",
-            vec![format!("{from} masquerade")],
+            vec![
+                // NFS servers trust the ports below 1024 of a node, and a container can bind them.
+                format!("{from} tcp dport 2049 masquerade to :1024-65535"),
+                format!("{from} masquerade"),
+            ],
         ),
     ]
 }

@@ -26,10 +26,10 @@ impl SentVolumes {
         let exported = state.volumes_on(node).filter(|v| v.nfs_directory.is_some());
         let export: Vec<u64> = exported.map(|volume| volume.id.0).collect();
         let clients = state.nodes_with(Role::Worker);
-        let clients = clients.filter(|other| other.id != node && !export.is_empty());
+        let clients = clients.filter(|_| !export.is_empty());
         let orders = Some(VolumeOrders {
             delete: state.volumes_to_delete(node).map(|id| id.0).collect(),
-            nfs_clients: clients.map(|other| other.host().to_owned()).collect(),
+            nfs_clients: clients.map(|client| client.host().to_owned()).collect(),
             export,
         });
         if self.0 == orders {

@@ -65,11 +65,14 @@ fn list<'a>(fields: &Fields<'a>, name: &str) -> &'a [Node] {
     }
 }
 
-fn add(mounts: &mut Vec<ServiceMount>, mount: ServiceMount) -> Result<(), String> {
+fn add(mounts: &mut Vec<ServiceMount>, mut mount: ServiceMount) -> Result<(), String> {
+    // An `initContainer` refers to an `emptyDir` of its service by id, without its other options.
+    let mut storages = mounts.iter().map(|other| &other.storage);
+    if let Some(first) = storages.find(|other| is_same_empty_dir(other, &mount.storage)) {
+        mount.storage = first.clone();
+    }
     match mounts.iter_mut().find(|other| other.path == mount.path) {
         Some(other) if other.storage == mount.storage => other.read_only &= mount.read_only,
-        // An `initContainer` repeats an `emptyDir` by its id alone.
-        Some(other) if is_same_empty_dir(&other.storage, &mount.storage) => {}
         Some(_) => return Err(format!("two different mounts have the path {}", mount.path)),
         None => mounts.push(mount),
     }

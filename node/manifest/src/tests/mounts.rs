@@ -1,0 +1,100 @@
+//! `volumes`, `volumeOptions`, `configs` and `configMounts`.
+
+use fleet_model::manifest::Storage;
+
+use super::{super::parse, refused, www_with};
+
+fn mounts(keys: &str) -> Vec<(Storage, String, bool)> {
+    let mounts = www_with(keys).runtime.mounts.into_iter();
+    mounts.map(|m| (m.storage, m.path, m.read_only)).collect()
+}
+
+#[test]
+fn reads_the_forms_of_a_volume() {
+    let volume = |name: &str| Storage::Volume(name.to_owned());
+    let host = |path: &str| Storage::Host(path.to_owned());
+    for (text, storage, path, read_only) in [
+        ("/var//data/", volume("www:/var/data"), "/var/data", false),
+        ("media:/srv", volume("media"), "/srv", false),
+        ("/etc/:/srv:ro", volume("/etc"), "/srv", true),
+        ("/proc/:/host/proc:ro", host("/proc"), "/host/proc", true),
+        ("/var/run", host("/var/run"), "/var/run", false),
+    ] {
+        let expected = [(storage, path.to_owned(), read_only)];
+        assert_eq!(mounts(&format!("volumes: ['{text}']")), expected);
+    }
+}
+
+#[test]
+fn reads_volume_options_and_those_of_the_init_container() {
+    let found = mounts(
+        "volumeOptions:
+      - awsEfs: {id: a, mountPath: /a/, accessMode: ReadWriteOnce}
+      - azureFiles: {id: b, mountPath: /b, accessMode: ReadOnlyMany}
+      - emptyDir: {id: c, mountPath: /c, medium: Memory, sizeLimit: 1.5Ki}
+    initContainer:
+      command: fill
+      volumeOptions:
+        - emptyDir: {id: c, mountPath: /c}
+        - emptyDir: {id: c, mountPath: /work}
+      configMounts: [{id: d, dir: /etc/, filename: d.conf}]",
+    );
+    let empty = Storage::Empty {
+        name: "c".to_owned(),
+        memory: true,
+        size_limit: Some(1536),
+    };
+    let expected = [
+        (Storage::Volume("www:a".into()), "/a".to_owned(), false),
+        (Storage::Shared("b".into()), "/b".to_owned(), true),
+        (empty.clone(), "/c".to_owned(), false),
+        (empty, "/work".to_owned(), false),
+        (Storage::Config("d".into()), "/etc/d.conf".to_owned(), true),
+    ];
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn only_mounted_configs_are_kept() {
+    let text = "configs: [{id: a, value: ''}, {id: b, value: x}]\n\
+                services: {www: {command: x, configMounts: [{id: a, dir: /etc, filename: a}]}}";
+    let configs = parse(text).unwrap().configs;
+    assert_eq!(configs, [("a".to_owned(), String::new())].into());
+}
+
+#[test]
+fn refuses_invalid_mounts() {
+    let many: Vec<_> = (0..33).map(|number| format!("/{number}")).collect();
+    let many = format!("volumes: [{}]", many.join(", "));
+    for (keys, expected) in [
+        ("volumes: [data]", "must be absolute"),
+        ("volumes: [/]", "must be absolute"),
+        ("volumes: ['/proc/../etc:/x']", "must be absolute"),
+        ("volumes: ['a:/b:z']", "a volume must be /path"),
+        ("volumes: [':/b']", "must have 1 to 255 bytes"),
+        ("volumes: ['/${A}']", "cannot contain variables"),
+        ("volumes: ['a:/x', 'b:/x/']", "have the path /x"),
+        ("volumes: ['/nfs/shared:/x']", "is reserved"),
+        (&many, "at most 32 mounts"),
+        ("volumeOptions: [{}]", "must have one of emptyDir"),
+        (
+            "volumeOptions: [{emptyDir: {id: a/b, mountPath: /a}}]",
+            "id must be 1 to 63",
+        ),
+        (
+            "volumeOptions: [{emptyDir: {id: a, mountPath: /a, sizeLimit: 1GB}}]",
+            "sizeLimit must be a size",
+        ),
+        (
+            "volumeOptions: [{awsEfs: {id: a, mountPath: /a}}]",
+            "has no accessMode",
+        ),
+        (
+            "configMounts: [{id: a, dir: /etc, filename: ..}]",
+            "must be absolute",
+        ),
+    ] {
+        let error = refused(&format!("services: {{www: {{command: x, {keys}}}}}"));
+        assert!(error.contains(expected), "{keys}: {error}");
+    }
+}

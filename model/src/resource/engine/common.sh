@@ -38,18 +38,23 @@ prepare_volume() {
 
 flush() { sync -f "$volume" 2>/dev/null || sync; }
 
+exec_entrypoint() {
+    entrypoint=$(program docker-entrypoint.sh /docker-entrypoint.sh /entrypoint.sh 2>/dev/null) ||
+        fail "the image has no docker-entrypoint.sh; use one that is based on the official image"
+    exec "$entrypoint" "$@"
+}
+
 # initialise_with_entrypoint CHECK SIGNAL ARGUMENT...: an image's entrypoint initialises the data and
 # then becomes the server. This stops the server as soon as the check passes.
 initialise_with_entrypoint() {
     check=$1 signal=$2
     shift 2
-    entrypoint=$(program docker-entrypoint.sh)
-    "$entrypoint" "$@" &
+    exec_entrypoint "$@" &
     server=$!
     # Process 1 of a container ignores signals that have no handler.
     trap 'exit 1' INT TERM
     until ("$check") >/dev/null 2>&1; do
-        kill -0 "$server" 2>/dev/null || [ -d "/proc/$server" ] || fail "the initialisation failed"
+        kill -0 "$server" 2>/dev/null || fail "the initialisation failed"
         sleep 0.2
     done
     kill -s "$signal" "$server"

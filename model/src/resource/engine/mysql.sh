@@ -19,7 +19,7 @@ do_serve() {
     local options=(--skip-name-resolve --host-cache-size=0 --max-allowed-packet=1G)
     [[ $("$daemon" --version) != *MariaDB* ]] || options+=(--log-warnings=1)
     prepare_volume initialise
-    if in_image; then exec docker-entrypoint.sh "${daemon##*/}" "${options[@]}" --datadir="$data" --port="$port"; fi
+    if in_image; then exec_entrypoint "${daemon##*/}" "${options[@]}" --datadir="$data" --port="$port"; fi
     # A relative path of the socket is not limited by the length of the volume's path.
     exec "$daemon" --no-defaults "${options[@]}" --datadir="$data" --port="$port" --socket=mysqld.sock \
         --pid-file=mysqld.pid --character-set-server=utf8mb4

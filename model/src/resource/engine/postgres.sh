@@ -21,7 +21,7 @@ do_serve() {
     # No other server has the volume, but after a crash another process may have the recorded pid.
     rm -f "$data/postmaster.pid"
     export PGDATA=$data
-    if in_image; then exec docker-entrypoint.sh postgres; fi
+    if in_image; then exec_entrypoint postgres; fi
     # SIGTERM would wait for all clients to disconnect. An image has STOPSIGNAL for this.
     postgres -c listen_addresses='*' -c unix_socket_directories= &
     server=$!
@@ -38,6 +38,9 @@ initialise() {
     else
         initialise_with_packages
     fi
+    # The images trust connections from 127.0.0.1, which is where forwarded ones come from. The
+    # method md5 uses SCRAM if the password is stored that way.
+    printf 'local all all trust\nhost all all all md5\n' >"$staging/pg_hba.conf"
     # An export and an import lock every table in one transaction.
     echo 'max_locks_per_transaction = 256' >>"$staging/postgresql.conf"
 }
@@ -49,7 +52,6 @@ initialise_with_packages() (
     echo "postgres:x:$UID:" >"$NSS_WRAPPER_GROUP"
     initdb --username=app --pwfile=<(echo "$FLEET_PASSWORD") --auth=scram-sha-256 \
         --encoding=UTF8 --locale=C.UTF-8 --no-sync >/dev/null
-    echo 'host all all all scram-sha-256' >"$staging/pg_hba.conf"
     postgres --single -c exit_on_error=on postgres <<<'CREATE DATABASE app' >/dev/null
     if [ "$0" = postgis ]; then
         postgres --single -c exit_on_error=on app <<<'CREATE EXTENSION postgis' >/dev/null
@@ -105,11 +107,14 @@ do_dump() {
 do_restore() {
     receive
     require_end '' '^-- PostgreSQL database cluster dump complete'
-    export PGDATABASE=template1
-    # The dump drops only its own databases, and cannot drop templates such as template_postgis.
+    export PGOPTIONS='-c client_min_messages=warning' PGDATABASE=postgres
+    # The dump drops and creates postgres and template1, so an interruption can leave one missing.
+    batch --command='SELECT' >/dev/null 2>&1 || PGDATABASE=template1
+    # It does not drop databases that it lacks, and cannot drop templates such as template_postgis.
     batch --quiet >/dev/null <<'SQL'
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname IS NOT NULL AND pid <> pg_backend_pid();
-SELECT 'CREATE DATABASE postgres' WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = 'postgres') \gexec
+SELECT format('CREATE DATABASE %I TEMPLATE template0', name) FROM unnest(ARRAY['postgres', 'template1']) AS name
+WHERE name NOT IN (SELECT datname FROM pg_database) \gexec
 SELECT format('ALTER DATABASE %I IS_TEMPLATE false', datname), format('DROP DATABASE %I', datname)
 FROM pg_database WHERE datname NOT IN ('postgres', 'template0', 'template1') \gexec
 SQL

@@ -2,6 +2,7 @@
 //! clap checks options, converts values and writes the help pages.
 
 mod autoscaling;
+mod balancer;
 mod certificate;
 mod cluster;
 mod environment;
@@ -29,6 +30,7 @@ use std::sync::LazyLock;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use autoscaling::{AutoscalingVerb, Policy, Target, TargetOptions};
+pub use balancer::BalancerVerb;
 pub use certificate::{CertificateAdd, CertificateVerb, Challenge};
 pub use cluster::{BackupArgs, BackupVerb, CaVerb, ClusterVerb, Every, RecoverFrom};
 pub use environment::{
@@ -183,6 +185,9 @@ pub enum Noun {
     /// List or restart services
     #[command(subcommand)]
     Services(ServiceVerb),
+    /// List or move the TCP and UDP ports of services
+    #[command(subcommand)]
+    Balancers(BalancerVerb),
     /// Manage the databases and caches of an environment
     #[command(subcommand)]
     Resources(ResourceVerb),

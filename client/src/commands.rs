@@ -2,6 +2,7 @@
 //! such as `apps`).
 
 mod apps;
+mod balancers;
 mod build;
 mod builds;
 mod certificate;
@@ -61,6 +62,7 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
         Noun::Volumes(verb) => Box::pin(volumes::run(session, verb)).await,
         Noun::Configs => Box::pin(config_files::list(session)).await,
         Noun::Services(verb) => Box::pin(services::run(session, verb)).await,
+        Noun::Balancers(verb) => Box::pin(balancers::run(session, verb)).await,
         Noun::Resources(verb) => Box::pin(resources::run(session, verb)).await,
         Noun::Database(verb) => Box::pin(resources::database::run(session, verb)).await,
         Noun::Exec(options) => Box::pin(exec::run(session, options)).await,

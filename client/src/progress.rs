@@ -18,6 +18,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Time, escape};
 use crate::session::Session;
+use crate::view::BalancerList;
 
 /// Waits until the goal is reached, and returns the last line.
 ///
@@ -107,6 +108,13 @@ async fn follow(session: &mut Session, target: WaitTarget, style: Style) -> Resu
         .await;
     printer.stop();
     let line = last?;
+    if let (ProgressOutcome::Ok, Some(rollout)) = (line.outcome(), &line.rollout) {
+        let problems = rollout.route_problems.iter();
+        let problems = problems.map(|problem| format!("warning: {problem}"));
+        for note in problems.chain(BalancerList::new(&rollout.balancers).notes()) {
+            session.console.eprintln(&note);
+        }
+    }
     match line.outcome() {
         ProgressOutcome::Ok => Ok(line),
         ProgressOutcome::Timeout => Err(Failure::timed_out(line.text)),

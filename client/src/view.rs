@@ -4,6 +4,7 @@
 mod app;
 mod autoscaling;
 mod backup;
+mod balancer;
 mod build;
 mod certificate;
 mod cluster;
@@ -39,6 +40,7 @@ mod golden;
 pub(crate) use app::{AppList, AppView};
 pub(crate) use autoscaling::AutoscalingView;
 pub(crate) use backup::{BackupList, BackupView, RecoveredView, RestoredView};
+pub(crate) use balancer::BalancerList;
 pub(crate) use build::{BuildList, BuildLogView, BuildView, BuiltView};
 pub(crate) use certificate::{CertificateList, CertificateView};
 pub(crate) use cluster::ClusterView;

@@ -252,6 +252,10 @@ pub struct Artefact {
     pub replicas: Vec<String>,
 }
 
+/// The capability of workers that support [`HealthCheck::tls`]. Older workers would check without
+/// TLS, which always fails.
+pub const TLS_CHECKS_CAPABILITY: &str = "TLS checks";
+
 /// The check that decides whether a frontend gets requests. A zero duration means the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct HealthCheck {
@@ -263,6 +267,9 @@ pub struct HealthCheck {
     /// One of [`Assignment::ports`]. `None`: the main port.
     #[wire(2200)]
     pub port: Option<u16>,
+    /// HTTP and gRPC checks use TLS, without verifying the certificate.
+    #[wire(2250)]
+    pub tls: bool,
     #[wire(3)]
     pub interval: Duration,
     #[wire(4)]
@@ -288,7 +295,7 @@ pub enum CheckKind {
     Http,
     #[wire(2)]
     Tcp,
-    /// `grpc.health.v1.Health/Check` for the whole server, without TLS.
+    /// `grpc.health.v1.Health/Check` for the whole server.
     #[wire(3)]
     Grpc,
     /// HEALTHCHECK of the image, and a TCP connection if the frontend has a port.
@@ -306,6 +313,9 @@ pub struct RepeatedCheck {
     /// One of [`Assignment::ports`]. `None`: the main port.
     #[wire(2200)]
     pub port: Option<u16>,
+    /// HTTP and gRPC checks use TLS, without verifying the certificate.
+    #[wire(2250)]
+    pub tls: bool,
     /// The delay before the first check. A liveness check counts it from the success of the startup
     /// check, if there is one.
     #[wire(3)]

@@ -46,8 +46,15 @@ pub fn violations(state: &State) -> Vec<String> {
     whitelists_are_consistent(state, &mut problems);
     ssh_keys_are_consistent(state, &mut problems);
     crate::volume::check::violations(state, &mut problems);
+    balancer_ports_are_unique(state, &mut problems);
     acme_is_consistent(state, &mut problems);
     problems
+}
+
+fn balancer_ports_are_unique(state: &State, problems: &mut Vec<String>) {
+    let mut seen = BTreeSet::new();
+    let repeated = crate::command::assigned_ports(state).filter(|(_, port)| !seen.insert(*port));
+    problems.extend(repeated.map(|(_, port)| format!("two balancers listen on {port}")));
 }
 
 /// Job ids are unique, and the build and node of each active job exist.

@@ -9,6 +9,7 @@ mod advance;
 mod app;
 mod apply;
 mod backup;
+mod balancer;
 mod base;
 mod build;
 mod certificate;
@@ -51,6 +52,8 @@ mod volume;
 
 pub use access::{Change as AccessChange, LimitChange};
 pub use backup::BackupResult;
+pub use balancer::MoveBalancerPort;
+pub(crate) use balancer::assigned_ports;
 pub use build::NewBuild;
 pub use certificate::acme::{
     Change as AcmeChange, Failed as AcmeFailed, NewManaged, NewPlaced as PlacedOrder,

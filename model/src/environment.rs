@@ -20,6 +20,7 @@ use crate::{
     builtin::{ALLOW_ALL, DEFAULT_ENVIRONMENT, SELF_SIGNED},
     ids::{EnvironmentKey, EnvironmentName, ReleaseId, ServiceName},
     logs::LogSettings,
+    port::TransportPort,
     release::Variables,
     scaling::Autoscaling,
     time::Millis,
@@ -50,12 +51,28 @@ pub struct Environment {
     /// The variables whose values are hidden on a terminal. This affects display only.
     #[wire(11)]
     pub masked_variables: OrdSet<Arc<str>>,
+    /// For each port that a balancer of a loaded release requests, the port on which the ingress
+    /// listens. No two balancers of the cluster listen on the same port.
+    #[wire(2250)]
+    pub balancer_ports: OrdMap<TransportPort, u16>,
     /// The environment is removed once all its releases are unloaded.
     #[wire(9)]
     pub destroying: bool,
     /// Log index of the last change.
     #[wire(10)]
     pub revision: u64,
+}
+
+impl Environment {
+    /// Returns the port on which the ingress listens for a port that a balancer requests.
+    #[must_use]
+    pub fn listen_port(&self, requested: TransportPort) -> Option<TransportPort> {
+        let number = *self.balancer_ports.get(&requested)?;
+        Some(TransportPort {
+            number,
+            ..requested
+        })
+    }
 }
 
 /// The release that was active before. The CLI shows `Never` and `None` differently.

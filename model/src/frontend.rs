@@ -206,8 +206,13 @@ impl Frontend {
             Phase::Lost => self.observed.served,
             _ => false,
         };
-        let has_port = self.observed.address.is_some() || !self.observed.ports.is_empty();
-        self.desired == Desired::Run && may_respond && has_port
+        self.desired == Desired::Run && may_respond && self.has_address()
+    }
+
+    /// Whether its worker has reported the address of a port.
+    #[must_use]
+    pub fn has_address(&self) -> bool {
+        self.observed.address.is_some() || !self.observed.ports.is_empty()
     }
 
     /// Returns the `ip:port` on its node that leads to `port` of `service`, once it has started.

@@ -72,6 +72,10 @@ name!(
     TimerName, "timer", 63
 );
 name!(
+    /// A balancer of a manifest.
+    BalancerName, "balancer", 63
+);
+name!(
     /// A snapshot of an app.
     SnapshotName, "snapshot", 63
 );

@@ -4,6 +4,7 @@
 //! `${NAME}` references belong to a release: [`Manifest::interpolate`] substitutes them when the
 //! release is loaded.
 
+mod balancer;
 pub mod check;
 mod declared;
 mod external;
@@ -24,6 +25,7 @@ mod variables;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::{
+    balancer::{Balancer, BalancerPort, MAX_BALANCER_PORTS},
     check::{Requirement, domain, health_path, network},
     declared::{Declared, Variable},
     external::{ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, parse_thousandths},
@@ -43,7 +45,7 @@ pub use self::{
 };
 use fleet_wire::{Wire, with};
 
-use crate::ids::{ResourceName, ServiceName, TimerName};
+use crate::ids::{BalancerName, ResourceName, ServiceName, TimerName};
 
 /// The manifest of a build: its original text and the keys that this version supports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
@@ -68,7 +70,9 @@ pub struct Manifest {
     /// Version 0.1.0 stored only the names of resources, so such a build cannot be loaded.
     #[wire(5)]
     pub v1_resources: BTreeSet<String>,
-    /// Names of the balancers; see [`Manifest::unsupported`].
+    #[wire(2250)]
+    pub balancers: BTreeMap<BalancerName, Balancer>,
+    /// Version 0.1.0 stored only the names of balancers, so such a build cannot be loaded.
     #[wire(6)]
-    pub balancers: BTreeSet<String>,
+    pub v1_balancers: BTreeSet<String>,
 }

@@ -147,6 +147,13 @@ fn masked(address: IpAddr, bits: u8) -> IpAddr {
     }
 }
 
+/// Parses the whitelist of a manifest. `None` allows all clients. Invalid entries, which are rejected
+/// when the release is loaded, allow no client.
+pub(crate) fn whitelist(texts: &[String]) -> Option<Vec<Network>> {
+    let networks = texts.iter().filter_map(|text| text.parse().ok());
+    (!texts.is_empty()).then(|| networks.collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,15 +1,19 @@
 //! The route table, derived from the state.
 
+mod balancer;
+
 use std::collections::BTreeMap;
 
+pub use self::balancer::BalancerRoute;
 use crate::{
     State,
     access::RequestLimits,
     environment::{Environment, Loaded, LoadedStatus},
     ids::{EnvironmentKey, FrontendId, LoadedKey, ReleaseId, ServiceName},
     manifest::{Service, check},
-    network::Network,
+    network::{Network, whitelist},
     plan::standby,
+    port::TransportPort,
     time::Millis,
 };
 
@@ -31,14 +35,17 @@ pub struct EnvironmentRoutes {
     pub backends: BTreeMap<Target, BTreeMap<FrontendId, Backend>>,
     /// The proxy options of each target.
     pub options: BTreeMap<Target, TargetOptions>,
+    /// By the port on which the ingress listens.
+    pub balancers: BTreeMap<TransportPort, BalancerRoute>,
 }
 
 /// A routable frontend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backend {
     pub address: String,
-    /// It uses HTTP/2 with prior knowledge, as gRPC does.
+    /// It uses HTTP/2, as gRPC does.
     pub http2: bool,
+    pub tls: bool,
 }
 
 /// The proxy options from the manifest of a service.
@@ -88,12 +95,9 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
         hosts: BTreeMap::new(),
         backends: BTreeMap::new(),
         options: BTreeMap::new(),
+        balancers: balancer::routes(state, environment),
     };
-    // The first release of an environment gets traffic only when it is complete.
-    let shared = state
-        .rollouts
-        .get(key)
-        .filter(|rollout| rollout.phase.shares_traffic() && rollout.outgoing.is_some());
+    let shared = state.sharing_rollout(key);
     for (loaded_key, loaded) in state.loaded_in(key) {
         let release = Some(&loaded_key.release);
         let sharing = shared.is_some_and(|rollout| rollout.concerns(&loaded_key.release));
@@ -112,7 +116,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                 sticky: service.sticky,
                 streams_requests: service.runtime.streams_requests,
                 drain: service.drain.unwrap_or(environment.settings.drain),
-                whitelists: whitelist_of(service).into_iter().collect(),
+                whitelists: whitelist(&service.whitelist).into_iter().collect(),
             };
             let target = Target {
                 release: release.cloned(),
@@ -156,6 +160,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                 let backend = Backend {
                     address: address.clone(),
                     http2: service.is_some_and(Service::uses_http2),
+                    tls: service.is_some_and(|service| service.runtime.tls),
                 };
                 let target = Target {
                     release: release.cloned(),
@@ -175,14 +180,6 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
     // host, and an ingress would reject the table.
     routes.hosts.retain(|host, _| check::domain(host).is_ok());
     Some(routes)
-}
-
-/// Returns the whitelist in a service's manifest, if any. Invalid entries, which are rejected when
-/// the release is loaded, allow no client.
-fn whitelist_of(service: &Service) -> Option<Vec<Network>> {
-    let texts = &service.whitelist;
-    let networks = texts.iter().filter_map(|text| text.parse().ok());
-    (!texts.is_empty()).then(|| networks.collect())
 }
 
 impl TargetOptions {

@@ -105,6 +105,7 @@ pub enum ProblemKind {
     StartFailed,
     ControlFailed,
     IngressFailed,
+    RouteFailed,
     DiskFull,
     ClockOffset,
     /// Reported by a newer version.
@@ -112,7 +113,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    const NAMES: [(Self, &'static str); 12] = [
+    const NAMES: [(Self, &'static str); 13] = [
         (Self::NoLeader, "NO_LEADER"),
         (Self::NotFollowing, "NOT_FOLLOWING"),
         (Self::NoQuorum, "NO_QUORUM"),
@@ -123,6 +124,7 @@ impl ProblemKind {
         (Self::StartFailed, "START_FAILED"),
         (Self::ControlFailed, "CONTROL_FAILED"),
         (Self::IngressFailed, "INGRESS_FAILED"),
+        (Self::RouteFailed, "ROUTE_FAILED"),
         (Self::DiskFull, "DISK_FULL"),
         (Self::ClockOffset, "CLOCK_OFFSET"),
     ];
@@ -142,7 +144,10 @@ impl ProblemKind {
     /// Whether only the leader can detect it.
     #[must_use]
     pub fn needs_leader(self) -> bool {
-        matches!(self, Self::NotFollowing | Self::IngressLost)
+        matches!(
+            self,
+            Self::NotFollowing | Self::IngressLost | Self::RouteFailed
+        )
     }
 
     /// Whether the node fails in one of its roles, so that it must not be shown as ready.

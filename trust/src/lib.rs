@@ -6,6 +6,7 @@
 //! authenticates callers, and the control process authorises them. See docs/security.md.
 
 mod accept;
+mod app;
 mod authority;
 mod base32;
 mod credentials;
@@ -20,6 +21,7 @@ mod token;
 mod web;
 
 pub use accept::{Caller, Incoming, Peer, TlsIo};
+pub use app::AppStream;
 pub use authority::{Authority, AuthorityError, LIFETIME, SignedCertificate};
 pub use credentials::{Credentials, CredentialsError};
 pub use dial::{Connector, ExpectedPeer, connector};
@@ -40,6 +42,7 @@ pub use web::{
 
 /// The ALPN id of HTTP/2, which gRPC requires.
 const H2: &[u8] = b"h2";
+const HTTP_1_1: &[u8] = b"http/1.1";
 
 /// The only cryptography provider in use.
 fn provider() -> std::sync::Arc<rustls::crypto::CryptoProvider> {

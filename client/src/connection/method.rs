@@ -42,6 +42,7 @@ macro_rules! impl_service_client {
 
 impl_service_client!(
     apps_client::AppsClient,
+    balancers_client::BalancersClient,
     blobs_client::BlobsClient,
     builds_client::BuildsClient,
     certificates_client::CertificatesClient,

@@ -26,7 +26,6 @@ const DEFAULT_VERBS: [&str; 3] = ["list", "show", "status"];
 const UNAVAILABLE_NOUNS: &[&str] = &[
     "api",
     "auth",
-    "balancers",
     "deploy-debug",
     "limits",
     "notifications",

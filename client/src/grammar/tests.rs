@@ -178,7 +178,6 @@ fn unavailable_commands_are_reported_as_such() {
         "notifications list",
         "builds export BABCDEFGHI",
         "services triggers",
-        "balancers",
         "ssl",
         "deploy-debug",
         "test",

@@ -204,6 +204,7 @@ pub(super) const SYNONYMS: &[&[&str]] = &[
     &["cert", "certs", "certificate", "certificates"],
     &["key", "keys"],
     &["timers", "timer"],
+    &["balancers", "balancer"],
     &["whitelist", "whitelists", "allowlist"],
 ];
 

@@ -7,6 +7,7 @@ use fleet_proto::v1::{
 
 use crate::failure::Result;
 use crate::output::Console;
+use crate::view::BalancerList;
 
 /// The maximum number of lines about services. It keeps the output of `fleet deploy`, which has
 /// seven other lines, within ten lines.
@@ -121,6 +122,10 @@ impl Summary {
         let urls: Vec<_> = urls.filter(|url| !url.is_empty()).collect();
         if outcome == ProgressOutcome::Ok && !urls.is_empty() {
             console.line(&format!("URL: {}", join_truncated(&urls, " ")))?;
+        }
+        let endpoints = BalancerList::new(&self.rollout.balancers).endpoints();
+        if outcome == ProgressOutcome::Ok && !endpoints.is_empty() {
+            console.line(&format!("Balancers: {}", join_truncated(&endpoints, " ")))?;
         }
         Ok(())
     }

@@ -95,6 +95,7 @@ impl State {
                 app::set_default_environment(self, &environment, actor)
             }
             Command::SqlScript(app, change) => super::sql_script::change(self, &app, change, actor),
+            Command::MoveBalancerPort(change) => super::balancer::move_port(self, change, actor),
             Command::CreateBuild(build) => build::create(self, build, actor),
             Command::Git(app, change) => super::git::change(self, &app, *change, actor),
             Command::RecordCopy { digest, node } => build::record_copy(self, &digest, node),

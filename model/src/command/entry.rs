@@ -157,6 +157,8 @@ pub enum Command {
     },
     #[wire(2351)]
     SqlScript(#[wire(1)] AppName, #[wire(flatten)] SqlScriptChange),
+    #[wire(2250)]
+    MoveBalancerPort(super::balancer::MoveBalancerPort),
     #[wire(23)]
     CreateBuild(NewBuild),
     #[wire(1140)]

@@ -85,6 +85,7 @@ pub(super) fn new_environment(state: &mut State, key: EnvironmentKey) {
         newest_release: None,
         settings: Settings::initial(&key.name),
         masked_variables: imbl::OrdSet::new(),
+        balancer_ports: imbl::OrdMap::new(),
         destroying: false,
         revision: state.index,
     };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use fleet_wire::Wire;
 
 use super::{
-    Code, Detail, Rejection, base,
+    Code, Detail, Rejection, balancer, base,
     checks::{refuse_if_destroying, refuse_if_protected, refuse_if_rolling},
     prepare::{first_counts, prepare, release_of, without_failures},
     rollout,
@@ -78,6 +78,7 @@ pub(super) fn load(
         ..loaded
     };
     state.loaded.insert(loaded_key, fresh);
+    balancer::assign_ports(state, key)?;
     touch(state, key);
     state.reroute(key);
     let label = state.stored_label(&release, &name);
@@ -222,6 +223,7 @@ pub(super) fn settle(
     let message = match verdict {
         LoadResult::Gone => {
             state.loaded.remove(key);
+            balancer::assign_ports(state, environment)?;
             state.reroute(environment);
             format!("release {label} is unloaded from {}", environment.name)
         }

@@ -220,6 +220,7 @@ fn start(
         ..loaded
     };
     state.loaded.insert(incoming, fresh);
+    super::balancer::assign_ports(state, key)?;
     let id = begin(
         state,
         key,

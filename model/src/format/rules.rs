@@ -45,6 +45,7 @@ impl Command {
             Self::Job(_) => FormatLevel::V2,
             Self::Volume(_) | Self::SetConfig { .. } => FormatLevel::V2,
             Self::Key(_) => FormatLevel::V2,
+            Self::MoveBalancerPort(_) => FormatLevel::V2,
             Self::Timer(_) => FormatLevel::V2,
             Self::RecordSession(_) => FormatLevel::V2,
             Self::Git(..) => FormatLevel::V2,
@@ -123,6 +124,7 @@ impl Manifest {
         };
         if !self.timers.is_empty()
             || !self.resources.is_empty()
+            || !self.balancers.is_empty()
             || self.services.values().any(needs_v2)
         {
             FormatLevel::V2

@@ -86,8 +86,8 @@ pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
 }
 
 /// Removes the options that plain processes do not use, so that the build can be stored at format
-/// level 1 (that of fleet 0.1.0). Plain processes use only `streams_requests`, mounts and the
-/// directory, whose default is the root.
+/// level 1 (that of fleet 0.1.0). Plain processes use only `streams_requests`, `tls`, mounts and
+/// the directory, whose default is the root.
 fn omit_unused_options(manifest: &mut Manifest) {
     for service in manifest.services.values_mut() {
         let directory = service.runtime.directory.take();
@@ -95,6 +95,7 @@ fn omit_unused_options(manifest: &mut Manifest) {
             directory: directory.filter(|path| !path.is_empty()),
             streams_requests: service.runtime.streams_requests,
             mounts: std::mem::take(&mut service.runtime.mounts),
+            tls: service.runtime.tls,
             ..RuntimeOptions::default()
         };
     }

@@ -40,6 +40,10 @@ impl Manifest {
                 format!("with the variables of this release, {problem} (resource {name})")
             })?;
         }
+        for (name, balancer) in &mut manifest.balancers {
+            whitelist(&mut balancer.whitelist, variables)
+                .map_err(|problem| format!("{problem} (balancer {name})"))?;
+        }
         for (name, timer) in &mut manifest.timers {
             let template = timer.schedule.as_str();
             if names_in(template).next().is_some() {
@@ -143,21 +147,7 @@ fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), Strin
         .and_then(|check| check.path.as_mut());
     path("startupProbe.path", startup, variables)?;
     list("domain", &mut service.domains, variables, check::domain)?;
-    let restricted = !service.whitelist.is_empty();
-    let template = service.whitelist.join(", ");
-    list(
-        "whitelist",
-        &mut service.whitelist,
-        variables,
-        check::network,
-    )?;
-    // Reject a whitelist that expands to nothing, because an empty one allows all clients.
-    if restricted && service.whitelist.is_empty() {
-        return Err(format!(
-            "whitelist {template:?} contains no network with the variables of \
-             this release"
-        ));
-    }
+    whitelist(&mut service.whitelist, variables)?;
     let image = service.image.as_mut().into_iter();
     let build = service.build.as_mut().into_iter().flat_map(|build| {
         [&mut build.path, &mut build.manifest]
@@ -171,6 +161,20 @@ fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), Strin
     let selector = service.node_selector.values_mut();
     for text in image.chain(build).chain(labels).chain(selector) {
         *text = substitute(text, variables);
+    }
+    Ok(())
+}
+
+fn whitelist(networks: &mut Vec<String>, variables: &Variables) -> Result<(), String> {
+    let restricted = !networks.is_empty();
+    let template = networks.join(", ");
+    list("whitelist", networks, variables, check::network)?;
+    // Reject a whitelist that expands to nothing, because an empty one allows all clients.
+    if restricted && networks.is_empty() {
+        return Err(format!(
+            "whitelist {template:?} contains no network with the variables of \
+             this release"
+        ));
     }
     Ok(())
 }

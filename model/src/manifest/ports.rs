@@ -35,6 +35,13 @@ impl Service {
         number.filter(|number| Some(TransportPort::tcp(*number)) != self.main_port())
     }
 
+    /// Whether a check uses TLS. `checked` is its own port, if it has one.
+    #[must_use]
+    pub fn checks_with_tls(&self, checked: Option<&Port>) -> bool {
+        let port = checked.or(self.port.as_ref());
+        port.is_some_and(|port| port.scheme.uses_tls())
+    }
+
     /// Returns the ports that checks use instead of `port`.
     pub(crate) fn check_ports(&self) -> impl Iterator<Item = &Port> {
         let liveness = self.liveness.iter().flat_map(|check| &check.port);

@@ -166,6 +166,10 @@ pub struct RuntimeOptions {
     /// The mounts of the service and of its `initContainer`.
     #[wire(2100)]
     pub mounts: Vec<ServiceMount>,
+    /// The scheme of the port uses TLS. Version 0.1.0 stored such a scheme without this flag, and
+    /// refused to load the release.
+    #[wire(2250)]
+    pub tls: bool,
 }
 
 /// A command to run.
@@ -281,6 +285,11 @@ pub enum Scheme {
 
 impl Scheme {
     pub const ALL: [Self; 4] = [Self::Http, Self::Https, Self::Grpc, Self::SecureGrpc];
+
+    #[must_use]
+    pub fn uses_tls(self) -> bool {
+        matches!(self, Self::Https | Self::SecureGrpc)
+    }
 }
 
 impl fmt::Display for Scheme {
@@ -365,11 +374,11 @@ impl Service {
         wanted.all(|(label, value)| labels.get(label) == Some(value))
     }
 
-    /// Whether its frontends use HTTP/2 with prior knowledge.
+    /// Whether its frontends use HTTP/2.
     #[must_use]
     pub fn uses_http2(&self) -> bool {
         let scheme = self.port.as_ref().map(|port| port.scheme);
-        scheme == Some(Scheme::Grpc)
+        matches!(scheme, Some(Scheme::Grpc | Scheme::SecureGrpc))
     }
 
     /// Whether the ingress routes to it.

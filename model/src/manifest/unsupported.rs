@@ -1,6 +1,6 @@
 //! Manifest features that this version parses but does not support.
 
-use super::{Manifest, Port, Scale, Scheme, Service};
+use super::{Manifest, Port, Scale, Service};
 use crate::ids::ServiceName;
 
 impl Manifest {
@@ -21,7 +21,7 @@ impl Manifest {
         for (names, kind, verb) in [
             (&self.v1_timers, "timer", "run"),
             (&self.v1_resources, "resource", "run"),
-            (&self.balancers, "balancer", "listen"),
+            (&self.v1_balancers, "balancer", "listen"),
         ] {
             all.extend(names.iter().map(|name| {
                 format!("{kind} {name:?} cannot {verb} yet: {kind}s come with a later version")
@@ -59,9 +59,9 @@ fn unsupported(name: &ServiceName, service: &Service) -> Vec<String> {
              until a frontend runs: its scale.min must be at least 1"
         ));
     }
-    // The ingress and the checks do not use TLS, so the service would never become healthy.
     if let Some(Port { scheme, .. }) = &service.port
-        && matches!(scheme, Scheme::Https | Scheme::SecureGrpc)
+        && scheme.uses_tls()
+        && !service.runtime.tls
     {
         all.push(format!(
             "service {name:?} cannot have a port of {scheme} yet: TLS to frontends comes with a \
@@ -89,7 +89,7 @@ fn unsupported(name: &ServiceName, service: &Service) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::{Run, Startup, Timings},
+        super::{Run, Scheme, Startup, Timings},
         *,
     };
 
@@ -110,7 +110,7 @@ mod tests {
         let mut resources = manifest(|_| ());
         resources.v1_resources = ["main".to_owned()].into();
         let mut balancers = manifest(|_| ());
-        balancers.balancers = ["udp".to_owned()].into();
+        balancers.v1_balancers = ["udp".to_owned()].into();
         let cases = [
             (
                 timers,

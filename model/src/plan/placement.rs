@@ -16,7 +16,7 @@ use std::{
 use self::{capacity::Requested, volumes::Needs};
 use crate::{
     State, Time,
-    assignment::{PORTS_CAPABILITY, PRIVILEGED_CAPABILITY},
+    assignment::{PORTS_CAPABILITY, PRIVILEGED_CAPABILITY, TLS_CHECKS_CAPABILITY},
     environment::Loaded,
     frontend::{Desired, Frontend},
     ids::{LoadedKey, NodeId, ServiceName},
@@ -78,7 +78,7 @@ type Filter = (fn(&Candidate<'_>) -> bool, &'static str);
 const NO_CPU: &str = "have too little free CPU";
 const NO_MEMORY: &str = "have too little free memory";
 
-const FILTERS: [Filter; 14] = [
+const FILTERS: [Filter; 15] = [
     (|c| c.node.has(Role::Worker), "are not workers"),
     (|c| c.node.lease != Lease::New, "have never connected"),
     (|c| c.node.lease == Lease::Ready, "do not respond"),
@@ -133,6 +133,10 @@ const FILTERS: [Filter; 14] = [
                 .is_none_or(|service| allows_privileges(c.node, service))
         },
         "do not have the setting allow_privileged",
+    ),
+    (
+        |c| c.service.is_none_or(|s| !s.runtime.tls) || c.node.supports(TLS_CHECKS_CAPABILITY),
+        "need a newer fleetd to check a port with TLS",
     ),
     (|c| c.fits.0, NO_CPU),
     (|c| c.fits.1, NO_MEMORY),

@@ -16,15 +16,15 @@ use crate::{
 };
 
 /// Returns [`Roll::standby`] for a new promotion: the services whose old frontends stay on standby.
-/// Services without a public port are left out: a queue worker cannot be cut off from its work, and
-/// would keep running the old code.
+/// Services without a public port or a balancer are left out: a queue worker cannot be cut off from
+/// its work, and would keep running the old code.
 pub(crate) fn services(
     outgoing: &Loaded,
     targets: &OrdMap<ServiceName, u32>,
 ) -> OrdMap<ServiceName, u32> {
     let public = outgoing.manifest.services.iter();
     public
-        .filter(|(_, service)| service.public())
+        .filter(|(name, _)| outgoing.manifest.is_routed(name))
         .map(|(name, _)| (name.clone(), targets.get(name).copied().unwrap_or(0)))
         .collect()
 }

@@ -13,7 +13,6 @@ use crate::{
     environment::DEFAULT_DRAIN,
     frontend::{Desired, Frontend},
     ids::EnvironmentKey,
-    manifest::Service,
     report::{NodeName, Reason, Waiting},
     time::Millis,
 };
@@ -133,8 +132,8 @@ pub(super) fn stays_up_for(
 /// Whether the frontend may have been in a route table.
 fn may_have_been_routed(state: &State, frontend: &Frontend) -> bool {
     let loaded = state.loaded.get(&frontend.loaded);
-    let service = loaded.and_then(|loaded| loaded.manifest.services.get(&frontend.service));
-    frontend.observed.address.is_some() && service.is_none_or(Service::public)
+    frontend.has_address()
+        && loaded.is_none_or(|loaded| loaded.manifest.is_routed(&frontend.service))
 }
 
 fn drain_time(state: &State, frontend: &Frontend) -> Millis {

@@ -203,6 +203,7 @@ impl Engine {
         };
         HealthCheck {
             port: None,
+            tls: false,
             kind,
             argv,
             path: String::new(),

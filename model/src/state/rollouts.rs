@@ -3,6 +3,13 @@
 use crate::{State, ids::EnvironmentKey, rollout::Rollout, time::Millis};
 
 impl State {
+    /// Returns the promotion whose two releases share the traffic of an environment. The first
+    /// release of an environment gets traffic only when it is complete.
+    pub(crate) fn sharing_rollout(&self, key: &EnvironmentKey) -> Option<&Rollout> {
+        let rollout = self.rollouts.get(key);
+        rollout.filter(|rollout| rollout.phase.shares_traffic() && rollout.outgoing.is_some())
+    }
+
     /// Whether a rollout is in progress in an environment.
     #[must_use]
     pub fn is_rolling(&self, environment: &EnvironmentKey) -> bool {

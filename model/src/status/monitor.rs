@@ -33,6 +33,8 @@ pub struct View {
     pub followers: BTreeMap<NodeId, Follower>,
     /// Nodes whose ingress has a session. Used on the leader only.
     pub ingresses: BTreeSet<NodeId>,
+    /// For each ingress that cannot serve all routes, the first reason. Used on the leader only.
+    pub failed_routes: BTreeMap<NodeId, String>,
 }
 
 /// The reports that a control node has received. Every `now` is a reading of a monotonic clock.
@@ -141,6 +143,9 @@ impl Monitor {
             if is_leader && node.has(Role::Ingress) && !view.ingresses.contains(&node.id) {
                 let detail = "its ingress is not connected to the leader";
                 found.push(Problem::new(node.id, ProblemKind::IngressLost, detail));
+            }
+            if let Some(detail) = view.failed_routes.get(&node.id).filter(|_| is_leader) {
+                found.push(Problem::new(node.id, ProblemKind::RouteFailed, detail));
             }
             found.extend(self.agent(node, now));
             found.extend(self.disk(node.id, now));

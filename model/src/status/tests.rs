@@ -42,6 +42,7 @@ impl Cluster {
                 leader: Some(NodeId(1)),
                 followers: ids().map(|id| (id, follower)).collect(),
                 ingresses: ids().collect(),
+                failed_routes: BTreeMap::new(),
             },
             reports: senders.map(|sender| (sender, report.clone())).collect(),
             monitor: Monitor::default(),

@@ -6,6 +6,7 @@
 
 mod apps;
 mod autoscaling;
+mod balancers;
 mod blobs;
 mod builds;
 mod certificates;
@@ -95,6 +96,7 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
     let blobs = v1::blobs_server::BlobsServer::new(api());
     let mut routes = Routes::new(blobs.max_decoding_message_size(MAX_MESSAGE_BYTES))
         .add_service(v1::apps_server::AppsServer::new(api()))
+        .add_service(v1::balancers_server::BalancersServer::new(api()))
         .add_service(v1::builds_server::BuildsServer::new(api()))
         .add_service(v1::certificates_server::CertificatesServer::new(api()))
         .add_service(v1::cluster_server::ClusterServer::new(api()))

@@ -204,10 +204,12 @@ fn service_assignment(
         pre_stop: service.lifecycle.pre_stop.clone(),
         liveness: service.liveness.as_ref().map(|check| RepeatedCheck {
             port: service.extra_port_number(check.port.as_ref()),
+            tls: service.checks_with_tls(check.port.as_ref()),
             ..repeated_check(Some(&check.path), check.timings)
         }),
         startup: service.startup.as_ref().map(|check| RepeatedCheck {
             port: service.extra_port_number(check.port.as_ref()),
+            tls: service.checks_with_tls(check.port.as_ref()),
             ..repeated_check(check.path.as_ref(), check.timings)
         }),
         agent: service.agent,
@@ -277,6 +279,7 @@ fn image_health_check(service: &Service, image: &Image) -> Option<HealthCheck> {
         kind: CheckKind::Command,
         path: String::new(),
         port: None,
+        tls: false,
         interval: check.interval,
         timeout: check.timeout,
         start_deadline: unhealthy_after.max(service.health.start_deadline.into()),
@@ -297,6 +300,7 @@ fn health_check(service: &Service) -> HealthCheck {
         kind,
         path: path.cloned().unwrap_or_default(),
         port: service.extra_port_number(health.port.as_ref()),
+        tls: service.checks_with_tls(health.port.as_ref()),
         interval: health.interval.into(),
         timeout: health.timeout.into(),
         start_deadline: health.start_deadline.into(),
@@ -309,6 +313,7 @@ fn repeated_check(path: Option<&String>, timings: Timings) -> RepeatedCheck {
         kind: path.map_or(CheckKind::Tcp, |_| CheckKind::Http),
         path: path.cloned().unwrap_or_default(),
         port: None,
+        tls: false,
         grace: timings.grace.into(),
         interval: timings.interval.into(),
         timeout: timings.timeout.into(),

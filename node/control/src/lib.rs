@@ -37,6 +37,7 @@ pub mod recovery;
 mod registries;
 mod replica;
 mod retention;
+mod route_failures;
 mod routes;
 mod scheduled_backups;
 mod self_renewal;

@@ -108,5 +108,6 @@ fn view(context: &Context, state: &State) -> View {
         leader: leadership.leader.map(|peer| NodeId(peer.id)),
         followers: members.matched.iter().map(follower).collect(),
         ingresses: state.nodes.keys().copied().filter(connected).collect(),
+        failed_routes: context.observations.route_failures().by_node(state),
     }
 }

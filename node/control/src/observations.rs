@@ -18,6 +18,7 @@ use fleet_proto::internal::VolumeStatus;
 use tokio::sync::{Notify, watch};
 
 use crate::builds::output::{Output, Outputs};
+use crate::route_failures::{IngressSupport, RouteFailures};
 
 #[derive(Default)]
 pub(crate) struct ObservationStore {
@@ -43,6 +44,7 @@ struct Reports {
     output: Outputs,
     /// The last report of each worker about its volumes.
     volumes: BTreeMap<NodeId, Vec<VolumeStatus>>,
+    route_failures: RouteFailures,
 }
 
 /// Identifies one run of the agent on one machine.
@@ -292,6 +294,14 @@ impl ObservationStore {
                 self.changed.notify_one();
             }
         }
+    }
+
+    pub(crate) fn record_ingress_support(&self, node: NodeId, support: IngressSupport) {
+        self.lock().route_failures.record(node, support);
+    }
+
+    pub(crate) fn route_failures(&self) -> RouteFailures {
+        self.lock().route_failures.clone()
     }
 
     pub(crate) fn append_output(&self, chunk: Output) {

@@ -6,17 +6,18 @@ use fleet_model::{
     access::Limit,
     ids::{EnvironmentKey, FrontendId},
     network::Network,
+    port::{Protocol, TransportPort},
     route,
 };
 use fleet_proto::internal::{
-    Admitted, Backend, EnvironmentName, EnvironmentRoutes, HostRoute, ReleasePool, RouteDelta,
-    RouteLimit, RouteSettings, RouteTable, backend, ingress_order::Routes,
+    Admitted, Backend, BalancerRoute, EnvironmentName, EnvironmentRoutes, HostRoute, ReleasePool,
+    RouteDelta, RouteLimit, RouteSettings, RouteTable, backend, ingress_order::Routes,
 };
 use prost::Message as _;
 use ring::hmac;
 use sha2::{Digest as _, Sha256};
 
-use crate::certificates::KeyDecryptor;
+use crate::{certificates::KeyDecryptor, route_failures::listen_port};
 
 pub(super) fn full(state: &State, decryptor: &KeyDecryptor) -> RouteTable {
     let environments = state.environments.keys();
@@ -80,6 +81,7 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         hosts,
         backends,
         options,
+        balancers,
     } = route::environment(state, key)?;
     let hosts = hosts.into_iter().map(|(host, target)| HostRoute {
         host,
@@ -120,7 +122,45 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         requests: limit(request_limits.all),
         address_requests: limit(request_limits.per_address),
         body_bytes: request_limits.max_body_bytes.unwrap_or_default(),
+        balancers: balancers.into_iter().map(balancer).collect(),
     })
+}
+
+fn balancer((port, route): (TransportPort, route::BalancerRoute)) -> BalancerRoute {
+    let protocol = match port.protocol {
+        Protocol::Tcp => backend::Protocol::Tcp,
+        Protocol::Udp => backend::Protocol::Udp,
+    };
+    let backend = |(id, address): (FrontendId, String)| Backend {
+        frontend_id: id.0,
+        address,
+        protocol: protocol.into(),
+    };
+    BalancerRoute {
+        name: route.name.to_string(),
+        port: Some(listen_port(port)),
+        pool: Some(ReleasePool {
+            backends: route.backends.into_iter().map(backend).collect(),
+            drain_ms: Some(u32::try_from(route.drain.0).unwrap_or(u32::MAX)),
+            admitted: route.whitelists.iter().map(|one| networks(one)).collect(),
+            ..ReleasePool::default()
+        }),
+    }
+}
+
+/// Adapts routes to an ingress of version 0.1.0, which would reject all of them because of one
+/// unknown protocol. It ignores balancers.
+pub(super) fn without_tls_backends(mut routes: Routes) -> Routes {
+    let environments = match &mut routes {
+        Routes::Full(table) => &mut table.environments,
+        Routes::Delta(delta) => &mut delta.upsert,
+    };
+    for pool in environments.iter_mut().flat_map(|routes| &mut routes.pools) {
+        let plain = [backend::Protocol::Http1, backend::Protocol::Http2];
+        pool.backends
+            .retain(|backend| plain.contains(&backend.protocol()));
+    }
+    routes
 }
 
 fn networks(networks: &[Network]) -> Admitted {
@@ -139,9 +179,11 @@ fn limit(limit: Limit) -> Option<RouteLimit> {
 }
 
 fn backend((id, backend): (FrontendId, route::Backend)) -> Backend {
-    let protocol = match backend.http2 {
-        true => backend::Protocol::Http2,
-        false => backend::Protocol::Http1,
+    let protocol = match (backend.http2, backend.tls) {
+        (false, false) => backend::Protocol::Http1,
+        (false, true) => backend::Protocol::Http1Tls,
+        (true, false) => backend::Protocol::Http2,
+        (true, true) => backend::Protocol::Http2Tls,
     };
     Backend {
         frontend_id: id.0,

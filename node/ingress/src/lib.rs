@@ -25,6 +25,7 @@
 //! |---|---|
 //! | `process` | startup, signals, draining |
 //! | `control` | the session with the control plane, the stored table |
+//! | `stream` | balancers: TCP and UDP ports |
 //! | `server` | client connections: listeners, TLS, HTTP/1.1, HTTP/2 |
 //! | `proxy` | forwarding, retries, upstream connections, tunnels |
 //! | `route` | the route table, load balancing, ejection, affinity |
@@ -59,6 +60,7 @@ mod proxy;
 mod route;
 mod server;
 mod shards;
+mod stream;
 
 pub use limit::connection_limits::PerIpLimits;
 pub use limit::{BufferLimits, Timeouts};
@@ -66,6 +68,7 @@ pub use process::inherited::Listeners;
 pub use process::signals::Command;
 pub use process::{DrainOutcome, Options, run, serve};
 pub use proxy::upstream::handoff::Handoff;
+pub use stream::listeners::BalancerOptions;
 
 #[cfg(test)]
 mod tests;

@@ -27,6 +27,7 @@ pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout between two writes to a client, like nginx's `send_timeout`.
 pub(crate) const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The client timeouts. Tests use shorter ones.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
@@ -40,6 +41,10 @@ pub struct Timeouts {
     pub proxy_idle: Duration,
     /// The delay between failing the load balancer's health checks and closing the listeners.
     pub stop_delay: Duration,
+    /// For a balancer's TCP connection without data.
+    pub tcp_idle: Duration,
+    /// For a balancer's UDP flow without datagrams.
+    pub udp_idle: Duration,
 }
 
 impl Default for Timeouts {
@@ -56,6 +61,8 @@ impl From<IngressTimeouts> for Timeouts {
             stop_delay: configured.stop_delay(),
             body: BODY_TIMEOUT,
             send: SEND_TIMEOUT,
+            tcp_idle: TCP_IDLE_TIMEOUT,
+            udp_idle: UDP_IDLE_TIMEOUT,
         }
     }
 }
@@ -126,6 +133,9 @@ pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for connecting to an upstream. Upstreams are on the local network, so a slower one
 /// is considered down.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for a TLS handshake with an upstream. It is longer than [`CONNECT_TIMEOUT`], because
+/// the app itself must respond, and all its workers may be busy.
+pub(crate) const UPSTREAM_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this time, a retryable request starts to check whether the upstream's machine is
 /// reachable. Nearly all responses arrive sooner.
 pub(crate) const SLOW_RESPONSE: Duration = Duration::from_millis(500);
@@ -156,3 +166,17 @@ pub(crate) const MAX_REPLAYED_BODY: usize = 256 << 10;
 pub(crate) const HTTP2_TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of idle connections to one upstream.
 pub(crate) const MAX_IDLE_CONNECTIONS: usize = 256;
+
+/// The TCP connections or UDP flows of one port of a balancer.
+pub(crate) const MAX_PORT_CONNECTIONS: usize = 10_000;
+/// Those of all balancers. They do not count towards [`MAX_CLIENT_CONNECTIONS`], so that they cannot
+/// displace HTTP.
+pub(crate) const MAX_BALANCER_CONNECTIONS: usize = 20_000;
+/// A balancer's TCP connection is closed after this time without data, as on Convox.
+pub(crate) const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// A UDP flow ends after this time without datagrams. NATs use the same (RFC 4787, REQ-5), so
+/// protocols send keepalives more often.
+pub(crate) const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The datagrams that wait for one flow's socket, and the bytes that wait for all of them.
+pub(crate) const MAX_QUEUED_DATAGRAMS: usize = 1_024;
+pub(crate) const MAX_QUEUED_DATAGRAM_BYTES: u64 = 32 << 20;

@@ -2,6 +2,10 @@
 
 pub(crate) mod address;
 pub(crate) mod client_stream;
+pub(crate) mod descriptor;
+pub(crate) mod idle;
 pub(crate) mod lazy_timer;
+pub(crate) mod listener;
+pub(crate) mod maybe_tls;
 pub(crate) mod shared_conn;
 pub(crate) mod write_timeout;

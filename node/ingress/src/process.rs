@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use fleet_proto::internal::DurableTable;
 use fleet_trust::WebAcceptor;
-use rustix::net::sockopt;
 use tokio::sync::watch;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
@@ -31,6 +30,7 @@ use crate::lifecycle::{Lifecycle, Phase, idle_grace_period, reached};
 use crate::limit::connection_limits::PerIpLimits;
 use crate::limit::quota::Quota;
 use crate::limit::{self, BufferLimits, Timeouts};
+use crate::net::listener::prepare;
 use crate::observe::{self, AccessLog, Observer};
 use crate::proxy::Proxy;
 use crate::proxy::health::Health;
@@ -42,6 +42,7 @@ use crate::route::upstream::Connections as _;
 use crate::server::listen::{ListenerKind, Server};
 use crate::server::tls::cert_resolver::TableCertResolver;
 use crate::server::tls::handshake::Handshaker;
+use crate::stream::listeners::{BalancerListeners, BalancerOptions};
 use crate::trust::Trust;
 
 /// How long startup waits for the control plane to confirm or replace the stored table. Clients
@@ -70,6 +71,7 @@ pub struct Options {
     /// The path of the stored route table.
     pub table_path: PathBuf,
     pub handoff: Handoff,
+    pub balancers: BalancerOptions,
     /// Connections from these networks must begin with a PROXY header.
     pub proxy_protocol_sources: Vec<Network>,
     /// The proxies whose `X-Forwarded-*` headers are trusted.
@@ -128,6 +130,7 @@ pub async fn run(node: &Node) -> anyhow::Result<()> {
             node.settings.advertise.host(),
             paths.run_dir().join("ports"),
         ),
+        balancers: BalancerOptions::from(&node.settings),
         proxy_protocol_sources: node.settings.proxy_protocol_from.clone(),
         trusted_proxies: node.settings.trusted_proxies.clone(),
         per_ip: PerIpLimits {
@@ -186,8 +189,10 @@ pub async fn serve(
         () = wait_for_table(&mut control_status, had_table, first_table_timeout) => false,
         () = wait_for_command(&mut commands, Command::Retire) => true,
     };
+    let mut balancers = None;
     if !stopped_early {
         ingress.accept(listeners.into(), https_port)?;
+        balancers = Some(ingress.balancers.start().await);
         tracing::info!(had_table, control_status = ?*control_status.borrow(), "ingress is accepting connections");
         ready();
         wait_for_command(&mut commands, Command::Retire).await;
@@ -201,6 +206,9 @@ pub async fn serve(
         tracing::info!(?delay, "failing health checks before the listeners close");
         tokio::time::sleep(delay).await;
         drain -= delay;
+    }
+    if let Some(task) = balancers {
+        ingress.balancers.stop(task).await;
     }
     let outcome = ingress.drain(drain, retire_timeout, commands).await;
     ingress.proxy.lifecycle.enter(Phase::Stopped);
@@ -224,6 +232,7 @@ pub async fn serve(
 struct Ingress {
     proxy: Arc<Proxy>,
     server: Arc<Server>,
+    balancers: Arc<BalancerListeners>,
 }
 
 impl Ingress {
@@ -249,13 +258,23 @@ impl Ingress {
             options.per_ip,
         );
         let server = Arc::new(server);
-        Self { proxy, server }
+        let balancers = Arc::new(BalancerListeners::new(
+            options.balancers.clone(),
+            options.table_path.with_file_name(""),
+            Arc::clone(&proxy),
+            Arc::clone(&server),
+        ));
+        Self {
+            proxy,
+            server,
+            balancers,
+        }
     }
 
     /// Serves metrics until the process begins to drain, which frees the address for its successor.
     fn serve_metrics(&self, address: SocketAddr) -> AbortOnDropHandle<()> {
         let (process, server) = (fleet_metrics::Process::start(), Arc::clone(&self.server));
-        let proxy = Arc::clone(&self.proxy);
+        let (proxy, balancers) = (Arc::clone(&self.proxy), Arc::clone(&self.balancers));
         let mut phase = self.proxy.lifecycle.watch();
         let page = move || {
             let route_metrics = proxy.router.metrics(now_ms(proxy.started));
@@ -263,6 +282,7 @@ impl Ingress {
                 &proxy.observer,
                 &process,
                 &route_metrics,
+                &balancers.metrics(),
                 server.connections.len(),
             )
         };
@@ -300,6 +320,7 @@ impl Ingress {
             store: TableStore::new(options.table_path),
             lifecycle: Arc::clone(&self.proxy.lifecycle),
             connections: self.server.connections.clone(),
+            balancers: Arc::clone(&self.balancers),
             control_status,
             started: self.proxy.started,
             fence: last.obeyed.unwrap_or_default(),
@@ -318,7 +339,7 @@ impl Ingress {
         };
         let https = listeners.https.first().map(secure_port);
         for listener in listeners.http {
-            let (port, listener) = (port(&listener), nonblocking(listener)?);
+            let (port, listener) = (port(&listener), prepare(listener)?);
             tokio::spawn(Arc::clone(&self.server).accept(
                 listener,
                 port,
@@ -332,7 +353,7 @@ impl Ingress {
         let acceptor = WebAcceptor::new(resolver).map_err(io::Error::other)?;
         let handshakes = Arc::new(Handshaker::new(acceptor));
         for listener in listeners.https {
-            let (port, listener) = (secure_port(&listener), nonblocking(listener)?);
+            let (port, listener) = (secure_port(&listener), prepare(listener)?);
             let kind = ListenerKind::Tls(Arc::clone(&handshakes));
             tokio::spawn(Arc::clone(&self.server).accept(listener, port, kind));
         }
@@ -401,20 +422,6 @@ async fn wait_until_idle(router: &Router<ConnectionPool>) {
     while !router.in_flight().busy.is_empty() {
         ticks.tick().await;
     }
-}
-
-fn nonblocking(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
-    listener.set_nonblocking(true)?;
-    // Use the largest backlog that the kernel allows (`somaxconn`), also for sockets that did not
-    // come from the supervisor.
-    rustix::net::listen(&listener, i32::MAX)?;
-    // Accepted connections inherit these options.
-    sockopt::set_tcp_nodelay(&listener, true)?;
-    sockopt::set_socket_keepalive(&listener, true)?;
-    sockopt::set_tcp_keepidle(&listener, limit::CLIENT_KEEPALIVE_IDLE)?;
-    sockopt::set_tcp_keepintvl(&listener, limit::CLIENT_KEEPALIVE_INTERVAL)?;
-    sockopt::set_tcp_keepcnt(&listener, limit::CLIENT_KEEPALIVE_PROBES)?;
-    tokio::net::TcpListener::from_std(listener)
 }
 
 /// Applies the stored table if it belongs to this node. Returns the other stored fields.

@@ -5,7 +5,7 @@ pub(crate) mod health;
 pub(crate) mod response_body;
 mod retry;
 mod tunnel;
-mod tunnel_lifetime;
+pub(crate) mod tunnel_lifetime;
 pub(crate) mod upstream;
 pub(crate) mod webhook;
 

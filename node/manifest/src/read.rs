@@ -1,5 +1,6 @@
 //! Converts a validated manifest to the types of the model.
 
+mod balancers;
 mod checks;
 mod external;
 mod links;
@@ -32,9 +33,8 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
         services.extend(name.zip(report.keep(service)));
     }
     links::read(&top, &mut services, report);
-    let names =
-        |section| -> BTreeSet<String> { top.within(section).names().map(str::to_owned).collect() };
     resources::check_references(&top, report);
+    let balancers = balancers::read(&top, &mut services, report);
     Manifest {
         text: text.to_owned(),
         environment: report.keep(declared(&top)).unwrap_or_default(),
@@ -44,7 +44,8 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
         services,
         resources: resources::read(text, &top, report),
         v1_resources: BTreeSet::new(),
-        balancers: names("balancers"),
+        balancers,
+        v1_balancers: BTreeSet::new(),
     }
 }
 

@@ -1,6 +1,11 @@
 //! One function per type of value, which validates and reads it.
 
-use fleet_model::manifest::{self, Declared, Port, Requirement, Run, Scheme, Variable, names_in};
+use std::collections::BTreeMap;
+
+use fleet_model::ids::ServiceName;
+use fleet_model::manifest::{
+    self, Declared, Port, Requirement, Run, Scheme, Service, Variable, names_in,
+};
 
 use super::{
     ManifestError,
@@ -296,4 +301,18 @@ fn variable_problem(name: &str) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+/// Reads the name of one of `services`.
+pub(super) fn service(
+    node: &Node,
+    services: &BTreeMap<ServiceName, Service>,
+) -> Result<ServiceName, ManifestError> {
+    let name = text(node, "service")?;
+    let found = services.keys().find(|known| known.as_str() == name);
+    found.cloned().ok_or_else(|| {
+        let known: Vec<_> = services.keys().map(ServiceName::as_str).collect();
+        let known = known.join(", ");
+        node.error(format!("there is no service {name:?}; use one of: {known}"))
+    })
 }

@@ -7,7 +7,10 @@ use std::{
 };
 
 use fleet_model::{
-    assignment::{GPU_CAPABILITY, PORTS_CAPABILITY, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY},
+    assignment::{
+        GPU_CAPABILITY, PORTS_CAPABILITY, PRIVILEGED_CAPABILITY, TLS_CHECKS_CAPABILITY,
+        VOLUMES_CAPABILITY,
+    },
     image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
     job::JOBS_CAPABILITY,
     resource::engine::Engine,
@@ -128,6 +131,10 @@ impl Prober {
                 versions,
             ));
         }
+        all.push(capability_from_result(
+            TLS_CHECKS_CAPABILITY,
+            Ok("health checks of https and secure-grpc ports".to_owned()),
+        ));
         all
     }
 }

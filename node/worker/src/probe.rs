@@ -10,13 +10,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fleet_model::assignment::{CheckKind, HealthCheck};
+use fleet_trust::AppStream;
 use http_body_util::{BodyExt as _, Empty};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use hyper::client::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_util::either::Either;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Code;
-use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
@@ -41,8 +43,8 @@ pub(crate) async fn probe(check: &HealthCheck, address: &str, host: &str) -> Res
             // For a command check, only the port is tested here. The runtime executes the command.
             CheckKind::Command if address.is_empty() => Ok(()),
             CheckKind::Tcp | CheckKind::Command => connect(address).await.map(drop),
-            CheckKind::Http => get(address, host, &check.path).await,
-            CheckKind::Grpc => check_grpc(address, host).await,
+            CheckKind::Http => get(open(check, address).await?, host, &check.path).await,
+            CheckKind::Grpc => check_grpc(open(check, address).await?, check.tls, host).await,
         }
     };
     match timeout(check.timeout, attempt).await {
@@ -62,8 +64,26 @@ async fn connect(address: &str) -> Result<TcpStream, String> {
     TcpStream::connect(address).await.map_err(refused)
 }
 
-async fn get(address: &str, host: &str, path: &str) -> Result<(), String> {
-    let stream = connect(address).await?;
+type Stream = Either<TcpStream, Box<AppStream>>;
+
+/// Connects, with TLS if the check uses it.
+async fn open(check: &HealthCheck, address: &str) -> Result<Stream, String> {
+    let tcp = connect(address).await?;
+    if !check.tls {
+        return Ok(Either::Left(tcp));
+    }
+    let handshake = Box::pin(AppStream::connect(
+        tcp,
+        address,
+        check.kind == CheckKind::Grpc,
+    ));
+    let stream = handshake.await.map_err(|error| {
+        format!("the TLS handshake failed: {error}; if the app does not use TLS, change the scheme of its port")
+    })?;
+    Ok(Either::Right(Box::new(stream)))
+}
+
+async fn get(stream: Stream, host: &str, path: &str) -> Result<(), String> {
     let invalid =
         |error: hyper::Error| format!("answered with something that is not HTTP: {error}");
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
@@ -93,18 +113,16 @@ async fn get(address: &str, host: &str, path: &str) -> Result<(), String> {
 }
 
 /// Calls the gRPC health service for the whole server.
-async fn check_grpc(address: &str, host: &str) -> Result<(), String> {
-    // Connect first, to get a specific message if nothing listens.
-    drop(connect(address).await?);
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| format!("invalid address {address}: {error}"))?;
-    let endpoint = match format!("http://{host}").parse() {
-        Ok(origin) => endpoint.origin(origin),
-        Err(_) => endpoint,
-    };
+async fn check_grpc(stream: Stream, tls: bool, host: &str) -> Result<(), String> {
     let failed = |error: &dyn std::fmt::Display| format!("did not answer in gRPC: {error}");
-    let channel = endpoint.connect().await.map_err(|error| failed(&error))?;
-    let response = HealthClient::new(channel)
+    let scheme = if tls { "https" } else { "http" };
+    let origin = format!("{scheme}://{host}").parse();
+    let origin = origin.map_err(|error| format!("invalid host {host}: {error}"))?;
+    let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
+    let (mut sender, connection) = handshake.await.map_err(|error| failed(&error))?;
+    let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+    let service = tower::service_fn(|request| sender.send_request(request));
+    let response = HealthClient::with_origin(service, origin)
         .check(HealthCheckRequest::default())
         .await
         .map_err(|status| match status.code() {

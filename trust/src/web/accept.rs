@@ -17,9 +17,7 @@ use tokio_rustls::server::TlsStream;
 use super::acme::ACME_TLS_1;
 use super::identity::Identity;
 use super::tickets::TicketKeys;
-use crate::{H2, provider};
-
-const HTTP_1_1: &[u8] = b"http/1.1";
+use crate::{H2, HTTP_1_1, provider};
 
 /// Selects the certificate for each handshake. It is called on the serving threads and must not
 /// block.

@@ -195,6 +195,7 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
             ..Settings::initial(&key.environment.name)
         },
         masked_variables: Default::default(),
+        balancer_ports: Default::default(),
         destroying: false,
         revision: 1,
     };

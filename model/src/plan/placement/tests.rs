@@ -136,6 +136,7 @@ fn requests_must_fit_the_capacity_of_a_node() {
         newest_release: None,
         settings,
         masked_variables: imbl::OrdSet::new(),
+        balancer_ports: imbl::OrdMap::new(),
         destroying: false,
         revision: 0,
     };

@@ -110,7 +110,8 @@ async fn send_progress(
             last_wait = now;
             let (node, is_final) = (&context.node.settings, line.r#final);
             let promotion = goal.promotion(&state);
-            line.rollout = promotion.and_then(|p| rollout::progress(&state, p, node));
+            let failures = context.observations.route_failures();
+            line.rollout = promotion.and_then(|p| rollout::progress(&state, p, node, &failures));
             if lines.send(Ok(line)).await.is_err() || is_final {
                 return;
             }

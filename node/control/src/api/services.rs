@@ -96,7 +96,7 @@ impl Api {
 }
 
 /// Returns the active release, or else the one that was loaded (started) last.
-fn current_release<'a>(
+pub(super) fn current_release<'a>(
     state: &'a State,
     environment: &'a Environment,
 ) -> Option<(&'a LoadedKey, &'a Loaded)> {

@@ -145,6 +145,7 @@ fn enable_autoscaling(state: &mut State) {
         newest_release: None,
         settings: Settings::initial(&EnvironmentName::parse("prod").unwrap()),
         masked_variables: imbl::OrdSet::new(),
+        balancer_ports: imbl::OrdMap::new(),
         destroying: false,
         revision: 1,
     };

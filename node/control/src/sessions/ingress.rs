@@ -21,6 +21,7 @@ use super::{AcceptedSession, QUEUE, open, wait_until_deposed, wait_until_removed
 use crate::{
     certificates::KeyDecryptor,
     context::{Context, control_addresses},
+    route_failures::IngressSupport,
     routes,
 };
 
@@ -59,7 +60,7 @@ impl IngressSessions for Sessions {
             let end = tokio::select! {
                 status = wait_until_deposed(&context, term) => Some(status),
                 status = wait_until_removed(&context, node) => Some(status),
-                status = receive_reports(&context, node, process, reports, &wants_full, &mut clean_exit) => status,
+                status = receive_reports(&context, node, &hello, reports, &wants_full, &mut clean_exit) => status,
                 () = send_orders(&context, &hello, &wants_full, orders.clone()) => None,
             };
             context
@@ -78,11 +79,12 @@ impl IngressSessions for Sessions {
 async fn receive_reports(
     context: &Context,
     node: NodeId,
-    process: u64,
+    hello: &IngressHello,
     mut reports: Streaming<IngressReport>,
     wants_full: &Notify,
     clean_exit: &mut bool,
 ) -> Option<Status> {
+    let process = hello.process_nonce;
     while let Some(report) = reports.next().await {
         let status = match report {
             Ok(report) => match report.report {
@@ -102,6 +104,11 @@ async fn receive_reports(
         if status.wants_full {
             tracing::info!(%node, reason = status.reason, "an ingress requested the full route table");
             wants_full.notify_one();
+        }
+        if !status.stopping {
+            let support =
+                IngressSupport::new(hello.supports_tls_and_balancers, &status.listen_errors);
+            context.observations.record_ingress_support(node, support);
         }
         let state = context.local_state();
         let observation = status_observation(context, &status);
@@ -137,10 +144,14 @@ async fn send_orders(
     let table = routes::full(&state, &decryptor);
     let mut sent = table.generation;
     let is_current = routes::is_current(&table, hello.applied_generation, &hello.table_digest);
+    let adapt = |routes| match hello.supports_tls_and_balancers {
+        true => routes,
+        false => routes::without_tls_backends(routes),
+    };
     let first = IngressOrder {
         fence: Some(context.fence(&state)),
         control_addresses: addresses.clone(),
-        routes: (!is_current).then_some(Routes::Full(table)),
+        routes: (!is_current).then_some(Routes::Full(table)).map(adapt),
     };
     if orders.send(Ok(first)).await.is_err() {
         return;
@@ -165,7 +176,7 @@ async fn send_orders(
         let next = IngressOrder {
             fence: Some(context.fence(&state)),
             control_addresses: addresses.clone(),
-            routes,
+            routes: routes.map(adapt),
         };
         if orders.send(Ok(next)).await.is_err() {
             return;

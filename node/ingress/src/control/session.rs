@@ -26,6 +26,7 @@ use crate::config::Node;
 use crate::lifecycle::{Lifecycle, Phase};
 use crate::proxy::upstream::ConnectionPool;
 use crate::route::router::Router;
+use crate::stream::listeners::BalancerListeners;
 use crate::trust::Trust;
 
 /// The interval of status reports. They also tell the leader that this process is still alive.
@@ -56,6 +57,7 @@ pub(crate) struct Session {
     pub(crate) store: TableStore,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) connections: TaskTracker,
+    pub(crate) balancers: Arc<BalancerListeners>,
     pub(crate) control_status: watch::Sender<ControlStatus>,
     pub(crate) started: Instant,
     /// The highest fencing token (Raft term and log index) of any applied order. It is stored and
@@ -280,6 +282,7 @@ impl Session {
             obeyed: Some(self.fence),
             outdated: status.outdated,
             busy: status.busy,
+            supports_tls_and_balancers: true,
         }
     }
 
@@ -288,7 +291,7 @@ impl Session {
         self.report_state.sequence += 1;
         wire::IngressStatus {
             sequence: self.report_state.sequence,
-
+            listen_errors: self.balancers.errors(),
             connections: self.connections.len() as u64,
             wants_full: self.report_state.wants_full,
             reason: self.report_state.reason.clone(),

@@ -8,9 +8,9 @@ use std::task::{Context, Poll, ready};
 use bytes::BytesMut;
 use fleet_trust::WebStream;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, ReadBuf};
 
+use super::maybe_tls::MaybeTls;
 use super::write_timeout::PeerClosed;
 
 /// The read buffer is on the stack, so an idle connection needs no memory for it.
@@ -30,12 +30,7 @@ pub(crate) fn poll_read_unbuffered(
     Poll::Ready(Ok(read.filled().len()))
 }
 
-#[derive(Debug)]
-pub(crate) enum ClientStream {
-    Plain(TcpStream),
-    /// Boxed, because a TLS session takes a kilobyte that plain connections do not need.
-    Tls(Box<WebStream>),
-}
+pub(crate) type ClientStream = MaybeTls<WebStream>;
 
 impl ClientStream {
     /// Returns the TLS version, or `None` for plain HTTP.
@@ -67,55 +62,5 @@ impl ClientStream {
             Self::Plain(stream) => stream.poll_read_ready(cx),
             Self::Tls(stream) => stream.tcp().poll_read_ready(cx),
         }
-    }
-}
-
-/// Evaluates an expression for either variant.
-macro_rules! either {
-    ($stream:expr, $inner:ident => $body:expr) => {
-        match $stream {
-            ClientStream::Plain($inner) => $body,
-            ClientStream::Tls($inner) => $body,
-        }
-    };
-}
-
-impl AsyncRead for ClientStream {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        either!(self.get_mut(), inner => Pin::new(inner).poll_read(cx, into))
-    }
-}
-
-impl AsyncWrite for ClientStream {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        either!(self.get_mut(), inner => Pin::new(inner).poll_write(cx, bytes))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        either!(self.get_mut(), inner => Pin::new(inner).poll_flush(cx))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        either!(self.get_mut(), inner => Pin::new(inner).poll_shutdown(cx))
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        either!(self.get_mut(), inner => Pin::new(inner).poll_write_vectored(cx, bytes))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        either!(self, inner => inner.is_write_vectored())
     }
 }

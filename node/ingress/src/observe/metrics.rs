@@ -9,6 +9,7 @@ use std::time::Duration;
 use fleet_metrics::{Family, Kind, Page, Process, Samples};
 
 use super::Observer;
+use super::port_stats::{self, PortMetrics};
 use super::request_stats::{LATENCY_BUCKET_BOUNDS, ReleaseLabels, Totals};
 
 #[derive(Debug)]
@@ -52,6 +53,7 @@ pub(crate) fn render(
     observer: &Observer,
     process: &Process,
     routes: &RouteMetrics,
+    ports: &[PortMetrics],
     connections: usize,
 ) -> String {
     let mut total = routes.retired.clone();
@@ -69,6 +71,7 @@ pub(crate) fn render(
     for (family, write) in INGRESS.iter().chain(&RELEASES) {
         write(&mut page.family(family), &view);
     }
+    port_stats::write(&mut page, ports);
     process.write(&mut page);
     page.into_text()
 }

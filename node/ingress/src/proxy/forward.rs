@@ -19,6 +19,7 @@ use super::webhook::is_webhook;
 use crate::body::buffering::BufferError;
 use crate::body::{Progress, RequestBody};
 use crate::clock::now_ns;
+use crate::lifecycle::Phase;
 use crate::limit;
 use crate::limit::env_limits::Permit;
 use crate::limit::rate_limit::RetryAfter;
@@ -28,6 +29,7 @@ use crate::protocol::forwarded_headers::{Client, Forwarded};
 use crate::protocol::headers;
 use crate::protocol::interim::InterimQueue;
 use crate::protocol::target::{InvalidTarget, RequestTarget};
+use crate::route::router::Destination;
 
 impl Proxy {
     /// Returns the upstream's response, or an error page.
@@ -192,7 +194,8 @@ impl Proxy {
         let lifetime = TunnelLifetime {
             router: Arc::clone(&self.router),
             phase: self.lifecycle.watch(),
-            host: target.host.to_string(),
+            last_phase: Phase::ClosingTunnels,
+            destination: Destination::Host(target.host.to_string()),
             upstream: exchange.guard().upstream.id,
             drain_timeout: exchange.guard().drain_timeout(),
         };

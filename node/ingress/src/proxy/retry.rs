@@ -27,7 +27,7 @@ use crate::protocol::interim::InterimQueue;
 use crate::route::environment::Environment;
 use crate::route::load::Outcome;
 use crate::route::request_guard::{RouteRequest, Selection};
-use crate::route::router::Router;
+use crate::route::router::{Destination, Router};
 use crate::route::upstream::UpstreamId;
 
 /// A response head, and the exchange from which the body is read. The request counts as in flight
@@ -411,7 +411,8 @@ impl RetryState {
     async fn wait(&mut self, attempts: &Attempts<'_>, hold: Duration) -> bool {
         let now = tokio::time::Instant::now();
         let until = *self.hold_deadline.get_or_insert(now + hold);
-        let revision = || attempts.router.resolve(attempts.host, 0).revision;
+        let host = Destination::Host(attempts.host.to_owned());
+        let revision = || attempts.router.resolve(&host, 0).revision;
         let Some(table_wait) = &mut self.table_wait else {
             // Selecting once more covers a table that arrived before this subscription.
             self.table_wait = Some(TableWait {

@@ -1,4 +1,5 @@
-//! Decides when a tunnel (an upgraded connection, such as a WebSocket) must be closed.
+//! Decides when a tunnel must be closed: an upgraded connection such as a WebSocket, or a
+//! connection of a balancer.
 //!
 //! A WebSocket has no natural end, so it could keep a client on a replaced release indefinitely. It
 //! is closed when its host has not been routed to its upstream for the service's drain time. If the
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::lifecycle::{Phase, reached};
-use crate::route::router::Router;
+use crate::route::router::{Destination, Router};
 use crate::route::upstream::{Connections, UpstreamId};
 
 /// The shortest interval between two checks of a host that matched a wildcard.
@@ -24,8 +25,9 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct TunnelLifetime<C> {
     pub(crate) router: Arc<Router<C>>,
     pub(crate) phase: watch::Receiver<Phase>,
-    /// The normalised host.
-    pub(crate) host: String,
+    /// The phase of the shutdown in which the tunnel is closed.
+    pub(crate) last_phase: Phase,
+    pub(crate) destination: Destination,
     pub(crate) upstream: UpstreamId,
     pub(crate) drain_timeout: Duration,
 }
@@ -35,7 +37,7 @@ impl<C: Connections> TunnelLifetime<C> {
     pub(crate) async fn expired(mut self) {
         let mut phase = self.phase.clone();
         tokio::select! {
-            () = reached(&mut phase, Phase::ClosingTunnels) => {}
+            () = reached(&mut phase, self.last_phase) => {}
             () = self.routed_elsewhere() => {}
         }
     }
@@ -46,7 +48,7 @@ impl<C: Connections> TunnelLifetime<C> {
         loop {
             // Subscribe before the lookup, so that no later table is missed.
             let mut tables = self.router.changes();
-            let resolution = self.router.resolve(&self.host, self.upstream);
+            let resolution = self.router.resolve(&self.destination, self.upstream);
             since = match resolution.includes_upstream {
                 true => None,
                 false => since.or_else(|| Some(Instant::now())),
@@ -76,7 +78,7 @@ impl<C: Connections> TunnelLifetime<C> {
             // wildcard matches it again, and that does not change the routes that are watched here.
             let still_routed = || {
                 self.router
-                    .resolve(&self.host, self.upstream)
+                    .resolve(&self.destination, self.upstream)
                     .includes_upstream
             };
             if unchanged && since.is_some() && !still_routed() {

@@ -13,7 +13,7 @@ pub(crate) mod handoff;
 mod http2_conn;
 mod http2_upload;
 pub(crate) mod request;
-mod tcp_connect;
+pub(crate) mod tcp_connect;
 
 use std::future::poll_fn;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -30,6 +30,7 @@ use self::error::{ConnectError, SendError, UpstreamError};
 use self::handoff::Handoff;
 use self::http2_conn::{Http2Pool, Http2Stream};
 use self::request::UpstreamRequest;
+use self::tcp_connect::UpstreamSocket;
 use crate::body::RequestBody;
 use crate::clock;
 use crate::limit;
@@ -129,14 +130,9 @@ impl Connection {
         requirements: ConnectionRequirements,
         handoff: &Handoff,
     ) -> Result<Self, ConnectError> {
-        if upstream.protocol == Protocol::Http2 {
-            let stream = Box::pin(
-                upstream
-                    .connections
-                    .http2
-                    .open_stream(&upstream.address, handoff),
-            )
-            .await?;
+        let connect = || UpstreamSocket::connect(&upstream.address, upstream.protocol, handoff);
+        if matches!(upstream.protocol, Protocol::Http2 | Protocol::Http2Tls) {
+            let stream = Box::pin(upstream.connections.http2.open_stream(connect())).await?;
             return Ok(Self {
                 reused: stream.reused,
                 inner: Inner::Http2(stream),
@@ -153,9 +149,7 @@ impl Connection {
         let (conn, timer) = match idle {
             Some(idle) => (idle.conn, idle.timer),
             None => {
-                let conn = ClientConn::new(
-                    Box::pin(tcp_connect::connect(&upstream.address, handoff)).await?,
-                );
+                let conn = ClientConn::new(Box::pin(connect()).await?);
                 (Box::new(conn), LazyTimer::default())
             }
         };
@@ -355,7 +349,7 @@ mod tests {
     async fn put(pool: &ConnectionPool, announced: Option<Duration>) -> TcpStream {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let local = TcpStream::connect(listener.local_addr().unwrap()).await;
-        let mut conn = ClientConn::new(local.unwrap());
+        let mut conn = ClientConn::new(UpstreamSocket::Plain(local.unwrap()));
         conn.idle_timeout = announced;
         pool.put(Box::new(conn), LazyTimer::default());
         listener.accept().await.unwrap().0

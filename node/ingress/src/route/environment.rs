@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use fleet_proto::internal::backend::Protocol;
-use fleet_proto::internal::{Admitted, Backend, EnvironmentRoutes, RouteLimit};
+use fleet_proto::internal::{Admitted, Backend, EnvironmentRoutes, ReleasePool, RouteLimit};
 use tokio_util::sync::CancellationToken;
 
 use super::affinity::AffinityCookies;
-use super::upstream::{Connections, Upstream, UpstreamId};
+use super::upstream::{Connections, Upstream, UpstreamId, UpstreamKey, upstream_key};
 use super::{EnvironmentKey, InvalidRoutes};
 use crate::config::Network;
 use crate::limit;
@@ -33,7 +33,7 @@ pub(crate) struct Environment<C> {
     pub(crate) key: EnvironmentKey,
     /// In canonical form, so that equivalent routes are equal and have the same digest.
     pub(crate) routes: EnvironmentRoutes,
-    /// The runtime state of each of `routes.pools`.
+    /// The runtime state of each of `routes.pools`, followed by that of `routes.balancers`.
     pub(super) pools: Vec<Pool<C>>,
     /// For each of `routes.hosts`, the index of its pool.
     pub(super) host_pools: Vec<usize>,
@@ -42,7 +42,7 @@ pub(crate) struct Environment<C> {
     /// Shared by all revisions of the environment.
     pub(crate) retry_budget: Arc<RetryBudget>,
     /// Shared by all revisions of the environment.
-    pub(super) usage: Arc<EnvironmentUsage>,
+    pub(crate) usage: Arc<EnvironmentUsage>,
     superseded: AtomicBool,
     /// Cancelled after `superseded` is set.
     replaced: CancellationToken,
@@ -80,21 +80,22 @@ impl<C: Connections> Environment<C> {
         };
         // While a new release is promoted, an upstream is in two pools: that of its release, and
         // one that the old and the new release share. Both pools must use the same `Upstream`.
-        let mut created: HashMap<UpstreamId, Arc<Upstream<C>>> = HashMap::new();
+        let mut created: HashMap<UpstreamKey, Arc<Upstream<C>>> = HashMap::new();
         let mut pools = Vec::with_capacity(routes.pools.len());
-        for (pool, allowlist) in routes.pools.iter().zip(allowlists) {
+        for (pool, allowlist) in all_pools(&routes).zip(allowlists) {
             let mut upstreams = Vec::with_capacity(pool.backends.len());
             for backend in &pool.backends {
                 let (id, (address, protocol)) =
                     (backend.frontend_id, parse_backend(&key, backend)?);
+                let upstream_key = upstream_key(id, protocol, &address);
                 let candidates = known.get(&id).into_iter().flatten().copied();
                 let existing = candidates
-                    .chain(created.get(&id))
+                    .chain(created.get(&upstream_key))
                     .find(|old| old.address == address && old.protocol == protocol);
                 upstreams.push(existing.cloned().unwrap_or_else(|| {
                     let stats = stats(release_of(&routes, id));
                     let upstream = Arc::new(Upstream::new(id, address, protocol, stats));
-                    created.insert(id, Arc::clone(&upstream));
+                    created.insert(upstream_key, Arc::clone(&upstream));
                     upstream
                 }));
             }
@@ -156,10 +157,10 @@ impl<C> Environment<C> {
         millis(nonzero_or(settings.hold_ms, DEFAULT_HOLD_MS))
     }
 
-    /// Returns how long a tunnel to `pool` stays open after its host is routed elsewhere.
+    /// Returns how long a tunnel to `pool` stays open after its host or port is routed elsewhere.
     pub(super) fn drain_timeout(&self, pool: usize) -> Duration {
-        self.routes.pools[pool]
-            .drain_ms
+        let pool = all_pools(&self.routes).nth(pool);
+        pool.and_then(|pool| pool.drain_ms)
             .map_or(limit::DRAIN_TIMEOUT, millis)
     }
 
@@ -195,6 +196,19 @@ impl<C> Environment<C> {
     }
 }
 
+/// Returns the pools of hosts, and then those of balancers.
+fn all_pools(routes: &EnvironmentRoutes) -> impl Iterator<Item = &ReleasePool> {
+    let of_balancers = routes.balancers.iter().flat_map(|route| &route.pool);
+    routes.pools.iter().chain(of_balancers)
+}
+
+/// Like [`all_pools`], and gives an empty pool to each balancer that has none.
+fn all_pools_mut(routes: &mut EnvironmentRoutes) -> impl Iterator<Item = &mut ReleasePool> {
+    let balancers = routes.balancers.iter_mut();
+    let of_balancers = balancers.map(|route| route.pool.get_or_insert_default());
+    routes.pools.iter_mut().chain(of_balancers)
+}
+
 fn parse_backend(
     key: &EnvironmentKey,
     backend: &Backend,
@@ -228,7 +242,7 @@ fn parse_allowlists(
         list.networks.iter_mut().map(parse_network).collect()
     };
     let common = routes.admitted.as_mut().map(parse).transpose()?;
-    let allowlists = routes.pools.iter_mut().map(|pool| {
+    let allowlists = all_pools_mut(routes).map(|pool| {
         let pool_lists: Result<Vec<_>, _> = pool.admitted.iter_mut().map(parse).collect();
         pool_lists.map(|pool_lists| Allowlist::new(common.iter().chain(&pool_lists)))
     });
@@ -261,7 +275,7 @@ fn parse_hosts(
 
 /// Rewrites addresses, settings and limits in canonical form: default values are 0 or absent.
 fn canonicalise<C>(routes: &mut EnvironmentRoutes, pools: &[Pool<C>]) {
-    let backends = routes.pools.iter_mut().flat_map(|pool| &mut pool.backends);
+    let backends = all_pools_mut(routes).flat_map(|pool| &mut pool.backends);
     for (backend, upstream) in backends.zip(pools.iter().flat_map(|pool| &pool.upstreams)) {
         backend.address = upstream.address.to_string();
     }

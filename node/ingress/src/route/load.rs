@@ -19,6 +19,8 @@ pub(crate) const BUCKETS: usize = 128;
 pub(crate) enum Outcome {
     /// A response head arrived.
     Responded { status: u16, latency: Duration },
+    /// A balancer's connection was accepted, or its UDP flow got a reply.
+    Connected { latency: Duration },
     /// The connection was refused or reset, or the request timed out.
     Failed,
 }
@@ -53,6 +55,10 @@ impl Load {
                     counters.server_errors.fetch_add(1, Ordering::Relaxed);
                 }
                 counters.histogram[bucket(latency)].fetch_add(1, Ordering::Relaxed);
+            }
+            // The time to connect does not depend on the app's load, so it is not a latency.
+            Outcome::Connected { .. } => {
+                counters.requests.fetch_add(1, Ordering::Relaxed);
             }
             Outcome::Failed => {
                 counters.connection_errors.fetch_add(1, Ordering::Relaxed);

@@ -4,13 +4,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fleet_proto::internal::ListenPort;
 use http::header::COOKIE;
 use http::{HeaderMap, HeaderValue};
 use tokio::sync::Notify;
 
 use super::balancer::{self, Availability};
-use super::environment::Environment;
-use super::table::Table;
+use super::environment::{Environment, Pool};
+use super::table::{Route, Table};
 use super::upstream::{Connections, Upstream, UpstreamId};
 
 /// The inputs of the selection.
@@ -27,10 +28,21 @@ pub(crate) struct RouteRequest<'a> {
     pub(crate) now_ms: u64,
 }
 
+/// The inputs of the selection for a connection or UDP flow of a balancer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PortRequest<'a> {
+    pub(crate) port: ListenPort,
+    pub(crate) client: IpAddr,
+    /// The upstreams that did not accept the connection.
+    pub(crate) tried: &'a [UpstreamId],
+    pub(crate) entropy: u64,
+    pub(crate) now_ms: u64,
+}
+
 /// The result of routing a request.
 #[derive(Debug)]
 pub(crate) enum Selection<C: Connections> {
-    /// No environment has this host.
+    /// No environment has this host or port.
     UnknownHost,
     /// The client is not in the allowlist.
     Forbidden,
@@ -68,34 +80,59 @@ impl<C: Connections> Selection<C> {
         let Some(target) = table.lookup(request.host) else {
             return Self::UnknownHost;
         };
+        Self::in_pool(target, request.client, drained, |pool| {
+            let upstreams = &pool.upstreams;
+            let candidate =
+                |index: usize| upstreams[index].candidate(request.tried, request.now_ms);
+            // Affinity applies only while the upstream is available, because another upstream is
+            // better than an error.
+            let sticky = pool
+                .cookies
+                .as_ref()
+                .and_then(|cookies| cookies.find(request.headers.get(COOKIE)?))
+                .filter(|index| candidate(*index).availability == Availability::Available);
+            let chosen =
+                sticky.or_else(|| balancer::choose(upstreams.len(), candidate, request.entropy));
+            Some((chosen?, sticky.is_some()))
+        })
+    }
+
+    /// Like [`Selection::new`], for the port of a balancer.
+    pub(crate) fn for_port(
+        table: &Table<C>,
+        request: &PortRequest<'_>,
+        drained: &Arc<Notify>,
+    ) -> Self {
+        let Some(target) = table.ports.get(&request.port) else {
+            return Self::UnknownHost;
+        };
+        Self::in_pool(target, request.client, drained, |pool| {
+            let upstreams = &pool.upstreams;
+            let candidate =
+                |index: usize| upstreams[index].candidate(request.tried, request.now_ms);
+            let chosen = balancer::choose(upstreams.len(), candidate, request.entropy);
+            Some((chosen?, false))
+        })
+    }
+
+    /// `choose` returns the index of an upstream, and whether a cookie selected it.
+    fn in_pool(
+        target: &Route<C>,
+        client: IpAddr,
+        drained: &Arc<Notify>,
+        choose: impl FnOnce(&Pool<C>) -> Option<(usize, bool)>,
+    ) -> Self {
         let environment = &target.environment;
-        if !environment.allows(target.pool, request.client) {
+        if !environment.allows(target.pool, client) {
             return Self::Forbidden;
         }
         if environment.routes.maintenance {
             return Self::Maintenance;
         }
-        let pool = &environment.pools[target.pool];
-        let upstreams = &pool.upstreams;
-        let candidate = |index: usize| upstreams[index].candidate(request.tried, request.now_ms);
-        // Affinity applies only while the upstream is available, because another upstream is better
-        // than an error.
-        let sticky = pool
-            .cookies
-            .as_ref()
-            .and_then(|cookies| cookies.find(request.headers.get(COOKIE)?))
-            .filter(|index| candidate(*index).availability == Availability::Available);
-        let chosen =
-            sticky.or_else(|| balancer::choose(upstreams.len(), candidate, request.entropy));
-        match chosen {
-            Some(index) => {
+        match choose(&environment.pools[target.pool]) {
+            Some((index, by_cookie)) => {
                 let position = (target.pool, index);
-                Self::Upstream(RequestGuard::new(
-                    environment,
-                    position,
-                    sticky.is_some(),
-                    drained,
-                ))
+                Self::Upstream(RequestGuard::new(environment, position, by_cookie, drained))
             }
             None => Self::NoUpstream {
                 hold: environment.hold_timeout(),
@@ -141,7 +178,7 @@ impl<C: Connections> RequestGuard<C> {
         self.environment.response_timeout(self.pool)
     }
 
-    /// Returns how long a tunnel stays open after its host is routed elsewhere.
+    /// Returns how long a tunnel stays open after its host or port is routed elsewhere.
     pub(crate) fn drain_timeout(&self) -> Duration {
         self.environment.drain_timeout(self.pool)
     }

@@ -28,6 +28,7 @@
 mod metrics;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -38,9 +39,9 @@ use tokio::sync::{Notify, watch};
 
 use super::certificates::Certificates;
 use super::environment::{Environment, KnownUpstreams};
-use super::request_guard::{RouteRequest, Selection};
+use super::request_guard::{PortRequest, RouteRequest, Selection};
 use super::table::Table;
-use super::upstream::{Connections, Upstream, UpstreamId};
+use super::upstream::{Connections, Upstream, UpstreamId, UpstreamKey, upstream_key};
 use super::{EnvironmentKey, InvalidRoutes};
 use crate::observe::StatsRegistry;
 
@@ -51,13 +52,16 @@ pub(crate) struct Router<C> {
     epoch: AtomicU64,
     /// Wakes requests that wait for a new table.
     changed: watch::Sender<u64>,
+    /// Notified after each replacement. Unlike a subscriber of `changed`, its one waiter does not
+    /// count as a held request.
+    installed: Notify,
     /// Notified when the last request ends on an upstream or revision that has left the table.
     drained: Arc<Notify>,
     state: Mutex<State<C>>,
 }
 
 type Environments<C> = BTreeMap<EnvironmentKey, Arc<Environment<C>>>;
-type Upstreams<C> = HashMap<UpstreamId, Arc<Upstream<C>>>;
+type Upstreams<C> = HashMap<UpstreamKey, Arc<Upstream<C>>>;
 
 /// The state that updates and reports use. Routing a request does not need it.
 #[derive(Debug)]
@@ -75,7 +79,16 @@ struct State<C> {
     registry: StatsRegistry,
 }
 
-/// How a host is routed at one moment.
+/// What a long-lived connection is routed by.
+#[derive(Debug)]
+pub(crate) enum Destination {
+    /// A normalised host.
+    Host(String),
+    /// The port of a balancer, and the client that uses it.
+    Port(wire::ListenPort, IpAddr),
+}
+
+/// How a host or port is routed at one moment.
 #[derive(Debug)]
 pub(crate) struct Resolution<C> {
     /// Whether the host's pool contains the given upstream.
@@ -102,6 +115,7 @@ impl<C: Connections> Router<C> {
             current: ArcSwap::from_pointee(Table::new(0, [], Arc::new(tls))),
             epoch: AtomicU64::new(0),
             changed: watch::Sender::new(0),
+            installed: Notify::new(),
             drained: Arc::new(Notify::new()),
             state: Mutex::new(state),
         }
@@ -156,6 +170,7 @@ impl<C: Connections> Router<C> {
         state.registry.sweep();
         drop(state);
         self.changed.send_replace(epoch);
+        self.installed.notify_one();
         Ok(())
     }
 
@@ -174,9 +189,18 @@ impl<C: Connections> Router<C> {
 
     /// Selects an upstream for a request, and counts the request as in flight there.
     pub(crate) fn acquire(&self, request: &RouteRequest<'_>) -> Selection<C> {
+        self.select(|table| Selection::new(table, request, &self.drained))
+    }
+
+    /// Like [`Router::acquire`], for a connection to the port of a balancer.
+    pub(crate) fn acquire_port(&self, request: &PortRequest<'_>) -> Selection<C> {
+        self.select(|table| Selection::for_port(table, request, &self.drained))
+    }
+
+    fn select(&self, select: impl Fn(&Table<C>) -> Selection<C>) -> Selection<C> {
         loop {
             let table = self.current.load();
-            let selection = Selection::new(&table, request, &self.drained);
+            let selection = select(&table);
             if let Selection::Upstream(guard) = &selection
                 && self.epoch.load(Ordering::SeqCst) > table.epoch
             {
@@ -190,19 +214,32 @@ impl<C: Connections> Router<C> {
         }
     }
 
-    /// Returns how `host` is routed now, and whether it can reach the upstream `id`.
-    pub(crate) fn resolve(&self, host: &str, id: UpstreamId) -> Resolution<C> {
+    /// Returns how `destination` is routed now, and whether it can reach the upstream `id`.
+    pub(crate) fn resolve(&self, destination: &Destination, id: UpstreamId) -> Resolution<C> {
         let table = self.current.load();
-        let route = table.lookup(host);
-        let includes_upstream = route.is_some_and(|route| {
+        let (route, admitted, exact_match) = match destination {
+            Destination::Host(host) => (table.lookup(host), true, table.has_exact(host)),
+            Destination::Port(port, client) => {
+                let route = table.ports.get(port);
+                let admitted = route.is_some_and(|route| route.admits(*client));
+                (route, admitted, true)
+            }
+        };
+        let includes_upstream = route.filter(|_| admitted).is_some_and(|route| {
             let pool = &route.environment.pools[route.pool];
             pool.upstreams.iter().any(|upstream| upstream.id == id)
         });
         Resolution {
             includes_upstream,
             revision: route.map(|route| Arc::clone(&route.environment)),
-            exact_match: table.has_exact(host),
+            exact_match,
         }
+    }
+
+    /// Completes if a table has been installed since the previous call returned. Only one task may
+    /// wait for it.
+    pub(crate) async fn installed(&self) {
+        self.installed.notified().await;
     }
 
     /// Returns whether a table has been applied. Until then, no host can be reported as unknown.
@@ -290,7 +327,7 @@ impl<C: Connections> State<C> {
     fn replace(&mut self, environments: Environments<C>, upstreams: Upstreams<C>) {
         let is_routed = |old: &Arc<Upstream<C>>| {
             upstreams
-                .get(&old.id)
+                .get(&upstream_key(old.id, old.protocol, &old.address))
                 .is_some_and(|new| Arc::ptr_eq(old, new))
         };
         self.withdrawn.retain(|old| !is_routed(old));
@@ -340,7 +377,7 @@ impl<C: Connections> State<C> {
     }
 }
 
-/// Indexes upstreams by id. An upstream may be in several pools of one environment, as it is
+/// Indexes upstreams by key. An upstream may be in several pools of one environment, as it is
 /// during a promotion, but only once in each and always with the same address and protocol.
 fn index_upstreams<C>(environments: &Environments<C>) -> Result<Upstreams<C>, InvalidRoutes> {
     let mut owners = HashMap::new();
@@ -348,7 +385,8 @@ fn index_upstreams<C>(environments: &Environments<C>) -> Result<Upstreams<C>, In
         for pool in &environment.pools {
             let mut members = HashSet::new();
             for upstream in &pool.upstreams {
-                let (owner, first) = *owners.entry(upstream.id).or_insert((key, upstream));
+                let upstream_key = upstream_key(upstream.id, upstream.protocol, &upstream.address);
+                let (owner, first) = *owners.entry(upstream_key).or_insert((key, upstream));
                 if owner != key || !Arc::ptr_eq(first, upstream) || !members.insert(upstream.id) {
                     return Err(InvalidRoutes::DuplicateUpstream(upstream.id));
                 }

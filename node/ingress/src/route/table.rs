@@ -8,6 +8,8 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use fleet_proto::internal::{BalancerRoute, ListenPort};
+
 use super::certificates::Certificates;
 use super::environment::Environment;
 use crate::limit::env_limits::{Permit, has_limits};
@@ -23,6 +25,8 @@ pub(crate) struct Table<C> {
     exact: HashMap<Box<str>, Route<C>>,
     /// Keyed by the part after "*.".
     wildcard: HashMap<Box<str>, Route<C>>,
+    /// The ports of balancers.
+    pub(crate) ports: HashMap<ListenPort, Route<C>>,
     /// The cluster's domain, below which fleet assigns the host names.
     domain: Option<Box<str>>,
     pub(crate) tls: Arc<Certificates>,
@@ -32,7 +36,7 @@ pub(crate) struct Table<C> {
     limits: bool,
 }
 
-/// The destination of a host.
+/// The destination of a host, or of a balancer's port.
 #[derive(Debug)]
 pub(crate) struct Route<C> {
     pub(crate) environment: Arc<Environment<C>>,
@@ -50,6 +54,7 @@ impl<C> Table<C> {
         C: 'a,
     {
         let (mut exact, mut wildcard) = (HashMap::new(), HashMap::new());
+        let mut ports = HashMap::new();
         let (mut redirects, mut limits) = (false, false);
         for environment in environments {
             let routes = &environment.routes;
@@ -65,11 +70,19 @@ impl<C> Table<C> {
                     pool,
                 });
             }
+            for (balancer, pool) in routes.balancers.iter().zip(routes.pools.len()..) {
+                let port = balancer.port.unwrap_or_default();
+                ports.entry(port).or_insert_with(|| Route {
+                    environment: Arc::clone(environment),
+                    pool,
+                });
+            }
         }
         Self {
             epoch,
             exact,
             wildcard,
+            ports,
             domain: tls.cluster_domain().map(Into::into),
             tls,
             redirects,
@@ -133,6 +146,18 @@ impl<C> Table<C> {
 }
 
 impl<C> Route<C> {
+    /// Returns `None` for the route of a host.
+    pub(crate) fn balancer(&self) -> Option<&BalancerRoute> {
+        let routes = &self.environment.routes;
+        let index = self.pool.checked_sub(routes.pools.len())?;
+        routes.balancers.get(index)
+    }
+
+    /// Whether new requests or connections of `client` are forwarded.
+    pub(crate) fn admits(&self, client: IpAddr) -> bool {
+        !self.environment.routes.maintenance && self.environment.allows(self.pool, client)
+    }
+
     /// Returns the counters for requests to this route that reach no upstream.
     pub(crate) fn stats(&self) -> &Arc<RequestStats> {
         &self.environment.pools[self.pool].stats

@@ -28,6 +28,15 @@ impl Connections for () {
 /// The frontend id. It is never reused within a cluster.
 pub(crate) type UpstreamId = u64;
 
+/// Identifies an upstream in a table. A frontend has one upstream for HTTP, and one for each port to
+/// which balancers forward, so that the failures of one port do not eject the others.
+pub(super) type UpstreamKey = (UpstreamId, Option<(Protocol, Address)>);
+
+pub(super) fn upstream_key(id: UpstreamId, protocol: Protocol, address: &Address) -> UpstreamKey {
+    let is_balanced = matches!(protocol, Protocol::Tcp | Protocol::Udp);
+    (id, is_balanced.then(|| (protocol, address.clone())))
+}
+
 #[derive(Debug)]
 pub(crate) struct Upstream<C> {
     pub(crate) id: UpstreamId,
@@ -137,7 +146,7 @@ impl<C: Connections> Upstream<C> {
     pub(crate) fn attempt_ended(&self, outcome: Outcome, now_ms: u64) {
         self.load.count(outcome);
         match outcome {
-            Outcome::Responded { latency, .. } => {
+            Outcome::Responded { latency, .. } | Outcome::Connected { latency } => {
                 if self.failing.load(Ordering::Relaxed) {
                     let mut ejection = self.ejection();
                     let sent_ms = now_ms.saturating_sub(latency.as_millis() as u64);

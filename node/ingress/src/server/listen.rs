@@ -1,8 +1,7 @@
 //! Accepts client connections, and serves each until it closes, idles out, or the process drains.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -20,10 +19,11 @@ use crate::lifecycle::{Phase, reached};
 use crate::limit;
 use crate::limit::connection_limits::{ConnectionLimiter, PerIpLimits};
 use crate::net::client_stream::ClientStream;
+use crate::net::listener;
 use crate::net::write_timeout::WriteTimeout;
 use crate::observe::HandshakeResult;
 use crate::protocol::forwarded_headers::Client;
-use crate::protocol::proxy_protocol;
+use crate::protocol::proxy_protocol::{self, ProxyHeader};
 use crate::protocol::x_forwarded_for::TrustedProxies;
 use crate::proxy::Proxy;
 
@@ -34,7 +34,7 @@ pub(crate) struct Server {
     /// Connections from these networks must begin with a PROXY header.
     balancers: Vec<Network>,
     trusted: Arc<TrustedProxies>,
-    connection_limiter: ConnectionLimiter,
+    pub(crate) connection_limiter: ConnectionLimiter,
     connection_slots: Arc<Semaphore>,
     pub(crate) connections: TaskTracker,
 }
@@ -69,9 +69,6 @@ impl Origin {
         }
     }
 }
-
-/// The pause after a failed accept, which means that descriptors or memory have run out.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 impl Server {
     pub(crate) fn new(
@@ -122,8 +119,7 @@ impl Server {
                     }
                     Err(error) => {
                         self.proxy.observer.counters.accept_errors.increment();
-                        tracing::warn!(%error, "failed to accept a connection");
-                        tokio::time::sleep(ACCEPT_BACKOFF).await;
+                        listener::back_off(&error).await;
                     }
                 },
             }
@@ -165,7 +161,7 @@ impl Server {
     ) -> std::io::Result<()> {
         let mut phase = self.proxy.lifecycle.watch();
         let established = async {
-            self.read_proxy_header(&mut stream, &mut origin).await?;
+            self.read_origin(&mut stream, &mut origin).await?;
             let (address, tls) = (origin.address.ip(), matches!(kind, ListenerKind::Tls(_)));
             let ip_permit = self.connection_limiter.acquire(address, tls);
             let ip_permit =
@@ -230,14 +226,13 @@ impl Server {
 
     /// Reads the client's address from the PROXY header if the peer is a load balancer. A missing
     /// header is an error, because the requests would be attributed to the balancer.
-    async fn read_proxy_header(
+    pub(crate) async fn proxy_header(
         &self,
         stream: &mut TcpStream,
-        origin: &mut Origin,
-    ) -> std::io::Result<()> {
-        let peer = origin.address.ip();
+        peer: IpAddr,
+    ) -> std::io::Result<Option<ProxyHeader>> {
         if !self.balancers.iter().any(|network| network.contains(peer)) {
-            return Ok(());
+            return Ok(None);
         }
         let read = tokio::time::timeout(limit::HEAD_TIMEOUT, proxy_protocol::read(stream));
         let read = Box::pin(read).await;
@@ -245,8 +240,15 @@ impl Server {
             Ok(read) => read.map_err(std::io::Error::other),
             Err(elapsed) => Err(elapsed.into()),
         };
-        let read = read.inspect_err(|_| self.proxy.observer.counters.refused.increment())?;
-        if let Some(header) = read {
+        read.inspect_err(|_| self.proxy.observer.counters.refused.increment())
+    }
+
+    async fn read_origin(
+        &self,
+        stream: &mut TcpStream,
+        origin: &mut Origin,
+    ) -> std::io::Result<()> {
+        if let Some(header) = self.proxy_header(stream, origin.address.ip()).await? {
             *origin = Origin {
                 address: header.client,
                 port: header.local.port(),

@@ -17,7 +17,8 @@ use super::raw_connection::RawConnection;
 use crate::config::{AccessLogMode, Network};
 use crate::trust::testing::TestAuthority;
 use crate::{
-    BufferLimits, Command, DrainOutcome, Handoff, Listeners, Options, PerIpLimits, Timeouts, serve,
+    BalancerOptions, BufferLimits, Command, DrainOutcome, Handoff, Listeners, Options, PerIpLimits,
+    Timeouts, serve,
 };
 
 /// A deadline that is longer than any step takes on a busy machine. Tests never sleep this long.
@@ -48,6 +49,7 @@ pub(super) struct Setup {
     pub(super) timeouts: Timeouts,
     pub(super) buffers: BufferLimits,
     pub(super) balancers: Vec<Network>,
+    pub(super) balancer_options: BalancerOptions,
     pub(super) metrics: Option<SocketAddr>,
     pub(super) access_log: AccessLogMode,
     pub(super) trusted: Vec<Network>,
@@ -72,6 +74,11 @@ impl Setup {
             timeouts: Timeouts::default(),
             buffers: BufferLimits::default(),
             balancers: Vec::new(),
+            balancer_options: BalancerOptions {
+                address: [127, 0, 0, 1].into(),
+                reserved_tcp: Vec::new(),
+                reserved_udp: Vec::new(),
+            },
             metrics: None,
             access_log: AccessLogMode::Off,
             trusted: Vec::new(),
@@ -108,6 +115,7 @@ impl Setup {
             control: self.control.clone(),
             table_path: table.clone(),
             handoff: Handoff::new(self.node_host, self.port_sockets()),
+            balancers: self.balancer_options.clone(),
             proxy_protocol_sources: self.balancers.clone(),
             trusted_proxies: self.trusted.clone(),
             per_ip: self.per_ip,

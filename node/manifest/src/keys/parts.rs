@@ -47,13 +47,15 @@ pub(super) const BALANCER: &[Key] = &[
         Kind::Anything,
         "[a=b]",
         "annotations for a provider",
-    ),
+    )
+    .ignored(),
     key(
         "ports",
         Kind::Anything,
-        "['5000:3000']",
-        "the external port and the port of the service",
-    ),
+        "{5000: 3000, 5001: {protocol: UDP, port: 3001}}",
+        "for each port of the ingress, the port of the service; or a list of `5000:3000` and `5001:3001/udp`",
+    )
+    .required(),
     key("service", Kind::Text, "www", "the target service").required(),
     key(
         "whitelist",
@@ -61,4 +63,62 @@ pub(super) const BALANCER: &[Key] = &[
         "10.0.0.0/8",
         "the allowed client networks",
     ),
+];
+
+pub(super) const NLB: &[Key] = &[
+    key(
+        "allow_cidr",
+        Kind::Networks,
+        "[192.0.2.0/24]",
+        "the allowed client networks; with `scheme: internal`, in addition to the private ones",
+    ),
+    key(
+        "certificate",
+        Kind::Text,
+        "arn",
+        "the certificate for `protocol: tls`",
+    )
+    .ignored(),
+    key(
+        "containerPort",
+        Kind::Integer(1, 65535),
+        "3000",
+        "the port of the service",
+    )
+    .defaults_to("port"),
+    key(
+        "cross_zone",
+        Kind::Flag,
+        "true",
+        "forward to all zones, which fleet always does",
+    )
+    .ignored(),
+    key(
+        "port",
+        Kind::Integer(1, 65535),
+        "5000",
+        "the port of the ingress",
+    )
+    .required(),
+    key(
+        "preserve_client_ip",
+        Kind::Flag,
+        "true",
+        "connect from the address of the client",
+    )
+    .ignored(),
+    key(
+        "protocol",
+        Kind::Choice(&["tcp", "tls"]),
+        "tcp",
+        "`tls` is an error, because balancers do not terminate TLS",
+    )
+    .defaults_to("tcp"),
+    key(
+        "scheme",
+        Kind::Choice(&["public", "internal"]),
+        "internal",
+        "`internal` allows only clients with private or loopback addresses",
+    )
+    .defaults_to("public"),
 ];

@@ -123,7 +123,7 @@ pub(super) const SERVICE: &[Key] = &[
         "{path: /alive}",
         "the check that decides whether a frontend is stopped and replaced",
     ),
-    key("nlb", Kind::Anything, "[{port: 8443}]", "ports on a network load balancer").refused(),
+    key("nlb", Kind::Items(super::parts::NLB), "[{port: 5000}]", "TCP ports of the ingress; each becomes the balancer `SERVICE-nlb-PORT`"),
     key(
         "nodeAffinityLabels",
         Kind::Items(AFFINITY),

@@ -19,10 +19,9 @@ pub(crate) const TOP: &[Key] = &[
     key(
         "balancers",
         Kind::Each(BALANCER),
-        "{stream: {service: www, ports: ['5000:3000']}}",
-        "load balancers that forward TCP connections",
-    )
-    .refused(),
+        "{stream: {service: www, ports: {5000: 3000}}}",
+        "TCP and UDP ports of the ingress that lead to a service",
+    ),
     key(
         "budget",
         Kind::Anything,

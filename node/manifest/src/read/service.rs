@@ -53,7 +53,7 @@ pub(super) fn read(
         image: fields.text("image"),
         runtime: RuntimeOptions {
             mounts: mounts::read(&key.name, &fields, report),
-            ..runtime(&fields)
+            ..runtime(&fields, port.as_ref())
         },
         build: report.keep(build).flatten(),
         internal: internal || internal_router,
@@ -121,7 +121,7 @@ fn node_selector(fields: &Fields<'_>) -> Result<BTreeMap<String, String>, Manife
     Ok(labels.transpose()?.into_iter().flatten().collect())
 }
 
-fn runtime(fields: &Fields<'_>) -> RuntimeOptions {
+fn runtime(fields: &Fields<'_>, port: Option<&manifest::Port>) -> RuntimeOptions {
     let security = fields
         .get("securityContext")
         .map(security::read)
@@ -136,6 +136,7 @@ fn runtime(fields: &Fields<'_>) -> RuntimeOptions {
         privileged: fields.flag("privileged") == Some(true),
         streams_requests: fields.flag("bufferRequests") == Some(false),
         mounts: Vec::new(),
+        tls: port.is_some_and(|port| port.scheme.uses_tls()),
     }
 }
 

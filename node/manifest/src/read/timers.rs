@@ -53,7 +53,7 @@ fn timer(
     if services.is_empty() {
         return None;
     }
-    let service = report.keep(required("service").and_then(|node| service(node, services)));
+    let service = report.keep(required("service").and_then(|node| values::service(node, services)));
     let concurrency = fields.text("concurrency").unwrap_or_default();
     Some(Timer {
         schedule: schedule?,
@@ -76,14 +76,4 @@ fn schedule(node: &Node) -> Result<Schedule, ManifestError> {
         return Ok(Schedule::unchecked(text));
     }
     Schedule::parse(&text).map_err(|error| node.error(format!("schedule {error}")))
-}
-
-fn service(node: &Node, services: &Services) -> Result<ServiceName, ManifestError> {
-    let name = values::text(node, "service")?;
-    let found = services.keys().find(|known| known.as_str() == name);
-    found.cloned().ok_or_else(|| {
-        let known: Vec<_> = services.keys().map(ServiceName::as_str).collect();
-        let known = known.join(", ");
-        node.error(format!("there is no service {name:?}; use one of: {known}"))
-    })
 }

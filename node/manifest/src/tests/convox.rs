@@ -117,15 +117,6 @@ fn the_number_of_warnings_is_limited() {
 }
 
 #[test]
-fn a_network_load_balancer_is_unsupported() {
-    assert!(
-        www_with("nlb: [{port: 1}]")
-            .unsupported_keys
-            .contains("nlb")
-    );
-}
-
-#[test]
 fn health_grace_extends_the_deadline_in_convox_yml() {
     for (path, seconds) in [("fleet.yml", 5), ("convox.yml", 65)] {
         let manifest = report(path, "services: {www: {health: {grace: 5}}}").manifest;

@@ -205,7 +205,13 @@ fn unsupported_keys_are_recorded() {
             .collect::<Vec<_>>(),
         ["cache", "main"]
     );
-    assert_eq!(manifest.balancers.iter().collect::<Vec<_>>(), ["stream"]);
+    assert!(
+        manifest
+            .balancers
+            .keys()
+            .map(|name| name.as_str())
+            .eq(["stream"])
+    );
     let web = service(&manifest, "web");
     assert_eq!(web.resources, ["main", "cache"]);
     assert_eq!(web.command, None);

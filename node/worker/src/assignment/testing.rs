@@ -79,6 +79,7 @@ pub(crate) fn health(kind: CheckKind, path: &str) -> HealthCheck {
 pub(crate) fn check(path: &str) -> RepeatedCheck {
     RepeatedCheck {
         port: None,
+        tls: false,
         kind: CheckKind::Http,
         path: path.into(),
         grace: Duration::ZERO,

@@ -44,6 +44,7 @@ fn an_assignment_has_a_stable_encoding() {
     let seconds = Duration::from_secs;
     let repeated = |kind, path: &str| RepeatedCheck {
         port: None,
+        tls: false,
         kind,
         path: path.into(),
         grace: seconds(1),
@@ -87,6 +88,7 @@ fn an_assignment_has_a_stable_encoding() {
             kind: CheckKind::Command,
             path: "/health".into(),
             port: None,
+            tls: false,
             interval: seconds(1),
             timeout: seconds(2),
             start_deadline: seconds(3),

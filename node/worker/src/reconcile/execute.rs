@@ -252,6 +252,7 @@ fn check(assignment: &Assignment, kind: ProbeKind) -> Option<HealthCheck> {
         kind: check.kind,
         path: check.path.clone(),
         port: check.port,
+        tls: check.tls,
         timeout: check.timeout,
         ..HealthCheck::default()
     };

@@ -15,11 +15,14 @@ use fleet_model::{
 };
 use fleet_proto::v1::{RolloutProgress, ServiceProgress};
 
+use crate::{api::balancers, route_failures::RouteFailures};
+
 /// Returns `None` if the rollout is not a promotion.
 pub(super) fn progress(
     state: &State,
     rollout: &Rollout,
     node: &Settings,
+    failures: &RouteFailures,
 ) -> Option<RolloutProgress> {
     let (roll, key) = (rollout.roll()?, rollout.incoming_key()?);
     let environment = state.environments.get(&key.environment)?;
@@ -41,6 +44,7 @@ pub(super) fn progress(
         Phase::Guarding { until, .. } => until.since(rollout.since).0,
         _ => 0,
     };
+    let manifest = state.loaded.get(&key).map(|loaded| &loaded.manifest);
     Some(RolloutProgress {
         release: state.release_label(&key.release),
         outgoing: old
@@ -50,6 +54,12 @@ pub(super) fn progress(
         changed_variables: changed.map(ToString::to_string).collect(),
         guard_ms,
         warnings: standby::warnings(state, rollout),
+        balancers: manifest
+            .map(|manifest| balancers::ports(state, environment, manifest, failures))
+            .unwrap_or_default(),
+        route_problems: manifest
+            .map(|manifest| failures.of_tls(state, manifest))
+            .unwrap_or_default(),
     })
 }
 

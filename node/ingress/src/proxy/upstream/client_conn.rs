@@ -16,11 +16,11 @@ use http::{HeaderMap, HeaderName, Method, StatusCode};
 use http_body::{Frame, SizeHint};
 use rustix::net::{RecvFlags, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio_util::io::poll_read_buf;
 
 use super::error::UpstreamError;
 use super::request::UpstreamRequest;
+use super::tcp_connect::UpstreamSocket;
 use crate::body::{BodyError, RequestBody};
 use crate::limit;
 use crate::protocol::headers::{is_allowed_trailer, parse_length};
@@ -31,7 +31,7 @@ use crate::protocol::interim::InterimQueue;
 
 #[derive(Debug)]
 pub(crate) struct ClientConn {
-    tcp: TcpStream,
+    socket: UpstreamSocket,
     unread: BytesMut,
     /// The bytes of `unread` that are known not to contain the end of a head.
     searched: usize,
@@ -64,9 +64,9 @@ enum Download {
 const INITIAL_READ_SIZE: usize = 8 << 10;
 
 impl ClientConn {
-    pub(crate) fn new(tcp: TcpStream) -> Self {
+    pub(crate) fn new(socket: UpstreamSocket) -> Self {
         Self {
-            tcp,
+            socket,
             unread: BytesMut::new(),
             searched: 0,
             read_size: INITIAL_READ_SIZE,
@@ -83,14 +83,17 @@ impl ClientConn {
     /// Returns whether the connection is still open and has received nothing since the last
     /// response. `ask_kernel` uses a system call instead of the runtime's cached readiness.
     pub(crate) fn is_idle(&self, ask_kernel: bool) -> bool {
+        if matches!(&self.socket, UpstreamSocket::Tls(tls) if tls.has_buffered_input()) {
+            return false;
+        }
         let mut byte = [0];
         let read = match ask_kernel {
             true => {
                 let flags = RecvFlags::PEEK | RecvFlags::DONTWAIT;
-                let read = rustix::net::recv(&self.tcp, &mut byte[..], flags);
+                let read = rustix::net::recv(self.socket.tcp(), &mut byte[..], flags);
                 read.map(|(count, _)| count).map_err(io::Error::from)
             }
-            false => self.tcp.try_read(&mut byte),
+            false => self.socket.tcp().try_read(&mut byte),
         };
         matches!(read, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
     }
@@ -215,7 +218,7 @@ impl ClientConn {
     pub(crate) fn set_tcp_user_timeout(&self, timeout: Option<Duration>) {
         let millis = timeout.map_or(0, |timeout| timeout.as_millis());
         let millis = u32::try_from(millis).unwrap_or(u32::MAX);
-        if let Err(error) = sockopt::set_tcp_user_timeout(&self.tcp, millis) {
+        if let Err(error) = sockopt::set_tcp_user_timeout(self.socket.tcp(), millis) {
             tracing::debug!(%error, "failed to set the TCP user timeout");
         }
     }
@@ -225,7 +228,7 @@ impl ClientConn {
         if self.write_error.is_some() {
             return Ok(());
         }
-        match self.upload.poll(&mut self.tcp, cx) {
+        match self.upload.poll(&mut self.socket, cx) {
             // An upstream that responds early may stop reading, but its response can still be read.
             Poll::Ready(Err(WriteError::Io(error))) => self.write_error = Some(error),
             Poll::Ready(Err(WriteError::Body(error))) => return Err(UpstreamError::Client(error)),
@@ -266,7 +269,7 @@ impl ClientConn {
     /// minute on the side that closes first: with one connection per HEAD request, a busy upstream
     /// would exhaust the ports. No data is lost, because everything has been sent.
     fn reset_when_dropped(&self) {
-        if let Err(error) = sockopt::set_socket_linger(&self.tcp, Some(Duration::ZERO)) {
+        if let Err(error) = sockopt::set_socket_linger(self.socket.tcp(), Some(Duration::ZERO)) {
             tracing::debug!(%error, "failed to set SO_LINGER on an upstream connection");
         }
     }
@@ -279,7 +282,11 @@ impl ClientConn {
             self.unread.reserve(self.read_size);
         }
         let spare = self.unread.capacity() - self.unread.len();
-        let read = ready!(poll_read_buf(Pin::new(&mut self.tcp), cx, &mut self.unread))?;
+        let read = ready!(poll_read_buf(
+            Pin::new(&mut self.socket),
+            cx,
+            &mut self.unread
+        ))?;
         if read == spare {
             self.read_size = (self.read_size * 2).min(limit::UPSTREAM_BUFFER);
         }
@@ -335,7 +342,7 @@ impl AsyncRead for ClientConn {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.unread.is_empty() {
-            return Pin::new(&mut this.tcp).poll_read(cx, into);
+            return Pin::new(&mut this.socket).poll_read(cx, into);
         }
         let step = this.unread.len().min(into.remaining());
         into.put_slice(&this.unread.split_to(step));
@@ -349,15 +356,15 @@ impl AsyncWrite for ClientConn {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().tcp).poll_write(cx, bytes)
+        Pin::new(&mut self.get_mut().socket).poll_write(cx, bytes)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().tcp).poll_flush(cx)
+        Pin::new(&mut self.get_mut().socket).poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().tcp).poll_shutdown(cx)
+        Pin::new(&mut self.get_mut().socket).poll_shutdown(cx)
     }
 }
 
@@ -366,7 +373,7 @@ mod tests {
     use std::future::poll_fn;
 
     use tokio::io::AsyncWriteExt as _;
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
     use tokio::task::JoinHandle;
 
     use super::*;
@@ -389,7 +396,7 @@ mod tests {
         });
         let local = local.unwrap();
         let client = Client::new(local.local_addr().unwrap(), 80, "http");
-        let mut conn = ClientConn::new(local);
+        let mut conn = ClientConn::new(UpstreamSocket::Plain(local));
         let (path, host) = ("/".parse().unwrap(), "a.test".parse().unwrap());
         let outgoing = UpstreamRequest {
             method: Method::GET,

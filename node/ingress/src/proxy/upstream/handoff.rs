@@ -5,20 +5,16 @@
 //! connection there with a version byte and a TCP socket that is connected inside the container, so
 //! requests bypass the proxy. The server is `node/container/src/proxy/handoff.rs`.
 
-use std::io::{self, IoSliceMut};
-use std::mem::MaybeUninit;
+use std::io;
 use std::net::IpAddr;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::net::address::Address;
-
-const VERSION: u8 = 1;
+use crate::net::descriptor;
 
 /// The port proxies of this node.
 #[derive(Clone, Debug)]
@@ -56,22 +52,8 @@ async fn request(path: &Path) -> io::Result<TcpStream> {
     // socket address, which `path` may not.
     let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let proxy = UnixStream::connect(format!("/proc/self/fd/{}", file.as_raw_fd())).await?;
-    let received = proxy.async_io(Interest::READABLE, || receive(&proxy));
-    let stream = std::net::TcpStream::from(received.await?);
+    let received = descriptor::receive(&proxy).await?;
+    let stream = std::net::TcpStream::from(received.ok_or(io::ErrorKind::InvalidData)?);
     stream.set_nonblocking(true)?;
     TcpStream::from_std(stream)
-}
-
-fn receive(proxy: &UnixStream) -> io::Result<OwnedFd> {
-    let mut version = [0];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    let mut data = [IoSliceMut::new(&mut version)];
-    recvmsg(proxy, &mut data, &mut control, RecvFlags::CMSG_CLOEXEC)?;
-    let socket = control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
-        _ => None,
-    });
-    let socket = socket.filter(|_| version == [VERSION]);
-    Ok(socket.ok_or(io::ErrorKind::InvalidData)?)
 }

@@ -27,13 +27,11 @@ use rustix::net::sockopt;
 use tokio::task::AbortHandle;
 
 use super::error::{ConnectError, SendError, UpstreamError};
-use super::handoff::Handoff;
 use super::http2_upload::{Upload, UploadExecutor};
 use super::request::UpstreamRequest;
-use super::tcp_connect;
+use super::tcp_connect::UpstreamSocket;
 use crate::body::RequestBody;
 use crate::limit;
-use crate::net::address::Address;
 
 /// The HTTP/2 connections to one upstream.
 #[derive(Debug, Default)]
@@ -48,6 +46,7 @@ pub(crate) struct Http2Pool {
 #[derive(Debug)]
 struct Http2Conn {
     sender: SendRequest<Upload>,
+    scheme: Scheme,
     task: AbortHandle,
     /// From the upstream's latest SETTINGS frame, capped by the ingress's own limit.
     max_streams: Arc<AtomicUsize>,
@@ -82,8 +81,7 @@ impl Http2Pool {
     /// Reserves a stream on an existing connection, or on a new one.
     pub(crate) async fn open_stream(
         &self,
-        address: &Address,
-        handoff: &Handoff,
+        connect: impl Future<Output = Result<UpstreamSocket, ConnectError>>,
     ) -> Result<Http2Stream, ConnectError> {
         if let Some(stream) = self.existing_stream() {
             return Ok(stream);
@@ -97,7 +95,7 @@ impl Http2Pool {
         if self.failures.load(Ordering::Acquire) != failures {
             return Err(ConnectError::RecentFailure);
         }
-        match Http2Conn::open(address, handoff).await {
+        match async { Http2Conn::open(connect.await?).await }.await {
             Ok(connection) => {
                 let stream = Http2Stream::new(&connection);
                 self.open().push(connection);
@@ -140,12 +138,15 @@ impl Http2Pool {
 }
 
 impl Http2Conn {
-    async fn open(address: &Address, handoff: &Handoff) -> Result<Arc<Self>, ConnectError> {
-        let stream = tcp_connect::connect(address, handoff).await?;
+    async fn open(stream: UpstreamSocket) -> Result<Arc<Self>, ConnectError> {
+        let scheme = match stream {
+            UpstreamSocket::Plain(_) => Scheme::HTTP,
+            UpstreamSocket::Tls(_) => Scheme::HTTPS,
+        };
         // Without a timeout, new requests would use a dead connection until TCP gives up.
         let timeout = limit::HTTP2_TCP_USER_TIMEOUT.as_millis();
         let timeout = u32::try_from(timeout).unwrap_or(u32::MAX);
-        sockopt::set_tcp_user_timeout(&stream, timeout).map_err(io::Error::from)?;
+        sockopt::set_tcp_user_timeout(stream.tcp(), timeout).map_err(io::Error::from)?;
         // No pings, because gRPC servers close connections that send too many. TCP keepalive
         // detects a dead machine.
         let (sender, connection) = http2::Builder::new(UploadExecutor)
@@ -172,6 +173,7 @@ impl Http2Conn {
         }));
         Ok(Arc::new(Self {
             sender,
+            scheme,
             task: task.abort_handle(),
             max_streams,
             requests: AtomicUsize::new(0),
@@ -221,7 +223,7 @@ impl Http2Stream {
     pub(crate) fn start_request(&mut self, outgoing: &UpstreamRequest<'_>, body: RequestBody) {
         let mut sender = self.connection.sender.clone();
         self.upload = Upload::new(body);
-        let request = request(outgoing, self.upload.clone());
+        let request = request(outgoing, &self.connection.scheme, self.upload.clone());
         self.stream = StreamState::Sent(Box::pin(sender.try_send_request(request)));
     }
 
@@ -325,7 +327,7 @@ impl Drop for Http2Stream {
 
 /// Builds the HTTP/2 request: the host moves into the URI, and connection-specific headers are
 /// removed.
-fn request(outgoing: &UpstreamRequest<'_>, body: Upload) -> Request<Upload> {
+fn request(outgoing: &UpstreamRequest<'_>, scheme: &Scheme, body: Upload) -> Request<Upload> {
     let mut request = Request::new(body);
     request.method_mut().clone_from(&outgoing.method);
     let mut headers = outgoing.headers.clone();
@@ -341,7 +343,7 @@ fn request(outgoing: &UpstreamRequest<'_>, body: Upload) -> Request<Upload> {
     *request.headers_mut() = headers;
     let mut target = outgoing.path.clone().into_parts();
     target.authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
-    target.scheme = target.authority.is_some().then_some(Scheme::HTTP);
+    target.scheme = target.authority.is_some().then(|| scheme.clone());
     *request.uri_mut() = Uri::from_parts(target).unwrap_or_else(|_| outgoing.path.clone());
     request
 }

@@ -1,4 +1,4 @@
-//! Opens TCP connections to upstreams.
+//! Opens TCP and TLS connections to upstreams.
 //!
 //! If a machine loses power or its network, TCP retransmits for about fifteen minutes before it
 //! fails. A retryable request need not wait that long, because a running kernel acknowledges data
@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use fleet_proto::internal::backend::Protocol;
+use fleet_trust::AppStream;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
@@ -16,11 +18,41 @@ use super::error::ConnectError;
 use super::handoff::Handoff;
 use crate::limit;
 use crate::net::address::Address;
+use crate::net::maybe_tls::MaybeTls;
 
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Without a TCP user timeout, a connection fails after half a minute of unanswered probes.
 const KEEPALIVE_PROBES: u32 = 30;
+
+pub(crate) type UpstreamSocket = MaybeTls<AppStream>;
+
+impl UpstreamSocket {
+    /// Connects, and performs the TLS handshake if `protocol` has one.
+    pub(crate) async fn connect(
+        address: &Address,
+        protocol: Protocol,
+        handoff: &Handoff,
+    ) -> Result<Self, ConnectError> {
+        let tcp = connect(address, handoff).await?;
+        if !matches!(protocol, Protocol::Http1Tls | Protocol::Http2Tls) {
+            return Ok(Self::Plain(tcp));
+        }
+        let address = address.to_string();
+        let handshake = AppStream::connect(tcp, &address, protocol == Protocol::Http2Tls);
+        // Boxed, so that the TLS state does not enlarge the future of plain connections.
+        let handshake = Box::pin(handshake);
+        let stream = tokio::time::timeout(limit::UPSTREAM_HANDSHAKE_TIMEOUT, handshake).await??;
+        Ok(Self::Tls(Box::new(stream)))
+    }
+
+    pub(crate) fn tcp(&self) -> &TcpStream {
+        match self {
+            Self::Plain(tcp) => tcp,
+            Self::Tls(stream) => stream.tcp(),
+        }
+    }
+}
 
 /// Connects with `TCP_NODELAY` and keepalive probes.
 pub(crate) async fn connect(

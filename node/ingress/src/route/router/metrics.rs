@@ -1,6 +1,6 @@
 //! Collects the metrics of the route table, its upstreams and its releases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Router;
 use crate::observe::{ReleaseMetrics, RouteMetrics};
@@ -24,10 +24,11 @@ impl<C: Connections> Router<C> {
                 totals,
                 in_flight: in_flight.get(labels).copied().unwrap_or_default(),
             });
+        let frontends: BTreeSet<_> = state.upstreams.keys().map(|(id, _)| id).collect();
         RouteMetrics {
             route_version: state.version,
             table_age: state.applied_at.map(|applied| applied.elapsed()),
-            upstreams: state.upstreams.len() as u64,
+            upstreams: frontends.len() as u64,
             ejected,
             in_flight: in_flight.values().sum(),
             // Each subscriber is a request that waits for a table.

@@ -102,6 +102,7 @@ pub(super) fn runtime() -> BoxedStrategy<RuntimeOptions> {
             streams_requests: flags[5],
             mounts: Vec::new(),
             privileged: flags[6],
+            tls: flags[4],
             security: SecurityContext {
                 run_as_non_root: flags[1],
                 read_only_root: flags[2],

@@ -3,6 +3,8 @@
 use fleet_model::{
     ids::ServiceName,
     ids::TimerName,
+    ids::{BalancerName, ServiceName},
+    manifest::Balancer,
     manifest::{
         Affinity, Build, Concurrency, Declared, Deployment, ExternalMetric, Health, Lifecycle,
         Liveness, Manifest, MetricSource, NumberTemplate, Parallelism, Port, Resources, Run, Scale,
@@ -48,9 +50,23 @@ pub(super) fn manifest() -> impl Strategy<Value = Manifest> {
                 v1_timers,
                 resources,
                 v1_resources,
-                balancers,
+                balancers: balancers
+                    .iter()
+                    .take(1)
+                    .map(|text| balancer(text))
+                    .collect(),
+                v1_balancers: balancers,
             },
         )
+}
+
+fn balancer(network: &str) -> (BalancerName, Balancer) {
+    let balancer = Balancer {
+        service: ServiceName::parse("www").unwrap(),
+        ports: [("53/udp".parse().unwrap(), 5353)].into(),
+        whitelist: vec![network.to_owned()],
+    };
+    (BalancerName::parse("dns").unwrap(), balancer)
 }
 
 fn timer_name() -> impl Strategy<Value = TimerName> {

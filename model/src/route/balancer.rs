@@ -1,0 +1,95 @@
+//! The routes of balancers.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    State,
+    environment::{Environment, Loaded, LoadedStatus},
+    ids::{BalancerName, FrontendId, LoadedKey},
+    manifest::BalancerPort,
+    network::{Network, whitelist},
+    plan::standby,
+    port::TransportPort,
+    time::Millis,
+};
+
+/// Where the connections to one port of the ingress go.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BalancerRoute {
+    pub name: BalancerName,
+    /// The address of the target port of each routable frontend.
+    pub backends: BTreeMap<FrontendId, String>,
+    /// How long a connection may continue after its frontend has left `backends`.
+    pub drain: Millis,
+    /// Those of the balancer and of its service. A client must match each of these and the
+    /// environment's whitelist.
+    pub whitelists: Vec<Vec<Network>>,
+}
+
+/// Returns the routes by the port on which the ingress listens.
+///
+/// A port leads to the active release, and during a promotion to both releases. The whitelists of
+/// both then apply. The ports of other loaded releases are open but have no backends, so that a
+/// port that cannot be opened is reported before the release gets traffic.
+pub(super) fn routes(
+    state: &State,
+    environment: &Environment,
+) -> BTreeMap<TransportPort, BalancerRoute> {
+    let mut routes = BTreeMap::new();
+    if environment.balancer_ports.is_empty() {
+        return routes;
+    }
+    let shared = state.sharing_rollout(&environment.key);
+    let is_active = |key: &LoadedKey| environment.active.as_ref() == Some(&key.release);
+    let is_sharing = |key: &LoadedKey| shared.is_some_and(|rollout| rollout.concerns(&key.release));
+    let is_incoming =
+        |key: &LoadedKey| shared.is_some_and(|r| r.incoming.as_ref() == Some(&key.release));
+    let releases = state.loaded_in(&environment.key);
+    let releases = releases.filter(|(_, loaded)| loaded.status != LoadedStatus::Unloading);
+    let mut releases: Vec<_> = releases.collect();
+    // The first release with a port determines its name and drain time.
+    releases.sort_by_key(|(key, _)| (!is_incoming(key), !is_sharing(key), !is_active(key)));
+    for (key, loaded) in releases {
+        for port in loaded.manifest.balancer_ports() {
+            let name = &port.balancer.service;
+            let listen = environment.listen_port(port.requested);
+            let (Some(listen), Some(service)) = (listen, loaded.manifest.services.get(name)) else {
+                continue;
+            };
+            let route = routes.entry(listen).or_insert_with(|| BalancerRoute {
+                name: port.name.clone(),
+                backends: BTreeMap::new(),
+                drain: service.drain.unwrap_or(environment.settings.drain),
+                whitelists: Vec::new(),
+            });
+            if !is_active(key) && !is_sharing(key) {
+                continue;
+            }
+            let lists = [&port.balancer.whitelist, &service.whitelist];
+            route
+                .whitelists
+                .extend(lists.into_iter().filter_map(|texts| whitelist(texts)));
+            if !(is_sharing(key) && standby::is_bypassed(state, key, name)) {
+                route.backends.extend(backends(state, key, loaded, port));
+            }
+        }
+    }
+    routes
+}
+
+fn backends<'a>(
+    state: &'a State,
+    key: &LoadedKey,
+    loaded: &'a Loaded,
+    port: BalancerPort<'a>,
+) -> impl Iterator<Item = (FrontendId, String)> + use<'a> {
+    let name = &port.balancer.service;
+    let service = loaded.manifest.services.get(name);
+    let frontends = state.frontends_of(key);
+    frontends
+        .filter(move |frontend| frontend.service == *name && frontend.routable())
+        .filter_map(move |frontend| {
+            let address = frontend.address_of(service?, port.target)?;
+            Some((frontend.id, address.to_owned()))
+        })
+}

@@ -1,0 +1,32 @@
+//! Listening TCP sockets for clients.
+
+use std::io;
+use std::net::TcpListener;
+use std::time::Duration;
+
+use rustix::net::sockopt;
+
+use crate::limit;
+
+/// The pause after a failed accept, which means that descriptors or memory have run out.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+
+/// Sets the socket options, and registers the socket with the runtime.
+pub(crate) fn prepare(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
+    listener.set_nonblocking(true)?;
+    // Use the largest backlog that the kernel allows (`somaxconn`), also for sockets that did not
+    // come from the supervisor.
+    rustix::net::listen(&listener, i32::MAX)?;
+    // Accepted connections inherit these options.
+    sockopt::set_tcp_nodelay(&listener, true)?;
+    sockopt::set_socket_keepalive(&listener, true)?;
+    sockopt::set_tcp_keepidle(&listener, limit::CLIENT_KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(&listener, limit::CLIENT_KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(&listener, limit::CLIENT_KEEPALIVE_PROBES)?;
+    tokio::net::TcpListener::from_std(listener)
+}
+
+pub(crate) async fn back_off(error: &io::Error) {
+    tracing::warn!(%error, "failed to accept a connection");
+    tokio::time::sleep(ACCEPT_BACKOFF).await;
+}

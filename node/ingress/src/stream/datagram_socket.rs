@@ -1,0 +1,77 @@
+//! The UDP socket of a balancer.
+//!
+//! A socket that is bound to all addresses would send from the one that the kernel's routing
+//! prefers. A client discards such a reply if it sent to another address of the machine. So each
+//! datagram is received with its destination address, and replies are sent from there.
+
+use std::io::{self, IoSliceMut};
+use std::net::{IpAddr, SocketAddr};
+
+use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
+use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery};
+use tokio::io::Interest;
+use tokio::net::UdpSocket;
+
+/// More than the largest datagram.
+pub(super) const BUFFER_SIZE: usize = 64 << 10;
+
+/// The kernel caps it at `net.core.rmem_max`.
+const RECEIVE_BUFFER: usize = 4 << 20;
+
+#[derive(Debug)]
+pub(super) struct DatagramSocket {
+    socket: UdpSocket,
+    state: UdpSocketState,
+}
+
+/// The two ends of a flow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Ends {
+    pub(super) client: SocketAddr,
+    local: Option<IpAddr>,
+}
+
+impl DatagramSocket {
+    pub(super) fn new(socket: std::net::UdpSocket) -> io::Result<Self> {
+        let state = UdpSocketState::new((&socket).into())?;
+        // quinn-udp disables fragmentation for QUIC, but other protocols depend on it.
+        sockopt::set_ip_mtu_discover(&socket, Ipv4PathMtuDiscovery::WANT)?;
+        sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER)?;
+        let socket = UdpSocket::from_std(socket)?;
+        Ok(Self { socket, state })
+    }
+
+    /// Waits for datagrams of one flow. The kernel may return several of them at once.
+    pub(super) async fn receive<'a>(
+        &self,
+        buffer: &'a mut [u8],
+    ) -> io::Result<(Ends, impl Iterator<Item = &'a [u8]> + use<'a>)> {
+        let mut meta = [RecvMeta::default()];
+        let receive = || {
+            let mut buffers = [IoSliceMut::new(buffer)];
+            let socket = (&self.socket).into();
+            self.state.recv(socket, &mut buffers, &mut meta)
+        };
+        self.socket.async_io(Interest::READABLE, receive).await?;
+        let [meta] = meta;
+        let ends = Ends {
+            client: meta.addr,
+            local: meta.dst_ip,
+        };
+        let datagrams = buffer[..meta.len].chunks(meta.stride.max(1));
+        let empty = (meta.len == 0).then_some(&[][..]);
+        Ok((ends, datagrams.chain(empty)))
+    }
+
+    /// Fails instead of waiting if the send buffer is full.
+    pub(super) fn reply(&self, ends: Ends, contents: &[u8]) -> io::Result<()> {
+        let transmit = Transmit {
+            destination: ends.client,
+            ecn: None,
+            contents,
+            segment_size: None,
+            src_ip: ends.local,
+        };
+        self.state.try_send((&self.socket).into(), &transmit)
+    }
+}

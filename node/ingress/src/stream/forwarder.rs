@@ -1,0 +1,99 @@
+//! What the connections and flows of a port have in common: admission, routing and lifetime.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fleet_proto::internal::ListenPort;
+use tokio::sync::Semaphore;
+
+use crate::clock::{now_ms, now_ns};
+use crate::lifecycle::Phase;
+use crate::limit::env_limits::Permit;
+use crate::limit::per_ip::IpPermit;
+use crate::limit::quota::Quota;
+use crate::observe::{Admission, PortStats};
+use crate::proxy::Proxy;
+use crate::proxy::tunnel_lifetime::TunnelLifetime;
+use crate::proxy::upstream::{ConnectionPool, RequestGuard};
+use crate::route::load::Outcome;
+use crate::route::request_guard::{PortRequest, Selection};
+use crate::route::router::Destination;
+use crate::route::upstream::UpstreamId;
+use crate::server::listen::Server;
+
+/// The state of one port of a balancer.
+#[derive(Debug)]
+pub(super) struct Forwarder {
+    pub(super) port: ListenPort,
+    pub(super) proxy: Arc<Proxy>,
+    pub(super) server: Arc<Server>,
+    pub(super) stats: Arc<PortStats>,
+    /// The connections of all ports.
+    pub(super) slots: Arc<Semaphore>,
+    /// The queued datagrams of all ports.
+    pub(super) queued_bytes: Quota,
+}
+
+/// Counts a connection against the limits of its client address and its environment.
+pub(super) type Permits = (Option<IpPermit>, Permit);
+
+impl Forwarder {
+    /// Checks the allowlists and limits for a new connection.
+    pub(super) fn admit(&self, client: IpAddr) -> Result<Permits, Admission> {
+        let table = self.proxy.router.current.load();
+        let route = table.ports.get(&self.port).ok_or(Admission::Unavailable)?;
+        let environment = &route.environment;
+        // These come first, so that refused clients cannot use up the allowance of others.
+        if !environment.allows(route.pool, client) {
+            return Err(Admission::Forbidden);
+        }
+        if environment.routes.maintenance {
+            return Err(Admission::Maintenance);
+        }
+        let of_node = self.server.connection_limiter.acquire(client, false);
+        let of_node = of_node.map_err(|_| Admission::Limited)?;
+        let (routes, now) = (&environment.routes, now_ns(self.proxy.started));
+        let usage = &environment.usage;
+        let of_environment = usage.acquire(routes, &self.proxy.per_ip, client, now);
+        Ok((of_node, of_environment.map_err(|_| Admission::Limited)?))
+    }
+
+    pub(super) fn select(&self, client: IpAddr, tried: &[UpstreamId]) -> Selection<ConnectionPool> {
+        self.proxy.router.acquire_port(&PortRequest {
+            port: self.port,
+            client,
+            tried,
+            entropy: rand::random(),
+            now_ms: now_ms(self.proxy.started),
+        })
+    }
+
+    pub(super) fn record(&self, guard: &RequestGuard, outcome: Outcome) {
+        if outcome == Outcome::Failed {
+            self.stats.connect_errors.increment();
+        }
+        let now_ms = now_ms(self.proxy.started);
+        guard.upstream.attempt_ended(outcome, now_ms);
+    }
+
+    /// Waits until new connections of `client` have not been able to reach the upstream for
+    /// `drain_timeout`, or until the process is in `last_phase`.
+    pub(super) async fn expired(
+        &self,
+        client: IpAddr,
+        guard: &RequestGuard,
+        drain_timeout: Duration,
+        last_phase: Phase,
+    ) {
+        let lifetime = TunnelLifetime {
+            router: Arc::clone(&self.proxy.router),
+            phase: self.proxy.lifecycle.watch(),
+            last_phase,
+            destination: Destination::Port(self.port, client),
+            upstream: guard.upstream.id,
+            drain_timeout,
+        };
+        lifetime.expired().await;
+    }
+}

@@ -1,0 +1,277 @@
+//! Keeps one socket open for each port of a balancer in the route table.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::RangeInclusive;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use fleet_proto::internal::{ListenError, ListenPort};
+use rustix::net::{SocketType, sockopt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::Semaphore;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::datagram_socket::DatagramSocket;
+use super::forwarder::Forwarder;
+use super::{takeover, tcp, udp};
+use crate::config::Settings;
+use crate::limit;
+use crate::limit::quota::Quota;
+use crate::net::listener;
+use crate::observe::{PortMetrics, PortStats};
+use crate::proxy::Proxy;
+use crate::server::listen::Server;
+
+/// The interval of attempts to open a port that is not available.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Where balancers may listen.
+#[derive(Clone, Debug)]
+pub struct BalancerOptions {
+    pub address: IpAddr,
+    /// The ports that the node needs itself, with the names of their settings. Without this check, a
+    /// balancer could take one while its owner restarts.
+    pub reserved_tcp: Vec<(RangeInclusive<u32>, &'static str)>,
+    pub reserved_udp: Vec<(RangeInclusive<u32>, &'static str)>,
+}
+
+impl From<&Settings> for BalancerOptions {
+    fn from(settings: &Settings) -> Self {
+        let frontends = settings.frontend_ports;
+        let frontends = (frontends.first()..=frontends.last(), "frontend_ports");
+        let listeners = [
+            (Some(settings.api_listen), 1, "api_listen"),
+            (Some(settings.http_listen), 1, "http_listen"),
+            (settings.https_listen, 1, "https_listen"),
+            (settings.ssh_listen, 1, "ssh_listen"),
+            // Control serves its metrics on the next port.
+            (settings.metrics_listen, 2, "metrics_listen"),
+        ];
+        let listeners = listeners
+            .into_iter()
+            .filter_map(|(address, count, setting)| {
+                let first = u32::from(address?.port());
+                Some((first..=first + count - 1, setting))
+            });
+        Self {
+            address: settings.http_listen.ip(),
+            reserved_tcp: listeners.chain([frontends.clone()]).collect(),
+            reserved_udp: vec![frontends],
+        }
+    }
+}
+
+pub(crate) struct BalancerListeners {
+    options: BalancerOptions,
+    /// The directory of the socket for [`takeover`].
+    directory: PathBuf,
+    proxy: Arc<Proxy>,
+    server: Arc<Server>,
+    slots: Arc<Semaphore>,
+    queued_bytes: Quota,
+    ports: Mutex<HashMap<ListenPort, Port>>,
+}
+
+struct Port {
+    stats: Arc<PortStats>,
+    /// The error is a message for the user.
+    listener: Result<Listener, String>,
+}
+
+struct Listener {
+    socket: Arc<OwnedFd>,
+    task: AbortOnDropHandle<()>,
+}
+
+impl BalancerListeners {
+    pub(crate) fn new(
+        options: BalancerOptions,
+        directory: PathBuf,
+        proxy: Arc<Proxy>,
+        server: Arc<Server>,
+    ) -> Self {
+        Self {
+            options,
+            directory,
+            proxy,
+            server,
+            slots: Arc::new(Semaphore::new(limit::MAX_BALANCER_CONNECTIONS)),
+            queued_bytes: Quota::new(limit::MAX_QUEUED_DATAGRAM_BYTES),
+            ports: Mutex::default(),
+        }
+    }
+
+    /// Opens the ports of the current table, with the sockets of the previous process if it has
+    /// them. The returned task follows later tables.
+    pub(crate) async fn start(self: &Arc<Self>) -> AbortOnDropHandle<()> {
+        let inherited = takeover::request(&self.directory).await.into_iter();
+        let inherited = inherited.filter_map(|socket| Some((self.port_of(&socket)?, socket)));
+        self.reconcile(inherited.collect());
+        let successors = takeover::listen(&self.directory).inspect_err(|error| {
+            tracing::warn!(%error, "the next ingress process cannot take over the ports of balancers");
+        });
+        AbortOnDropHandle::new(tokio::spawn(Arc::clone(self).run(successors.ok())))
+    }
+
+    async fn run(self: Arc<Self>, successors: Option<UnixListener>) {
+        loop {
+            let retry = self.ports().values().any(|port| port.listener.is_err());
+            tokio::select! {
+                () = self.proxy.router.installed() => {}
+                () = tokio::time::sleep(RETRY_INTERVAL), if retry => {}
+                Some(accepted) = async { Some(successors.as_ref()?.accept().await) } => match accepted {
+                    Ok((successor, _)) => self.hand_over(successor).await,
+                    Err(error) => listener::back_off(&error).await,
+                },
+            }
+            self.reconcile(HashMap::new());
+        }
+    }
+
+    /// Stops accepting. When it returns, every accepted connection is among those of the server.
+    /// `task` is the result of [`Self::start`].
+    pub(crate) async fn stop(&self, task: AbortOnDropHandle<()>) {
+        task.abort();
+        let _ = task.await;
+        let ports = std::mem::take(&mut *self.ports());
+        for listener in ports.into_values().flat_map(|port| port.listener) {
+            listener.task.abort();
+            let _ = listener.task.await;
+        }
+    }
+
+    async fn hand_over(&self, successor: UnixStream) {
+        let socket = |port: &Port| Some(Arc::clone(&port.listener.as_ref().ok()?.socket));
+        let sockets: Vec<_> = self.ports().values().filter_map(socket).collect();
+        if let Err(error) = takeover::send(successor, &sockets).await {
+            tracing::warn!(%error, "failed to pass the ports of balancers to another process");
+        }
+    }
+
+    fn reconcile(&self, mut inherited: HashMap<ListenPort, OwnedFd>) {
+        let table = self.proxy.router.current.load();
+        let mut ports = self.ports();
+        ports.retain(|port, _| table.ports.contains_key(port));
+        for &port in table.ports.keys() {
+            let before = ports.get(&port).map(|known| known.listener.as_ref().err());
+            if before == Some(None) {
+                continue;
+            }
+            let stats = Arc::default();
+            let listener = self.open(port, inherited.remove(&port), &stats);
+            if let Err(error) = &listener
+                && before != Some(Some(error))
+            {
+                tracing::warn!(
+                    port = label(port),
+                    error,
+                    "failed to open the port of a balancer"
+                );
+            }
+            ports.insert(port, Port { stats, listener });
+        }
+    }
+
+    fn open(
+        &self,
+        port: ListenPort,
+        inherited: Option<OwnedFd>,
+        stats: &Arc<PortStats>,
+    ) -> Result<Listener, String> {
+        let mut reserved = match port.udp {
+            true => self.options.reserved_udp.iter(),
+            false => self.options.reserved_tcp.iter(),
+        };
+        if let Some((_, setting)) = reserved.find(|(range, _)| range.contains(&port.number)) {
+            return Err(format!("the node uses it for {setting}"));
+        }
+        let forwarder = Arc::new(Forwarder {
+            port,
+            proxy: Arc::clone(&self.proxy),
+            server: Arc::clone(&self.server),
+            stats: Arc::clone(stats),
+            slots: Arc::clone(&self.slots),
+            queued_bytes: self.queued_bytes.clone(),
+        });
+        let socket = inherited.map_or_else(|| self.bind(port), Ok);
+        let listener = socket.and_then(|socket| serve(forwarder, socket));
+        listener.map_err(|error| match error.kind() {
+            io::ErrorKind::AddrInUse => "another program uses it".to_owned(),
+            io::ErrorKind::PermissionDenied => "fleetd is not permitted to bind it".to_owned(),
+            _ => error.to_string(),
+        })
+    }
+
+    fn bind(&self, port: ListenPort) -> io::Result<OwnedFd> {
+        let number = u16::try_from(port.number).map_err(io::Error::other)?;
+        let address = (self.options.address, number);
+        Ok(match port.udp {
+            true => UdpSocket::bind(address)?.into(),
+            false => TcpListener::bind(address)?.into(),
+        })
+    }
+
+    /// Returns `None` for a socket at another address, which the previous settings had.
+    fn port_of(&self, socket: &OwnedFd) -> Option<ListenPort> {
+        let address = SocketAddr::try_from(rustix::net::getsockname(socket).ok()?).ok()?;
+        let udp = sockopt::socket_type(socket).ok()? == SocketType::DGRAM;
+        let number = address.port().into();
+        (address.ip() == self.options.address).then_some(ListenPort { number, udp })
+    }
+
+    pub(crate) fn errors(&self) -> Vec<ListenError> {
+        let error = |(port, state): (&ListenPort, &Port)| {
+            let message = state.listener.as_ref().err()?.clone();
+            let port = Some(*port);
+            Some(ListenError { port, message })
+        };
+        self.ports().iter().filter_map(error).collect()
+    }
+
+    pub(crate) fn metrics(&self) -> Vec<PortMetrics> {
+        let table = self.proxy.router.current.load();
+        let metrics = |(port, state): (&ListenPort, &Port)| {
+            let route = table.ports.get(port)?;
+            let routes = &route.environment.routes;
+            let (app, environment) = (routes.app.clone(), routes.environment.clone());
+            Some(PortMetrics {
+                labels: [
+                    app,
+                    environment,
+                    route.balancer()?.name.clone(),
+                    label(*port),
+                ],
+                listening: state.listener.is_ok(),
+                stats: Arc::clone(&state.stats),
+            })
+        };
+        let mut all: Vec<_> = self.ports().iter().filter_map(metrics).collect();
+        all.sort_by(|a, b| a.labels.cmp(&b.labels));
+        all
+    }
+
+    fn ports(&self) -> MutexGuard<'_, HashMap<ListenPort, Port>> {
+        self.ports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn serve(forwarder: Arc<Forwarder>, socket: OwnedFd) -> io::Result<Listener> {
+    let own = socket.try_clone()?;
+    let task = match forwarder.port.udp {
+        true => tokio::spawn(udp::receive(forwarder, DatagramSocket::new(own.into())?)),
+        false => tokio::spawn(tcp::accept(forwarder, listener::prepare(own.into())?)),
+    };
+    Ok(Listener {
+        socket: Arc::new(socket),
+        task: AbortOnDropHandle::new(task),
+    })
+}
+
+fn label(port: ListenPort) -> String {
+    let protocol = if port.udp { "udp" } else { "tcp" };
+    format!("{}/{protocol}", port.number)
+}

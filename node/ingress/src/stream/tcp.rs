@@ -1,0 +1,140 @@
+//! Accepts the TCP connections of a balancer, and connects each to an upstream.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rustix::net::sockopt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+
+use super::forwarder::Forwarder;
+use super::relay::relay;
+use crate::lifecycle::Phase;
+use crate::limit;
+use crate::net::listener;
+use crate::observe::Admission;
+use crate::proxy::upstream::{RequestGuard, tcp_connect};
+use crate::route::load::Outcome;
+use crate::route::request_guard::Selection;
+
+/// The upstreams that one connection tries before it waits for a new route table.
+const MAX_ATTEMPTS: usize = 3;
+
+/// Accepts connections until it is dropped. Above the limits, clients wait in the backlog.
+pub(super) async fn accept(forwarder: Arc<Forwarder>, socket: TcpListener) {
+    let own_slots = Arc::new(Semaphore::new(limit::MAX_PORT_CONNECTIONS));
+    loop {
+        let slots = (
+            Arc::clone(&own_slots).acquire_owned().await,
+            Arc::clone(&forwarder.slots).acquire_owned().await,
+        );
+        let (client, peer) = match socket.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                forwarder.proxy.observer.counters.accept_errors.increment();
+                listener::back_off(&error).await;
+                continue;
+            }
+        };
+        let own = Arc::clone(&forwarder);
+        forwarder.server.connections.spawn(Box::pin(async move {
+            let mut client = client;
+            if let Err(admission) = serve(&own, &mut client, peer.ip()).await {
+                own.stats.count(admission);
+                reset_when_dropped(&client);
+            }
+            drop(slots);
+        }));
+    }
+}
+
+async fn serve(
+    forwarder: &Forwarder,
+    client: &mut TcpStream,
+    peer: IpAddr,
+) -> Result<(), Admission> {
+    let header = forwarder.server.proxy_header(client, peer).await;
+    let header = header.map_err(|_| Admission::Forbidden)?;
+    let address = header.map_or(peer, |header| header.client.ip());
+    let _permits = forwarder.admit(address)?;
+    let (guard, upstream) = connect(forwarder, address).await?;
+    let _open = forwarder.stats.count_forwarded();
+    let idle_timeout = forwarder.proxy.timeouts.tcp_idle;
+    let result = tokio::select! {
+        result = relay(client, &upstream, &forwarder.stats, idle_timeout) => result,
+        () = forwarder.expired(address, &guard, guard.drain_timeout(), Phase::Aborting) => {
+            Err(std::io::Error::other("its drain time is over"))
+        }
+    };
+    if let Err(error) = result {
+        tracing::debug!(%address, frontend = guard.upstream.id, %error, "reset a connection");
+        reset_when_dropped(client);
+        reset_when_dropped(&upstream);
+    }
+    Ok(())
+}
+
+/// Tries upstreams until one accepts. If none does, waits for other routes until the hold timeout.
+async fn connect(
+    forwarder: &Forwarder,
+    client: IpAddr,
+) -> Result<(RequestGuard, TcpStream), Admission> {
+    let mut tried = Vec::new();
+    let mut deadline = None;
+    loop {
+        // Read before the selection, so that no later revision is missed.
+        let revision = {
+            let table = forwarder.proxy.router.current.load();
+            let route = table.ports.get(&forwarder.port);
+            Arc::clone(&route.ok_or(Admission::Unavailable)?.environment)
+        };
+        match forwarder.select(client, &tried) {
+            Selection::Upstream(guard) if tried.len() < MAX_ATTEMPTS => {
+                match attempt(forwarder, &guard).await {
+                    Some(upstream) => return Ok((guard, upstream)),
+                    None => tried.push(guard.upstream.id),
+                }
+                continue;
+            }
+            Selection::Upstream(_) | Selection::NoUpstream { .. } => {}
+            Selection::Forbidden => return Err(Admission::Forbidden),
+            Selection::Maintenance => return Err(Admission::Maintenance),
+            Selection::UnknownHost => return Err(Admission::Unavailable),
+        }
+        let now = tokio::time::Instant::now();
+        let deadline = *deadline.get_or_insert(now + revision.hold_timeout());
+        let replaced = tokio::time::timeout_at(deadline, revision.replaced());
+        if now >= deadline || replaced.await.is_err() {
+            return Err(Admission::Unavailable);
+        }
+        tried.clear();
+    }
+}
+
+async fn attempt(forwarder: &Forwarder, guard: &RequestGuard) -> Option<TcpStream> {
+    let started = Instant::now();
+    match tcp_connect::connect(&guard.upstream.address, &forwarder.proxy.handoff).await {
+        Ok(upstream) => {
+            guard.upstream.attempt_started();
+            let latency = started.elapsed();
+            forwarder.record(guard, Outcome::Connected { latency });
+            // The frequent probes of HTTP requests would be wasted on thousands of idle connections.
+            let _ = sockopt::set_tcp_keepidle(&upstream, limit::CLIENT_KEEPALIVE_IDLE);
+            Some(upstream)
+        }
+        Err(error) => {
+            tracing::debug!(frontend = guard.upstream.id, %error, "failed to connect to an upstream");
+            if !error.is_local() {
+                forwarder.record(guard, Outcome::Failed);
+            }
+            None
+        }
+    }
+}
+
+/// A peer would take an orderly close for the end of complete data.
+fn reset_when_dropped(socket: &TcpStream) {
+    // It fails only if the connection is already gone.
+    let _ = sockopt::set_socket_linger(socket, Some(Duration::ZERO));
+}

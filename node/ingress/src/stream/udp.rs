@@ -1,0 +1,237 @@
+//! Forwards the datagrams of a balancer, and their replies.
+//!
+//! A flow is the traffic of one client address and port. It has its own socket to one upstream, by
+//! which replies are matched to the client.
+//!
+//! A client cannot notice that its upstream has gone, and UDP has no end of a conversation. So when
+//! an upstream leaves the routes, the client's next datagram starts a new flow, and the old flow
+//! only passes on the outstanding replies.
+
+use std::collections::HashMap;
+use std::io;
+use std::mem::MaybeUninit;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rustix::net::RecvFlags;
+use tokio::io::Interest;
+use tokio::net::UdpSocket;
+use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::task::AbortHandle;
+
+use super::datagram_socket::{BUFFER_SIZE, DatagramSocket, Ends};
+use super::forwarder::Forwarder;
+use crate::lifecycle::Phase;
+use crate::limit;
+use crate::limit::quota::Share;
+use crate::net::idle::Idle;
+use crate::net::listener;
+use crate::observe::Admission;
+use crate::proxy::upstream::RequestGuard;
+use crate::route::load::Outcome;
+use crate::route::request_guard::Selection;
+
+/// The flows that are removed at once when the table is full, which spreads the cost of the scan.
+const EVICTION_BATCH: usize = limit::MAX_PORT_CONNECTIONS / 8;
+
+/// A datagram, with its share of the memory for queues.
+type Queued = (Vec<u8>, Share);
+
+/// The table's view of a flow.
+struct Entry {
+    queue: mpsc::Sender<Queued>,
+    idle: Arc<Idle>,
+    task: AbortHandle,
+}
+
+/// Receives datagrams until it is dropped.
+pub(super) async fn receive(forwarder: Arc<Forwarder>, socket: DatagramSocket) {
+    let socket = Arc::new(socket);
+    let mut flows: HashMap<Ends, Entry> = HashMap::new();
+    let mut buffer = vec![0; BUFFER_SIZE];
+    loop {
+        let (ends, datagrams) = match socket.receive(&mut buffer).await {
+            Ok(received) => received,
+            Err(error) => {
+                listener::back_off(&error).await;
+                continue;
+            }
+        };
+        for datagram in datagrams {
+            let mut share = forwarder.queued_bytes.share();
+            if !share.grow_to((size_of::<Queued>() + datagram.len()) as u64) {
+                forwarder.stats.dropped_datagrams.increment();
+                continue;
+            }
+            let mut queued = (datagram.to_vec(), share);
+            while let Some(unsent) = enqueue(&forwarder, flows.get(&ends), queued) {
+                queued = unsent;
+                match Flow::start(&forwarder, &socket, ends) {
+                    Ok(entry) => {
+                        make_room(&mut flows);
+                        flows.insert(ends, entry);
+                    }
+                    Err(admission) => {
+                        forwarder.stats.count(admission);
+                        break;
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the datagram if it needs a new flow.
+fn enqueue(forwarder: &Forwarder, flow: Option<&Entry>, datagram: Queued) -> Option<Queued> {
+    let Some(flow) = flow else {
+        return Some(datagram);
+    };
+    match flow.queue.try_send(datagram) {
+        Ok(()) => flow.idle.reset(),
+        Err(TrySendError::Full(_)) => forwarder.stats.dropped_datagrams.increment(),
+        Err(TrySendError::Closed(datagram)) => return Some(datagram),
+    }
+    None
+}
+
+/// If the table is full, removes the flows that have ended, and then those that have been idle
+/// longest. Refusing new flows instead would stop protocols such as DNS, whose clients use a new
+/// port for each query.
+fn make_room(flows: &mut HashMap<Ends, Entry>) {
+    if flows.len() < limit::MAX_PORT_CONNECTIONS {
+        return;
+    }
+    flows.retain(|_, flow| !flow.queue.is_closed());
+    let surplus = (flows.len() + EVICTION_BATCH).saturating_sub(limit::MAX_PORT_CONNECTIONS);
+    let by_age = flows.iter().map(|(ends, flow)| (flow.idle.since(), *ends));
+    let mut by_age: Vec<_> = by_age.collect();
+    by_age.sort_unstable_by_key(|(since, _)| *since);
+    for (_, ends) in &by_age[..surplus] {
+        if let Some(flow) = flows.remove(ends) {
+            flow.task.abort();
+        }
+    }
+}
+
+struct Flow {
+    forwarder: Arc<Forwarder>,
+    listener: Arc<DatagramSocket>,
+    ends: Ends,
+    guard: RequestGuard,
+    idle: Arc<Idle>,
+}
+
+impl Flow {
+    fn start(
+        forwarder: &Arc<Forwarder>,
+        listener: &Arc<DatagramSocket>,
+        ends: Ends,
+    ) -> Result<Entry, Admission> {
+        let permits = forwarder.admit(ends.client.ip())?;
+        let slot = Arc::clone(&forwarder.slots).try_acquire_owned();
+        let slot = slot.map_err(|_| Admission::Limited)?;
+        let Selection::Upstream(guard) = forwarder.select(ends.client.ip(), &[]) else {
+            return Err(Admission::Unavailable);
+        };
+        let (queue, queued) = mpsc::channel(limit::MAX_QUEUED_DATAGRAMS);
+        let idle = Arc::new(Idle::new());
+        let flow = Self {
+            forwarder: Arc::clone(forwarder),
+            listener: Arc::clone(listener),
+            ends,
+            guard,
+            idle: Arc::clone(&idle),
+        };
+        let task = forwarder.server.connections.spawn(Box::pin(async move {
+            if let Err(error) = flow.run(queued).await {
+                let frontend = flow.guard.upstream.id;
+                tracing::debug!(client = %ends.client, frontend, %error, "a flow failed");
+            }
+            drop((permits, slot));
+        }));
+        let task = task.abort_handle();
+        Ok(Entry { queue, idle, task })
+    }
+
+    async fn run(&self, queued: mpsc::Receiver<Queued>) -> io::Result<()> {
+        let (forwarder, guard) = (&self.forwarder, &self.guard);
+        let upstream = guard.upstream.address.connect_udp().await;
+        let upstream = upstream.inspect_err(|_| forwarder.stats.count(Admission::Unavailable))?;
+        guard.upstream.attempt_started();
+        let _open = forwarder.stats.count_forwarded();
+        let client = self.ends.client.ip();
+        let result = tokio::select! {
+            result = self.send_requests(&upstream, queued) => result,
+            Err(error) = self.send_replies(&upstream) => Err(error),
+            // An upstream that keeps sending would otherwise keep the flow open.
+            () = forwarder.expired(client, guard, guard.drain_timeout(), Phase::ClosingIdle) => Ok(()),
+        };
+        // The upstream's machine has reported that nothing listens or that it is unreachable.
+        result.inspect_err(|_| forwarder.record(guard, Outcome::Failed))
+    }
+
+    /// Forwards datagrams until the flow is idle, or is no longer routed and gets no more replies.
+    async fn send_requests(
+        &self,
+        upstream: &UdpSocket,
+        mut queued: mpsc::Receiver<Queued>,
+    ) -> io::Result<()> {
+        let (forwarder, client) = (&self.forwarder, self.ends.client.ip());
+        let mut ended = std::pin::pin!(async {
+            tokio::select! {
+                () = self.idle.elapsed(forwarder.proxy.timeouts.udp_idle) => {}
+                () = forwarder.expired(client, &self.guard, Duration::ZERO, Phase::Draining) => {}
+            }
+        });
+        loop {
+            let next = tokio::select! {
+                next = queued.recv() => next,
+                () = &mut ended, if !queued.is_closed() => {
+                    // The datagrams that are already queued are still received.
+                    queued.close();
+                    continue;
+                }
+            };
+            let Some((datagram, _share)) = next else {
+                self.idle.elapsed(limit::LINGER_TIMEOUT).await;
+                return Ok(());
+            };
+            match upstream.send(&datagram).await {
+                Ok(bytes) => forwarder.stats.received.add(bytes),
+                Err(error) if is_too_large(&error) => forwarder.stats.dropped_datagrams.increment(),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn send_replies(&self, upstream: &UdpSocket) -> io::Result<std::convert::Infallible> {
+        let stats = &self.forwarder.stats;
+        let forward = || {
+            let mut buffer = [MaybeUninit::uninit(); BUFFER_SIZE];
+            let ((reply, _), _) = rustix::net::recv(upstream, &mut buffer, RecvFlags::empty())?;
+            match self.listener.reply(self.ends, reply) {
+                Ok(()) => stats.sent.add(reply.len()),
+                Err(_) => stats.dropped_datagrams.increment(),
+            }
+            Ok(())
+        };
+        let mut started = Some(Instant::now());
+        loop {
+            let interest = Interest::READABLE | Interest::ERROR;
+            match upstream.async_io(interest, forward).await {
+                Ok(()) => self.idle.reset(),
+                Err(error) if is_too_large(&error) => continue,
+                Err(error) => return Err(error),
+            }
+            if let Some(latency) = started.take().map(|started| started.elapsed()) {
+                let outcome = Outcome::Connected { latency };
+                self.forwarder.record(&self.guard, outcome);
+            }
+        }
+    }
+}
+
+/// Whether one datagram exceeded the limit of the path. That is not a failure of the upstream.
+fn is_too_large(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error())
+}

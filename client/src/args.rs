@@ -249,6 +249,9 @@ pub enum AppVerb {
         /// Do not ask for confirmation
         #[arg(long)]
         no_confirm: bool,
+        /// Delete the data of its resources and volumes without final snapshots
+        #[arg(long)]
+        no_snapshot: bool,
     },
     /// Show one app
     Info { name: Option<String> },

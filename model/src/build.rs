@@ -202,7 +202,7 @@ pub struct BuildStep {
     pub since: Time,
 }
 
-/// A log or an image layer, stored and copied like an artefact.
+/// A log, an image layer or a part of a snapshot, stored and copied like an artefact.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Blob {
     #[wire(1)]
@@ -216,7 +216,7 @@ pub struct Blob {
 }
 
 impl Blob {
-    fn parts(&self) -> (&Digest, u64, &OrdSet<NodeId>) {
+    pub(crate) fn parts(&self) -> (&Digest, u64, &OrdSet<NodeId>) {
         (&self.digest, self.size, &self.replicas)
     }
 }

@@ -4,6 +4,7 @@
 //! incarnation counts the frontends that were placed in it.
 
 mod resources;
+mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,6 +41,8 @@ pub fn violations(state: &State) -> Vec<String> {
     log_settings_are_valid(state, &mut problems);
     build_steps_are_valid(state, &mut problems);
     timers_have_state(state, &mut problems);
+    snapshots::snapshots_are_consistent(state, &mut problems);
+    snapshots::restores_are_consistent(state, &mut problems);
     repositories_are_consistent(state, &mut problems);
     trust_is_consistent(state, &mut problems);
     certificates_are_consistent(state, &mut problems);

@@ -23,6 +23,7 @@ use crate::{
     port::TransportPort,
     release::Variables,
     scaling::Autoscaling,
+    snapshot,
     time::Millis,
 };
 
@@ -132,6 +133,8 @@ pub struct Settings {
     /// The contents set with `config set`, by id. They override those of the manifest.
     #[wire(2101)]
     pub configs: OrdMap<String, Arc<str>>,
+    #[wire(2300, with = with::omit_default)]
+    pub snapshots: snapshot::Schedule,
 }
 
 /// The values set with `scale` for a service. `None` keeps the manifest's or the environment's.
@@ -184,6 +187,7 @@ impl Settings {
             logs: LogSettings::default(),
             nfs: false,
             configs: OrdMap::new(),
+            snapshots: snapshot::Schedule::default(),
         }
     }
 }

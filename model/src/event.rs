@@ -75,6 +75,8 @@ pub enum Kind {
     Whitelist,
     #[wire(2000)]
     Resource,
+    #[wire(2300)]
+    Snapshot,
 }
 
 impl Kind {
@@ -93,6 +95,7 @@ impl Kind {
             Self::Certificate => "certificate",
             Self::Whitelist => "whitelist",
             Self::Resource => "resource",
+            Self::Snapshot => "snapshot",
         }
     }
 }

@@ -1,10 +1,14 @@
 //! The conditions that a client can wait for after a command, and their progress.
 
+mod snapshots;
+
 use crate::{
     State,
     build::BuildStatus,
     environment::LoadedStatus,
-    ids::{BuildId, EnvironmentKey, LoadedKey, NodeId, ReleaseId, RolloutId},
+    ids::{
+        BuildId, EnvironmentKey, LoadedKey, NodeId, ReleaseId, RestoreId, RolloutId, SnapshotId,
+    },
     plan::{copies, drain, rolling, warm_up},
     report::{Reason, Waiting},
     resource::ResourceKey,
@@ -24,6 +28,9 @@ pub enum Goal {
     /// A draining node has no frontends left.
     Drained(NodeId),
     ResourceReady(ResourceKey),
+    SnapshotVerified(EnvironmentKey, SnapshotId),
+    /// The data is restored, and the resources that have it accept connections.
+    Restored(EnvironmentKey, RestoreId),
 }
 
 /// The progress towards a [`Goal`].
@@ -45,6 +52,7 @@ impl Goal {
     pub fn environment(&self) -> Option<&EnvironmentKey> {
         match self {
             Self::BuildAvailable(_) | Self::Drained(_) => None,
+            Self::SnapshotVerified(key, _) | Self::Restored(key, _) => Some(key),
             Self::RolloutComplete(key, ..) | Self::Gone(key) => Some(key),
             Self::ResourceReady(key) => Some(&key.environment),
             Self::Loaded(key) | Self::Unloaded(key) | Self::CountReached(key) => {
@@ -76,18 +84,17 @@ impl Goal {
                 Some(environment) if !environment.destroying => {
                     Progress::Failed(format!("environment {} was created again", key.name))
                 }
-                Some(_) => {
-                    let total = state.loaded_in(key).count() as u32;
-                    Progress::Pending {
-                        phase: "destroying",
-                        done: 0,
-                        total,
-                    }
-                }
+                Some(_) => snapshots::final_failure(state, key).unwrap_or(Progress::Pending {
+                    phase: "destroying",
+                    done: 0,
+                    total: state.loaded_in(key).count() as u32,
+                }),
             },
             Self::CountReached(key) => count(state, key),
             Self::ResourceReady(key) => resource(state, key),
             Self::Drained(node) => drained(state, *node),
+            Self::SnapshotVerified(_, id) => snapshots::verified(state, *id),
+            Self::Restored(key, id) => snapshots::restored(state, key, *id),
         }
     }
 }

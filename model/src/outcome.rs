@@ -2,7 +2,7 @@
 
 use fleet_wire::Wire;
 
-use crate::ids::{BuildId, FrontendId, NodeId, ReleaseId, RolloutId};
+use crate::ids::{BuildId, FrontendId, NodeId, ReleaseId, RestoreId, RolloutId, SnapshotId};
 
 /// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -82,6 +82,10 @@ pub enum Detail {
     /// The frontend or job of a session.
     #[wire(1060)]
     Session(FrontendId),
+    #[wire(2300)]
+    Snapshot(SnapshotId),
+    #[wire(2301)]
+    Restore(RestoreId),
     /// The numbers of applied and stale items in a batch.
     #[wire(9)]
     Batch {

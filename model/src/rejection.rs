@@ -110,6 +110,10 @@ pub enum Code {
     UnknownTimer,
     #[wire(2000)]
     UnknownResource,
+    #[wire(2300)]
+    UnknownSnapshot,
+    #[wire(2301)]
+    NoData,
     #[wire(40)]
     UnknownToken,
     #[wire(1120)]
@@ -195,6 +199,7 @@ impl Code {
             | Self::UnknownService
             | Self::UnknownTimer
             | Self::UnknownResource
+            | Self::UnknownSnapshot
             | Self::UnknownToken
             | Self::UnknownKey
             | Self::UnknownScript
@@ -223,6 +228,8 @@ impl Code {
             Self::UnknownService => "UNKNOWN_SERVICE",
             Self::UnknownTimer => "UNKNOWN_TIMER",
             Self::UnknownResource => "UNKNOWN_RESOURCE",
+            Self::UnknownSnapshot => "UNKNOWN_SNAPSHOT",
+            Self::NoData => "NO_DATA",
             Self::UnknownToken => "UNKNOWN_TOKEN",
             Self::UnknownKey => "UNKNOWN_KEY",
             Self::UnknownScript => "UNKNOWN_SCRIPT",
@@ -256,7 +263,7 @@ impl Code {
         }
     }
 
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 42] = [
         Self::InvalidName,
         Self::InvalidValue,
         Self::RequestIdReused,
@@ -267,6 +274,8 @@ impl Code {
         Self::UnknownVariable,
         Self::UnknownService,
         Self::UnknownTimer,
+        Self::UnknownSnapshot,
+        Self::NoData,
         Self::UnknownToken,
         Self::UnknownKey,
         Self::UnknownScript,

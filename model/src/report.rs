@@ -105,6 +105,8 @@ pub enum Reason {
     Copies { have: u32, want: u32 },
     /// These nodes cannot store artefacts.
     DiskFull { nodes: Vec<NodeName> },
+    /// A snapshot or restore is in progress.
+    Snapshot { what: String },
 }
 
 /// The id and name of a node, for messages.
@@ -235,6 +237,7 @@ impl fmt::Display for Reason {
                 "the disk is full on {}; run `fleet node disk` there",
                 List(nodes)
             ),
+            Self::Snapshot { what } => write!(f, "waiting for {what}"),
             Self::Copies { have, want } => {
                 write!(f, "{have} of {want} control nodes have the artefact")
             }

@@ -4,6 +4,8 @@
 //! then discards it. Any other restore replaces the environment's resources and volumes in one
 //! command at its end, so a failure changes nothing.
 
+pub mod select;
+
 use std::sync::Arc;
 
 use fleet_wire::Wire;
@@ -102,6 +104,12 @@ pub struct Script {
     pub sql: Arc<str>,
 }
 
+impl Item {
+    pub(crate) fn is_pending(&self) -> bool {
+        !matches!(self.stage, Stage::Loaded { .. } | Stage::Done)
+    }
+}
+
 impl Restore {
     #[must_use]
     pub fn is_running(&self) -> bool {
@@ -111,8 +119,7 @@ impl Restore {
     /// Returns the next item to load.
     #[must_use]
     pub fn current_item(&self) -> Option<&Item> {
-        let pending = |item: &&Item| !matches!(item.stage, Stage::Loaded { .. } | Stage::Done);
-        self.items.iter().find(pending)
+        self.items.iter().find(|item| item.is_pending())
     }
 
     /// Whether it is running and needs a snapshot.

@@ -4,14 +4,19 @@
 //! The leader copies the parts of a snapshot into blobs, one after the other. The snapshot is
 //! available once the blobs are replicated, and is then verified by a [`crate::restore::Restore`].
 
+pub(crate) mod due;
+pub(crate) mod retention;
+mod schedule;
+
 use fleet_wire::Wire;
 use imbl::OrdMap;
 
+pub use self::schedule::Schedule;
 pub use crate::ids::{SnapshotId, SnapshotName};
 use crate::{
     Time,
     build::Blob,
-    ids::{EnvironmentKey, NodeId, VolumeId},
+    ids::{EnvironmentKey, NodeId, RestoreId, VolumeId},
     resource::{Definition, Password},
     time::Millis,
     volume,
@@ -20,8 +25,17 @@ use crate::{
 /// The maximum number of manual snapshots of an app.
 pub const MAX_MANUAL: usize = 100;
 
+/// The number of snapshots in progress at which an environment accepts no manual one.
+pub(crate) const MAX_IN_PROGRESS: usize = 3;
+
+/// The maximum number of attempts to copy one part.
+pub(crate) const ATTEMPTS: u32 = 3;
+
+/// The delay after an automated snapshot has failed.
+pub const RETRY_AFTER: Millis = Millis::seconds(2 * 3_600);
+
 /// The maximum of [`Schedule::keep`].
-pub const MAX_KEPT: u32 = 100;
+pub(crate) const MAX_KEPT: u32 = 100;
 
 /// The maximum size of one part after compression.
 pub const MAX_PART_BYTES: u64 = 1 << 40;
@@ -75,12 +89,7 @@ pub enum Status {
     Available(Verification),
     /// It has no data.
     #[wire(3)]
-    Failed {
-        #[wire(1)]
-        at: Time,
-        #[wire(2)]
-        reason: String,
-    },
+    Failed { reason: String },
 }
 
 /// The result of restoring a snapshot into temporary instances and volumes.
@@ -92,12 +101,16 @@ pub enum Verification {
     Passed,
     /// The cause can also be outside the snapshot, such as a full disk, so the data is kept.
     #[wire(3)]
-    Failed {
-        #[wire(1)]
-        at: Time,
-        #[wire(2)]
-        reason: String,
-    },
+    Failed { reason: String },
+}
+
+/// A snapshot or restore in progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+pub enum Work {
+    #[wire(1)]
+    Snapshot(SnapshotId),
+    #[wire(2)]
+    Restore(RestoreId),
 }
 
 /// The progress of copying the current part, into a blob or out of it.
@@ -192,29 +205,6 @@ pub struct Filter {
     pub names: Vec<String>,
 }
 
-/// The daily snapshots of an environment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
-pub struct Schedule {
-    #[wire(1)]
-    pub enabled: bool,
-    /// The time of day, in minutes after midnight UTC.
-    #[wire(2)]
-    pub minute: u32,
-    /// The number of automated snapshots that are kept.
-    #[wire(3)]
-    pub keep: u32,
-}
-
-impl Default for Schedule {
-    fn default() -> Self {
-        Self {
-            enabled: true,
-            minute: 13 * 60,
-            keep: 7,
-        }
-    }
-}
-
 /// What an environment records about its snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct History {
@@ -227,15 +217,24 @@ pub struct History {
     /// The last restore of each resource and volume.
     #[wire(3)]
     pub restored: OrdMap<SourceName, Restored>,
+    /// When an automated snapshot that has failed is repeated.
+    #[wire(4)]
+    pub retry_at: Option<Time>,
+    /// Why the last automated or final snapshot failed, until a later one has been verified.
+    #[wire(5)]
+    pub failure: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum FinalSnapshot {
     #[wire(1)]
     Begun(SnapshotId),
-    /// The user has chosen to delete the data without one.
+    /// The data stays until the user destroys the environment again.
     #[wire(2)]
-    Skipped,
+    Failed,
+    /// It has been verified, or the user wants none.
+    #[wire(3)]
+    Done,
 }
 
 /// A resource or volume was replaced with the content of a snapshot. It lacks the writes between
@@ -255,6 +254,11 @@ impl Snapshot {
     pub fn blobs(&self) -> impl Iterator<Item = &Blob> {
         let data = self.parts.iter().filter_map(|part| part.data.as_ref());
         data.map(|data| &data.blob)
+    }
+
+    pub(crate) fn blobs_mut(&mut self) -> impl Iterator<Item = &mut Blob> {
+        let data = self.parts.iter_mut().filter_map(|part| part.data.as_mut());
+        data.map(|data| &mut data.blob)
     }
 
     /// The lowest number of copies of any part.
@@ -280,6 +284,21 @@ impl Snapshot {
         matches!(self.status, Status::Available(_))
     }
 
+    /// Whether it can be restored. An available snapshot cannot if all nodes with a copy were
+    /// removed.
+    #[must_use]
+    pub fn is_usable(&self) -> bool {
+        self.is_available() && self.copies() > 0
+    }
+
+    /// Returns when it is deleted because its environment is gone.
+    #[must_use]
+    pub fn expires(&self) -> Option<Time> {
+        let stays = self.trigger == Trigger::Manual && self.is_available();
+        let orphaned = self.orphaned.filter(|_| !stays)?;
+        Some(orphaned.plus(KEPT_AFTER_DESTRUCTION))
+    }
+
     #[must_use]
     pub fn is_verified(&self) -> bool {
         self.status == Status::Available(Verification::Passed)
@@ -294,19 +313,37 @@ impl Snapshot {
         )
     }
 
-    /// Returns when it or its verification failed, and a sentence about that.
+    /// Returns a sentence about why it or its verification failed.
     #[must_use]
-    pub fn failure(&self) -> Option<(Time, String)> {
+    pub fn failure(&self) -> Option<String> {
         let name = &self.name;
         match &self.status {
-            Status::Failed { at, reason } => {
-                Some((*at, format!("snapshot {name} failed: {reason}")))
+            Status::Failed { reason } => Some(format!("snapshot {name} failed: {reason}")),
+            Status::Available(Verification::Failed { reason }) => {
+                Some(format!("snapshot {name} could not be verified: {reason}"))
             }
-            Status::Available(Verification::Failed { at, reason }) => Some((
-                *at,
-                format!("snapshot {name} could not be verified: {reason}"),
-            )),
             Status::Creating(_) | Status::Available(_) => None,
+        }
+    }
+}
+
+impl Transfer {
+    pub(crate) fn new(since: Time, revision: u64) -> Self {
+        Self {
+            running: false,
+            failures: 0,
+            since,
+            revision,
+        }
+    }
+}
+
+impl SourceKind {
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Resource => "resource",
+            Self::Volume => "volume",
         }
     }
 }
@@ -332,9 +369,6 @@ impl Filter {
 
 impl std::fmt::Display for SourceName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.kind {
-            SourceKind::Resource => write!(f, "resource {}", self.name),
-            SourceKind::Volume => write!(f, "volume {}", self.name),
-        }
+        write!(f, "{} {}", self.kind.as_str(), self.name)
     }
 }

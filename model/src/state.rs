@@ -10,6 +10,7 @@ mod group;
 mod releases;
 mod resources;
 mod rollouts;
+mod snapshots;
 mod ssh;
 mod trust;
 mod volumes;
@@ -256,9 +257,14 @@ impl State {
         match self.is_deleting(&key.app) {
             true => self
                 .environments_of(&key.app)
-                .all(|e| self.is_unused(&e.key)),
-            false => self.is_unused(key),
+                .all(|e| self.is_disposable(&e.key)),
+            false => self.is_disposable(key),
         }
+    }
+
+    /// Whether nothing runs in an environment, and its data needs no snapshot any more.
+    pub(crate) fn is_disposable(&self, key: &EnvironmentKey) -> bool {
+        self.is_unused(key) && !self.awaits_final_snapshot(key)
     }
 
     /// Returns the builds of an app, newest first.

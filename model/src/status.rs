@@ -108,6 +108,7 @@ pub enum ProblemKind {
     RouteFailed,
     DiskFull,
     ClockOffset,
+    SnapshotFailed,
     /// Reported by a newer version.
     Other,
 }
@@ -127,6 +128,7 @@ impl ProblemKind {
         (Self::RouteFailed, "ROUTE_FAILED"),
         (Self::DiskFull, "DISK_FULL"),
         (Self::ClockOffset, "CLOCK_OFFSET"),
+        (Self::SnapshotFailed, "SNAPSHOT_FAILED"),
     ];
 
     #[must_use]

@@ -23,6 +23,9 @@ pub enum EnvironmentVerb {
         /// Do not ask for confirmation
         #[arg(long)]
         no_confirm: bool,
+        /// Delete the data of its resources and volumes without a final snapshot
+        #[arg(long)]
+        no_snapshot: bool,
         #[arg(long, hide = true)]
         delete_logs: bool,
     },

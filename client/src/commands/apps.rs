@@ -18,7 +18,11 @@ pub(super) async fn run(session: &mut Session, verb: AppVerb) -> Result {
     match verb {
         AppVerb::List => list(session).await,
         AppVerb::Create { name } => create(session, name).await,
-        AppVerb::Delete { name, no_confirm } => delete(session, name, no_confirm).await,
+        AppVerb::Delete {
+            name,
+            no_confirm,
+            no_snapshot,
+        } => delete(session, name, no_confirm, no_snapshot).await,
         AppVerb::Info { name } => info(session, name).await,
         AppVerb::Cancel { name } => cancel(session, name).await,
         AppVerb::Lock { name } => lock(session, name, true).await,
@@ -54,7 +58,7 @@ async fn create(session: &mut Session, name: Option<String>) -> Result {
     receipt::report(session, response.receipt, &message).await
 }
 
-async fn delete(session: &mut Session, app: String, no_confirm: bool) -> Result {
+async fn delete(session: &mut Session, app: String, no_confirm: bool, no_snapshot: bool) -> Result {
     if !no_confirm {
         let view = get(session, Some(app.clone())).await?;
         session.console.status(&view.text(true))?;
@@ -64,6 +68,7 @@ async fn delete(session: &mut Session, app: String, no_confirm: bool) -> Result 
     let request = DeleteAppRequest {
         request_id: request_id(),
         app,
+        no_snapshot,
     };
     let response = session.write(AppsClient::delete, request).await?;
     let receipt = response.receipt.unwrap_or_default();

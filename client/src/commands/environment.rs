@@ -26,8 +26,9 @@ pub(super) async fn run(session: &mut Session, verb: Verb) -> Result {
         Verb::Destroy {
             environment,
             no_confirm,
+            no_snapshot,
             ..
-        } => destroy(session, environment, no_confirm).await,
+        } => destroy(session, environment, no_confirm, no_snapshot).await,
         Verb::Load {
             environment,
             release,
@@ -68,6 +69,7 @@ async fn target(session: &mut Session, environment: String) -> Result<Environmen
         request_id: request_id(),
         app: session.app().await?,
         environment,
+        no_snapshot: false,
     })
 }
 
@@ -92,7 +94,12 @@ async fn describe(session: &mut Session, environment: String) -> Result {
     session.console.print(&view, |view| view.text(wide))
 }
 
-async fn destroy(session: &mut Session, environment: String, no_confirm: bool) -> Result {
+async fn destroy(
+    session: &mut Session,
+    environment: String,
+    no_confirm: bool,
+    no_snapshot: bool,
+) -> Result {
     if !no_confirm {
         let view = DescriptionView::from(&description(session, environment.clone()).await?);
         session.console.status(&view.text(true))?;
@@ -100,7 +107,10 @@ async fn destroy(session: &mut Session, environment: String, no_confirm: bool) -
         session.confirm(&environment, prompt)?;
     }
     let message = format!("Environment {environment} is now being destroyed");
-    let request = target(session, environment).await?;
+    let request = EnvironmentRequest {
+        no_snapshot,
+        ..target(session, environment).await?
+    };
     mutate(session, EnvironmentsClient::destroy, request, |_| message).await
 }
 

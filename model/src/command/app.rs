@@ -95,7 +95,10 @@ pub(super) fn delete(
         }
     }
     let keys: Vec<_> = state.environments_of(name).map(|e| e.key.clone()).collect();
-    if keys.iter().all(|key| state.is_unused(key)) {
+    for key in &keys {
+        super::snapshot::lifecycle::require_final(state, key)?;
+    }
+    if keys.iter().all(|key| state.is_disposable(key)) {
         remove(state, name, actor);
         return Ok(Detail::Done);
     }
@@ -114,15 +117,7 @@ fn remove(state: &mut State, name: &AppName, actor: &Arc<str>) {
         environment::forget(state, &key);
     }
     state.repositories.remove(name);
-    let builds: Vec<_> = state
-        .builds
-        .values()
-        .filter(|b| b.app == *name)
-        .map(|b| b.id.clone())
-        .collect();
-    for build in builds {
-        state.builds.remove(&build);
-    }
+    state.remove_builds_of(name);
     state.apps.remove(name);
     state.record_for_app(
         Kind::App,

@@ -235,6 +235,7 @@ pub(super) fn record_copy(
     if !state.nodes.contains_key(&node) {
         return Err(unknown_node(node));
     }
+    super::snapshot::lifecycle::add_copy(state, digest, node);
     Ok(Detail::Batch {
         applied: add_copy(state, digest, node),
         stale: 0,

@@ -9,7 +9,9 @@ use std::{
 };
 
 use super::{Detail, system_actor, update::update};
-use crate::{State, Time, environment::Loaded, event::Kind, rollout::Phase, time::Millis};
+use crate::{
+    State, Time, environment::Loaded, event::Kind, restore, rollout::Phase, snapshot, time::Millis,
+};
 
 pub(super) fn set(state: &mut State, to: Time) -> Detail {
     let from = std::mem::replace(&mut state.now, to);
@@ -81,6 +83,21 @@ fn shift_timers(state: &mut State, shift: Shift) {
     update(&mut state.builds, |build| {
         shift.apply(build.step.as_mut().map(|step| &mut step.since));
     });
+    update(&mut state.snapshots, |snapshot| {
+        // A clock that is wrongly set forward must not delete final snapshots.
+        shift.apply(&mut snapshot.orphaned);
+        if let snapshot::Status::Creating(transfer) = &mut snapshot.status {
+            shift.apply([&mut transfer.since]);
+        }
+    });
+    update(&mut state.restores, |restore| {
+        if let restore::Status::Running(transfer) = &mut restore.status {
+            shift.apply([&mut transfer.since]);
+        }
+    });
+    update(&mut state.snapshot_histories, |history| {
+        shift.apply(&mut history.retry_at);
+    });
     update(&mut state.acme_accounts, |account| {
         shift.apply([&mut account.window_start]);
     });
@@ -136,6 +153,13 @@ fn shift_schedules(state: &mut State, shift: Shift) {
             .map(|key| &mut key.created),
     );
     shift.apply(state.backups.last.as_mut().map(|last| &mut last.at));
+    // Times in the future would suspend the daily snapshots.
+    update(&mut state.snapshot_histories, |history| {
+        history.last_automated = history.last_automated.min(shift.to);
+    });
+    update(&mut state.volumes, |volume| {
+        volume.created = volume.created.min(shift.to);
+    });
     update(&mut state.environments, |environment| {
         // The cutoff for deleted logs must not be in the future, where it would hide new lines.
         let deleted = &mut environment.settings.logs.deleted_until;

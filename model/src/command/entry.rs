@@ -8,8 +8,8 @@ use super::{
     AccessChange, Advance, AutoscalingChange, BackupResult, BuildReport, CertificateChange,
     EnvironmentOptions, GitChange, JobCommand, KeyChange, LoadResult, LogChange, NewBuild,
     NewSession, NodeChange, Placement, Recovered, Registration, RegistryChange, Report, Rescale,
-    ResourceCommand, Restored, Scale, Setting, SqlScriptChange, Step, TimerCommand, TrustChange,
-    VariableChange, VolumeCommand,
+    ResourceCommand, Restored, Scale, Setting, SnapshotCommand, SqlScriptChange, Step,
+    TimerCommand, TrustChange, VariableChange, VolumeCommand,
 };
 use crate::{
     Time,
@@ -286,6 +286,9 @@ pub enum Command {
     },
     #[wire(1100)]
     Timer(TimerCommand),
+    /// Snapshots of resources and volumes, and restores.
+    #[wire(2300)]
+    Snapshot(Box<SnapshotCommand>),
 
     // Releases in environments.
     #[wire(40)]
@@ -435,4 +438,10 @@ pub enum Command {
         #[wire(2)]
         reports: Vec<Report>,
     },
+}
+
+impl From<SnapshotCommand> for Command {
+    fn from(command: SnapshotCommand) -> Self {
+        Self::Snapshot(Box::new(command))
+    }
 }

@@ -112,8 +112,9 @@ pub(super) fn destroy(
         let message = format!("{} is the default environment of {app}", key.name);
         return Err(Rejection::new(Code::InUse, message).hint(hint));
     }
+    super::snapshot::lifecycle::require_final(state, key)?;
     unload_all(state, key, actor);
-    if state.is_unused(key) {
+    if state.is_disposable(key) {
         forget(state, key);
     }
     Ok(Detail::Done)
@@ -140,10 +141,12 @@ pub(super) fn unload_all(state: &mut State, key: &EnvironmentKey, actor: &Arc<st
         actor,
     );
     super::job::stop_all(state, key, "its environment is being destroyed");
+    super::restore::cancel(state, key, "its environment is being destroyed");
 }
 
 /// Removes an environment and everything that belongs only to it.
 pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
+    super::restore::forget_environment(state, key);
     super::git::forget_environment(state, key);
     let releases: Vec<_> = state
         .releases

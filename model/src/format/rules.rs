@@ -44,6 +44,7 @@ impl Command {
             Self::Resource(..) => FormatLevel::V2,
             Self::Job(_) => FormatLevel::V2,
             Self::Volume(_) | Self::SetConfig { .. } => FormatLevel::V2,
+            Self::Snapshot(_) => FormatLevel::V2,
             Self::Key(_) => FormatLevel::V2,
             Self::MoveBalancerPort(_) => FormatLevel::V2,
             Self::Timer(_) => FormatLevel::V2,

@@ -11,12 +11,17 @@ use crate::{
     ids::{Digest, NodeId},
     node::{Lease, Node, Role},
     report::{Reason, Waiting},
+    snapshot::Snapshot,
     time::Millis,
 };
 
 /// How long only the nodes chosen by [`to_fetch`] fetch a missing copy. After that, every control
 /// node that lacks it does, because a chosen node may have a full disk or hang undetected.
 pub const FETCH_TIMEOUT: Millis = Millis::seconds(30);
+
+/// A slow rate of copying, in bytes per millisecond. It extends [`FETCH_TIMEOUT`] for snapshots, so
+/// that a large one does not end up on every node.
+const SLOW_RATE: u64 = 10_000;
 
 /// Reports the builds that are finished on their worker as waiting for replication.
 pub(super) fn plan(state: &State, draft: &mut Draft) {
@@ -77,9 +82,12 @@ impl MissingCopies {
             .flat_map(|full| to_fetch(state, *full))
             .collect();
         let before = std::mem::take(&mut self.0);
+        let snapshots: BTreeMap<_, _> = of_snapshots(state).map(|b| (&b.digest, b.size)).collect();
         for (digest, _) in missing_on(state, node) {
+            let transfer = snapshots.get(digest).map_or(0, |size| size / SLOW_RATE);
             let since = before.get(digest).map_or(now, |since| now.min(*since));
-            if now.since(since) >= FETCH_TIMEOUT || assigned_to_full_nodes.contains(digest) {
+            let is_late = now.since(since.plus(Millis(transfer))) >= FETCH_TIMEOUT;
+            if is_late || assigned_to_full_nodes.contains(digest) {
                 due.insert(digest.clone());
             }
             self.0.insert(digest.clone(), since);
@@ -101,12 +109,29 @@ pub fn stored_on(state: &State, node: NodeId) -> BTreeSet<Digest> {
     stored.map(|(digest, _)| digest.clone()).collect()
 }
 
-/// Returns the builds with a blob whose only replica is `node`.
-pub fn only_on(state: &State, node: NodeId) -> impl Iterator<Item = &Build> {
+/// Describes the builds and snapshots with a blob whose only replica is `node`.
+pub fn only_on(state: &State, node: NodeId) -> impl Iterator<Item = String> {
     let failed = |build: &Build| matches!(build.status, BuildStatus::Failed { .. });
-    let only = OrdSet::unit(node);
+    let is_only = move |replicas: &OrdSet<NodeId>| replicas.len() == 1 && replicas.contains(&node);
     let builds = state.builds.values().filter(move |build| !failed(build));
-    builds.filter(move |build| build.blobs().any(|(.., replicas)| *replicas == only))
+    let builds = builds.filter(move |build| build.blobs().any(|(.., replicas)| is_only(replicas)));
+    let snapshots = state.snapshots.values();
+    let snapshots = snapshots.filter(move |s| s.blobs().any(|blob| is_only(&blob.replicas)));
+    let builds = builds.map(|build| format!("release {}", build.name));
+    builds.chain(snapshots.map(|snapshot| format!("snapshot {}", snapshot.name)))
+}
+
+/// Returns the blobs of snapshots that still have a replica.
+pub fn of_snapshots(state: &State) -> impl Iterator<Item = &Blob> {
+    let blobs = state.snapshots.values().flat_map(Snapshot::blobs);
+    blobs.filter(|blob| !blob.replicas.is_empty())
+}
+
+/// Returns every blob of a build or snapshot, with its size and replicas.
+fn all(state: &State) -> impl Iterator<Item = (&Digest, u64, &OrdSet<NodeId>)> {
+    let snapshots = state.snapshots.values().flat_map(Snapshot::blobs);
+    let builds = state.builds.values().flat_map(Build::blobs);
+    builds.chain(snapshots.map(Blob::parts))
 }
 
 /// Returns the under-replicated blobs that `node` lacks, with their replicas.
@@ -117,24 +142,24 @@ fn missing_on(state: &State, node: NodeId) -> impl Iterator<Item = (&Digest, &Or
 
 /// Returns the blobs that are still needed, with their replicas.
 fn needed(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
-    state.builds.values().flat_map(|build| {
+    let builds = state.builds.values().flat_map(|build| {
         let failed = matches!(build.status, BuildStatus::Failed { .. });
         // A failed build needs only its log.
         let blobs = build
             .blobs()
             .skip(if failed { build.content().count() } else { 0 });
         blobs.map(|(digest, _, replicas)| (digest, replicas))
-    })
+    });
+    builds.chain(of_snapshots(state).map(|blob| (&blob.digest, &blob.replicas)))
 }
 
-/// Returns the size and replicas of a blob, if a build refers to it.
+/// Returns the size and replicas of a blob, if a build or snapshot refers to it.
 #[must_use]
 pub fn size_and_replicas<'a>(
     state: &'a State,
     digest: &Digest,
 ) -> Option<(u64, &'a OrdSet<NodeId>)> {
-    let blobs = state.builds.values().flat_map(Build::blobs);
-    blobs
+    all(state)
         .filter(|(other, ..)| *other == digest)
         .map(|(_, size, replicas)| (size, replicas))
         .next()
@@ -168,11 +193,10 @@ pub fn available_layers(
     available.map(|(digest, _)| digest).collect()
 }
 
-/// Returns every blob that a build refers to.
+/// Returns every blob that a build or snapshot refers to.
 #[must_use]
 pub fn referenced(state: &State) -> BTreeSet<Digest> {
-    let blobs = state.builds.values().flat_map(Build::blobs);
-    blobs.map(|(digest, ..)| digest.clone()).collect()
+    all(state).map(|(digest, ..)| digest.clone()).collect()
 }
 
 fn preferred_replicas<'a>(

@@ -101,10 +101,13 @@ impl State {
 
     /// Returns the builds that must be kept for their images, each with a description of its user.
     pub(crate) fn kept_builds(&self) -> impl Iterator<Item = (&BuildId, String)> {
-        self.resources.values().flat_map(|resource| {
+        let of_snapshots = self.builds_of_snapshots();
+        let of_snapshots = of_snapshots.map(|(id, s)| (id, format!("snapshot {}", s.name)));
+        let of_resources = self.resources.values().flat_map(|resource| {
             let ResourceKey { environment, name } = &resource.key;
             let definitions = std::iter::once(&resource.definition).chain(&resource.fallback);
             definitions.map(move |d| (&d.build, format!("resource {name} of {environment}")))
-        })
+        });
+        of_resources.chain(of_snapshots)
     }
 }

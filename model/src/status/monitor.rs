@@ -152,6 +152,7 @@ impl Monitor {
         }
         let offsets = self.clock_offsets(state, view, now).into_iter();
         found.extend(offsets.filter_map(|(node, offset)| wrong_clock(node, offset)));
+        found.extend(failed_snapshots(state));
         self.past_grace(found, now)
     }
 
@@ -236,6 +237,22 @@ impl Monitor {
 
 fn between(earlier: Millis, later: Millis) -> Millis {
     Millis(later.0.saturating_sub(earlier.0))
+}
+
+fn failed_snapshots(state: &State) -> Option<Problem> {
+    let histories = state.snapshot_histories.iter();
+    let mut failures = histories.filter_map(|(key, h)| Some((key, h.failure.as_ref()?)));
+    let (key, failure) = failures.next()?;
+    let others = match failures.count() {
+        0 => String::new(),
+        more => format!(" (and in {more} more environments)"),
+    };
+    Some(Problem {
+        node: None,
+        kind: ProblemKind::SnapshotFailed,
+        detail: format!("{key}: {failure}{others}"),
+        age: Millis(0),
+    })
 }
 
 fn not_following(node: &Node, reason: &str) -> Problem {

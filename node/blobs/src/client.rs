@@ -163,6 +163,8 @@ impl Client {
         attempts: &mut Vec<Attempt>,
     ) -> Result<bool, store::Error> {
         let mut incoming = Incoming::begin(store).await?;
+        // The limit applied when the object entered the cluster. That of snapshots is higher.
+        incoming.allow(object.size);
         for replica in replicas {
             let mut failed = |failure| {
                 tracing::debug!(digest = %object.digest, replica, %failure, "artefact not fetched");

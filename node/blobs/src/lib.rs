@@ -6,6 +6,7 @@
 //!
 //! - [`store`]: a directory of artefacts, in which partial files are never visible.
 //! - [`receive`]: stores a stream of chunks, for uploads and fetches.
+//! - [`compressed`]: compresses a stream into an object and reads it back, for data snapshots.
 //! - [`server`], [`client`]: `fleet.internal.Blobs`, with which nodes copy artefacts.
 //! - [`send`]: uploads an object to a control node through the public API.
 //! - [`archive`]: validates and unpacks the untrusted content of an artefact.
@@ -15,6 +16,7 @@
 
 pub mod archive;
 pub mod client;
+pub mod compressed;
 pub mod digest;
 mod locks;
 pub mod receive;

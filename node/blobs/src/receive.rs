@@ -66,6 +66,13 @@ impl Incoming {
         })
     }
 
+    /// See [`Upload::allow`].
+    pub fn allow(&mut self, bytes: u64) {
+        if let Some(upload) = &mut self.upload {
+            upload.allow(bytes);
+        }
+    }
+
     pub async fn write(&mut self, chunk: Bytes) -> Result<(), store::Error> {
         let Some(mut upload) = self.upload.take() else {
             return Err(store::Error::Abandoned);

@@ -32,6 +32,7 @@ mod releases;
 mod resolve;
 mod resources;
 mod services;
+mod snapshots;
 mod sql_scripts;
 mod timers;
 mod trust;
@@ -115,6 +116,7 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
         .add_service(v1::releases_server::ReleasesServer::new(api()))
         .add_service(v1::resources_server::ResourcesServer::new(api()))
         .add_service(v1::services_server::ServicesServer::new(api()))
+        .add_service(v1::snapshots_server::SnapshotsServer::new(api()))
         .add_service(v1::sql_scripts_server::SqlScriptsServer::new(api()))
         .add_service(v1::timers_server::TimersServer::new(api()))
         .add_service(v1::trust_server::TrustServer::new(api()))

@@ -27,28 +27,49 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
 /// An unreferenced upload younger than this is kept, because a build may still be created from it.
 const GRACE: Duration = Duration::from_secs(3600);
 
-pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
+/// Snapshots have a queue of their own, so that a deploy never waits for the copy of a large one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Queue {
+    Builds,
+    Snapshots,
+}
+
+impl Queue {
+    fn has(self, state: &State, digest: &Digest) -> bool {
+        copies::of_snapshots(state).any(|blob| blob.digest == *digest) == (self == Self::Snapshots)
+    }
+}
+
+pub(super) async fn run(context: Arc<Context>, stopped: watch::Receiver<bool>) {
+    tokio::join!(
+        serve(Queue::Builds, context.clone(), stopped.clone()),
+        serve(Queue::Snapshots, context, stopped),
+    );
+}
+
+async fn serve(queue: Queue, context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut state = context.state.clone();
     let mut compare = tokio::time::interval(COMPARE_INTERVAL);
     let mut missing_copies = MissingCopies::default();
     let mut lost = Vec::new();
     loop {
-        let snapshot = state.borrow_and_update().clone();
-        let full_disks = context.monitor.full_disks(&snapshot);
-        let due = missing_copies.due(&snapshot, context.id(), &full_disks, context.now());
+        let current = state.borrow_and_update().clone();
+        let full_disks = context.monitor.full_disks(&current);
+        let mut due = missing_copies.due(&current, context.id(), &full_disks, context.now());
+        due.retain(|digest| queue.has(&current, digest));
         // Also poll while another node lacks a copy, because that copy can be reassigned to this
         // node.
-        let missing = fetch_all(&context, &snapshot, due).await || !missing_copies.is_empty();
+        let missing = fetch_all(&context, &current, due).await || !missing_copies.is_empty();
         // Replace lost copies one at a time, so that the copies of new builds are not delayed.
         if let Some(digest) = lost.pop() {
-            replace(&context, &snapshot, &digest).await;
+            replace(&context, &current, &digest).await;
             continue;
         }
         tokio::select! {
             _ = stopped.changed() => return,
             changed = state.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(RETRY), if missing => {}
-            _ = compare.tick() => match self::compare(&context).await {
+            _ = compare.tick() => match self::compare(&context, queue).await {
                 Some(found) => lost = found,
                 None => compare.reset_after(RETRY_DELAY),
             },
@@ -151,10 +172,14 @@ pub(super) enum CopyError {
 
 /// Deletes unreferenced objects and returns the lost ones, or `None` without a quorum. It needs a
 /// quorum read, because a partitioned node would delete the objects of newer builds.
-async fn compare(context: &Context) -> Option<Vec<Digest>> {
+async fn compare(context: &Context, queue: Queue) -> Option<Vec<Digest>> {
     let state = context.read(false).await.ok()?;
-    collect(context, &state).await;
-    Some(lost(&context.blobs, &state, context.id()))
+    if queue == Queue::Builds {
+        collect(context, &state).await;
+    }
+    let mut lost = lost(&context.blobs, &state, context.id());
+    lost.retain(|digest| queue.has(&state, digest));
+    Some(lost)
 }
 
 async fn replace(context: &Context, state: &State, digest: &Digest) {

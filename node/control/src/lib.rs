@@ -15,6 +15,7 @@ mod cluster_time;
 pub mod codec;
 mod context;
 mod copies;
+mod data_snapshots;
 mod discovery;
 mod errors;
 mod exec;
@@ -101,6 +102,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(membership::run(context.clone(), stopped.clone())),
         tokio::spawn(discovery::run(context.clone())),
         tokio::spawn(ssh::run(context.clone())),
+        tokio::spawn(data_snapshots::run(context.clone())),
         tokio::spawn(git::run(context.clone())),
         tokio::spawn(self_renewal::run(context.clone())),
         tokio::spawn(format::exclude_older_versions(context.clone())),

@@ -1,4 +1,5 @@
-//! Deletes expired builds (on the leader) and the objects of deleted builds (on every node).
+//! Deletes expired builds (on the leader) and the objects of deleted builds and snapshots (on
+//! every node).
 
 use std::{
     collections::BTreeSet,
@@ -39,7 +40,9 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
         }
         sleep(MIN_INTERVAL).await;
         let changed = |new: &State| {
-            !new.builds.ptr_eq(&state.builds) || !new.releases.ptr_eq(&state.releases)
+            !new.builds.ptr_eq(&state.builds)
+                || !new.releases.ptr_eq(&state.releases)
+                || !new.snapshots.ptr_eq(&state.snapshots)
         };
         tokio::select! {
             _ = stopped.changed() => return,

@@ -25,8 +25,8 @@ use crate::{
     state_machine::ReplicatedState,
 };
 
-/// The number of entries between two snapshots.
-const SNAPSHOT_EVERY: u64 = 10_000;
+/// The number of entries between two Raft snapshots.
+const RAFT_SNAPSHOT_EVERY: u64 = 10_000;
 
 /// The maximum number of artefacts in one command. At 34 bytes each, they stay below the 512 KiB
 /// limit of a proposal.
@@ -80,7 +80,7 @@ fn options(node: &config::Node) -> Options {
             election_max: settings.raft.election_max,
             ..Timers::default()
         },
-        snapshot_every: SNAPSHOT_EVERY,
+        snapshot_every: RAFT_SNAPSHOT_EVERY,
         state_format: fleet_model::format::FormatLevel::LATEST.0,
         ..store_options(settings, &node.identity)
     }

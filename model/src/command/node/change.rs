@@ -378,28 +378,28 @@ fn refuse_if_it_may_vote_alone(state: &State, node: &Node, force: bool) -> Resul
     )))
 }
 
-/// Rejects the removal of a node with the only replica of a build, unless the node is lost and the
-/// build can no longer be copied.
+/// Rejects the removal of a node with the only replica of a build or snapshot, unless the node is
+/// lost and that can no longer be copied.
 fn refuse_if_it_has_the_only_copy(
     state: &State,
     node: &Node,
     force: bool,
 ) -> Result<(), Rejection> {
-    let mut affected_builds = copies::only_on(state, node.id).map(|build| build.name.as_str());
-    let Some(first) = affected_builds
+    let mut affected = copies::only_on(state, node.id);
+    let Some(first) = affected
         .next()
         .filter(|_| !force && node.lease != Lease::Lost)
     else {
         return Ok(());
     };
     let name = &node.name;
-    let others = match affected_builds.count() {
+    let others = match affected.count() {
         0 => String::new(),
         more => format!(" and of {more} others"),
     };
     Err(Rejection::new(
         Code::InUse,
-        format!("node {name} has the only copy of release {first}{others}"),
+        format!("node {name} has the only copy of {first}{others}"),
     )
     .hint(format!(
         "other control nodes copy it as soon as they can; to lose it: fleet node remove {name} --force"

@@ -6,6 +6,7 @@ use imbl::OrdSet;
 
 use crate::{
     State,
+    command::update::update,
     ids::{EnvironmentKey, NodeId},
 };
 
@@ -48,6 +49,11 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
         }
     }
     crate::command::volume::forget_nodes(state, nodes);
+    update(&mut state.snapshots, |snapshot| {
+        for blob in snapshot.blobs_mut() {
+            blob.replicas = without(&blob.replicas, nodes);
+        }
+    });
     for id in nodes {
         crate::command::job::forget_node(state, *id);
         crate::command::resource::forget_node(state, *id);

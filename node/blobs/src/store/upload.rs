@@ -18,6 +18,8 @@ pub struct Upload {
     written: u64,
     /// Set for a resumable upload.
     claim: Option<Claim>,
+    /// Raises the size limit of the store.
+    allowed: u64,
     /// Set after any error except [`Error::TakenOver`]. The partial file must then be removed.
     failed: bool,
 }
@@ -45,6 +47,7 @@ impl Upload {
             hasher: Hasher::default(),
             written: 0,
             claim: None,
+            allowed: 0,
             failed: false,
         })
     }
@@ -66,8 +69,14 @@ impl Upload {
             hasher,
             written,
             claim: Some(claim),
+            allowed: 0,
             failed: false,
         }
+    }
+
+    /// Accepts an object of up to `bytes`, even if that exceeds the limit of the store.
+    pub fn allow(&mut self, bytes: u64) {
+        self.allowed = bytes;
     }
 
     /// Appends `bytes`. After an error, the upload is unusable.
@@ -81,7 +90,10 @@ impl Upload {
         self.failed = true;
         let written = self.written + bytes.len() as u64;
         self.hasher.update(bytes);
-        let largest = self.store.size_limit(self.hasher.is_layer());
+        let largest = self
+            .store
+            .size_limit(self.hasher.is_layer())
+            .max(self.allowed);
         if written > largest {
             return Err(Error::TooLarge { largest });
         }

@@ -1,7 +1,8 @@
 //! `fleet.v1.Apps`.
 
 use fleet_model::{
-    Command, State, app::App, environment::LoadedStatus, ids::AppName, rollout::Phase,
+    Command, State, app::App, command::SnapshotCommand, environment::LoadedStatus, ids::AppName,
+    rollout::Phase,
 };
 use fleet_proto::v1::{self, AppStatus, WaitGoal, apps_server::Apps};
 use tonic::Request;
@@ -62,7 +63,10 @@ impl Apps for Api {
             Ok(name) => name,
             Err(_) => resolve::app(&state, &request.app)?,
         };
-        let command = Command::DeleteApp { app: name.clone() };
+        let command = match request.no_snapshot && state.is_v2() {
+            true => SnapshotCommand::DeleteApp(name.clone()).into(),
+            false => Command::DeleteApp { app: name.clone() },
+        };
         let outcome = self.commit(&id, command).await?;
         let state = self.0.read_after_commit().await;
         // The app is removed together with its environments, so the client waits for one of them.

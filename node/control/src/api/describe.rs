@@ -95,6 +95,15 @@ pub(super) fn description(
         endpoints: endpoints(state, environment, ssh_port),
         waiting,
         rollout: rollout.map(|rollout| self::rollout(state, rollout)),
+        snapshot_schedule: Some(super::snapshots::view::schedule(
+            environment.settings.snapshots,
+        )),
+        snapshot_failure: or_empty(
+            state
+                .snapshot_histories
+                .get(key)
+                .and_then(|h| h.failure.as_ref()),
+        ),
         autoscaling: Some(autoscaling::settings(&environment.settings.autoscaling)),
     }
 }
@@ -325,6 +334,7 @@ pub(super) fn waiting_to_api(waiting: &Waiting) -> v1::Waiting {
         Reason::Building { .. } => "BUILD_RUNNING",
         Reason::NoBuilder { .. } => "NO_BUILDER",
         Reason::DiskFull { .. } => "DISK_FULL",
+        Reason::Snapshot { .. } => "SNAPSHOT",
         Reason::Copies { .. } => "COPIES_MISSING",
     };
     v1::Waiting {

@@ -5,6 +5,7 @@ mod change;
 use fleet_model::{
     Command, Detail, State,
     access::Rate,
+    command::SnapshotCommand,
     command::{AccessChange, CertificateChange, EnvironmentOptions, LimitChange, Setting},
     environment::Limits,
     ids::EnvironmentKey,
@@ -93,8 +94,11 @@ impl Environments for Api {
     }
 
     async fn destroy(&self, call: Request<v1::EnvironmentRequest>) -> EnvironmentReply {
-        let (_, environment, change) = self.begin(call).await?;
-        let command = Command::DestroyEnvironment { environment };
+        let (request, environment, change) = self.begin(call).await?;
+        let command = match request.no_snapshot && self.0.local_state().is_v2() {
+            true => SnapshotCommand::DestroyEnvironment(environment).into(),
+            false => Command::DestroyEnvironment { environment },
+        };
         change.commit(command, Wait::REMOVAL).await
     }
 

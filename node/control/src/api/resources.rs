@@ -151,6 +151,9 @@ fn to_api(state: &State, resource: &Resource) -> v1::Resource {
         services,
         created: Some(instant(resource.created)),
         commands: definition.engine().map(commands),
+        snapshots: resource
+            .data(state)
+            .and_then(|volume| super::snapshots::view::summary(state, volume)),
     }
 }
 

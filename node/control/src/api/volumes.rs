@@ -98,6 +98,7 @@ fn to_api(state: &State, volume: &Volume) -> Option<v1::Volume> {
         reason: outage.unwrap_or_default(),
         services: strings(services),
         used_bytes: None,
+        snapshots: super::snapshots::view::summary(state, volume),
         created: Some(instant(volume.created)),
     })
 }

@@ -77,12 +77,16 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
     Ok(ReceiverStream::new(stream))
 }
 
-/// Copies every object that a build refers to onto this node, and returns the list.
+/// Copies every object that a build or snapshot refers to onto this node, and returns the list.
 async fn fetch_artefacts(context: &Context, state: &State) -> Result<Vec<Object>, Status> {
     let usable = |build: &&Build| !matches!(build.status, BuildStatus::Failed { .. });
     let blobs = state.builds.values().filter(usable).flat_map(Build::blobs);
+    let blobs = blobs.map(|(digest, size, _)| (digest, size));
+    let snapshots = state.snapshots.values().filter(|s| s.is_usable());
+    let snapshots = snapshots.flat_map(|snapshot| snapshot.blobs());
     let mut objects: Vec<Object> = blobs
-        .map(|(digest, size, _)| Object {
+        .chain(snapshots.map(|blob| (&blob.digest, blob.size)))
+        .map(|(digest, size)| Object {
             digest: digest.clone(),
             size,
         })

@@ -5,7 +5,10 @@ use fleet_model::{
     State,
     event::{Event, Kind},
     goal::{Goal, Progress},
-    ids::{AppName, BuildId, EnvironmentKey, EnvironmentName, LoadedKey, ReleaseId, RolloutId},
+    ids::{
+        AppName, BuildId, EnvironmentKey, EnvironmentName, LoadedKey, ReleaseId, RestoreId,
+        RolloutId,
+    },
     reference,
     report::Waiting,
     rollout::Rollout,
@@ -101,6 +104,9 @@ impl Target {
             Goal::BuildAvailable(_) => event.kind == Kind::Build,
             // A drain reports only node events and the frontends that remain.
             Goal::Drained(_) => event.kind == Kind::Node,
+            Goal::SnapshotVerified(key, _) => {
+                event.kind == Kind::Snapshot && event.environment.as_ref() == Some(key)
+            }
             _ => event.environment.is_some() && event.environment.as_ref() == self.environment(),
         };
         // Skip the first event of a promotion, which only repeats the request.
@@ -142,6 +148,12 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
         return Ok(Goal::Gone(EnvironmentKey { app, name }));
     }
     let app = resolve::app(state, &target.app)?;
+    if target.goal() == WaitGoal::SnapshotVerified {
+        let found = state
+            .snapshot_named(&app, &target.snapshot)
+            .map_err(rejected)?;
+        return Ok(Goal::SnapshotVerified(found.environment.clone(), found.id));
+    }
     if target.goal() == WaitGoal::BuildAvailable {
         let id = match BuildId::parse(&target.release) {
             Some(id) => id,
@@ -170,12 +182,18 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
             let (app, name) = (app.as_str(), key.name.as_str());
             Goal::ResourceReady(resources::key(state, app, name, &target.resource)?)
         }
+        WaitGoal::Restored => {
+            let id = match (target.restore, state.last_restore(&key)) {
+                (0, Some(restore)) => restore.id,
+                (id, _) => RestoreId(id),
+            };
+            Goal::Restored(key, id)
+        }
         WaitGoal::Unspecified
         | WaitGoal::EnvironmentRunning
         | WaitGoal::BuildAvailable
         | WaitGoal::Routed
         | WaitGoal::SnapshotVerified
-        | WaitGoal::Restored
         | WaitGoal::NodeDrained => {
             return Err(invalid(
                 "the request has no valid wait target",

@@ -22,7 +22,9 @@ use fleet_model::{
     registry::Registry,
     release::Release,
     resource::Resource,
+    restore::Restore,
     rollout::Rollout,
+    snapshot::{History, Snapshot},
     ssh::SshKey,
     state::{CachedResponse, Cluster},
     timer::Timers,
@@ -63,6 +65,12 @@ pub(in crate::codec) enum Record {
     Job(Job),
     #[wire(2000)]
     Resource(Resource),
+    #[wire(2300)]
+    DataSnapshot(Snapshot),
+    #[wire(2301)]
+    SnapshotHistory(#[wire(1)] EnvironmentKey, #[wire(2)] History),
+    #[wire(2302)]
+    Restore(Restore),
     #[wire(10)]
     Whitelist(Whitelist),
     #[wire(11)]
@@ -198,6 +206,9 @@ pub(super) fn split(state: &State) -> impl Iterator<Item = Record> {
         .chain(each(&state.frontends, Record::Frontend))
         .chain(state.jobs.all().cloned().map(Record::Job))
         .chain(each(&state.resources, Record::Resource))
+        .chain(each(&state.snapshots, Record::DataSnapshot))
+        .chain(keyed(&state.snapshot_histories, Record::SnapshotHistory))
+        .chain(each(&state.restores, Record::Restore))
         .chain(each(&state.whitelists, Record::Whitelist))
         .chain(each(&state.certificates, Record::Certificate))
         .chain(each(&state.events, Record::Event))
@@ -219,6 +230,7 @@ impl Record {
             Self::Loaded(..) => 6,
             Self::Rollout(_) => 7,
             Self::Frontend(_) | Self::Job(_) | Self::Resource(_) => 8,
+            Self::DataSnapshot(_) | Self::SnapshotHistory(..) | Self::Restore(_) => 8,
             Self::Whitelist(_) => 9,
             Self::Certificate(_) => 10,
             Self::Event(_) => 11,
@@ -262,6 +274,11 @@ impl Record {
                 is_new
             }
             Self::Resource(new) => append(&mut state.resources, new.key.clone(), new),
+            Self::DataSnapshot(snapshot) => append(&mut state.snapshots, snapshot.id, snapshot),
+            Self::SnapshotHistory(key, history) => {
+                append(&mut state.snapshot_histories, key, history)
+            }
+            Self::Restore(restore) => append(&mut state.restores, restore.id, restore),
             Self::Whitelist(list) => append(&mut state.whitelists, list.name.as_str().into(), list),
             Self::Certificate(cert) => append(&mut state.certificates, cert.name.clone(), cert),
             Self::Event(event) => append(&mut state.events, event.sequence, event),

@@ -1,0 +1,106 @@
+//! Invariants of snapshots and restores.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    State,
+    restore::{Purpose, Stage},
+    snapshot::{FinalSnapshot, Status, Verification},
+    volume::Kind,
+};
+
+pub(super) fn snapshots_are_consistent(state: &State, problems: &mut Vec<String>) {
+    let mut names = BTreeSet::new();
+    for snapshot in state.snapshots.values() {
+        let (key, stored) = (&snapshot.environment, snapshot.blobs().count());
+        let pending = snapshot.status == Status::Available(Verification::Pending);
+        let has_environment = state.environments.contains_key(key);
+        let mut replicas = snapshot.blobs().flat_map(|blob| &blob.replicas);
+        let rules = [
+            (
+                names.insert((&key.app, &snapshot.name)),
+                "has a name that is not unique",
+            ),
+            (!snapshot.parts.is_empty(), "has no parts"),
+            (
+                snapshot.orphaned.is_some() || has_environment,
+                "has no environment",
+            ),
+            (
+                snapshot.orphaned.is_none() || !snapshot.is_in_progress(),
+                "cannot end",
+            ),
+            (
+                !snapshot.is_available() || stored == snapshot.parts.len(),
+                "is incomplete",
+            ),
+            (
+                pending == state.verification_of(snapshot.id).is_some(),
+                "has the wrong verification",
+            ),
+            (
+                replicas.all(|node| state.nodes.contains_key(node)),
+                "is on a removed node",
+            ),
+        ];
+        let broken = rules.into_iter().filter(|(holds, _)| !holds);
+        problems.extend(broken.map(|(_, what)| format!("snapshot {} {what}", snapshot.name)));
+    }
+    let missing = state
+        .builds_of_snapshots()
+        .filter(|(id, _)| !state.builds.contains_key(*id));
+    problems.extend(missing.map(|(id, s)| format!("snapshot {} lacks build {id}", s.name)));
+    for (key, history) in &state.snapshot_histories {
+        if !state.environments.contains_key(key) {
+            problems.push(format!(
+                "{key} has a history of snapshots and does not exist"
+            ));
+        }
+        if let Some(FinalSnapshot::Begun(id)) = history.final_snapshot
+            && !state.snapshots.get(&id).is_some_and(|s| s.is_in_progress())
+        {
+            problems.push(format!("{key} waits for a snapshot that has ended"));
+        }
+    }
+}
+
+/// Running restores have their snapshots, and own all temporary instances and volumes.
+pub(super) fn restores_are_consistent(state: &State, problems: &mut Vec<String>) {
+    let (mut environments, mut instances) = (BTreeSet::new(), BTreeSet::new());
+    let mut volumes = BTreeSet::new();
+    for restore in state.restores.values() {
+        let key = &restore.environment;
+        let is_extra = restore.purpose != Purpose::Verify && !environments.insert(key);
+        if is_extra || !state.environments.contains_key(key) {
+            problems.push(format!(
+                "restore {} is not the only one of an environment",
+                restore.id
+            ));
+        }
+        for item in &restore.items {
+            if restore.is_running() && state.part_of(item).is_none() {
+                problems.push(format!("restore {} lacks its snapshot", restore.id));
+            }
+            match &item.stage {
+                Stage::LoadingDump(name) => instances.extend([(key, name)]),
+                Stage::LoadingFiles(id) | Stage::Loaded { volume: id, .. } => volumes.extend([*id]),
+                Stage::Waiting | Stage::Done => {}
+            }
+        }
+    }
+    for key in state
+        .resources
+        .values()
+        .filter(|r| r.temporary)
+        .map(|r| &r.key)
+    {
+        if !instances.contains(&(&key.environment, &key.name)) {
+            problems.push(format!("temporary resource {} has no restore", key.name));
+        }
+    }
+    for volume in state.volumes.values().filter(|v| v.kind == Kind::Temporary) {
+        if !volumes.contains(&volume.id) {
+            problems.push(format!("temporary volume {} has no restore", volume.id));
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Begins, advances and ends restores.
+
+mod node;
+mod stage;
+
+use std::sync::Arc;
+
+use super::{Code, Rejection, checks::refuse_if_destroying, snapshot::lifecycle};
+use crate::{
+    State,
+    event::Kind,
+    ids::{EnvironmentKey, RestoreId},
+    reference,
+    restore::{Item, Purpose, Restore, Script, Stage, Status, select},
+    snapshot::Transfer,
+};
+
+/// Begins to load `items`, which must not be empty.
+pub(super) fn begin(
+    state: &mut State,
+    key: &EnvironmentKey,
+    purpose: Purpose,
+    items: Vec<Item>,
+    scripts: Vec<Script>,
+    actor: &Arc<str>,
+) -> Result<RestoreId, Rejection> {
+    if purpose != Purpose::Verify {
+        refuse_if_destroying(reference::environment(state, key)?)?;
+        if let Some(last) = state.last_restore(key) {
+            if last.is_running() {
+                let message = format!("a restore is in progress in environment {}", key.name);
+                return Err(Rejection::new(Code::InUse, message)
+                    .hint("try again when it has ended, or cancel it"));
+            }
+            let last = last.id;
+            state.restores.remove(&last);
+        }
+        for item in &items {
+            let snapshot = state.snapshots.get(&item.snapshot);
+            let name = snapshot.map(|s| s.name.to_string()).unwrap_or_default();
+            let message = format!("restoring {} from snapshot {name}", item.source);
+            state.record(Kind::Snapshot, actor, Some(key), name, message);
+        }
+    }
+    let id = RestoreId(state.next_frontend);
+    state.next_frontend += 1;
+    let restore = Restore {
+        id,
+        environment: key.clone(),
+        purpose,
+        items,
+        status: Status::Running(Transfer::new(state.now, state.index)),
+        scripts,
+    };
+    state.restores.insert(id, restore);
+    advance(state, id);
+    Ok(id)
+}
+
+/// The current item has been loaded.
+pub(super) fn item_loaded(state: &mut State, id: RestoreId) {
+    change_current(state, id, |state, restore, item| {
+        let loaded = stage::keep(state, &restore.environment, item);
+        match restore.purpose {
+            Purpose::Verify => {
+                stage::discard(state, &restore.environment, &loaded);
+                Stage::Done
+            }
+            Purpose::Replace | Purpose::Clone => loaded,
+        }
+    });
+    advance(state, id);
+}
+
+/// Loads the current item again, into an empty volume. Scripts must not run twice on the same data.
+pub(super) fn restart_item(state: &mut State, id: RestoreId) {
+    change_current(state, id, |state, restore, item| {
+        stage::discard(state, &restore.environment, &item.stage);
+        Stage::Waiting
+    });
+    advance(state, id);
+}
+
+/// Prepares the next item, or ends the restore after the last.
+fn advance(state: &mut State, id: RestoreId) {
+    let Some(restore) = state.restores.get(&id).cloned() else {
+        return;
+    };
+    let Some(item) = restore.current_item() else {
+        let key = &restore.environment;
+        // A deploy can have created a resource in the meantime.
+        let replaced = restore
+            .items
+            .iter()
+            .filter(|item| item.stage != Stage::Done);
+        let conflict = replaced
+            .map(|item| select::check_type(state, key, item))
+            .find_map(Result::err);
+        return end(state, id, conflict.map(|rejection| rejection.message));
+    };
+    match stage::prepare(state, &restore, item) {
+        Ok(prepared) => change_current(state, id, |_, _, _| prepared),
+        Err(reason) => end(state, id, Some(reason)),
+    }
+}
+
+fn change_current(
+    state: &mut State,
+    id: RestoreId,
+    change: impl FnOnce(&mut State, &Restore, &Item) -> Stage,
+) {
+    let Some(mut restore) = state.restores.get(&id).cloned() else {
+        return;
+    };
+    if let Some(index) = restore.items.iter().position(Item::is_pending) {
+        restore.items[index].stage = change(state, &restore, &restore.items[index]);
+        state.restores.insert(id, restore);
+    }
+}
+
+/// Ends a restore. Without a failure, the loaded volumes replace those of the environment.
+pub(super) fn end(state: &mut State, id: RestoreId, failure: Option<String>) {
+    let Some(mut restore) = state.restores.remove(&id) else {
+        return;
+    };
+    let key = restore.environment.clone();
+    for item in &mut restore.items {
+        match failure {
+            Some(_) => stage::discard(state, &key, &item.stage),
+            None => stage::adopt(state, &key, item),
+        }
+        item.stage = Stage::Done;
+    }
+    if restore.purpose == Purpose::Verify {
+        if let Some(item) = restore.items.first() {
+            lifecycle::verified(state, item.snapshot, failure);
+        }
+        return;
+    }
+    if let Some(reason) = &failure {
+        let message = format!("the restore failed and has changed nothing: {reason}");
+        state.record_system(Kind::Snapshot, &key, key.name.as_str(), message);
+    }
+    restore.scripts.clear();
+    restore.status = failure.map_or(Status::Complete, |reason| Status::Failed { reason });
+    state.restores.insert(id, restore);
+}
+
+/// Ends the running restore of an environment, and returns whether there was one.
+pub(super) fn cancel(state: &mut State, key: &EnvironmentKey, reason: &str) -> bool {
+    let running = state.last_restore(key).filter(|r| r.is_running());
+    let running = running.map(|restore| restore.id);
+    running
+        .inspect(|id| end(state, *id, Some(reason.to_owned())))
+        .is_some()
+}
+
+/// Removes the restores of an environment that is being removed, and detaches its snapshots.
+pub(super) fn forget_environment(state: &mut State, key: &EnvironmentKey) {
+    for restore in state.restores.clone().values() {
+        if restore.environment == *key {
+            if restore.is_running() {
+                end(
+                    state,
+                    restore.id,
+                    Some("its environment was destroyed".to_owned()),
+                );
+            }
+            state.restores.remove(&restore.id);
+        }
+    }
+    lifecycle::orphan(state, key);
+}

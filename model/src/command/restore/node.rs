@@ -1,0 +1,55 @@
+//! Chooses the node that receives restored data.
+
+use std::cmp::Reverse;
+
+use crate::{
+    State,
+    assignment::VOLUMES_CAPABILITY,
+    ids::{EnvironmentKey, NodeId},
+    image::CONTAINERS_CAPABILITY,
+    node::{Lease, Node, Role},
+    snapshot::{Content, Source, SourceName},
+    volume::{Kind, NFS_SERVER_CAPABILITY},
+};
+
+fn stays(node: &Node) -> bool {
+    node.lease != Lease::Lost && !node.draining && !node.leaving
+}
+
+/// Returns the node that has a resource or volume now, unless that node is lost or being emptied.
+pub(super) fn current(state: &State, key: &EnvironmentKey, name: &SourceName) -> Option<NodeId> {
+    let mut sources = state.snapshot_sources(key).into_iter();
+    let node = sources.find(|source| source.name == *name)?.node;
+    state.nodes.get(&node).is_some_and(stays).then_some(node)
+}
+
+/// Chooses the node for an archive. It prefers the node that the archive came from, and then the one
+/// with most volumes of the environment, because a service with several volumes needs them together.
+pub(super) fn choose(state: &State, key: &EnvironmentKey, source: &Source) -> Option<NodeId> {
+    let needs = match source.content {
+        Content::VolumeFiles(Kind::Shared) => NFS_SERVER_CAPABILITY,
+        _ => CONTAINERS_CAPABILITY,
+    };
+    let services = || {
+        let loaded = state.loaded_in(key);
+        loaded.flat_map(|(_, loaded)| loaded.manifest.services.values())
+    };
+    let rank = |node: &&Node| {
+        let has = |(label, value): (&String, &String)| node.labels.get(label) == Some(value);
+        let excluded = services().filter(|service| !service.node_selector.iter().all(has));
+        let neighbours = state.volumes_of(key);
+        let neighbours = neighbours.filter(|v| v.node == Some(node.id) && v.kind != Kind::Resource);
+        (
+            !stays(node),
+            node.id != source.node,
+            excluded.count(),
+            !node.supports(needs),
+            Reverse(neighbours.count()),
+            state.volumes_on(node.id).count(),
+            node.id,
+        )
+    };
+    let workers = state.nodes_with(Role::Worker);
+    let able = workers.filter(|n| n.lease != Lease::Lost && n.supports(VOLUMES_CAPABILITY));
+    able.min_by_key(rank).map(|node| node.id)
+}

@@ -1,0 +1,133 @@
+//! Creates the temporary instances and volumes of restores, and discards them or puts them to use.
+
+use super::node;
+use crate::{
+    State,
+    command::{resource, snapshot::lifecycle, volume},
+    event,
+    ids::{EnvironmentKey, ResourceName},
+    resource::ResourceKey,
+    restore::{Item, Purpose, Restore, Stage},
+    snapshot::{Content, Restored},
+    volume::Kind,
+};
+
+fn resource_key(environment: &EnvironmentKey, name: ResourceName) -> ResourceKey {
+    let environment = environment.clone();
+    ResourceKey { environment, name }
+}
+
+/// Creates what an item is loaded into.
+pub(super) fn prepare(state: &mut State, restore: &Restore, item: &Item) -> Result<Stage, String> {
+    let key = &restore.environment;
+    let part = state.part_of(item).ok_or("the snapshot was destroyed")?;
+    let source = part.source.clone();
+    let replaces = restore.purpose != Purpose::Verify;
+    let current_node = node::current(state, key, &source.name).filter(|_| replaces);
+    let Content::Dump(definition) = source.content.clone() else {
+        let node = current_node.or_else(|| node::choose(state, key, &source));
+        let node = node.ok_or_else(|| format!("no node can store {}", source.name))?;
+        let volume = state.create_volume(key, &source.name.name, Kind::Temporary);
+        state.bind_volume(volume, node);
+        return Ok(Stage::LoadingFiles(volume));
+    };
+    // The data must have the version and the password that the resource has now.
+    let current = state
+        .source_resource(key, &source.name)
+        .filter(|_| replaces);
+    let current = current.map(|r| (r.definition.clone(), r.password.clone()));
+    let (definition, password) = current.unwrap_or((definition, Default::default()));
+    let name = ResourceName::parse(&format!("restore-{}", restore.id));
+    let temporary = resource_key(key, name.map_err(|error| error.to_string())?);
+    if state.resources.contains_key(&temporary) {
+        return Err(format!("resource {} already exists", temporary.name));
+    }
+    let instance = resource::create(state, temporary.clone(), definition);
+    (instance.temporary, instance.password) = (true, password);
+    if let (Some(volume), Some(node)) = (instance.volume, current_node) {
+        state.bind_volume(volume, node);
+    }
+    Ok(Stage::LoadingDump(temporary.name))
+}
+
+/// Keeps the volume of an item that has been loaded, and stops its temporary instance.
+pub(super) fn keep(state: &mut State, key: &EnvironmentKey, item: &Item) -> Stage {
+    match &item.stage {
+        Stage::LoadingFiles(volume) => Stage::Loaded {
+            volume: *volume,
+            resource: match state.part_of(item).map(|part| part.source.content.clone()) {
+                Some(Content::ResourceFiles(definition, password)) => Some((definition, password)),
+                _ => None,
+            },
+        },
+        Stage::LoadingDump(name) => {
+            let temporary = resource_key(key, name.clone());
+            let kept = state.resources.get_mut(&temporary).and_then(|instance| {
+                let resource = (instance.definition.clone(), instance.password.clone());
+                Some((instance.volume.take()?, Some(resource)))
+            });
+            resource::remove(state, &temporary);
+            let Some((volume, resource)) = kept else {
+                return Stage::Waiting;
+            };
+            if let Some(volume) = state.volumes.get_mut(&volume) {
+                (volume.kind, volume.name) = (Kind::Temporary, item.source.name.clone());
+            }
+            Stage::Loaded { volume, resource }
+        }
+        other => other.clone(),
+    }
+}
+
+pub(super) fn discard(state: &mut State, key: &EnvironmentKey, stage: &Stage) {
+    match stage {
+        Stage::LoadingDump(name) => resource::remove(state, &resource_key(key, name.clone())),
+        Stage::LoadingFiles(volume) | Stage::Loaded { volume, .. } => state.discard_volume(*volume),
+        Stage::Waiting | Stage::Done => {}
+    }
+}
+
+/// Makes a loaded volume the data of its resource or volume, and discards the old data.
+pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item) {
+    let (Stage::Loaded { volume, resource }, Some(snapshot)) =
+        (&item.stage, state.snapshots.get(&item.snapshot).cloned())
+    else {
+        return;
+    };
+    let Some(part) = snapshot.part(&item.source) else {
+        return;
+    };
+    if let Content::VolumeFiles(kind) = part.source.content {
+        volume::adopt(state, *volume, kind);
+    } else if let (Some((definition, password)), Ok(name)) =
+        (resource, ResourceName::parse(&item.source.name))
+    {
+        let target = resource_key(key, name);
+        if !state.resources.contains_key(&target) {
+            resource::create(state, target.clone(), definition.clone());
+        }
+        if let Some(resource) = state.resources.get_mut(&target) {
+            if resource.definition != *definition {
+                resource.declared_by = definition.build.clone();
+            }
+            (resource.definition, resource.password) = (definition.clone(), password.clone());
+        }
+        if let Some(volume) = state.volumes.get_mut(volume) {
+            volume.kind = Kind::Resource;
+        }
+        resource::replace_volume(state, &target, *volume);
+    }
+    let name = &snapshot.name;
+    let message = format!("{} is restored from snapshot {name}", item.source);
+    state.record_system(event::Kind::Snapshot, key, name.as_str(), message);
+    let restored = Restored {
+        snapshot: name.clone(),
+        taken: part
+            .data
+            .as_ref()
+            .map_or(snapshot.created, |data| data.taken),
+        at: state.now,
+    };
+    let history = lifecycle::history(state, key);
+    history.restored.insert(item.source.clone(), restored);
+}

@@ -1,0 +1,276 @@
+//! The commands of snapshots and restores.
+
+pub(super) mod lifecycle;
+mod transfer;
+
+use std::sync::Arc;
+
+use fleet_wire::Wire;
+
+pub use self::transfer::TransferStep;
+use super::{
+    Code, Detail, Rejection, app, checks::refuse_if_destroying, environment, restore, settings,
+    system_actor,
+};
+use crate::{
+    State,
+    ids::{AppName, EnvironmentKey, SnapshotId, SnapshotName},
+    plan::copies,
+    reference,
+    restore::{
+        Purpose,
+        select::{self, Selection},
+    },
+    snapshot::{
+        Filter, FinalSnapshot, MAX_IN_PROGRESS, MAX_KEPT, MAX_MANUAL, Snapshot, SourceKind, Status,
+        Trigger, Verification, Work, due,
+    },
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum SnapshotCommand {
+    #[wire(1)]
+    Create {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        /// `None`: a name made of the environment and the time.
+        #[wire(2)]
+        name: Option<SnapshotName>,
+        #[wire(3)]
+        filter: Filter,
+    },
+    #[wire(2)]
+    Destroy {
+        #[wire(1)]
+        app: AppName,
+        #[wire(2)]
+        name: SnapshotName,
+        /// The snapshot must have no other parts.
+        #[wire(3)]
+        kind: Option<SourceKind>,
+    },
+    #[wire(3)]
+    SetSchedule(#[wire(1)] EnvironmentKey, #[wire(2)] ScheduleChange),
+    #[wire(4)]
+    Restore(#[wire(1)] EnvironmentKey, #[wire(2)] Selection),
+    #[wire(5)]
+    CancelRestore(EnvironmentKey),
+    /// [`super::Command::DestroyEnvironment`] without a final snapshot.
+    #[wire(6)]
+    DestroyEnvironment(EnvironmentKey),
+    /// [`super::Command::DeleteApp`] without final snapshots.
+    #[wire(7)]
+    DeleteApp(AppName),
+    /// From the planner: begins an automated or final snapshot.
+    #[wire(8)]
+    BeginDue(#[wire(1)] EnvironmentKey, #[wire(2)] Trigger),
+    /// From the planner: a snapshot has enough replicas.
+    #[wire(9)]
+    Publish(SnapshotId),
+    /// From the planner: a snapshot of a destroyed environment has expired.
+    #[wire(10)]
+    Expire(SnapshotId),
+    /// From the planner, or from the leader's task that copies the data.
+    #[wire(11)]
+    Transfer {
+        #[wire(1)]
+        work: Work,
+        #[wire(2)]
+        expected_revision: u64,
+        #[wire(3)]
+        step: TransferStep,
+    },
+}
+
+/// New values of a [`crate::snapshot::Schedule`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
+pub struct ScheduleChange {
+    #[wire(1)]
+    pub enabled: Option<bool>,
+    #[wire(2)]
+    pub minute: Option<u32>,
+    #[wire(3)]
+    pub keep: Option<u32>,
+}
+
+pub(super) fn apply(
+    state: &mut State,
+    command: SnapshotCommand,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    match command {
+        SnapshotCommand::Create {
+            environment,
+            name,
+            filter,
+        } => return create(state, &environment, name, &filter, actor),
+        SnapshotCommand::Destroy { app, name, kind } => destroy(state, &app, &name, kind, actor)?,
+        SnapshotCommand::SetSchedule(key, change) => set_schedule(state, &key, change, actor)?,
+        SnapshotCommand::Restore(key, selection) => {
+            let items = select::replacing(state, &key, &selection)?;
+            let id = restore::begin(state, &key, Purpose::Replace, items, Vec::new(), actor)?;
+            return Ok(Detail::Restore(id));
+        }
+        SnapshotCommand::CancelRestore(key) => {
+            reference::environment(state, &key)?;
+            if !restore::cancel(state, &key, &format!("cancelled by {actor}")) {
+                let message = format!("no restore is in progress in environment {}", key.name);
+                return Err(Rejection::new(Code::InvalidValue, message));
+            }
+        }
+        SnapshotCommand::DestroyEnvironment(key) => {
+            reference::environment(state, &key)?;
+            skip_final(state, &key);
+            environment::destroy(state, &key, actor)?;
+        }
+        SnapshotCommand::DeleteApp(name) => {
+            let keys: Vec<_> = state
+                .environments_of(&name)
+                .map(|e| e.key.clone())
+                .collect();
+            keys.iter().for_each(|key| skip_final(state, key));
+            app::delete(state, &name, actor)?;
+        }
+        SnapshotCommand::BeginDue(key, trigger) => {
+            let environment = reference::environment(state, &key)?;
+            if due::trigger(state, environment, state.now) != Some(trigger) {
+                return Err(Rejection::stale(format_args!("environment {key}")));
+            }
+            lifecycle::begin(state, &key, trigger, None, &Filter::default(), actor)?;
+        }
+        SnapshotCommand::Publish(id) => publish(state, id)?,
+        SnapshotCommand::Expire(id) => {
+            let snapshot = state.snapshots.get(&id);
+            if !snapshot.is_some_and(|s| due::has_expired(state, s, state.now)) {
+                return Err(Rejection::stale("the snapshot"));
+            }
+            lifecycle::remove(state, id, "has expired", actor);
+        }
+        SnapshotCommand::Transfer {
+            work,
+            expected_revision,
+            step,
+        } => transfer::apply(state, work, expected_revision, step)?,
+    }
+    Ok(Detail::Done)
+}
+
+fn create(
+    state: &mut State,
+    key: &EnvironmentKey,
+    name: Option<SnapshotName>,
+    filter: &Filter,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    reference::environment(state, key)?;
+    let app = &key.app;
+    let is_manual = |snapshot: &&Snapshot| snapshot.trigger == Trigger::Manual;
+    if state.snapshots_of_app(app).filter(is_manual).count() >= MAX_MANUAL {
+        let message = format!("app {app} has {MAX_MANUAL} manual snapshots, which is the limit");
+        let hint = format!("destroy one: fleet snapshot destroy NAME -a {app}");
+        return Err(Rejection::new(Code::LimitReached, message).hint(hint));
+    }
+    if state
+        .snapshots_of(key)
+        .filter(|s| s.is_in_progress())
+        .count()
+        >= MAX_IN_PROGRESS
+    {
+        let message = format!(
+            "{MAX_IN_PROGRESS} snapshots of {} are in progress",
+            key.name
+        );
+        let hint = format!("wait until one has ended: fleet snapshot list -a {app}");
+        return Err(Rejection::new(Code::LimitReached, message).hint(hint));
+    }
+    lifecycle::begin(state, key, Trigger::Manual, name, filter, actor).map(Detail::Snapshot)
+}
+
+fn destroy(
+    state: &mut State,
+    app: &AppName,
+    name: &SnapshotName,
+    kind: Option<SourceKind>,
+    actor: &Arc<str>,
+) -> Result<(), Rejection> {
+    let snapshot = state.snapshot_named(app, name.as_str())?;
+    let id = snapshot.id;
+    let mut sources = snapshot.parts.iter().map(|part| &part.source.name);
+    if let Some(other) = sources.find(|source| kind.is_some_and(|kind| kind != source.kind)) {
+        let message = format!("snapshot {name} contains {other}");
+        return Err(Rejection::new(Code::InvalidValue, message)
+            .hint("to destroy the whole snapshot, omit --type"));
+    }
+    let mut restores = state.restores.values();
+    if let Some(restore) = restores.find(|r| r.reads(id) && r.purpose != Purpose::Verify) {
+        let environment = &restore.environment.name;
+        let message = format!("snapshot {name} is being restored in environment {environment}");
+        return Err(Rejection::new(Code::InUse, message));
+    }
+    if state.final_snapshot(&snapshot.environment) == Some(FinalSnapshot::Begun(id)) {
+        let environment = &snapshot.environment.name;
+        let message = format!("the destruction of {environment} is waiting for snapshot {name}");
+        return Err(Rejection::new(Code::InUse, message)
+            .hint("to delete the data without it, destroy again with --no-snapshot"));
+    }
+    let verification = state.verification_of(id).map(|restore| restore.id);
+    lifecycle::remove(state, id, "destroyed", actor);
+    if let Some(verification) = verification {
+        restore::end(state, verification, Some("it was destroyed".to_owned()));
+    }
+    Ok(())
+}
+
+fn set_schedule(
+    state: &mut State,
+    key: &EnvironmentKey,
+    change: ScheduleChange,
+    actor: &Arc<str>,
+) -> Result<(), Rejection> {
+    let environment = reference::environment(state, key)?;
+    refuse_if_destroying(environment)?;
+    let mut schedule = environment.settings.snapshots;
+    schedule.enabled = change.enabled.unwrap_or(schedule.enabled);
+    schedule.minute = change.minute.unwrap_or(schedule.minute);
+    schedule.keep = change.keep.unwrap_or(schedule.keep);
+    if !(1..=MAX_KEPT).contains(&schedule.keep) {
+        let message = format!("the number of snapshots to keep must be from 1 to {MAX_KEPT}");
+        return Err(Rejection::new(Code::InvalidValue, message));
+    }
+    if !schedule.has_valid_time() {
+        let message = "the time must be from 00:00 to 23:59";
+        return Err(Rejection::new(Code::InvalidValue, message));
+    }
+    settings::change(state, key, |settings| settings.snapshots = schedule)?;
+    let message = if schedule.enabled {
+        let (time, keep) = (schedule.time_of_day(), schedule.keep);
+        format!("daily snapshots at {time} UTC; the last {keep} are kept")
+    } else {
+        let history = lifecycle::history(state, key);
+        (history.failure, history.retry_at) = (None, None);
+        "daily snapshots are off".to_owned()
+    };
+    settings::record(state, key, message, actor);
+    lifecycle::prune(state, key);
+    Ok(())
+}
+
+fn skip_final(state: &mut State, key: &EnvironmentKey) {
+    let history = lifecycle::history(state, key);
+    (history.final_snapshot, history.failure) = (Some(FinalSnapshot::Done), None);
+}
+
+/// Makes a snapshot available, and begins its verification.
+fn publish(state: &mut State, id: SnapshotId) -> Result<(), Rejection> {
+    let required = copies::required_replicas(state);
+    let is_stored = |s: &&mut Snapshot| !s.is_available() && s.copies() >= required;
+    let Some(snapshot) = state.snapshots.get_mut(&id).filter(is_stored) else {
+        return Err(Rejection::stale("the snapshot"));
+    };
+    snapshot.status = Status::Available(Verification::Pending);
+    let (snapshot, actor) = (snapshot.clone(), system_actor());
+    lifecycle::record(state, &snapshot, "is available", &actor);
+    let items = select::of_snapshot(&snapshot, &Filter::default())?;
+    let key = &snapshot.environment;
+    restore::begin(state, key, Purpose::Verify, items, Vec::new(), &actor).map(drop)
+}

@@ -1,0 +1,236 @@
+//! Begins, ends and removes snapshots.
+
+use std::sync::Arc;
+
+use crate::{
+    Rejection, State,
+    builtin::system_actor,
+    event::Kind,
+    ids::{Digest, EnvironmentKey, NodeId, SnapshotId, SnapshotName},
+    rejection::Code,
+    snapshot::{
+        Filter, FinalSnapshot, History, Part, RETRY_AFTER, Snapshot, Status, Transfer, Trigger,
+        Verification, retention,
+    },
+};
+
+/// Begins a snapshot of the matching resources and volumes. Unless it is a final one, it leaves out
+/// those on lost nodes, so that the others are still saved.
+pub(in crate::command) fn begin(
+    state: &mut State,
+    key: &EnvironmentKey,
+    trigger: Trigger,
+    name: Option<SnapshotName>,
+    filter: &Filter,
+    actor: &Arc<str>,
+) -> Result<SnapshotId, Rejection> {
+    let (mut parts, mut outages) = (Vec::new(), Vec::new());
+    for source in state.snapshot_sources(key) {
+        match state.source_outage(&source) {
+            _ if !filter.matches(&source.name) => {}
+            Some(outage) if trigger != Trigger::Final => outages.push(outage),
+            _ => parts.push(Part { source, data: None }),
+        }
+    }
+    if parts.is_empty() {
+        let message = outages.pop().unwrap_or_else(|| {
+            let what = filter
+                .kind
+                .map_or("resource or volume", |kind| kind.as_str());
+            format!("environment {} has no {what} with data", key.name)
+        });
+        return Err(Rejection::new(Code::NoData, message));
+    }
+    let name = match name {
+        Some(name) if state.snapshot_named(&key.app, name.as_str()).is_ok() => {
+            let message = format!("snapshot {name} of {} already exists", key.app);
+            return Err(Rejection::new(Code::AlreadyExists, message));
+        }
+        Some(name) => name,
+        None => generated_name(state, key, trigger)?,
+    };
+    let id = SnapshotId(state.next_frontend);
+    state.next_frontend += 1;
+    let now = state.now;
+    match trigger {
+        Trigger::Automated => {
+            let history = history(state, key);
+            (history.last_automated, history.retry_at) = (now, None);
+        }
+        Trigger::Final => history(state, key).final_snapshot = Some(FinalSnapshot::Begun(id)),
+        Trigger::Manual => {}
+    }
+    let snapshot = Snapshot {
+        id,
+        name,
+        environment: key.clone(),
+        trigger,
+        created: now,
+        parts,
+        status: Status::Creating(Transfer::new(now, state.index)),
+        orphaned: None,
+    };
+    record(state, &snapshot, "is being created", actor);
+    for outage in outages {
+        record(state, &snapshot, &format!("is partial: {outage}"), actor);
+    }
+    state.snapshots.insert(id, snapshot);
+    Ok(id)
+}
+
+/// Returns an unused name such as `prod-20260131-1300` or `qa-final-20260131-0915-2`.
+fn generated_name(
+    state: &State,
+    key: &EnvironmentKey,
+    trigger: Trigger,
+) -> Result<SnapshotName, Rejection> {
+    let seconds = i64::try_from(state.now.0 / 1000).unwrap_or_default();
+    let time = jiff::Timestamp::from_second(seconds).unwrap_or_default();
+    let infix = if trigger == Trigger::Final {
+        "-final"
+    } else {
+        ""
+    };
+    let base = format!("{}{infix}-{}", key.name, time.strftime("%Y%m%d-%H%M"));
+    let mut name = base.clone();
+    let mut number = 1;
+    while state.snapshot_named(&key.app, &name).is_ok() {
+        number += 1;
+        name = format!("{base}-{number}");
+    }
+    SnapshotName::parse(&name).map_err(crate::command::checks::invalid)
+}
+
+pub(in crate::command) fn history<'a>(
+    state: &'a mut State,
+    key: &EnvironmentKey,
+) -> &'a mut History {
+    state.snapshot_histories.entry(key.clone()).or_default()
+}
+
+pub(super) fn record(state: &mut State, snapshot: &Snapshot, what: &str, actor: &Arc<str>) {
+    let (name, key) = (&snapshot.name, &snapshot.environment);
+    let message = format!("snapshot {name} {what}");
+    state.record(Kind::Snapshot, actor, Some(key), name.as_str(), message);
+}
+
+/// Ends a snapshot that is being created. Its blobs are collected.
+pub(in crate::command) fn fail(state: &mut State, id: SnapshotId, reason: String) {
+    if let Some(snapshot) = state.snapshots.get_mut(&id) {
+        snapshot.parts.iter_mut().for_each(|part| part.data = None);
+    }
+    end(state, id, Status::Failed { reason });
+}
+
+/// Records the result of a verification.
+pub(in crate::command) fn verified(state: &mut State, id: SnapshotId, failure: Option<String>) {
+    let failure = failure.map(|reason| Verification::Failed { reason });
+    end(
+        state,
+        id,
+        Status::Available(failure.unwrap_or(Verification::Passed)),
+    );
+}
+
+fn end(state: &mut State, id: SnapshotId, status: Status) {
+    let Some(snapshot) = state.snapshots.get_mut(&id) else {
+        return;
+    };
+    snapshot.status = status;
+    let snapshot = snapshot.clone();
+    let key = &snapshot.environment;
+    let failure = snapshot.failure();
+    match &failure {
+        Some(message) => state.record_system(Kind::Snapshot, key, snapshot.name.as_str(), message),
+        None => record(state, &snapshot, "is verified", &system_actor()),
+    }
+    let sources = state.snapshot_sources(key);
+    let is_complete = sources.iter().all(|s| snapshot.part(&s.name).is_some());
+    let retry_at = state.now.plus(RETRY_AFTER);
+    let history = history(state, key);
+    if history.final_snapshot == Some(FinalSnapshot::Begun(id)) {
+        history.final_snapshot = Some(match failure {
+            Some(_) => FinalSnapshot::Failed,
+            None => FinalSnapshot::Done,
+        });
+    }
+    if snapshot.trigger == Trigger::Automated && !snapshot.is_available() {
+        history.retry_at = Some(retry_at);
+    }
+    // The user who took a manual snapshot sees its failure.
+    if snapshot.trigger != Trigger::Manual || (failure.is_none() && is_complete) {
+        history.failure = failure;
+    }
+    prune(state, key);
+}
+
+/// Removes the snapshots that an environment no longer keeps.
+pub(in crate::command) fn prune(state: &mut State, key: &EnvironmentKey) {
+    for id in retention::surplus(state, key) {
+        remove(state, id, "has expired", &system_actor());
+    }
+}
+
+pub(super) fn remove(state: &mut State, id: SnapshotId, why: &str, actor: &Arc<str>) {
+    let Some(snapshot) = state.snapshots.remove(&id) else {
+        return;
+    };
+    record(state, &snapshot, why, actor);
+    let app = &snapshot.environment.app;
+    if !state.apps.contains_key(app) {
+        state.remove_builds_of(app);
+    }
+}
+
+/// Detaches the snapshots from an environment that is being removed.
+pub(in crate::command) fn orphan(state: &mut State, key: &EnvironmentKey) {
+    let ids: Vec<_> = state.snapshots_of(key).map(|s| s.id).collect();
+    for id in ids {
+        let status = state.snapshots.get(&id).map(|s| &s.status);
+        if matches!(status, Some(Status::Creating(_))) {
+            fail(state, id, "its environment was destroyed".to_owned());
+        }
+        if let Some(snapshot) = state.snapshots.get_mut(&id) {
+            snapshot.orphaned = Some(state.now);
+        }
+    }
+    state.snapshot_histories.remove(key);
+}
+
+/// Prepares the final snapshot of an environment that a user destroys, or one that has failed for
+/// another attempt.
+pub(in crate::command) fn require_final(
+    state: &mut State,
+    key: &EnvironmentKey,
+) -> Result<(), Rejection> {
+    if !state.awaits_final_snapshot(key) {
+        return Ok(());
+    }
+    let sources = state.snapshot_sources(key);
+    if let Some(outage) = sources.iter().find_map(|s| state.source_outage(s)) {
+        let message = format!("{} cannot have a final snapshot: {outage}", key.name);
+        return Err(Rejection::new(Code::NoData, message)
+            .hint("wait for the node, or delete the data without a snapshot: add --no-snapshot"));
+    }
+    let pending = &mut history(state, key).final_snapshot;
+    pending.take_if(|pending| *pending == FinalSnapshot::Failed);
+    Ok(())
+}
+
+/// Records a replica in every snapshot that has the blob.
+pub(in crate::command) fn add_copy(state: &mut State, digest: &Digest, node: NodeId) {
+    let has_blob = |s: &&Snapshot| s.blobs().any(|blob| blob.digest == *digest);
+    let ids: Vec<_> = state
+        .snapshots
+        .values()
+        .filter(has_blob)
+        .map(|s| s.id)
+        .collect();
+    for id in ids {
+        let snapshot = state.snapshots.get_mut(&id);
+        let blobs = snapshot.into_iter().flat_map(Snapshot::blobs_mut);
+        for blob in blobs.filter(|blob| blob.digest == *digest) {
+            blob.replicas.insert(node);
+        }
+    }
+}

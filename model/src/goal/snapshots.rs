@@ -1,0 +1,80 @@
+//! The progress of snapshots and restores.
+
+use super::Progress;
+use crate::{
+    State,
+    ids::{EnvironmentKey, RestoreId, SnapshotId},
+    restore::{self, Restore},
+    snapshot::FinalSnapshot,
+};
+
+pub(super) fn verified(state: &State, id: SnapshotId) -> Progress {
+    let Some(snapshot) = state.snapshots.get(&id) else {
+        return Progress::Failed("the snapshot was destroyed".to_owned());
+    };
+    if let Some(failure) = snapshot.failure() {
+        return Progress::Failed(failure);
+    }
+    if snapshot.is_verified() {
+        return Progress::Reached(format!("snapshot {} is AVAILABLE", snapshot.name));
+    }
+    match state.verification_of(id) {
+        Some(verification) => loading("verifying", verification),
+        None => Progress::Pending {
+            phase: "creating",
+            done: snapshot.blobs().count() as u32,
+            total: snapshot.parts.len() as u32,
+        },
+    }
+}
+
+pub(super) fn restored(state: &State, key: &EnvironmentKey, id: RestoreId) -> Progress {
+    let Some(restore) = state.restores.get(&id) else {
+        return Progress::Failed(format!("the restore of {} is no longer recorded", key.name));
+    };
+    match &restore.status {
+        restore::Status::Running(_) => return loading("restoring", restore),
+        restore::Status::Failed { reason } => return Progress::Failed(reason.clone()),
+        restore::Status::Complete => {}
+    }
+    let items = restore.items.iter();
+    let resources = items.filter_map(|item| state.source_resource(key, &item.source));
+    let (mut done, mut total) = (0, 0);
+    for resource in resources {
+        if let Some(failure) = resource.failure(state) {
+            return Progress::Failed(format!("the data is restored, but {failure}"));
+        }
+        done += u32::from(resource.healthy_process().is_some());
+        total += 1;
+    }
+    if done == total {
+        return Progress::Reached(format!("environment {} is restored", key.name));
+    }
+    let phase = "starting";
+    Progress::Pending { phase, done, total }
+}
+
+fn loading(phase: &'static str, restore: &Restore) -> Progress {
+    Progress::Pending {
+        phase,
+        done: restore.items.iter().filter(|i| !i.is_pending()).count() as u32,
+        total: restore.items.len() as u32,
+    }
+}
+
+/// Returns the failure of a final snapshot that prevents the removal of an environment. Those of an
+/// app that is being deleted are removed together.
+pub(super) fn final_failure(state: &State, key: &EnvironmentKey) -> Option<Progress> {
+    let (failed, history) = state.snapshot_histories.iter().find(|(other, history)| {
+        history.final_snapshot == Some(FinalSnapshot::Failed)
+            && (*other == key || (other.app == key.app && state.is_deleting(&key.app)))
+    })?;
+    Some(Progress::Failed(format!(
+        "{}; the data of {} is kept: run the command again, with --no-snapshot to delete it anyway",
+        history
+            .failure
+            .as_deref()
+            .unwrap_or("the final snapshot failed"),
+        failed.name
+    )))
+}

@@ -1,0 +1,231 @@
+//! Decides when the leader can copy a part of a snapshot or restore, and when it gives up.
+
+use super::{Draft, copies};
+use crate::{
+    Command, State,
+    command::{SnapshotCommand, TransferStep},
+    ids::{Digest, FrontendId, NodeId, VolumeId},
+    node::Lease,
+    report::{Reason, Waiting},
+    resource::{Resource, ResourceKey, engine::Engine},
+    restore::{Purpose, Restore, Script, Stage},
+    snapshot::{Content, Snapshot, SourceName, Transfer, Work},
+    time::Millis,
+};
+
+/// How long a part waits for its database to accept connections.
+const START_DEADLINE: Millis = Millis::seconds(600);
+
+/// The time limit of copying one part, and of replicating a snapshot.
+const COPY_DEADLINE: Millis = Millis::seconds(12 * 3_600);
+
+/// The copying of one part.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Task {
+    pub source: SourceName,
+    pub endpoint: Endpoint,
+    pub direction: Direction,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Endpoint {
+    Instance { process: FrontendId, engine: Engine },
+    Volume { node: NodeId, volume: VolumeId },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// From the endpoint into a new blob.
+    Save,
+    /// From a blob into the endpoint. The scripts run afterwards.
+    Load { blob: Digest, scripts: Vec<Script> },
+}
+
+/// Why there is no task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Blocked {
+    /// It waits for this.
+    Starting(String),
+    /// All parts are stored. This many copies are missing.
+    Replicating(usize),
+    Failed(String),
+}
+
+/// Returns the task of a snapshot or restore, if its endpoint is ready.
+#[must_use]
+pub fn task(state: &State, work: Work) -> Option<Task> {
+    examine(state, work).ok()
+}
+
+pub(super) fn plan(state: &State, draft: &mut Draft) {
+    for (work, key, transfer) in state.transfers() {
+        let (what, limit) = match examine(state, work) {
+            Err(Blocked::Failed(reason)) => {
+                draft.commands.push(failure(work, transfer, reason));
+                continue;
+            }
+            Err(Blocked::Replicating(0)) => {
+                if let Work::Snapshot(id) = work {
+                    draft.commands.push(SnapshotCommand::Publish(id).into());
+                }
+                continue;
+            }
+            Err(Blocked::Replicating(_)) => {
+                let what = "another control node to store a copy of the snapshot";
+                (what.to_owned(), COPY_DEADLINE)
+            }
+            // A busy database can fail its check during a transfer that will succeed.
+            Err(Blocked::Starting(what)) if transfer.running => (what, COPY_DEADLINE),
+            Err(Blocked::Starting(what)) => (what, START_DEADLINE),
+            Ok(task) => (describe(state, work, &task), COPY_DEADLINE),
+        };
+        let deadline = transfer.since.plus(limit);
+        if deadline <= draft.now {
+            let reason = format!("waited {} for {what}", limit.rounded());
+            draft.commands.push(failure(work, transfer, reason));
+            continue;
+        }
+        draft.wake(deadline);
+        draft.waiting.push(Waiting {
+            environment: Some(key.clone()),
+            release: None,
+            since: transfer.since,
+            reason: Reason::Snapshot { what },
+        });
+    }
+}
+
+fn failure(work: Work, transfer: Transfer, reason: String) -> Command {
+    Command::from(SnapshotCommand::Transfer {
+        work,
+        expected_revision: transfer.revision,
+        step: TransferStep::Failed { reason },
+    })
+}
+
+fn describe(state: &State, work: Work, task: &Task) -> String {
+    let verifies = |id| {
+        state
+            .restores
+            .get(&id)
+            .is_some_and(|r| r.purpose == Purpose::Verify)
+    };
+    let action = match work {
+        Work::Snapshot(_) => "snapshot",
+        Work::Restore(id) if verifies(id) => "verification",
+        Work::Restore(_) => "restore",
+    };
+    format!("the {action} of {}", task.source)
+}
+
+fn examine(state: &State, work: Work) -> Result<Task, Blocked> {
+    let gone = || Blocked::Failed("it was removed".to_owned());
+    match work {
+        Work::Snapshot(id) => save(state, state.snapshots.get(&id).ok_or_else(gone)?),
+        Work::Restore(id) => load(state, state.restores.get(&id).ok_or_else(gone)?),
+    }
+}
+
+fn save(state: &State, snapshot: &Snapshot) -> Result<Task, Blocked> {
+    if snapshot.blobs().any(|blob| blob.replicas.is_empty()) {
+        let reason = "the only node with a copy was removed";
+        return Err(Blocked::Failed(reason.to_owned()));
+    }
+    let Some(part) = snapshot.current_part() else {
+        let missing = copies::required_replicas(state).saturating_sub(snapshot.copies());
+        return Err(Blocked::Replicating(missing));
+    };
+    let source = &part.source;
+    let what = source.name.to_string();
+    let volume = volume(state, source.volume, &what)?;
+    let endpoint = match source.content {
+        Content::Dump(_) => {
+            let resource = state.source_resource(&snapshot.environment, &source.name);
+            instance(resource, &what)?
+        }
+        Content::ResourceFiles(..) | Content::VolumeFiles(_) => volume,
+    };
+    Ok(Task {
+        source: source.name.clone(),
+        endpoint,
+        direction: Direction::Save,
+    })
+}
+
+fn load(state: &State, restore: &Restore) -> Result<Task, Blocked> {
+    let failed = |reason: &str| Blocked::Failed(reason.to_owned());
+    for item in &restore.items {
+        if let Stage::Loaded { volume: id, .. } = item.stage
+            && let Err(lost @ Blocked::Failed(_)) =
+                volume(state, id, &format!("the new copy of {}", item.source))
+        {
+            return Err(lost);
+        }
+    }
+    let item = restore
+        .current_item()
+        .ok_or_else(|| failed("it has ended"))?;
+    let data = state.part_of(item).and_then(|part| part.data.as_ref());
+    let data = data.filter(|data| !data.blob.replicas.is_empty());
+    let data = data.ok_or_else(|| failed("no copy of the snapshot is left"))?;
+    let what = format!("the new copy of {}", item.source);
+    let (endpoint, scripts) = match &item.stage {
+        Stage::LoadingFiles(id) => (volume(state, *id, &what)?, Vec::new()),
+        Stage::LoadingDump(name) => {
+            let (environment, name) = (restore.environment.clone(), name.clone());
+            let resource = state.resources.get(&ResourceKey { environment, name });
+            if let Some(id) = resource.and_then(|resource| resource.volume) {
+                volume(state, id, &what)?;
+            }
+            if let Some(failure) = resource.and_then(|resource| resource.failure(state)) {
+                return Err(Blocked::Failed(format!("{what} cannot start: {failure}")));
+            }
+            let own = |script: &&Script| script.resource.as_str() == item.source.name;
+            let scripts = restore.scripts.iter().filter(own).cloned().collect();
+            (instance(resource, &what)?, scripts)
+        }
+        _ => return Err(failed("it has nothing to load")),
+    };
+    let blob = data.blob.digest.clone();
+    Ok(Task {
+        source: item.source.clone(),
+        endpoint,
+        direction: Direction::Load { blob, scripts },
+    })
+}
+
+fn volume(state: &State, id: VolumeId, what: &str) -> Result<Endpoint, Blocked> {
+    let volume = state.volumes.get(&id);
+    let volume =
+        volume.ok_or_else(|| Blocked::Failed(format!("{what} was removed or replaced")))?;
+    if let Some(outage) = state.volume_outage(volume) {
+        return Err(Blocked::Failed(format!("{what} {outage}")));
+    }
+    match volume.node.and_then(|node| state.nodes.get(&node)) {
+        Some(node) if node.lease == Lease::Ready => Ok(Endpoint::Volume {
+            node: node.id,
+            volume: id,
+        }),
+        Some(node) => Err(Blocked::Starting(format!("node {} to respond", node.name))),
+        None => Err(Blocked::Starting(format!("a node that can run {what}"))),
+    }
+}
+
+fn instance(resource: Option<&Resource>, what: &str) -> Result<Endpoint, Blocked> {
+    let found = resource.and_then(|resource| Some((resource, resource.definition.engine()?)));
+    let (resource, engine) =
+        found.ok_or_else(|| Blocked::Failed(format!("{what} was removed or replaced")))?;
+    if let Some(process) = resource.healthy_process() {
+        let process = process.id;
+        return Ok(Endpoint::Instance { process, engine });
+    }
+    let failure = resource
+        .last_failure
+        .as_ref()
+        .filter(|_| resource.failures > 0);
+    let failure = failure.map(|failure| format!(" (last failure: {})", failure.reason));
+    Err(Blocked::Starting(format!(
+        "{what} to accept connections{}",
+        failure.unwrap_or_default()
+    )))
+}

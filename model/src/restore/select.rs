@@ -1,0 +1,136 @@
+//! Chooses the parts of snapshots that a restore loads.
+
+use fleet_wire::Wire;
+
+use super::{Item, Stage};
+use crate::{
+    Rejection, State,
+    ids::{EnvironmentKey, SnapshotName},
+    reference,
+    rejection::Code,
+    snapshot::{Filter, Snapshot, Source, SourceName, Status},
+};
+
+/// What a user wants to restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct Selection {
+    /// `None`: the last good snapshot of each resource and volume.
+    #[wire(1)]
+    pub snapshot: Option<SnapshotName>,
+    #[wire(2)]
+    pub filter: Filter,
+    /// Only resources and volumes whose node is lost or was removed.
+    #[wire(3)]
+    pub lost: bool,
+}
+
+/// Returns the items that replace the data of an environment.
+///
+/// # Errors
+/// If nothing matches, or the restore is not allowed now.
+pub fn replacing(
+    state: &State,
+    key: &EnvironmentKey,
+    selection: &Selection,
+) -> Result<Vec<Item>, Rejection> {
+    let environment = reference::environment(state, key)?;
+    let (app, name, filter) = (&key.app, &key.name, &selection.filter);
+    let sources = state.snapshot_sources(key);
+    let is_lost = |source: &&Source| state.source_outage(source).is_some();
+    let lost: Vec<_> = sources.iter().filter(is_lost).map(|s| &s.name).collect();
+    if selection.lost && lost.is_empty() {
+        let message = format!("no resource or volume of {name} is on a lost node");
+        return Err(Rejection::new(Code::NoData, message));
+    }
+    let mut items = match &selection.snapshot {
+        Some(snapshot) => of_snapshot(state.snapshot_named(app, snapshot.as_str())?, filter)?,
+        None => last_good(state, key, filter),
+    };
+    items.retain(|item| !selection.lost || lost.contains(&&item.source));
+    let is_missing = |name: &&String| !items.iter().any(|item| item.source.name == **name);
+    let missing = filter.names.iter().find(is_missing);
+    if items.is_empty() || missing.is_some() {
+        let what = missing.map_or("the selected resources and volumes", String::as_str);
+        let message = match &selection.snapshot {
+            Some(snapshot) => format!("snapshot {snapshot} has no data of {what}"),
+            None => format!("environment {name} has no snapshot of {what}"),
+        };
+        let hint = format!("list the snapshots: fleet snapshot list -a {app}");
+        return Err(Rejection::new(Code::NoData, message).hint(hint));
+    }
+    for item in &items {
+        let exists = sources.iter().any(|source| source.name == item.source);
+        if environment.settings.protected && exists && !lost.contains(&&item.source) {
+            let source = &item.source;
+            let message = format!("environment {name} is protected, and {source} is not lost");
+            let hint = format!(
+                "restore only what is lost with --lost, or first: fleet env protected {name} OFF -a {app}"
+            );
+            return Err(Rejection::new(Code::Protected, message).hint(hint));
+        }
+        check_type(state, key, item)?;
+    }
+    Ok(items)
+}
+
+/// Returns the last good snapshot of each resource and volume of an environment that has one.
+#[must_use]
+pub fn last_good(state: &State, key: &EnvironmentKey, filter: &Filter) -> Vec<Item> {
+    let names = state.snapshot_sources(key).into_iter().map(|s| s.name);
+    let last = |name: SourceName| Some(item(state.last_good_snapshot(key, &name)?, name));
+    names
+        .filter(|n| filter.matches(n))
+        .filter_map(last)
+        .collect()
+}
+
+/// Returns the matching parts of a snapshot.
+///
+/// # Errors
+/// If the snapshot cannot be restored.
+pub fn of_snapshot(snapshot: &Snapshot, filter: &Filter) -> Result<Vec<Item>, Rejection> {
+    let name = &snapshot.name;
+    let message = match &snapshot.status {
+        _ if snapshot.is_usable() => {
+            let names = snapshot.parts.iter().map(|part| part.source.name.clone());
+            let names = names.filter(|name| filter.matches(name));
+            return Ok(names.map(|name| item(snapshot, name)).collect());
+        }
+        Status::Creating(_) => format!("snapshot {name} is not available yet"),
+        Status::Failed { reason } => format!("snapshot {name} failed: {reason}"),
+        Status::Available(_) => format!("no copy of snapshot {name} is left"),
+    };
+    Err(Rejection::new(Code::NoData, message))
+}
+
+fn item(snapshot: &Snapshot, source: SourceName) -> Item {
+    Item {
+        snapshot: snapshot.id,
+        source,
+        stage: Stage::Waiting,
+    }
+}
+
+/// Refuses to load a part into a resource that could not read it.
+pub(crate) fn check_type(
+    state: &State,
+    key: &EnvironmentKey,
+    item: &Item,
+) -> Result<(), Rejection> {
+    let stored = state.part_of(item);
+    let stored = stored.and_then(|part| part.source.content.definition());
+    let current = state.source_resource(key, &item.source);
+    let (Some(stored), Some(current)) = (stored, current.map(|r| &r.definition)) else {
+        return Ok(());
+    };
+    if stored.kind == current.kind && stored.engine() == current.engine() {
+        return Ok(());
+    }
+    let (source, old, new) = (&item.source, &stored.kind, &current.kind);
+    let message = match old == new {
+        true => format!("{source} has another image than in the snapshot"),
+        false => format!("{source} has type {new}, but type {old} in the snapshot"),
+    };
+    let hint = "restore the snapshot into a new environment: fleet env create NAME --snapshot S";
+    Err(Rejection::new(Code::InvalidValue, message).hint(hint))
+}

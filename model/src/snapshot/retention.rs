@@ -1,0 +1,34 @@
+//! Which snapshots of an environment are deleted.
+
+use std::collections::BTreeSet;
+
+use super::{Snapshot, Trigger};
+use crate::{State, ids::EnvironmentKey, ids::SnapshotId};
+
+/// The number of snapshots without data that are kept, to show why they failed.
+const KEPT_FAILURES: usize = 3;
+
+/// Returns the automated snapshots beyond the number that an environment keeps, and its old
+/// failures. The last verified snapshot of a resource or volume is never among them.
+pub(crate) fn surplus(state: &State, key: &EnvironmentKey) -> Vec<SnapshotId> {
+    let Some(environment) = state.environments.get(key) else {
+        return Vec::new();
+    };
+    let ended = || state.snapshots_of(key).filter(|s| !s.is_in_progress());
+    let last_verified = |source: super::Source| {
+        let has_source = |s: &&Snapshot| s.part(&source.name).is_some();
+        let mut verified = ended().filter(|s| s.is_verified() && s.is_usable());
+        verified.find(has_source).map(|snapshot| snapshot.id)
+    };
+    let last_good = |source: super::Source| Some(state.last_good_snapshot(key, &source.name)?.id);
+    let sources = || state.snapshot_sources(key).into_iter();
+    let protected: BTreeSet<_> = (sources().filter_map(last_verified))
+        .chain(sources().filter_map(last_good))
+        .collect();
+    let automated = ended().filter(|s| s.is_usable() && s.trigger == Trigger::Automated);
+    let old = automated.skip(environment.settings.snapshots.keep as usize);
+    let failed = ended().filter(|s| !s.is_usable()).skip(KEPT_FAILURES);
+    let ids = old.chain(failed).map(|snapshot| snapshot.id);
+    ids.filter(|id| !protected.contains(id) && !state.restores.values().any(|r| r.reads(*id)))
+        .collect()
+}

@@ -1,0 +1,199 @@
+//! Finds snapshots, restores and the data that they copy.
+
+use std::collections::BTreeSet;
+
+use super::State;
+use crate::{
+    Rejection,
+    ids::{AppName, BuildId, EnvironmentKey, ResourceName, SnapshotId},
+    rejection::Code,
+    resource::{Resource, ResourceKey},
+    restore::{self, Item, Purpose, Restore, Stage},
+    snapshot::{
+        self, Content, FinalSnapshot, Part, Snapshot, Source, SourceKind, SourceName, Transfer,
+        Verification, Work,
+    },
+    volume::{Kind, Volume},
+};
+
+impl State {
+    /// Returns the snapshots that an environment has taken, newest first.
+    pub fn snapshots_of<'a>(
+        &'a self,
+        key: &'a EnvironmentKey,
+    ) -> impl Iterator<Item = &'a Snapshot> {
+        let all = self.snapshots.values().rev();
+        all.filter(move |snapshot| snapshot.environment == *key && snapshot.orphaned.is_none())
+    }
+
+    /// Returns the snapshots of an app, which may have been deleted, newest first.
+    pub fn snapshots_of_app<'a>(&'a self, app: &AppName) -> impl Iterator<Item = &'a Snapshot> {
+        let all = self.snapshots.values().rev();
+        all.filter(move |snapshot| snapshot.environment.app == *app)
+    }
+
+    /// # Errors
+    /// If the app has no snapshot with this name.
+    pub fn snapshot_named(&self, app: &AppName, name: &str) -> Result<&Snapshot, Rejection> {
+        let mut all = self.snapshots_of_app(app);
+        all.find(|s| s.name.as_str() == name).ok_or_else(|| {
+            let names = self.snapshots_of_app(app).map(|s| s.name.as_str());
+            let kind = format!("snapshot of {app}");
+            Rejection::unknown(Code::UnknownSnapshot, &kind, name, names)
+                .hint_if_none(format!("list them: fleet snapshot list -a {app}"))
+        })
+    }
+
+    /// Returns the newest snapshot of a resource or volume that can be restored. One whose
+    /// verification has failed is returned only if there is no other.
+    #[must_use]
+    pub fn last_good_snapshot(&self, key: &EnvironmentKey, of: &SourceName) -> Option<&Snapshot> {
+        let owned = |s: &&Snapshot| s.environment == *key && s.orphaned.is_none();
+        let usable = |s: &&Snapshot| s.is_usable() && s.part(of).is_some();
+        let candidates = self.snapshots.values().filter(owned).filter(usable);
+        candidates.max_by_key(|snapshot| {
+            let failed = matches!(
+                snapshot.status,
+                snapshot::Status::Available(Verification::Failed { .. })
+            );
+            (!failed, snapshot.id)
+        })
+    }
+
+    /// Returns the resources and volumes of an environment that have data, by name. The volumes of
+    /// agents are left out, because each belongs to its node.
+    #[must_use]
+    pub fn snapshot_sources(&self, key: &EnvironmentKey) -> Vec<Source> {
+        let source = |kind, name: &str, volume: &Volume, content| {
+            let name = name.to_owned();
+            Some(Source {
+                name: SourceName { kind, name },
+                volume: volume.id,
+                node: volume.node?,
+                content,
+            })
+        };
+        let resources = self.visible_resources(key).filter(|r| r.has_served);
+        let resources = resources.filter_map(|resource| {
+            let definition = resource.definition.clone();
+            let content = match definition.engine() {
+                Some(_) => Content::Dump(definition),
+                None => Content::ResourceFiles(definition, resource.password.clone()),
+            };
+            let volume = self.volumes.get(&resource.volume?)?;
+            source(
+                SourceKind::Resource,
+                resource.key.name.as_str(),
+                volume,
+                content,
+            )
+        });
+        let volumes = self.volumes_of(key);
+        let volumes = volumes.filter(|volume| matches!(volume.kind, Kind::Local | Kind::Shared));
+        let volumes = volumes.filter_map(|volume| {
+            let content = Content::VolumeFiles(volume.kind);
+            source(SourceKind::Volume, &volume.name, volume, content)
+        });
+        let mut sources: Vec<_> = resources.chain(volumes).collect();
+        sources.sort_by(|a, b| a.name.cmp(&b.name));
+        sources
+    }
+
+    /// Returns a sentence about why the data of a source is unavailable, if its node is lost or was
+    /// removed.
+    #[must_use]
+    pub fn source_outage(&self, source: &Source) -> Option<String> {
+        let outage = self.volume_outage(self.volumes.get(&source.volume)?)?;
+        Some(format!("{} {outage}", source.name))
+    }
+
+    /// Returns the resource of an environment that a name refers to.
+    pub(crate) fn source_resource(
+        &self,
+        key: &EnvironmentKey,
+        source: &SourceName,
+    ) -> Option<&Resource> {
+        let resource = ResourceKey {
+            environment: key.clone(),
+            name: ResourceName::parse(&source.name).ok()?,
+        };
+        let found = self.resources.get(&resource);
+        found.filter(|_| source.kind == SourceKind::Resource)
+    }
+
+    /// Whether the data of an environment must be kept until a final snapshot has been verified.
+    pub(crate) fn awaits_final_snapshot(&self, key: &EnvironmentKey) -> bool {
+        self.final_snapshot(key) != Some(FinalSnapshot::Done)
+            && !self.snapshot_sources(key).is_empty()
+    }
+
+    pub(crate) fn final_snapshot(&self, key: &EnvironmentKey) -> Option<FinalSnapshot> {
+        self.snapshot_histories.get(key)?.final_snapshot
+    }
+
+    /// Returns the last restore of an environment, apart from verifications.
+    #[must_use]
+    pub fn last_restore(&self, key: &EnvironmentKey) -> Option<&Restore> {
+        let mut all = self.restores.values().rev();
+        all.find(|restore| restore.environment == *key && restore.purpose != Purpose::Verify)
+    }
+
+    /// Returns the restore that verifies a snapshot.
+    pub(crate) fn verification_of(&self, id: SnapshotId) -> Option<&Restore> {
+        let mut all = self.restores.values();
+        all.find(|restore| restore.purpose == Purpose::Verify && restore.reads(id))
+    }
+
+    /// Returns the part that an item of a restore loads.
+    #[must_use]
+    pub fn part_of(&self, item: &Item) -> Option<&Part> {
+        self.snapshots.get(&item.snapshot)?.part(&item.source)
+    }
+
+    /// Returns the snapshots and restores in progress, each with its environment.
+    pub fn transfers(&self) -> impl Iterator<Item = (Work, &EnvironmentKey, Transfer)> {
+        let snapshots = self.snapshots.values().filter_map(|s| match s.status {
+            snapshot::Status::Creating(transfer) => {
+                Some((Work::Snapshot(s.id), &s.environment, transfer))
+            }
+            _ => None,
+        });
+        let restores = self.restores.values().filter_map(|r| match r.status {
+            restore::Status::Running(transfer) => {
+                Some((Work::Restore(r.id), &r.environment, transfer))
+            }
+            _ => None,
+        });
+        snapshots.chain(restores)
+    }
+
+    /// Removes the builds of a deleted app, except those with an image that a snapshot needs.
+    pub(crate) fn remove_builds_of(&mut self, app: &AppName) {
+        let needed: BTreeSet<_> = self.builds_of_snapshots().map(|(id, _)| id).collect();
+        let of_app = self.builds.values().filter(|build| build.app == *app);
+        let unused = of_app.filter(|build| !needed.contains(&build.id));
+        for id in unused.map(|build| build.id.clone()).collect::<Vec<_>>() {
+            self.builds.remove(&id);
+        }
+    }
+
+    /// Returns the builds with the images that snapshots and restores need to start resources, each
+    /// with the snapshot.
+    pub(crate) fn builds_of_snapshots(&self) -> impl Iterator<Item = (&BuildId, &Snapshot)> {
+        let snapshots = self.snapshots.values();
+        let snapshots = snapshots.filter(|s| !matches!(s.status, snapshot::Status::Failed { .. }));
+        let stored = snapshots.flat_map(|snapshot| {
+            let parts = snapshot.parts.iter();
+            parts.filter_map(move |part| Some((&part.source.content.definition()?.build, snapshot)))
+        });
+        let items = self.restores.values().flat_map(|restore| &restore.items);
+        let loaded = items.filter_map(|item| match &item.stage {
+            Stage::Loaded {
+                resource: Some((definition, _)),
+                ..
+            } => Some((&definition.build, self.snapshots.get(&item.snapshot)?)),
+            _ => None,
+        });
+        stored.chain(loaded)
+    }
+}

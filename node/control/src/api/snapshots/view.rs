@@ -1,0 +1,102 @@
+//! Converts snapshots to API messages.
+
+use fleet_model::{
+    State,
+    restore::Item,
+    snapshot::{Part, Schedule, Snapshot, SourceKind, SourceName, Status, Trigger, Verification},
+    volume::{Kind, Volume},
+};
+use fleet_proto::v1::{self, SnapshotStatus, SnapshotTrigger, SnapshotType, SnapshotVerification};
+
+use crate::api::{instant, or_empty};
+
+pub(super) fn snapshot(snapshot: &Snapshot) -> v1::Snapshot {
+    use SnapshotVerification as Verified;
+    let (status, verification, reason) = match &snapshot.status {
+        Status::Creating(_) => (SnapshotStatus::Creating, Verified::Unspecified, ""),
+        Status::Failed { reason } => (SnapshotStatus::Failed, Verified::Unspecified, &**reason),
+        Status::Available(_) if !snapshot.is_usable() => (
+            SnapshotStatus::Failed,
+            Verified::Unspecified,
+            "no copy is left",
+        ),
+        Status::Available(verification) => match verification {
+            Verification::Pending => (SnapshotStatus::Available, Verified::Pending, ""),
+            Verification::Passed => (SnapshotStatus::Available, Verified::Passed, ""),
+            Verification::Failed { reason } => {
+                (SnapshotStatus::Available, Verified::Failed, &**reason)
+            }
+        },
+    };
+    let trigger = match snapshot.trigger {
+        Trigger::Automated => SnapshotTrigger::Automated,
+        Trigger::Manual => SnapshotTrigger::Manual,
+        Trigger::Final => SnapshotTrigger::Final,
+    };
+    v1::Snapshot {
+        name: snapshot.name.to_string(),
+        app: snapshot.environment.app.to_string(),
+        environment: snapshot.environment.name.to_string(),
+        trigger: trigger.into(),
+        status: status.into(),
+        verification: verification.into(),
+        reason: reason.to_owned(),
+        size_bytes: snapshot.blobs().map(|blob| blob.size).sum(),
+        copies: snapshot.copies() as u32,
+        created: Some(instant(snapshot.created)),
+        expires: snapshot.expires().map(instant),
+        parts: snapshot.parts.iter().map(|p| part(snapshot, p)).collect(),
+    }
+}
+
+fn part(snapshot: &Snapshot, part: &Part) -> v1::SnapshotPart {
+    let SourceName { kind, name } = &part.source.name;
+    let kind = match kind {
+        SourceKind::Resource => SnapshotType::Database,
+        SourceKind::Volume => SnapshotType::Volume,
+    };
+    v1::SnapshotPart {
+        snapshot: snapshot.name.to_string(),
+        r#type: kind.into(),
+        name: name.clone(),
+        size_bytes: part.data.as_ref().map_or(0, |data| data.blob.size),
+        taken: part.data.as_ref().map(|data| instant(data.taken)),
+    }
+}
+
+pub(super) fn items(state: &State, items: &[Item]) -> Vec<v1::SnapshotPart> {
+    let convert = |item: &Item| {
+        let snapshot = state.snapshots.get(&item.snapshot)?;
+        Some(part(snapshot, snapshot.part(&item.source)?))
+    };
+    items.iter().filter_map(convert).collect()
+}
+
+/// Returns the last snapshot and the last restore of a volume, or of the resource that has it.
+pub(in crate::api) fn summary(state: &State, volume: &Volume) -> Option<v1::SnapshotSummary> {
+    let kind = match volume.kind {
+        Kind::Resource => SourceKind::Resource,
+        Kind::Local | Kind::Shared => SourceKind::Volume,
+        Kind::PerNode | Kind::Temporary => return None,
+    };
+    let (key, name) = (&volume.environment, volume.name.clone());
+    let source = SourceName { kind, name };
+    let last = state.last_good_snapshot(key, &source);
+    let history = state.snapshot_histories.get(key);
+    let restored = history.and_then(|history| history.restored.get(&source));
+    Some(v1::SnapshotSummary {
+        last: last.and_then(|last| Some(part(last, last.part(&source)?))),
+        last_verified: last.is_some_and(Snapshot::is_verified),
+        restored_from: or_empty(restored.map(|restored| &restored.snapshot)),
+        missing_from: restored.map(|restored| instant(restored.taken)),
+        missing_until: restored.map(|restored| instant(restored.at)),
+    })
+}
+
+pub(in crate::api) fn schedule(schedule: Schedule) -> v1::SnapshotSchedule {
+    v1::SnapshotSchedule {
+        enabled: schedule.enabled,
+        time: schedule.time_of_day(),
+        keep: schedule.keep,
+    }
+}

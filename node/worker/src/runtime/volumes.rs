@@ -33,6 +33,8 @@ impl Runtime {
         let frozen = self.supervisor.freeze(&claim(id)).await?;
         let archive = blocking(move || packer.finish()).await;
         frozen.thaw().await?;
+        // Files are missing from the archive if the volume was deleted meanwhile.
+        self.volumes().open(id)?;
         Ok(archive?)
     }
 

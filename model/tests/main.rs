@@ -28,6 +28,7 @@ mod properties;
 mod recovery;
 mod regressions;
 mod requests;
+mod resources;
 mod scaling;
 mod scripts;
 mod sessions;

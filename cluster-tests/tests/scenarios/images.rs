@@ -2,6 +2,7 @@
 
 mod builds;
 mod crashes;
+mod databases;
 mod examples;
 mod full_disk;
 mod gate;

@@ -10,6 +10,7 @@ mod mounts;
 mod numbers;
 mod ports;
 mod report;
+mod resources;
 mod timers;
 
 use fleet_model::{

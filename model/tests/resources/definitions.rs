@@ -1,0 +1,180 @@
+//! Which releases change a resource, and which changes are refused.
+
+use fleet_model::{resource::engine::Engine, retention::Retention};
+
+use super::*;
+
+#[test]
+fn a_redeploy_or_rollback_does_not_restart_it() {
+    let mut shop = Shop::with(1, postgres());
+    let first = shop.process();
+    shop.deploy("same", Some(postgres()));
+    // The tag has moved to another image.
+    shop.pulled = 2;
+    shop.deploy("moved", Some(postgres()));
+    assert_eq!(shop.process(), first);
+    let image = shop.main().image(&shop.fleet.checked.state);
+    assert_eq!(image.unwrap().id, digest(1));
+
+    let (volume, password) = (shop.main().volume, shop.main().password.clone());
+    shop.deploy("patched", Some(spec("postgres", "14.10")));
+    let second = shop.process();
+    assert_ne!(second, first);
+    assert_eq!(
+        (shop.main().volume, &shop.main().password),
+        (volume, &password)
+    );
+
+    shop.fleet.commit(Command::Rollback {
+        environment: prod(),
+        reference: None,
+    });
+    shop.finish();
+    assert_eq!(shop.fleet.active(), "moved");
+    assert_eq!(shop.process(), second);
+    assert_eq!(shop.main().definition.software(), "postgres:14.10");
+}
+
+#[test]
+fn the_build_with_its_image_is_kept() {
+    let mut shop = Shop::with(1, postgres());
+    let build = shop.main().definition.build.clone();
+    shop.pulled = 2;
+    let mut retention = Retention::default();
+    for number in 0..45 {
+        retention.expired(&shop.fleet.checked.state);
+        shop.deploy(&format!("b{number}"), Some(postgres()));
+    }
+    let expired = retention.expired(&shop.fleet.checked.state);
+    assert!(expired.iter().any(|build| build.name == "b0"));
+    assert!(expired.iter().all(|expired| expired.id != build));
+    let destroy = Command::DestroyBuild {
+        app: app("shop"),
+        reference: "first".to_owned(),
+    };
+    let refusal = shop.commit(destroy).unwrap_err();
+    assert!(
+        refusal
+            .message
+            .starts_with("resource main of shop/prod needs")
+    );
+}
+
+#[test]
+fn a_change_that_the_data_cannot_survive_is_refused() {
+    let cases = [
+        (postgres(), spec("postgres", "15"), false),
+        (postgres(), spec("postgres", "13.9"), false),
+        (postgres(), spec("mysql", "14.2"), false),
+        (postgres(), spec("postgres", "14-alpine"), true),
+        (spec("mysql", "8.0.30"), spec("mysql", "8.4"), false),
+        (spec("redis", "6.2"), spec("redis", "7"), true),
+        (spec("redis", "7.2"), spec("redis", "7.0"), false),
+        (spec("memcached", "1.6"), spec("redis", "7"), true),
+    ];
+    for (old, new, allowed) in cases {
+        let mut shop = Shop::with(1, old);
+        let before = shop.main().clone();
+        let result = shop.promote("second", Some(new.clone()));
+        assert_eq!(result.is_ok(), allowed, "{new:?}");
+        if let Err(refusal) = result {
+            assert!(
+                refusal
+                    .hint
+                    .unwrap()
+                    .contains("fleet resources export main")
+            );
+            assert_eq!(*shop.main(), before);
+        }
+    }
+}
+
+#[test]
+fn a_resource_that_never_started_can_change_freely() {
+    let mut shop = Shop::new(1);
+    shop.promote("first", Some(postgres())).unwrap();
+    shop.fail_to_start();
+    let volume = shop.main().volume;
+    shop.deploy("second", Some(spec("mysql", "8.4")));
+    assert_ne!(shop.main().volume, volume);
+}
+
+#[test]
+fn a_change_that_fails_to_start_is_undone() {
+    let mut shop = Shop::with(1, postgres());
+    let before = shop.main().clone();
+    let memory = "16".to_owned();
+    let tiny = ResourceSpec {
+        memory,
+        ..postgres()
+    };
+    shop.promote("second", Some(tiny)).unwrap();
+    shop.report(Phase::Stopped);
+    shop.fail_to_start();
+    shop.finish();
+    assert!(shop.failure().contains("resource main failed 3 times"));
+    assert_eq!(shop.fleet.active(), "first");
+    assert_eq!(shop.main().definition, before.definition);
+    assert_eq!(
+        (shop.main().volume, shop.status()),
+        (before.volume, Status::Running)
+    );
+}
+
+#[test]
+fn variables_select_the_version_and_the_sizes() {
+    let mut shop = Shop::new(1);
+    let variable = ResourceSpec {
+        storage: "${SIZE}".to_owned(),
+        ..spec("postgres", "${VERSION}")
+    };
+    let unset = shop.select(Some(variable.clone())).images.remove(0);
+    assert_eq!(unset.source.to_string(), Engine::Postgres.image(None));
+    shop.set("VERSION", "15");
+    shop.set("SIZE", "secret");
+    let refusal = shop.promote("first", Some(variable.clone())).unwrap_err();
+    assert!(
+        refusal
+            .message
+            .contains("options.storage must be a whole number")
+    );
+    assert!(!refusal.message.contains("secret"));
+    shop.set("SIZE", "20");
+    shop.deploy("second", Some(variable));
+    let definition = &shop.main().definition;
+    assert_eq!(definition.software(), "postgres:15");
+    assert_eq!(definition.storage_bytes, 20 << 30);
+}
+
+#[test]
+fn packages_replace_the_image_where_an_operator_has_enabled_them() {
+    let mut shop = Shop::new(3);
+    let node = shop.fleet.node(2);
+    shop.set_capabilities(node, &[(Engine::Postgres.packages_capability(), "14.9")]);
+    assert_eq!(shop.select(Some(spec("postgres", "15"))).images.len(), 1);
+    shop.deploy("first", Some(postgres()));
+    assert_eq!(shop.main().definition.image, None);
+    let process = shop.process();
+    assert_eq!(process.1, node);
+    shop.set_capabilities(node, &[]);
+    shop.deploy("second", Some(postgres()));
+    assert_eq!(shop.process(), process);
+}
+
+#[test]
+fn a_custom_type_needs_a_port() {
+    let mut shop = Shop::new(1);
+    let solr = ResourceSpec {
+        kind: "solr".to_owned(),
+        image: Some("solr:9".to_owned()),
+        ..ResourceSpec::default()
+    };
+    let refusal = shop.promote("first", Some(solr.clone())).unwrap_err();
+    assert_eq!(refusal.message, "resource main: its image exposes no port");
+    let port = Some(8983);
+    shop.deploy("second", Some(ResourceSpec { port, ..solr }));
+    assert_eq!(
+        shop.variables(true)["MAIN_URL"],
+        "solr://resource-main:8983"
+    );
+}

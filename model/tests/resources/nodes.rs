@@ -1,0 +1,102 @@
+//! Resources on nodes that fail, are drained or are removed.
+
+use fleet_model::{
+    command::NodeChange,
+    goal::{Goal, Progress},
+};
+
+use super::*;
+use crate::common::{change, drain};
+
+impl Shop {
+    /// Returns the number of the resource's node, in the order of joining.
+    fn node_number(&self) -> usize {
+        let nodes = self.fleet.nodes();
+        1 + nodes.iter().position(|n| *n == self.process().1).unwrap()
+    }
+
+    fn lose_node(&mut self) -> usize {
+        let number = self.node_number();
+        self.fleet.silence(number);
+        self.fleet.advance(60);
+        number
+    }
+}
+
+#[test]
+fn a_crashed_process_starts_again_with_its_node_and_port() {
+    let mut shop = Shop::with(3, postgres());
+    let (first, node) = shop.process();
+    shop.fleet.commit(drain(node, true));
+    shop.report(Phase::Failed);
+    assert!(
+        shop.waiting()
+            .contains(&"resource main failed once: exited with status 1".into())
+    );
+    shop.fleet.advance(1);
+    assert!(shop.process().0 > first);
+    assert_eq!((shop.process().1, shop.main().port), (node, Some(29000)));
+}
+
+#[test]
+fn a_database_never_starts_without_its_data() {
+    let mut shop = Shop::with(3, postgres());
+    let process = shop.process();
+    let number = shop.lose_node();
+    assert_eq!((shop.status(), shop.process()), (Status::Lost, process));
+    let outage = format!("resource main has its only copy on node n{number}, which is lost");
+    assert_eq!(shop.waiting(), [outage.as_str()]);
+    assert_eq!(shop.fleet.healthy("web").len(), 2);
+    let job = shop.run("shop/prod");
+    let end = shop.fleet.checked.state.jobs.get(job).unwrap().end.clone();
+    assert_eq!(end.unwrap().reason, format!("did not start: {outage}"));
+
+    shop.fleet.reconnect(number);
+    shop.fleet.advance(1);
+    assert_eq!((shop.status(), shop.process()), (Status::Running, process));
+
+    shop.lose_node();
+    shop.fleet
+        .commit(change(process.1, NodeChange::Remove { force: true }));
+    shop.fleet.advance(60);
+    assert_eq!((shop.status(), &shop.main().process), (Status::Lost, &None));
+
+    shop.destroy(true).unwrap();
+    shop.finish();
+    assert_eq!(shop.status(), Status::Running);
+}
+
+#[test]
+fn a_cache_moves_and_plain_processes_get_its_new_address() {
+    let mut shop = Shop::with(3, spec("memcached", "1.6"));
+    let (before, node) = (shop.variables(false), shop.process().1);
+    let frontends = shop.fleet.healthy("web");
+    shop.lose_node();
+    shop.finish();
+    assert_ne!(shop.process().1, node);
+    assert_ne!(shop.variables(false), before);
+    let replaced = shop.fleet.healthy("web");
+    assert_eq!(replaced.len(), 2);
+    assert!(
+        replaced
+            .iter()
+            .all(|new| frontends.iter().all(|old| old.id != new.id))
+    );
+}
+
+#[test]
+fn a_drain_moves_a_cache_and_names_the_database_that_stays() {
+    for (main, moves) in [(spec("memcached", "1.6"), true), (postgres(), false)] {
+        let mut shop = Shop::with(3, main);
+        let node = shop.process().1;
+        shop.fleet.commit(drain(node, true));
+        shop.finish();
+        assert_eq!(shop.process().1 != node, moves);
+        let Progress::Reached(text) = Goal::Drained(node).progress(&shop.fleet.checked.state, &[])
+        else {
+            panic!("the drain does not end");
+        };
+        let stays = text.contains("resource-main of shop/prod keeps running");
+        assert_eq!(stays, !moves, "{text}");
+    }
+}

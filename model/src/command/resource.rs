@@ -140,8 +140,6 @@ fn reset(state: &mut State, key: &ResourceKey, volume: Option<VolumeId>) {
         volume,
         has_served: bound.is_some(),
         fallback: None,
-        failures: 0,
-        last_failure: None,
         ..old
     };
     put(state, resource);
@@ -161,15 +159,13 @@ fn new_volume(state: &mut State, key: &ResourceKey) -> VolumeId {
 }
 
 fn restart(state: &mut State, key: &ResourceKey, actor: &Arc<str>) -> Result<(), Rejection> {
-    let mut resource = state.resource(key)?.clone();
+    let resource = state.resource(key)?.clone();
     if let Some(outage) = resource.outage(state) {
         let message = format!("resource {} {outage}", key.name);
         return Err(Rejection::new(Code::NotReady, message)
             .hint("bring the node back, or restore a snapshot: fleet snapshot list"));
     }
-    resource.failures = 0;
     record_as(state, &resource, actor, "is being restarted");
-    put(state, resource);
     stop(state, key, &format!("restarted by {actor}"));
     Ok(())
 }

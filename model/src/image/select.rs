@@ -392,10 +392,16 @@ fn check_workers(state: &State, images: &[BuildImage]) -> Vec<Rejection> {
             "buildah runc catatonit nftables",
         ));
     }
+    let only_resources =
+        |image: &BuildImage| image.services.is_empty() && image.init_steps.is_empty();
+    let packages = match images.iter().all(only_resources) {
+        true => "runc catatonit nftables; or run resources from packages: see docs/data.md",
+        false => "runc catatonit nftables",
+    };
     problems.extend(missing_capability(
         CONTAINERS_CAPABILITY,
         "run containers",
-        "runc catatonit nftables",
+        packages,
     ));
     for image in images.iter().filter_map(|image| image.image.as_ref()) {
         if !workers.iter().any(|node| image.matches_architecture(node)) {

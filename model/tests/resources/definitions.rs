@@ -102,6 +102,9 @@ fn a_resource_that_never_started_can_change_freely() {
 #[test]
 fn a_change_that_fails_to_start_is_undone() {
     let mut shop = Shop::with(1, postgres());
+    // Earlier failures do not count against the change.
+    shop.fail_to_start();
+    shop.finish();
     let before = shop.main().clone();
     let memory = "16".to_owned();
     let tiny = ResourceSpec {
@@ -109,6 +112,7 @@ fn a_change_that_fails_to_start_is_undone() {
         ..postgres()
     };
     shop.promote("second", Some(tiny)).unwrap();
+    assert_eq!(*shop.fleet.phase(), rollout::Phase::Rolling);
     shop.report(Phase::Stopped);
     shop.fail_to_start();
     shop.finish();

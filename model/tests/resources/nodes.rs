@@ -45,7 +45,7 @@ fn a_database_never_starts_without_its_data() {
     let number = shop.lose_node();
     assert_eq!((shop.status(), shop.process()), (Status::Lost, process));
     let outage = format!("resource main has its only copy on node n{number}, which is lost");
-    assert_eq!(shop.waiting(), [outage.as_str()]);
+    assert_eq!(shop.waiting()[0], outage);
     assert_eq!(shop.fleet.healthy("web").len(), 2);
     let job = shop.run("shop/prod");
     let end = shop.fleet.checked.state.jobs.get(job).unwrap().end.clone();

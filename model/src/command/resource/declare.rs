@@ -62,9 +62,7 @@ fn update(
 ) -> Result<(), Rejection> {
     let (key, old) = (resource.key.clone(), resource.definition.clone());
     // The release gets all start attempts, whatever has failed before it.
-    if !resource.is_ready(state) {
-        resource.failures = 0;
-    }
+    resource.failures = 0;
     if new.kind == old.kind && new.build.index() < resource.declared_by.index() {
         put(state, resource);
         return Ok(());

@@ -56,7 +56,7 @@ pub(super) fn evict(state: &mut State, resource: &Resource) -> Option<()> {
         let what = format!("is lost with node {}, and starts again", node.name);
         record(state, resource, &what);
         let mut resource = resource.clone();
-        resource.process = None;
+        (resource.process, resource.failures) = (None, 0);
         put(state, resource);
     } else if node.draining {
         stop(state, &resource.key, "its node is being drained");
@@ -66,15 +66,17 @@ pub(super) fn evict(state: &mut State, resource: &Resource) -> Option<()> {
     Some(())
 }
 
-/// Stops the process, if there is one. The planner then starts the next.
+/// Stops the process, if there is one. The planner then starts the next, which gets all start
+/// attempts.
 pub(in crate::command) fn stop(state: &mut State, key: &ResourceKey, reason: &str) {
     let Some(mut resource) = state.resources.get(key).cloned() else {
         return;
     };
     if let Some(process) = &mut resource.process {
         process.stop_reason.get_or_insert_with(|| reason.to_owned());
-        put(state, resource);
     }
+    resource.failures = 0;
+    put(state, resource);
 }
 
 /// Volumes stay bound to the removed node, so a resource with data does not start elsewhere.

@@ -114,7 +114,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    const NAMES: [(Self, &'static str); 13] = [
+    const NAMES: [(Self, &'static str); 14] = [
         (Self::NoLeader, "NO_LEADER"),
         (Self::NotFollowing, "NOT_FOLLOWING"),
         (Self::NoQuorum, "NO_QUORUM"),

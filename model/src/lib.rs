@@ -6,7 +6,7 @@
 //! computes the same state from the same log, and a test can replay any history.
 //!
 //! The stored types carry their protobuf field numbers (`#[wire(N)]`, see [`fleet_wire`]). These
-//! define the format of the log, of snapshots and of backups.
+//! define the format of the log, of Raft snapshots and of backups.
 
 pub mod access;
 pub mod acme;

@@ -2,6 +2,7 @@
 
 mod definitions;
 mod nodes;
+mod snapshots;
 
 use std::collections::BTreeMap;
 

@@ -11,6 +11,7 @@ mod lifecycle;
 mod prebuilt;
 mod resources;
 mod sessions;
+mod snapshots;
 mod ssh;
 
 use anyhow::{Context as _, Result};

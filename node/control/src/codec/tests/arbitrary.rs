@@ -15,6 +15,7 @@ mod planned;
 mod resources;
 mod scaling;
 mod sessions;
+mod snapshots;
 mod trust;
 
 use std::sync::Arc;
@@ -45,7 +46,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         2 => cluster_command().boxed(),
         3 => app_command().boxed(),
         4 => environment_command().boxed(),
-        2 => prop_oneof![builds::command(), jobs::command(), resources::command()].boxed(),
+        2 => prop_oneof![builds::command(), jobs::command(), resources::command(), snapshots::command()].boxed(),
         2 => trust::command().boxed(),
         2 => certificates::command().boxed(),
         3 => prop_oneof![access::command(), logs::command()].boxed(),

@@ -1,0 +1,99 @@
+//! Destroying an environment or app deletes its data only after a verified final snapshot.
+
+use fleet_model::{
+    Command,
+    command::{Code, SnapshotCommand},
+    goal::{Goal, Progress},
+    snapshot::Trigger,
+};
+
+use super::{DAY, Shop, failed, shop};
+use crate::common::{app, prod};
+
+impl Shop {
+    fn delete_app(&mut self) -> Result<(), Code> {
+        let result = self.commit(Command::DeleteApp { app: app("shop") });
+        self.fleet.plan();
+        result.map(drop).map_err(|rejection| rejection.code)
+    }
+
+    fn gone(&self) -> Progress {
+        Goal::Gone(prod()).progress(self.state(), &[])
+    }
+}
+
+#[test]
+fn the_final_snapshot_follows_the_last_write_and_outlives_the_app_for_30_days() {
+    let mut shop = shop();
+    shop.take("manual", None);
+    let build = shop.main().definition.build.clone();
+    shop.delete_app().unwrap();
+    assert_eq!(shop.names(), ["manual"], "a frontend is still running");
+    shop.fleet.settle();
+    let last = shop.state().snapshots.values().next_back().unwrap().clone();
+    assert_eq!(last.trigger, Trigger::Final);
+    assert_eq!(
+        shop.destroy_snapshot(last.name.as_str(), None),
+        Err(Code::InUse)
+    );
+    shop.store();
+    assert!(matches!(shop.gone(), Progress::Pending { .. }));
+    shop.run_leader();
+    assert!(shop.state().apps.is_empty() && shop.state().volumes.is_empty());
+    assert_eq!(shop.state().builds.keys().collect::<Vec<_>>(), [&build]);
+
+    shop.skip(30 * DAY - 1);
+    assert_eq!(shop.names(), ["manual", last.name.as_str()]);
+    shop.skip(1);
+    assert_eq!(shop.names(), ["manual"]);
+    shop.destroy_snapshot("manual", None).unwrap();
+    assert!(shop.state().builds.is_empty());
+}
+
+#[test]
+fn a_failed_final_snapshot_keeps_the_data_until_the_user_decides() {
+    let mut shop = shop();
+    shop.delete_app().unwrap();
+    shop.fleet.settle();
+    shop.attempt(failed("disk is full"));
+    shop.skip(DAY);
+    assert!(matches!(shop.gone(), Progress::Failed(why) if why.contains("--no-snapshot")));
+    assert!(shop.problem().is_some());
+
+    shop.delete_app().unwrap();
+    shop.store();
+    shop.attempt(failed("syntax error"));
+    assert!(matches!(shop.gone(), Progress::Failed(why) if why.contains("syntax error")));
+    assert_eq!(shop.state().volumes.len(), 2);
+
+    shop.request(SnapshotCommand::DeleteApp(app("shop")))
+        .unwrap();
+    assert!(matches!(shop.gone(), Progress::Reached(_)));
+    assert_eq!(shop.problem(), None);
+}
+
+#[test]
+fn data_on_a_lost_node_is_deleted_only_on_request() {
+    let mut shop = shop();
+    shop.lose(shop.process().1);
+    assert_eq!(shop.delete_app(), Err(Code::NoData));
+    shop.create("partial", None).unwrap();
+    shop.request(SnapshotCommand::DeleteApp(app("shop")))
+        .unwrap();
+    shop.fleet.settle();
+    shop.fleet.advance(60);
+    assert!(shop.state().apps.is_empty());
+    assert!(shop.snapshot("partial").failure().is_some());
+}
+
+#[test]
+fn a_new_environment_does_not_own_the_snapshots_of_its_namesake() {
+    let mut shop = shop();
+    shop.delete_app().unwrap();
+    shop.fleet.settle();
+    shop.run_leader();
+    let name = "shop".to_owned();
+    shop.fleet.commit(Command::CreateApp { name });
+    assert_eq!(shop.names().len(), 1);
+    assert_eq!(shop.state().snapshots_of(&prod()).count(), 0);
+}

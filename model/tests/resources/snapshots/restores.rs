@@ -1,0 +1,191 @@
+//! A restore fills new volumes, and changes the environment only when all are complete.
+
+use fleet_model::{
+    Command, Detail,
+    command::{Code, Setting, SnapshotCommand},
+    goal::{Goal, Progress},
+    ids::{NodeId, VolumeId},
+    restore::{Restore, select::Selection},
+    snapshot::SourceKind,
+};
+use fleet_wire::Wire as _;
+
+use super::{Shop, failed, interrupted, name, shop};
+use crate::common::prod;
+
+fn lost() -> Selection {
+    Selection {
+        lost: true,
+        ..Selection::default()
+    }
+}
+
+impl Shop {
+    fn restore(&mut self, selection: Selection) -> Result<Detail, Code> {
+        self.request(SnapshotCommand::Restore(prod(), selection))
+    }
+
+    /// Returns the volumes of `main` and `uploads`, with their nodes.
+    fn data(&self) -> Vec<(VolumeId, NodeId)> {
+        let sources = self.state().snapshot_sources(&prod());
+        sources.iter().map(|s| (s.volume, s.node)).collect()
+    }
+
+    fn restore_progress(&self) -> Progress {
+        let restore = self.state().last_restore(&prod()).unwrap();
+        assert_eq!(Restore::decode(&restore.encode()).as_ref(), Ok(restore));
+        Goal::Restored(prod(), restore.id).progress(self.state(), &[])
+    }
+
+    /// Returns the snapshot from which each resource and volume was last restored.
+    fn restored_from(&self) -> Vec<&str> {
+        let restored = self.state().snapshot_histories[&prod()].restored.values();
+        restored
+            .map(|restored| restored.snapshot.as_str())
+            .collect()
+    }
+}
+
+#[test]
+fn a_restore_in_place_replaces_everything_at_once_from_the_last_good_snapshots() {
+    let mut shop = shop();
+    assert_eq!(shop.restore(Selection::default()), Err(Code::NoData));
+    shop.take("both", None);
+    shop.take("database", Some(SourceKind::Resource));
+    shop.create("damaged", None).unwrap();
+    shop.store();
+    shop.attempt(failed("syntax error"));
+    let (old, main) = (shop.data(), shop.main().clone());
+    let web = shop.fleet.healthy("web")[0].id;
+
+    shop.restore(Selection::default()).unwrap();
+    assert_eq!(shop.restore(Selection::default()), Err(Code::InUse));
+    assert_eq!(shop.destroy_snapshot("both", None), Err(Code::InUse));
+    shop.copy_part();
+    assert_eq!((&shop.data(), shop.main()), (&old, &main));
+    assert!(matches!(
+        shop.restore_progress(),
+        Progress::Pending { done: 1, .. }
+    ));
+    shop.run_leader();
+    shop.fleet.settle();
+
+    assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
+    assert_eq!(shop.restored_from(), ["database", "both"]);
+    for ((volume, node), new) in old.into_iter().zip(shop.data()) {
+        assert!(new.0 != volume && new.1 == node);
+        assert_eq!(shop.state().discarded_volumes.get(&volume), Some(&node));
+    }
+    assert_eq!(shop.main().password, main.password);
+    assert_ne!(shop.process().0, main.process.unwrap().id);
+    assert_ne!(shop.fleet.healthy("web")[0].id, web);
+}
+
+#[test]
+fn an_interrupted_restore_starts_from_an_empty_volume_and_a_failed_one_changes_nothing() {
+    let mut shop = shop();
+    shop.take("first", None);
+    let (volumes, main) = (shop.state().volumes.clone(), shop.main().clone());
+    shop.restore(Selection::default()).unwrap();
+    let half_loaded = *shop.state().volumes.keys().next_back().unwrap();
+    shop.attempt(interrupted());
+    assert!(shop.state().discarded_volumes.contains_key(&half_loaded));
+    assert!(shop.copy_part());
+    shop.attempt(failed("disk is full"));
+    assert_eq!(
+        shop.restore_progress(),
+        Progress::Failed("disk is full".into())
+    );
+    assert_eq!((&shop.state().volumes, shop.main()), (&volumes, &main));
+
+    shop.restore(Selection::default()).unwrap();
+    shop.copy_part();
+    shop.request(SnapshotCommand::CancelRestore(prod()))
+        .unwrap();
+    assert_eq!((&shop.state().volumes, shop.main()), (&volumes, &main));
+}
+
+#[test]
+fn only_lost_data_is_restored_in_a_protected_environment_and_its_node_gets_it_no_more() {
+    let mut shop = shop();
+    shop.fleet
+        .commit(Command::Set(Setting::Protected(prod(), true)));
+    shop.take("first", None);
+    assert_eq!(shop.restore(lost()), Err(Code::NoData));
+    let (old, (process, node)) = (shop.data(), shop.process());
+    let number = shop.lose(node);
+    assert_eq!(shop.restore(Selection::default()), Err(Code::Protected));
+    shop.restore(lost()).unwrap();
+    shop.run_leader();
+
+    assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
+    assert!(shop.data()[0].1 != node && shop.data()[1] == old[1]);
+    let restored = shop.state().snapshot_histories[&prod()].restored.get_min();
+    let taken = shop.snapshot("first").parts[0].data.as_ref().unwrap().taken;
+    let (_, restored) = restored.unwrap();
+    assert_eq!((restored.taken, restored.at), (taken, shop.fleet.now));
+
+    shop.fleet.reconnect(number);
+    shop.fleet.advance(5);
+    assert!(shop.state().resource_process(process).is_none());
+    assert!(
+        shop.state()
+            .volumes_to_delete(node)
+            .any(|id| id == old[0].0)
+    );
+}
+
+#[test]
+fn the_users_of_a_lost_volume_follow_it_to_its_new_node() {
+    let mut shop = shop();
+    shop.take("first", None);
+    let node = shop.data()[1].1;
+    shop.lose(node);
+    assert!(shop.fleet.healthy("web").is_empty());
+    shop.restore(lost()).unwrap();
+    shop.run_leader();
+    shop.fleet.settle();
+    assert_ne!(shop.data()[1].1, node);
+    assert_eq!(shop.fleet.healthy("web")[0].node, shop.data()[1].1);
+}
+
+#[test]
+fn a_restore_fails_if_the_node_of_a_loaded_volume_is_lost() {
+    let mut shop = shop();
+    shop.take("first", None);
+    let old = shop.data();
+    shop.restore(Selection::default()).unwrap();
+    shop.copy_part();
+    shop.lose(old[0].1);
+    assert!(matches!(shop.restore_progress(), Progress::Failed(_)));
+    assert_eq!(shop.data(), old);
+}
+
+#[test]
+fn a_destroyed_resource_is_created_from_a_named_snapshot() {
+    let mut shop = shop();
+    shop.take("first", None);
+    let definition = shop.main().definition.clone();
+    shop.destroy(false).unwrap();
+    let (app, reference) = (prod().app, definition.build.to_string());
+    let refused = shop.commit(Command::DestroyBuild { app, reference });
+    assert!(
+        refused
+            .unwrap_err()
+            .message
+            .starts_with("snapshot first needs")
+    );
+
+    let mut selection = Selection {
+        snapshot: Some(name("first")),
+        ..Selection::default()
+    };
+    selection.filter.names = vec!["main".to_owned(), "typo".to_owned()];
+    assert_eq!(shop.restore(selection.clone()), Err(Code::NoData));
+    selection.filter.names.pop();
+    shop.restore(selection).unwrap();
+    shop.run_leader();
+    assert_eq!(shop.restored_from(), ["first"]);
+    assert_eq!(shop.main().definition, definition);
+    assert!(shop.main().healthy_process().is_some());
+}

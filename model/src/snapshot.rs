@@ -247,6 +247,9 @@ pub struct Restored {
     pub taken: Time,
     #[wire(3)]
     pub at: Time,
+    /// The record does not apply to a later volume with the same name.
+    #[wire(4)]
+    pub volume: VolumeId,
 }
 
 impl Snapshot {

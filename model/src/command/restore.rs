@@ -127,7 +127,7 @@ pub(super) fn end(state: &mut State, id: RestoreId, failure: Option<String>) {
     for item in &mut restore.items {
         match failure {
             Some(_) => stage::discard(state, &key, &item.stage),
-            None => stage::adopt(state, &key, item),
+            None => stage::adopt(state, &key, item, restore.purpose),
         }
         item.stage = Stage::Done;
     }

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{Snapshot, Trigger};
-use crate::{State, ids::EnvironmentKey, ids::SnapshotId};
+use crate::{
+    State,
+    ids::{EnvironmentKey, SnapshotId},
+};
 
 /// The number of snapshots without data that are kept, to show why they failed.
 const KEPT_FAILURES: usize = 3;

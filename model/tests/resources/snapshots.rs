@@ -9,6 +9,7 @@ use fleet_model::{
     frontend::Phase,
     ids::{NodeId, SnapshotName},
     manifest::{ServiceMount, Storage},
+    node::Lease,
     plan::{
         copies,
         transfers::{self, Direction, Task},
@@ -20,7 +21,7 @@ use fleet_model::{
 use fleet_wire::Wire as _;
 
 use super::{Shop, postgres};
-use crate::common::{app, change, count, digest, prod};
+use crate::common::{app, change, count, digest, drain, prod};
 
 const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
@@ -37,10 +38,10 @@ fn shop() -> Shop {
     });
     // The volume must be on another node than the database.
     let node = shop.process().1;
-    shop.fleet.commit(crate::common::drain(node, true));
+    shop.fleet.commit(drain(node, true));
     shop.fleet.promote("second", &[("web", web)]);
     shop.finish();
-    shop.fleet.commit(crate::common::drain(node, false));
+    shop.fleet.commit(drain(node, false));
     shop
 }
 
@@ -142,8 +143,7 @@ impl Shop {
                         reason: String::new(),
                         exit: None,
                     }];
-                    let is_alive =
-                        self.state().nodes[&node].lease != fleet_model::node::Lease::Lost;
+                    let is_alive = self.state().nodes[&node].lease != Lease::Lost;
                     (is_alive && resource.healthy_process().is_none())
                         .then_some(Command::Observe { node, reports })
                 });

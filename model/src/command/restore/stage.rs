@@ -88,7 +88,7 @@ pub(super) fn discard(state: &mut State, key: &EnvironmentKey, stage: &Stage) {
 }
 
 /// Makes a loaded volume the data of its resource or volume, and discards the old data.
-pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item) {
+pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpose: Purpose) {
     let (Stage::Loaded { volume, resource }, Some(snapshot)) =
         (&item.stage, state.snapshots.get(&item.snapshot).cloned())
     else {
@@ -120,6 +120,10 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item) {
     let name = &snapshot.name;
     let message = format!("{} is restored from snapshot {name}", item.source);
     state.record_system(event::Kind::Snapshot, key, name.as_str(), message);
+    // A clone has had no writes that could be missing.
+    if purpose == Purpose::Clone {
+        return;
+    }
     let restored = Restored {
         snapshot: name.clone(),
         taken: part
@@ -127,6 +131,7 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item) {
             .as_ref()
             .map_or(snapshot.created, |data| data.taken),
         at: state.now,
+        volume: *volume,
     };
     let history = lifecycle::history(state, key);
     history.restored.insert(item.source.clone(), restored);

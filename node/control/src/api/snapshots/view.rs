@@ -84,6 +84,7 @@ pub(in crate::api) fn summary(state: &State, volume: &Volume) -> Option<v1::Snap
     let last = state.last_good_snapshot(key, &source);
     let history = state.snapshot_histories.get(key);
     let restored = history.and_then(|history| history.restored.get(&source));
+    let restored = restored.filter(|restored| restored.volume == volume.id);
     Some(v1::SnapshotSummary {
         last: last.and_then(|last| Some(part(last, last.part(&source)?))),
         last_verified: last.is_some_and(Snapshot::is_verified),

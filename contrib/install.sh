@@ -1,0 +1,54 @@
+#!/bin/sh
+# usage: ./install.sh [--client]
+#
+# Installs or upgrades fleet and fleetd from the unpacked archive. --client installs only fleet.
+# PREFIX selects another directory than /usr/local.
+set -eu
+cd "$(dirname "$0")"
+umask 022
+prefix=${PREFIX:-/usr/local}
+
+fail() {
+    echo "install.sh: $1" >&2
+    exit 1
+}
+
+case "${1:-}" in
+    "") programs="fleet fleetd" ;;
+    --client) programs=fleet ;;
+    *) fail "unknown option $1; the only option is --client" ;;
+esac
+[ "$programs" = fleet ] || [ "$(id -u)" -eq 0 ] || fail "installing fleetd needs root; use sudo, or --client"
+for program in $programs; do
+    "bin/$program" --version >/dev/null || fail "$program does not run on this machine; nothing was installed"
+done
+mkdir -p "$prefix/bin" "$prefix/share" && [ -w "$prefix/bin" ] || fail "cannot write to $prefix; use sudo, or set PREFIX"
+
+# A rename replaces a program completely or not at all, also while it runs.
+for program in $programs; do
+    install -m 755 "bin/$program" "$prefix/bin/.$program.new"
+done
+for program in $programs; do
+    mv "$prefix/bin/.$program.new" "$prefix/bin/$program"
+done
+cp -R share/. "$prefix/share/"
+echo "Installed $programs in $prefix/bin."
+[ "$programs" != fleet ] || exit 0
+
+mkdir -p /etc/fleet
+[ -e /etc/fleet/fleetd.toml ] || install -m 644 fleetd.toml /etc/fleet/
+if [ -d /etc/systemd/system ]; then
+    while IFS= read -r line; do
+        case $line in
+            ExecStart=/usr/local/*) printf 'ExecStart=%s/%s\n' "$prefix" "${line#*/usr/local/}" ;;
+            *) printf '%s\n' "$line" ;;
+        esac
+    done <fleetd.service >/etc/systemd/system/fleetd.service
+    [ ! -d /run/systemd/system ] || systemctl daemon-reload
+fi
+"$prefix/bin/fleetd" upgrade
+for program in buildah runc ip nft; do
+    command -v "$program" >/dev/null || echo "To run containers, also install $program."
+done
+echo "To try fleet on this machine: fleetd --dev"
+echo "To run a node: edit /etc/fleet/fleetd.toml, then systemctl enable --now fleetd"

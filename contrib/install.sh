@@ -46,7 +46,8 @@ if [ -d /etc/systemd/system ]; then
     done <fleetd.service >/etc/systemd/system/fleetd.service
     [ ! -d /run/systemd/system ] || systemctl daemon-reload
 fi
-"$prefix/bin/fleetd" upgrade
+# With "later", `fleet cluster upgrade` restarts the nodes one by one.
+[ "${FLEETD_UPGRADE:-}" = later ] || "$prefix/bin/fleetd" upgrade
 for program in buildah runc ip nft; do
     command -v "$program" >/dev/null || echo "To run containers, also install $program."
 done

@@ -6,9 +6,11 @@ mod monitor;
 mod replication;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 pub use self::monitor::{Monitor, View};
 pub use self::replication::Follower;
+pub use self::upgrade::{Upgrade, UpgradeStep, UpgradeView};
 use crate::{State, Time, ids::NodeId, node::LOST_AFTER, time::Millis};
 
 /// Time between two reports of a process.
@@ -35,6 +37,8 @@ pub struct Report {
     /// Its wall clock.
     pub clock: Time,
     pub disk: Option<Disk>,
+    /// Only agents set this.
+    pub upgrade: Upgrade,
     /// Its own problems. The leader adds those that only it can detect.
     pub problems: Vec<Problem>,
 }

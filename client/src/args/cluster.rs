@@ -39,10 +39,11 @@ pub enum ClusterVerb {
         #[arg(long)]
         no_confirm: bool,
     },
-    /// Finish an upgrade: raise the format level once all nodes run the new version
+    /// Restart the nodes that have a new fleetd, one by one; if there are none, raise the format level
     #[command(
-        after_help = "Older versions of fleetd cannot run control nodes afterwards. \
-                            See docs/compatibility.md."
+        after_help = "Install the new version on all nodes first, with FLEETD_UPGRADE=later. Older \
+                      versions cannot run control nodes once the format level is raised. See \
+                      docs/compatibility.md."
     )]
     Upgrade,
     /// Manage the CA that signs the certificates of nodes

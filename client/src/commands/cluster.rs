@@ -2,12 +2,11 @@
 
 mod backup;
 mod recovery;
+mod upgrade;
 
 use fleet_proto::v1::cluster_client::ClusterClient;
 use fleet_proto::v1::trust_client::TrustClient;
-use fleet_proto::v1::{
-    ClusterStatusRequest, ListAuthoritiesRequest, RotateAuthorityRequest, UpgradeClusterRequest,
-};
+use fleet_proto::v1::{ClusterStatusRequest, ListAuthoritiesRequest, RotateAuthorityRequest};
 
 use crate::args::{CaVerb, ClusterVerb};
 use crate::connection::request_id;
@@ -23,18 +22,10 @@ pub(super) async fn run(session: &mut Session, verb: ClusterVerb) -> Result {
         ClusterVerb::Ca(CaVerb::Show) => show_ca(session).await,
         ClusterVerb::Ca(CaVerb::Rotate) => rotate(session).await,
         ClusterVerb::Backup(options) => backup::run(session, options).await,
-        ClusterVerb::Upgrade => upgrade(session).await,
+        ClusterVerb::Upgrade => upgrade::run(session).await,
         ClusterVerb::Restore { file, name } => recovery::restore(session, &file, name).await,
         ClusterVerb::Recover { no_confirm, .. } => recovery::recover(session, no_confirm).await,
     }
-}
-
-/// Raises the format level: the version of the stored and replicated data that the cluster writes.
-async fn upgrade(session: &mut Session) -> Result {
-    let response = session.write(ClusterClient::upgrade, UpgradeClusterRequest {});
-    let level = response.await?.format_level;
-    let text = format!("The cluster is at format level {level}.");
-    session.console.print_field("format_level", level, &text)
 }
 
 async fn show_ca(session: &mut Session) -> Result {

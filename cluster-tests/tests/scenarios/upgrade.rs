@@ -32,6 +32,47 @@ const DAEMONS: [Role; 3] = [Role::Supervisor, Role::Control, Role::Ingress];
 const ADD_REGISTRY: [&str; 4] = ["registries", "add", "localhost:5000", "--insecure"];
 
 #[tokio::test(flavor = "multi_thread")]
+async fn cluster_upgrade_restarts_one_node_after_the_other_under_load() -> Result<()> {
+    let installed = InstalledDaemon::new(&binaries()?.fleetd)?;
+    let cluster = Cluster::start_with_daemon(3, &installed.path()).await?;
+    Shop::deploy(&cluster, "one").await?;
+    let frontends = cluster.frontends();
+    let load = app::traffic(cluster.ingresses(), 100).start();
+
+    installed.replace(Path::new("/bin/false"))?;
+    let output = cluster.cli.run(&["cluster", "upgrade"]).await?;
+    let is_refused = output.code == 1 && output.stderr.contains("fleetd cannot run");
+    ensure!(is_refused, "{output:?}");
+
+    let next = installed.0.path().join("next");
+    fs::copy(&binaries()?.fleetd, &next)?;
+    File::options().append(true).open(&next)?.write_all(b"2")?;
+    installed.replace(&next)?;
+    let leader = &cluster.nodes[cluster.leader().await?];
+    let result = cluster.cli.json(&["cluster", "upgrade"]).await?;
+    ensure!(result["upgraded"][2]["name"] == *leader.name, "{result}");
+    for node in &cluster.nodes {
+        installed.wait_until_running(node, &DAEMONS).await?;
+    }
+
+    // What the package runs after it has been installed.
+    installed.replace(&binaries()?.fleetd)?;
+    let mut upgrade = tokio::process::Command::new(installed.path());
+    let output = upgrade.arg("upgrade").output().await?;
+    let upgraded = String::from_utf8_lossy(&output.stdout)
+        .matches("OK")
+        .count();
+    ensure!(upgraded == 3, "{output:?}");
+    for node in &cluster.nodes {
+        installed.wait_until_running(node, &DAEMONS).await?;
+    }
+
+    process_tracker::ensure_unchanged(&frontends, &cluster.frontends())?;
+    load.stop_without_failures().await?;
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
     let Some(released) = released() else {
         return Ok(());

@@ -228,3 +228,57 @@ fn every_kind_is_documented() {
     }
     assert_eq!(ProblemKind::parse("FROM_A_NEWER_VERSION"), Other);
 }
+
+impl Cluster {
+    fn upgrade_step(&self, restarted: Option<u64>) -> UpgradeStep {
+        let view = UpgradeView {
+            leader: NodeId(1),
+            report: &|id, source| self.reports.get(&(id.0, source)).cloned(),
+            has_ingress: &|id| self.view.ingresses.contains(&id),
+            problems: &[],
+        };
+        view.next(&self.state, restarted.map(NodeId))
+    }
+
+    fn set_upgrade(&mut self, id: u64, upgrade: Upgrade) {
+        self.report(id, Source::Agent).upgrade = upgrade;
+    }
+}
+
+#[test]
+fn nodes_are_upgraded_one_at_a_time_and_the_leader_last() {
+    let mut cluster = Cluster::new(3);
+    assert_eq!(cluster.upgrade_step(None), UpgradeStep::Done);
+    (1..=3).for_each(|id| cluster.set_upgrade(id, Upgrade::Installed("2".into())));
+    let mut restarted = None;
+    for id in [2, 3, 1] {
+        let restart = UpgradeStep::Restart(NodeId(id), "2".into());
+        assert_eq!(cluster.upgrade_step(restarted), restart);
+        restarted = Some(id);
+        let waits =
+            |cluster: &Cluster| matches!(cluster.upgrade_step(restarted), UpgradeStep::Wait(_));
+        assert!(waits(&cluster), "for the restart");
+        cluster.set_upgrade(id, Upgrade::InProgress);
+        assert!(waits(&cluster), "for the processes");
+        cluster.set_upgrade(id, Upgrade::Complete);
+        let behind = Problem::new(NodeId(id), ProblemKind::NoQuorum, "behind");
+        cluster.report(id, Source::Control).problems.push(behind);
+        assert!(waits(&cluster), "for the log");
+        cluster.report(id, Source::Control).problems.clear();
+    }
+    assert_eq!(cluster.upgrade_step(restarted), UpgradeStep::Done);
+}
+
+#[test]
+fn no_node_is_upgraded_while_another_is_down_or_has_a_broken_program() {
+    let mut cluster = Cluster::new(3);
+    cluster.set_upgrade(2, Upgrade::Installed("2".into()));
+    cluster.stop(3, Source::Control);
+    let step = cluster.upgrade_step(None);
+    assert!(
+        matches!(&step, UpgradeStep::Wait(why) if why.contains("does not report")),
+        "{step:?}"
+    );
+    cluster.set_upgrade(3, Upgrade::Failed("cannot run".into()));
+    assert!(matches!(cluster.upgrade_step(None), UpgradeStep::Stop(_)));
+}

@@ -11,18 +11,27 @@ use std::{
 /// Returns the path of this binary, which stays valid after an upgrade has replaced the file.
 pub(super) fn path() -> anyhow::Result<PathBuf> {
     let exe = std::env::current_exe().context("failed finding the path of this binary")?;
+    Ok(without_deleted(exe))
+}
+
+/// Removes what the kernel appends to the path of a program whose file was replaced.
+pub(super) fn without_deleted(exe: PathBuf) -> PathBuf {
     let text = exe.to_string_lossy();
-    Ok(text
-        .strip_suffix(" (deleted)")
-        .map_or(exe.clone(), PathBuf::from))
+    let original = text.strip_suffix(" (deleted)").map(PathBuf::from);
+    original.unwrap_or(exe)
 }
 
 /// Whether the executable of a process differs from the agent's. It compares the contents, because
 /// two builds can have the same version. False if the process has exited or cannot be inspected.
 pub(super) async fn runs_other_build(pid: Option<u32>) -> bool {
     let Some(pid) = pid else { return false };
-    // These links lead to the running file even after it was replaced on disk.
-    let compare = move || same_content("/proc/self/exe", format!("/proc/{pid}/exe"));
+    // This link leads to the running file even after it was replaced on disk.
+    differs_from_running(format!("/proc/{pid}/exe").into()).await
+}
+
+/// Whether a file differs from the agent's executable. False if it cannot be read.
+pub(super) async fn differs_from_running(file: PathBuf) -> bool {
+    let compare = move || same_content("/proc/self/exe", file);
     matches!(tokio::task::spawn_blocking(compare).await, Ok(Ok(false)))
 }
 

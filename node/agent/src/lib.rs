@@ -11,6 +11,7 @@ mod emergency_space;
 mod executable;
 mod init;
 mod join;
+mod last_error;
 mod leave;
 mod local;
 mod lock;
@@ -21,6 +22,7 @@ mod ready;
 mod reconnect;
 mod recover;
 mod restore;
+mod running_nodes;
 mod status;
 mod stop;
 mod upgrade;
@@ -33,12 +35,20 @@ use fleet_local::{
     status::Alarms,
     telemetry, trust,
 };
-use fleet_model::node::Role;
+use fleet_model::{node::Role, status::Upgrade};
 use tokio::sync::{Mutex, watch};
 
-use self::{lock::Lock, processes::ManagedProcesses};
+use self::{lock::Lock, processes::ManagedProcesses, upgrade::Upgrades};
 
-pub use self::stop::stop;
+pub use self::{running_nodes::running_nodes, stop::stop, upgrade::upgrade};
+
+/// Why the agent has ended.
+#[derive(Debug, PartialEq, Eq)]
+pub enum End {
+    Stopped,
+    /// The caller must execute this program in the same process, with the same arguments.
+    Upgrade(PathBuf),
+}
 
 /// The state that all parts of the agent share.
 struct Agent {
@@ -47,6 +57,7 @@ struct Agent {
     supervisor: fleet_supervisor::Client,
     processes: ManagedProcesses,
     alarms: Alarms,
+    upgrades: Upgrades,
     /// `None` while the node is not a cluster member.
     node: watch::Sender<Option<Arc<Node>>>,
     /// The reason why the cluster currently rejects this node.
@@ -59,7 +70,7 @@ struct Agent {
 ///
 /// # Errors
 /// If another agent uses the data directory, or the directory, the supervisor or the worker fails.
-pub async fn run(settings: Settings) -> anyhow::Result<()> {
+pub async fn run(settings: Settings) -> anyhow::Result<End> {
     // Every health check in progress needs a socket.
     fleet_local::descriptors::raise_limit();
     let paths = settings.paths();
@@ -75,15 +86,23 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     let supervisor = fleet_supervisor::Client::connect_or_start(&settings.data_dir, &exe)
         .await
         .context("failed starting the supervisor")?;
-    if let Err(error) = upgrade::replace_supervisor(&supervisor, &paths).await {
-        tracing::warn!("the supervisor was not replaced: {error:#}; restart fleetd to try again");
-    }
+    let replaced = upgrade::replace_supervisor(&supervisor, &paths).await;
     let node = match Identity::read(&paths)? {
         Some(_) => Some(Arc::new(Node::load(settings.clone())?)),
         None => None,
     };
+    let upgrade = match replaced {
+        Ok(()) if node.is_some() => Upgrade::InProgress,
+        Ok(()) => Upgrade::Complete,
+        Err(error) => {
+            let reason = format!("the supervisor was not replaced: {error:#}");
+            tracing::warn!("{reason}; to try again, run: fleetd upgrade");
+            Upgrade::Incomplete(reason)
+        }
+    };
     let agent = Arc::new(Agent {
-        processes: ManagedProcesses::new(supervisor.clone(), exe),
+        upgrades: Upgrades::new(exe.clone(), upgrade),
+        processes: ManagedProcesses::new(supervisor.clone(), exe.clone()),
         settings,
         paths,
         supervisor,
@@ -101,10 +120,14 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     tokio::select! {
         () = telemetry::terminated() => {
             tracing::info!("the agent is stopping; the other processes keep running");
-            Ok(())
+            Ok(End::Stopped)
         }
-        ended = local => ended.context("the local socket panicked")?,
-        ended = run_node(&agent) => ended,
+        () = agent.upgrades.restart_due() => {
+            tracing::info!("the agent is restarting with the installed program");
+            Ok(End::Upgrade(exe))
+        }
+        ended = local => ended.context("the local socket panicked")?.map(|()| End::Stopped),
+        ended = run_node(&agent) => ended.map(|()| End::Stopped),
     }
 }
 
@@ -145,8 +168,8 @@ async fn run_node(agent: &Agent) -> anyhow::Result<()> {
         agent.refused.send_replace(None);
         tokio::select! {
             changed = identity.changed() => changed?,
-            ended = agent.processes.keep_running(&node, &agent.alarms) => ended?,
-            () = status::publish(&node, &agent.alarms) => {}
+            ended = agent.processes.keep_running(&node, &agent.alarms, &agent.upgrades) => ended?,
+            () = status::publish(&node, &agent.alarms, &agent.upgrades) => {}
             () = trust::sync_with_cluster(&node, &agent.refused) => {}
             () = fleet_local::ssh::relay(&node) => {}
             ended = run_worker(agent, &node) => ended?,

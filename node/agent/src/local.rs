@@ -48,6 +48,7 @@ pub(super) fn serve(agent: Arc<Agent>) -> anyhow::Result<JoinHandle<anyhow::Resu
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).with_context(failed)?;
     let server = Server::builder()
         .layer(fleet_local::error_details::ErrorDetailsLayer)
+        .add_service(super::upgrade::service(agent.clone()))
         .add_service(LocalServer::new(Service(agent)));
     let served = server.serve_with_incoming(UnixListenerStream::new(listener));
     Ok(tokio::spawn(async move {

@@ -11,7 +11,7 @@ use fleet_model::status::ProblemKind;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 
-use super::executable::runs_other_build;
+use super::{executable::runs_other_build, upgrade::Upgrades};
 use fleet_local::config::{Node, write_atomic};
 use fleet_local::status::Alarms;
 use fleet_supervisor::{
@@ -62,7 +62,12 @@ impl ManagedProcesses {
     }
 
     /// Keeps the processes of `node` running. They continue to run when this future is dropped.
-    pub(super) async fn keep_running(&self, node: &Node, alarms: &Alarms) -> anyhow::Result<()> {
+    pub(super) async fn keep_running(
+        &self,
+        node: &Node,
+        alarms: &Alarms,
+        upgrades: &Upgrades,
+    ) -> anyhow::Result<()> {
         loop {
             // Subscribe before checking the processes, so that no event is missed. The stream ends
             // when the supervisor exits, and the next request starts a new supervisor.
@@ -86,6 +91,7 @@ impl ManagedProcesses {
                         continue;
                     }
                     alarms.clear(ProblemKind::StartFailed);
+                    upgrades.processes_are_current();
                     follow.await;
                     tracing::warn!("lost the connection to the supervisor; reconnecting");
                 }

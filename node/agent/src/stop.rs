@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::Context as _;
-use fleet_local::config::Settings;
+use fleet_local::config::Paths;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep};
 
@@ -25,10 +25,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 ///
 /// # Errors
 /// If the agent does not exit or a call to the supervisor fails.
-pub async fn stop(settings: &Settings) -> anyhow::Result<()> {
-    let paths = settings.paths();
+pub async fn stop(paths: &Paths) -> anyhow::Result<()> {
     // Stop the agent first, because it would restart the other processes.
-    stop_agent(settings).await?;
+    stop_agent(paths).await?;
     match fleet_supervisor::Client::connect(&paths.run_dir()).await {
         Ok(supervisor) => {
             supervisor
@@ -53,7 +52,7 @@ pub async fn stop(settings: &Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn stop_agent(settings: &Settings) -> anyhow::Result<()> {
+async fn stop_agent(paths: &Paths) -> anyhow::Result<()> {
     let mut signalled = None;
     let on_locked = |pid: u32| {
         if signalled != Some(pid) {
@@ -64,13 +63,7 @@ async fn stop_agent(settings: &Settings) -> anyhow::Result<()> {
         }
         Ok(())
     };
-    wait_for_exit(
-        &settings.paths().agent_lock(),
-        AGENT_TIMEOUT,
-        "agent",
-        on_locked,
-    )
-    .await
+    wait_for_exit(&paths.agent_lock(), AGENT_TIMEOUT, "agent", on_locked).await
 }
 
 /// Waits until a lock is free. Calls `on_locked` with the pid of its owner at each poll.

@@ -36,6 +36,7 @@ mod snapshots;
 mod sql_scripts;
 mod timers;
 mod trust;
+mod upgrades;
 mod variables;
 mod volumes;
 mod whitelists;
@@ -119,6 +120,7 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
         .add_service(v1::snapshots_server::SnapshotsServer::new(api()))
         .add_service(v1::sql_scripts_server::SqlScriptsServer::new(api()))
         .add_service(v1::timers_server::TimersServer::new(api()))
+        .add_service(v1::upgrades_server::UpgradesServer::new(api()))
         .add_service(v1::trust_server::TrustServer::new(api()))
         .add_service(v1::variables_server::VariablesServer::new(api()))
         .add_service(v1::volumes_server::VolumesServer::new(api()))

@@ -48,7 +48,7 @@ pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
                 .filter_map(|node| known.get(&node.id.0).unwrap_or(&node.address).parse().ok());
             (report, peers.collect())
         };
-        let publish = status::publish(&context.node.trust, Source::Control, next);
+        let publish = status::publish(&context.node.trust, Source::Control, next, Arc::default());
         tokio::join!(publish, check_quorum(&context));
     }
 }

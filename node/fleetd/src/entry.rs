@@ -1,12 +1,24 @@
 //! Synchronous entry points of the processes.
 
-use anyhow::Context as _;
+use std::{io::Write as _, os::unix::process::CommandExt as _, process::Command};
 
-use fleet_local::config::{Node, Settings};
+use anyhow::Context as _;
+use fleet_agent::End;
+use fleet_local::{
+    config::{Node, Settings},
+    version,
+};
 
 /// Runs the agent.
 pub(crate) fn agent(settings: Settings) -> anyhow::Result<()> {
-    with_runtime(fleet_agent::run(settings))
+    match with_runtime(fleet_agent::run(settings))? {
+        End::Stopped => Ok(()),
+        // The pid stays the same, so this also works without a service manager.
+        End::Upgrade(exe) => {
+            let error = Command::new(&exe).args(std::env::args_os().skip(1)).exec();
+            Err(error).with_context(|| format!("failed executing {}", exe.display()))
+        }
+    }
 }
 
 /// Runs the control process.
@@ -14,15 +26,61 @@ pub(crate) fn control(settings: Settings) -> anyhow::Result<()> {
     with_runtime(fleet_control::run(&Node::load(settings)?))
 }
 
-/// Stops all processes of the node.
-pub(crate) fn stop(settings: &Settings) -> anyhow::Result<()> {
-    with_runtime(fleet_agent::stop(settings))
+/// Stops all processes of the node, or of every node that runs this program.
+pub(crate) fn stop(settings: &Settings, all: bool) -> anyhow::Result<()> {
+    let nodes = match all {
+        true => fleet_agent::running_nodes()?,
+        false => vec![settings.paths()],
+    };
+    let mut nodes = nodes.iter();
+    nodes.try_for_each(|paths| with_runtime(fleet_agent::stop(paths)))
+}
+
+/// Upgrades the nodes that run this program, one by one.
+pub(crate) fn upgrade() -> anyhow::Result<()> {
+    let version = version::get();
+    for paths in fleet_agent::running_nodes()? {
+        let node = format!("the node in {}", paths.root().display());
+        print(&format!("Upgrading {node} to {version}... "));
+        let result = with_runtime(fleet_agent::upgrade(&paths));
+        print(match result {
+            Ok(true) => {
+                "OK
+"
+            }
+            Ok(false) => {
+                "its agent is stopped, and does that when it starts
+"
+            }
+            Err(_) => {
+                "FAILED
+"
+            }
+        });
+        result.with_context(|| format!("failed upgrading {node}"))?;
+    }
+    Ok(())
+}
+
+/// Reports that the settings have been read. An agent of an earlier version parses this line.
+pub(crate) fn check() {
+    print(&format!(
+        "fleetd {}: the settings are valid
+",
+        version::get()
+    ));
+}
+
+/// A closed output must not interrupt an upgrade.
+fn print(text: &str) {
+    let mut out = std::io::stdout();
+    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
 /// Runs `process` on a new runtime.
-pub(crate) fn with_runtime(
-    process: impl Future<Output = anyhow::Result<()>>,
-) -> anyhow::Result<()> {
+pub(crate) fn with_runtime<T>(
+    process: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();

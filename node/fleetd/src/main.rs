@@ -65,7 +65,12 @@ fn dispatch(run: Run) -> anyhow::Result<()> {
         Some(Process::Hold) => Ok(fleet_supervisor::run(&settings.data_dir)?),
         Some(Process::Control) => entry::control(settings),
         Some(Process::Ingress) => entry::with_runtime(fleet_ingress::run(&Node::load(settings)?)),
-        Some(Process::Stop) => entry::stop(&settings),
+        Some(Process::Stop { all }) => entry::stop(&settings, all),
+        Some(Process::Upgrade) => entry::upgrade(),
+        Some(Process::Check) => {
+            entry::check();
+            Ok(())
+        }
         Some(Process::Moved) => fleet_agent::accept_moved_data_dir(&settings),
         None => entry::agent(settings),
     }

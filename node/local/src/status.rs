@@ -10,7 +10,7 @@ use fleet_model::{
     Time,
     format::FormatLevel,
     ids::NodeId,
-    status::{REPORT_INTERVAL, Report},
+    status::{REPORT_INTERVAL, Report, Upgrade},
 };
 
 pub use self::{alarms::Alarms, publish::publish};
@@ -25,6 +25,7 @@ pub fn report(node: &Node, alarms: &Alarms) -> Report {
         format_level: FormatLevel::LATEST.0,
         clock: Time(clock::unix_ms()),
         disk: fleet_images::space::measure(&node.settings.data_dir).ok(),
+        upgrade: Upgrade::Complete,
         problems: alarms.problems(NodeId(node.identity.node_id)),
     }
 }

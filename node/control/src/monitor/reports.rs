@@ -1,7 +1,7 @@
 //! Stores the latest status report of each process in the cluster.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
@@ -12,10 +12,15 @@ use fleet_model::{
     status::{self as model, Report, Source},
     time::Millis,
 };
+use tokio::sync::oneshot;
 
 /// The reports that this node has received, and its own.
 #[derive(Default)]
-pub(crate) struct Monitor(Mutex<model::Monitor>);
+pub(crate) struct Monitor {
+    reports: Mutex<model::Monitor>,
+    /// The agents that are asked to restart when they report next.
+    restarts: Mutex<BTreeMap<NodeId, oneshot::Sender<()>>>,
+}
 
 impl Monitor {
     /// The latest report of a process; `None` if it is not connected.
@@ -32,8 +37,25 @@ impl Monitor {
             .collect()
     }
 
+    /// Asks an agent to restart. The result resolves when the request is sent; dropping it before
+    /// cancels the request.
+    pub(crate) fn request_restart(&self, node: NodeId) -> oneshot::Receiver<()> {
+        let (sent, receiver) = oneshot::channel();
+        let mut restarts = self.restarts.lock().unwrap_or_else(PoisonError::into_inner);
+        restarts.insert(node, sent);
+        receiver
+    }
+
+    /// Returns whether a restart of an agent is requested, and marks the request as sent.
+    pub(super) fn take_restart(&self, node: NodeId) -> bool {
+        let mut restarts = self.restarts.lock().unwrap_or_else(PoisonError::into_inner);
+        restarts
+            .remove(&node)
+            .is_some_and(|sent| sent.send(()).is_ok())
+    }
+
     pub(super) fn lock(&self) -> MutexGuard<'_, model::Monitor> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -47,8 +47,11 @@ impl NodeReports for Service {
             let ((source, report), now) = (wire::decode(message), now());
             monitor.lock().receive(node, source, report, now);
             guard.last = Some((source, now));
+            if source == Source::Agent && monitor.take_restart(node) {
+                return Ok(Response::new(NodeReportsEnd { restart: true }));
+            }
         }
-        Ok(Response::new(NodeReportsEnd {}))
+        Ok(Response::new(NodeReportsEnd::default()))
     }
 }
 

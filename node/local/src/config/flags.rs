@@ -32,7 +32,15 @@ pub enum Process {
     #[command(hide = true)]
     Hold,
     /// Stop the frontends and all processes of this node
-    Stop,
+    Stop {
+        /// Stop every node on this machine that runs this program
+        #[arg(long)]
+        all: bool,
+    },
+    /// Replace the processes of the nodes on this machine with this program; frontends keep running
+    Upgrade,
+    /// Check the settings and exit
+    Check,
     /// Confirm that the data directory was moved here and that its node runs nowhere else
     Moved,
 }

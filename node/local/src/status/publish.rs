@@ -1,10 +1,12 @@
 //! Keeps a stream of reports open to every control node, so that each can answer without a leader.
 
+use std::sync::Arc;
+
 use fleet_model::status::{Report, Source};
-use fleet_proto::internal::{NodeReport, node_reports_client::NodeReportsClient};
-use tokio::sync::{mpsc, watch};
+use fleet_proto::internal::{NodeReport, NodeReportsEnd, node_reports_client::NodeReportsClient};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, transport::Channel};
+use tonic::{Response, Status, transport::Channel};
 
 use super::{INTERVAL, wire};
 use crate::{
@@ -14,27 +16,43 @@ use crate::{
 };
 
 /// Sends what `next` returns, a report and its recipients, at every interval until dropped.
-pub async fn publish(trust: &Trust, source: Source, next: impl Fn() -> (Report, Vec<Endpoint>)) {
+/// `restart` is notified when a control node asks for an upgrade.
+pub async fn publish(
+    trust: &Trust,
+    source: Source,
+    next: impl Fn() -> (Report, Vec<Endpoint>),
+    restart: Arc<Notify>,
+) {
     let latest = watch::Sender::new(NodeReport::default());
     let mut streams = ControlStreams::default();
     loop {
         let (report, targets) = next();
         streams.update(trust, targets, |control| {
-            keep_connected(control, latest.subscribe())
+            keep_connected(control, latest.subscribe(), restart.clone())
         });
         latest.send_replace(wire::encode(source, report));
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
-async fn keep_connected(mut control: Connection, mut latest: watch::Receiver<NodeReport>) {
+async fn keep_connected(
+    mut control: Connection,
+    mut latest: watch::Receiver<NodeReport>,
+    restart: Arc<Notify>,
+) {
     while latest.changed().await.is_ok() {
         let result = stream(control.channel(), &mut latest).await;
-        control.call_ended("status", result);
+        if result.as_ref().is_ok_and(|end| end.restart) {
+            restart.notify_one();
+        }
+        control.call_ended("status", result.map(drop));
     }
 }
 
-async fn stream(channel: Channel, latest: &mut watch::Receiver<NodeReport>) -> Result<(), Status> {
+async fn stream(
+    channel: Channel,
+    latest: &mut watch::Receiver<NodeReport>,
+) -> Result<NodeReportsEnd, Status> {
     let (sender, reports) = mpsc::channel(1);
     let feed = async {
         loop {
@@ -47,7 +65,7 @@ async fn stream(channel: Channel, latest: &mut watch::Receiver<NodeReport>) -> R
     };
     let mut client = NodeReportsClient::new(channel);
     tokio::select! {
-        ended = client.publish(ReceiverStream::new(reports)) => ended.map(drop),
-        () = feed => Ok(()),
+        ended = client.publish(ReceiverStream::new(reports)) => ended.map(Response::into_inner),
+        () = feed => Ok(NodeReportsEnd::default()),
     }
 }

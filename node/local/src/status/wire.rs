@@ -3,7 +3,7 @@
 use fleet_model::{
     Time,
     ids::NodeId,
-    status::{Disk, Problem, ProblemKind, Report, Source},
+    status::{Disk, Problem, ProblemKind, Report, Source, Upgrade},
     time::Millis,
 };
 use fleet_proto::internal::{NodeReport, node_report};
@@ -24,6 +24,13 @@ pub(super) fn encode(source: Source, report: Report) -> NodeReport {
             free_bytes: disk.free_bytes,
             total_bytes: disk.total_bytes,
         }),
+        upgrade: match report.upgrade {
+            Upgrade::Complete => None,
+            Upgrade::Installed(version) => Some(node_report::Upgrade::Installed(version)),
+            Upgrade::InProgress => Some(node_report::Upgrade::InProgress(true)),
+            Upgrade::Failed(reason) => Some(node_report::Upgrade::Failed(reason)),
+            Upgrade::Incomplete(reason) => Some(node_report::Upgrade::Incomplete(reason)),
+        },
         problems: report.problems.into_iter().map(problem).collect(),
     }
 }
@@ -47,6 +54,13 @@ pub fn decode(message: NodeReport) -> (Source, Report) {
             free_bytes: disk.free_bytes,
             total_bytes: disk.total_bytes,
         }),
+        upgrade: match message.upgrade {
+            None => Upgrade::Complete,
+            Some(node_report::Upgrade::Installed(version)) => Upgrade::Installed(version),
+            Some(node_report::Upgrade::InProgress(_)) => Upgrade::InProgress,
+            Some(node_report::Upgrade::Failed(reason)) => Upgrade::Failed(reason),
+            Some(node_report::Upgrade::Incomplete(reason)) => Upgrade::Incomplete(reason),
+        },
         problems: message.problems.into_iter().map(problem).collect(),
     };
     (source, report)

@@ -1,0 +1,108 @@
+//! `cluster upgrade`: restarts the nodes that have a new program, one by one. If there are none, it
+//! raises the format level.
+
+use std::time::Duration;
+
+use fleet_proto::v1::cluster_client::ClusterClient;
+use fleet_proto::v1::next_upgrade_step_response::Step;
+use fleet_proto::v1::upgrades_client::UpgradesClient;
+use fleet_proto::v1::{
+    ClusterStatusRequest, NextUpgradeStepRequest, NodeUpgrade, RestartNodeRequest,
+    UpgradeClusterRequest,
+};
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::failure::{Failure, Result};
+use crate::output::escape;
+use crate::session::Session;
+
+/// How long one node may take, unless `--timeout` is set. Control gets 10 s to stop, a new ingress
+/// 30 s to become ready, and a control node may have to read a large state.
+const NODE_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) async fn run(session: &mut Session) -> Result {
+    let mut nodes = Vec::new();
+    if let Err(failure) = restart_nodes(session, &mut nodes).await {
+        return Err(match nodes.is_empty() {
+            true => failure,
+            false => failure.hint(way_back(&nodes)),
+        });
+    }
+    if nodes.is_empty() {
+        let response = session.write(ClusterClient::upgrade, UpgradeClusterRequest {});
+        let level = response.await?.format_level;
+        let text = format!("The cluster is at format level {level}.");
+        return session.console.print_field("format_level", level, &text);
+    }
+    let status = session.read(ClusterClient::status, ClusterStatusRequest {});
+    let status = status.await?;
+    let level = status.format_level;
+    let upgraded = nodes.iter().map(|node| {
+        json!({"name": node.name, "from": node.running_version, "to": node.installed_version})
+    });
+    let view = json!({"format_level": level, "upgraded": Vec::from_iter(upgraded)});
+    session.console.print(&view, |_| {
+        let mut text = "Every node runs the program that is installed on it.\n".to_owned();
+        if level < status.supported_format_level {
+            text += "When you no longer need to go back, run this command again to raise the \
+                     format level.\n";
+        }
+        text
+    })
+}
+
+/// Adds each node to `nodes` before it is restarted.
+async fn restart_nodes(session: &mut Session, nodes: &mut Vec<NodeUpgrade>) -> Result {
+    session.console.begin_task("Checking the nodes");
+    loop {
+        let next = wait_for_next(session, nodes.last()).await;
+        let result = if next.is_ok() { "OK" } else { "FAILED" };
+        session.console.end_task(result);
+        let Some(node) = next? else { return Ok(()) };
+        session.console.begin_task(&escape(&format!(
+            "Upgrading node {} from {} to {}",
+            node.name, node.running_version, node.installed_version
+        )));
+        let node_id = node.node_id;
+        nodes.push(node);
+        let restart = session.write(UpgradesClient::restart_node, RestartNodeRequest { node_id });
+        if let Err(failure) = restart.await {
+            session.console.end_task("FAILED");
+            return Err(failure);
+        }
+    }
+}
+
+/// Waits until all nodes work, and returns the next one to restart.
+async fn wait_for_next(
+    session: &mut Session,
+    restarted: Option<&NodeUpgrade>,
+) -> Result<Option<NodeUpgrade>> {
+    const HINT: &str = "solve that, then run this command again; see fleet cluster status";
+    let deadline = Instant::now() + session.globals.timeout.unwrap_or(NODE_TIMEOUT);
+    let request = NextUpgradeStepRequest {
+        restarted_node_id: restarted.map_or(0, |node| node.node_id),
+    };
+    loop {
+        let reason = match session.read(UpgradesClient::next_step, request).await?.step {
+            None => return Ok(None),
+            Some(Step::Restart(node)) => return Ok(Some(node)),
+            Some(Step::Wait(condition)) if Instant::now() < deadline => {
+                session.console.task_waits_for(Some(condition));
+                continue;
+            }
+            Some(Step::Wait(reason) | Step::Stop(reason)) => reason,
+        };
+        return Err(Failure::failed(format!("the upgrade has stopped: {reason}")).hint(HINT));
+    }
+}
+
+fn way_back(nodes: &[NodeUpgrade]) -> String {
+    let node = |node: &NodeUpgrade| format!("{} on {}", node.running_version, node.name);
+    format!(
+        "to continue, solve that and run this command again. To go back, install the previous \
+         version ({}) and run `fleetd upgrade` there; the data format has not changed",
+        Vec::from_iter(nodes.iter().map(node)).join(", ")
+    )
+}

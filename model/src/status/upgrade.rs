@@ -1,0 +1,115 @@
+//! Decides the next step of a rolling upgrade of the cluster's nodes.
+
+use super::{Problem, Report, Source};
+use crate::{
+    State,
+    ids::NodeId,
+    node::{Lease, Node, Role},
+};
+
+/// How the processes of a node relate to the program that is installed on it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Upgrade {
+    /// All of them run it.
+    #[default]
+    Complete,
+    /// A program of this version is installed and can run, but the agent runs another one.
+    Installed(String),
+    /// The agent is checking the program, or replacing the other processes.
+    InProgress,
+    /// The installed program cannot run, for this reason.
+    Failed(String),
+    /// The agent runs the program, but could not replace the supervisor, for this reason.
+    Incomplete(String),
+}
+
+/// What `fleet cluster upgrade` does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UpgradeStep {
+    /// No node has a new program.
+    Done,
+    /// This node is next. The program of this version is installed on it.
+    Restart(NodeId, String),
+    /// No node may restart until this condition has ended.
+    Wait(String),
+    /// The upgrade cannot continue without the operator.
+    Stop(String),
+}
+
+/// What the leader knows about the nodes.
+pub struct UpgradeView<'a> {
+    pub leader: NodeId,
+    pub report: &'a dyn Fn(NodeId, Source) -> Option<Report>,
+    pub has_ingress: &'a dyn Fn(NodeId) -> bool,
+    pub problems: &'a [Problem],
+}
+
+impl UpgradeView<'_> {
+    /// Returns the next step. A node restarts only while all nodes work, so at most one is out of
+    /// service. The leader is last, so that there is only one election. `restarted` is the node of
+    /// the previous step.
+    #[must_use]
+    pub fn next(&self, state: &State, restarted: Option<NodeId>) -> UpgradeStep {
+        let mut pending = Vec::new();
+        for node in state.nodes.values() {
+            let name = &node.name;
+            match (self.report)(node.id, Source::Agent).map(|report| report.upgrade) {
+                Some(Upgrade::Failed(reason)) => {
+                    return UpgradeStep::Stop(format!("node {name}: {reason}"));
+                }
+                // An old supervisor does no harm, so the operator can continue by running the
+                // command again.
+                Some(Upgrade::Incomplete(reason)) if restarted == Some(node.id) => {
+                    return UpgradeStep::Stop(format!("node {name}: {reason}"));
+                }
+                Some(Upgrade::Installed(_)) if restarted == Some(node.id) => {
+                    return UpgradeStep::Wait(format!("node {name} has not restarted yet"));
+                }
+                Some(Upgrade::Installed(version)) => pending.push((node.id, version)),
+                Some(Upgrade::InProgress) => {
+                    let obstacle = self.obstacle(node);
+                    let obstacle = obstacle.as_deref().unwrap_or("replacing its processes");
+                    return UpgradeStep::Wait(format!("node {name}: {obstacle}"));
+                }
+                Some(Upgrade::Complete | Upgrade::Incomplete(_)) | None => {}
+            }
+        }
+        if pending.is_empty() && restarted.is_none() {
+            return UpgradeStep::Done;
+        }
+        let of_node = |node: &Node| Some(format!("node {}: {}", node.name, self.obstacle(node)?));
+        let obstacle = state.nodes.values().find_map(of_node);
+        if let Some(obstacle) = obstacle.or_else(|| Some(self.problems.first()?.message(state))) {
+            return UpgradeStep::Wait(obstacle);
+        }
+        let next = pending.into_iter().min_by_key(|(id, _)| *id == self.leader);
+        next.map_or(UpgradeStep::Done, |(id, version)| {
+            UpgradeStep::Restart(id, version)
+        })
+    }
+
+    /// Returns why a node does not work in all its roles. Unlike the problems of the cluster, this
+    /// includes conditions that have only just begun.
+    fn obstacle(&self, node: &Node) -> Option<String> {
+        let is_control = node.has(Role::Control);
+        let sources = [
+            (Source::Agent, "agent"),
+            (Source::Control, "control process"),
+        ];
+        for (source, name) in sources.into_iter().take(1 + usize::from(is_control)) {
+            let Some(report) = (self.report)(node.id, source) else {
+                return Some(format!("its {name} does not report"));
+            };
+            // A new control process reports a problem until it has caught up with the log.
+            let mut problems = report.problems.into_iter();
+            if let Some(own) = problems.find(|problem| problem.node == Some(node.id)) {
+                return Some(own.detail);
+            }
+        }
+        if node.has(Role::Worker) && node.lease != Lease::Ready {
+            return Some("its worker is not connected".to_owned());
+        }
+        let lacks_ingress = node.has(Role::Ingress) && !(self.has_ingress)(node.id);
+        lacks_ingress.then(|| "its ingress is not connected".to_owned())
+    }
+}

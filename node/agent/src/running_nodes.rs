@@ -1,0 +1,43 @@
+//! Finds the nodes on this machine that run this program, whatever their settings are.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+};
+
+use fleet_local::config::Paths;
+
+use crate::executable;
+
+/// Returns the paths of each node whose agent or supervisor was started from the path of this
+/// program. A process that cannot be inspected is skipped.
+///
+/// # Errors
+/// If `/proc` cannot be read.
+pub fn running_nodes() -> anyhow::Result<Vec<Paths>> {
+    let exe = executable::path()?;
+    let mut roots = BTreeSet::new();
+    for process in fs::read_dir("/proc")?.flatten().map(|entry| entry.path()) {
+        let program = fs::read_link(process.join("exe")).map(executable::without_deleted);
+        if program.is_ok_and(|program| program == exe) && has_same_root(&process) {
+            let descriptors = fs::read_dir(process.join("fd")).into_iter().flatten();
+            let files = descriptors.filter_map(|fd| fs::read_link(fd.ok()?.path()).ok());
+            roots.extend(files.filter_map(|file| data_dir_of_lock(&file)));
+        }
+    }
+    Ok(roots.iter().map(|root| Paths::new(root)).collect())
+}
+
+/// A process in another container or chroot can have the same path for another program.
+fn has_same_root(process: &Path) -> bool {
+    let id = |path: PathBuf| path.metadata().ok().map(|root| (root.dev(), root.ino()));
+    id(process.join("root")) == id("/".into())
+}
+
+fn data_dir_of_lock(file: &Path) -> Option<PathBuf> {
+    let root = file.parent()?.parent()?;
+    let paths = Paths::new(root);
+    (file == paths.agent_lock() || file == paths.supervisor_lock()).then(|| root.to_owned())
+}

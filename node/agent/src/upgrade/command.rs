@@ -1,0 +1,63 @@
+//! `fleetd upgrade`: makes the nodes of this machine run the installed program.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use fleet_local::config::Paths;
+use fleet_proto::internal::{
+    AgentUpgradeRequest, AgentUpgradeResponse, agent_upgrade_client::AgentUpgradeClient,
+};
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::{Code, Status};
+
+use crate::lock::Lock;
+
+/// Control gets 10 s to stop, and a new ingress 30 s to become ready.
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Waits until all processes of a node run the installed program. Returns `false` if its agent is
+/// not running; it upgrades the others when it starts.
+///
+/// # Errors
+/// If the program cannot run with the node's settings, or a process was not replaced in time.
+pub async fn upgrade(paths: &Paths) -> anyhow::Result<bool> {
+    if Lock::owner(&paths.agent_lock())?.is_none() {
+        return Ok(false);
+    }
+    let deadline = Instant::now() + TIMEOUT;
+    let (mut first, mut waiting_for) = (true, "the agent does not respond".to_owned());
+    loop {
+        let response = timeout_at(deadline, advance(paths, first)).await;
+        match response.ok().with_context(|| waiting_for.clone())? {
+            Ok(response) if response.complete => return Ok(true),
+            Ok(response) => {
+                first = false;
+                waiting_for = response.problems.join("; ");
+            }
+            Err(status) if status.code() == Code::Unimplemented => {
+                bail!("its agent is of version 0.1.0; restart it: systemctl restart fleetd")
+            }
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                bail!("{}", status.message())
+            }
+            // The agent is restarting.
+            Err(_) => waiting_for = "the agent does not respond".to_owned(),
+        }
+        let seconds = TIMEOUT.as_secs();
+        ensure!(
+            Instant::now() + POLL_INTERVAL < deadline,
+            "its processes were not replaced within {seconds} s; fleet node status shows them. \
+             {waiting_for}"
+        );
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn advance(paths: &Paths, first: bool) -> Result<AgentUpgradeResponse, Status> {
+    let address = format!("unix://{}", paths.agent_socket().display());
+    let client = AgentUpgradeClient::connect(address).await;
+    let mut client = client.map_err(|error| Status::unavailable(error.to_string()))?;
+    let response = client.advance(AgentUpgradeRequest { first }).await?;
+    Ok(response.into_inner())
+}

@@ -1,0 +1,138 @@
+//! Notices a newly installed program, and checks it before the agent executes it.
+
+use std::{
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    process::Stdio,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use fleet_model::status::Upgrade;
+use tokio::{process::Command, sync::Notify, time::timeout};
+
+use crate::executable::differs_from_running;
+
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The inode and change time of a file.
+type Stamp = (u64, i64, i64);
+
+/// The state of this node's upgrade.
+pub(crate) struct Upgrades {
+    exe: PathBuf,
+    known: Mutex<Known>,
+    check_wanted: Notify,
+    /// Asks the agent to execute the installed program.
+    pub(crate) restart: Arc<Notify>,
+}
+
+struct Known {
+    /// The file that `installed` describes.
+    stamp: Option<Stamp>,
+    /// The version of the installed program or why it cannot run; `None` if the agent runs it.
+    installed: Option<Result<String, String>>,
+    /// The progress of replacing the other processes.
+    processes: Upgrade,
+}
+
+impl Upgrades {
+    pub(crate) fn new(exe: PathBuf, processes: Upgrade) -> Self {
+        let known = Known {
+            stamp: None,
+            installed: None,
+            processes,
+        };
+        Self {
+            exe,
+            known: Mutex::new(known),
+            check_wanted: Notify::new(),
+            restart: Arc::default(),
+        }
+    }
+
+    /// Returns the state without waiting, and starts a check if the file has changed.
+    pub(crate) fn state(&self) -> Upgrade {
+        let known = self.known();
+        if stamp(&self.exe) != known.stamp {
+            self.check_wanted.notify_one();
+            return Upgrade::InProgress;
+        }
+        match known.installed.clone() {
+            None => known.processes.clone(),
+            Some(Ok(version)) => Upgrade::Installed(version),
+            Some(Err(reason)) => {
+                // The operator may have corrected the settings.
+                self.check_wanted.notify_one();
+                Upgrade::Failed(reason)
+            }
+        }
+    }
+
+    /// Notes that control and the ingress run the agent's program.
+    pub(crate) fn processes_are_current(&self) {
+        let processes = &mut self.known().processes;
+        if *processes == Upgrade::InProgress {
+            *processes = Upgrade::Complete;
+        }
+    }
+
+    /// Waits until a restart is requested and the installed program can run.
+    pub(crate) async fn restart_due(&self) {
+        loop {
+            let is_requested = tokio::select! {
+                () = self.check_wanted.notified() => false,
+                () = self.restart.notified() => true,
+            };
+            self.check().await;
+            if is_requested && !matches!(self.known().installed, Some(Err(_))) {
+                return;
+            }
+        }
+    }
+
+    pub(super) async fn check(&self) {
+        let stamp = stamp(&self.exe);
+        let installed = match differs_from_running(self.exe.clone()).await {
+            true => Some(version_if_usable(&self.exe).await),
+            false => None,
+        };
+        let mut known = self.known();
+        (known.stamp, known.installed) = (stamp, installed);
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn stamp(path: &Path) -> Option<Stamp> {
+    let file = path.metadata().ok()?;
+    Some((file.ino(), file.ctime(), file.ctime_nsec()))
+}
+
+/// Runs `fleetd check` with the arguments of the agent. Without this, a truncated file or a setting
+/// that the program does not know would end the agent.
+async fn version_if_usable(exe: &Path) -> Result<String, String> {
+    let mut command = Command::new(exe);
+    command.args(std::env::args_os().skip(1)).arg("check");
+    let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
+    let problem = match timeout(CHECK_TIMEOUT, output).await {
+        Ok(Ok(output)) if output.status.success() => {
+            let text = String::from_utf8_lossy(&output.stdout);
+            let version = text.trim().strip_prefix("fleetd ");
+            match version.and_then(|rest| rest.rsplit_once(": ")) {
+                Some((version, _)) => return Ok(version.to_owned()),
+                None => "it is not fleetd".to_owned(),
+            }
+        }
+        Ok(Ok(output)) => {
+            let text = String::from_utf8_lossy(&output.stderr);
+            let lines: Vec<_> = text.lines().take(1).map(str::to_owned).collect();
+            crate::last_error::find(&lines).unwrap_or_else(|| output.status.to_string())
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "its check does not end".to_owned(),
+    };
+    Err(format!("{} cannot run: {problem}", exe.display()))
+}

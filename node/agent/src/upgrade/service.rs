@@ -1,0 +1,47 @@
+//! `fleet.internal.AgentUpgrade`, on the local socket.
+
+use std::sync::Arc;
+
+use fleet_model::{ids::NodeId, status::Upgrade};
+use fleet_proto::internal::{
+    AgentUpgradeRequest, AgentUpgradeResponse,
+    agent_upgrade_server::{AgentUpgrade, AgentUpgradeServer},
+};
+use tonic::{Request, Response, Status};
+
+use crate::Agent;
+
+pub(crate) struct Service(Arc<Agent>);
+
+pub(crate) fn service(agent: Arc<Agent>) -> AgentUpgradeServer<Service> {
+    AgentUpgradeServer::new(Service(agent))
+}
+
+#[tonic::async_trait]
+impl AgentUpgrade for Service {
+    async fn advance(
+        &self,
+        call: Request<AgentUpgradeRequest>,
+    ) -> Result<Response<AgentUpgradeResponse>, Status> {
+        let upgrades = &self.0.upgrades;
+        let is_first = call.into_inner().first;
+        if is_first {
+            upgrades.check().await;
+        }
+        let state = upgrades.state();
+        match &state {
+            Upgrade::Installed(_) => upgrades.restart.notify_one(),
+            // A new agent tries again to replace the supervisor.
+            Upgrade::Incomplete(_) if is_first => upgrades.restart.notify_one(),
+            Upgrade::Failed(reason) | Upgrade::Incomplete(reason) => {
+                return Err(Status::failed_precondition(reason));
+            }
+            Upgrade::InProgress | Upgrade::Complete => {}
+        }
+        let problems = self.0.alarms.problems(NodeId(0)).into_iter();
+        Ok(Response::new(AgentUpgradeResponse {
+            complete: state == Upgrade::Complete,
+            problems: problems.map(|problem| problem.detail).collect(),
+        }))
+    }
+}

@@ -1,0 +1,86 @@
+//! Replaces the supervisor (`fleetd hold`, the parent of the node's other processes) if it runs a
+//! different build than the agent.
+
+use std::{os::fd::OwnedFd, path::Path, time::Duration};
+
+use anyhow::{Context as _, ensure};
+use fleet_local::config::Paths;
+use rustix::process::{
+    Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_open, pidfd_send_signal,
+};
+
+use crate::{executable::runs_other_build, processes::is_ingress, stop};
+
+const SUPERVISOR_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Replaces a supervisor of a different build. Must be called before anything else uses the
+/// supervisor.
+///
+/// The supervisor gets SIGKILL, because SIGTERM would make it stop the frontends. The next one
+/// adopts its processes as after a crash, which works with every version.
+pub(crate) async fn replace_supervisor(
+    supervisor: &fleet_supervisor::Client,
+    paths: &Paths,
+) -> anyhow::Result<()> {
+    let old = supervisor.ping().await?;
+    if !runs_other_build(Some(old.pid)).await {
+        return Ok(());
+    }
+    let process = open_process(old.pid)?;
+    check_adoption(
+        &old.capabilities,
+        &supervisor.list().await?,
+        &paths.run_dir(),
+    )?;
+    tracing::info!(
+        version = old.version,
+        "the supervisor runs another build: replacing it"
+    );
+    pidfd_send_signal(&process, Signal::KILL)?;
+    stop::wait_for_exit(
+        &paths.supervisor_lock(),
+        SUPERVISOR_EXIT_TIMEOUT,
+        "supervisor",
+        |_| Ok(()),
+    )
+    .await?;
+    // The client starts a supervisor if none responds.
+    supervisor.ping().await?;
+    Ok(())
+}
+
+/// Fails if a new supervisor could not adopt all processes, exit statuses and sockets.
+fn check_adoption(
+    capabilities: &fleet_supervisor::Capabilities,
+    processes: &[fleet_supervisor::ProcessInfo],
+    run_dir: &Path,
+) -> anyhow::Result<()> {
+    // On a full disk, the supervisor's records may be out of date.
+    ensure!(
+        rustix::fs::statvfs(run_dir)?.f_bavail > 0,
+        "the disk is full"
+    );
+    for process in processes.iter().filter(|process| process.is_alive()) {
+        let id = process.id.as_str();
+        ensure!(
+            run_dir.join("processes").join(id).exists(),
+            "process {id} has no record and would be killed"
+        );
+        // Only one-off commands of builds and lifecycle hooks ("steps") have a dot in their id.
+        // Their exit status is their result, so it must not be lost.
+        ensure!(
+            capabilities.exit_status_after_adoption || !id.contains('.'),
+            "step {id} is running, and this kernel would lose its exit status"
+        );
+        if let Some(pid) = process.pid.filter(|_| is_ingress(process)) {
+            pidfd_getfd(open_process(pid)?, 0, PidfdGetfdFlags::empty())
+                .context("the sockets of the ingress cannot be taken over (pidfd_getfd)")?;
+        }
+    }
+    Ok(())
+}
+
+fn open_process(pid: u32) -> anyhow::Result<OwnedFd> {
+    let pid = Pid::from_raw(pid.try_into()?).context("invalid pid")?;
+    Ok(pidfd_open(pid, PidfdFlags::empty())?)
+}

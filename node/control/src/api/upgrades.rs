@@ -1,0 +1,96 @@
+//! `fleet.v1.Upgrades`.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use fleet_local::status::INTERVAL;
+use fleet_model::{
+    State,
+    ids::NodeId,
+    status::{Source, Upgrade, UpgradeStep, UpgradeView},
+};
+use fleet_proto::v1::{
+    self, next_upgrade_step_response::Step, upgrades_client::UpgradesClient,
+    upgrades_server::Upgrades,
+};
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Request};
+
+use super::{Api, Reply, message, reply};
+use crate::{errors::unavailable, forward, monitor};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[tonic::async_trait]
+impl Upgrades for Api {
+    async fn next_step(
+        &self,
+        call: Request<v1::NextUpgradeStepRequest>,
+    ) -> Reply<v1::NextUpgradeStepResponse> {
+        let request = message(call);
+        // Only the leader knows which ingresses are connected.
+        if let Some(peer) = forward::leader(&self.0).await? {
+            let mut client = UpgradesClient::new(peer);
+            return match client.next_step(request).await {
+                // Nodes of version 0.1.0 are restarted by hand.
+                Err(status) if status.code() == Code::Unimplemented => reply(Default::default()),
+                result => result.map_err(forward::relayed),
+            };
+        }
+        self.wait_for_new_reports(&self.0.local_state()).await;
+        let state = self.0.read(false).await?;
+        let report = |node, source| self.0.monitor.report(node, source);
+        let ingress = |node| matches!(self.0.observations.ingress_facts(node), Some((_, true)));
+        let view = UpgradeView {
+            leader: self.0.id(),
+            problems: &monitor::problems(&self.0),
+            report: &report,
+            has_ingress: &ingress,
+        };
+        let restarted = Some(NodeId(request.restarted_node_id)).filter(|id| id.0 > 0);
+        let step = match view.next(&state, restarted) {
+            UpgradeStep::Done => None,
+            UpgradeStep::Wait(condition) => Some(Step::Wait(condition)),
+            UpgradeStep::Stop(reason) => Some(Step::Stop(reason)),
+            UpgradeStep::Restart(id, installed_version) => Some(Step::Restart(v1::NodeUpgrade {
+                node_id: id.0,
+                name: super::or_empty(state.nodes.get(&id).map(|node| &node.name)),
+                running_version: super::or_empty(report(id, Source::Agent).map(|r| r.build)),
+                installed_version,
+            })),
+        };
+        reply(v1::NextUpgradeStepResponse { step })
+    }
+
+    async fn restart_node(
+        &self,
+        call: Request<v1::RestartNodeRequest>,
+    ) -> Reply<v1::RestartNodeResponse> {
+        let (node, monitor) = (NodeId(message(call).node_id), &self.0.monitor);
+        let report = monitor.report(node, Source::Agent);
+        let report = report.ok_or_else(|| unavailable("the node's agent does not report"))?;
+        if let Upgrade::Installed(_) = report.upgrade {
+            let delivered = timeout(3 * INTERVAL, monitor.request_restart(node)).await;
+            if !matches!(delivered, Ok(Ok(()))) {
+                return Err(unavailable("the node's agent does not report"));
+            }
+        }
+        reply(v1::RestartNodeResponse {})
+    }
+}
+
+impl Api {
+    /// Waits until each agent has reported again, so that a program that was installed before this
+    /// call is known. An agent that stays silent is left to the decision.
+    async fn wait_for_new_reports(&self, state: &State) {
+        let clock = |node| Some(self.0.monitor.report(node, Source::Agent)?.clock);
+        let nodes = state.nodes.keys().copied();
+        let mut old: BTreeMap<_, _> = nodes.map(|node| (node, clock(node))).collect();
+        let all_new = async {
+            while !old.is_empty() {
+                sleep(POLL_INTERVAL).await;
+                old.retain(|node, before| clock(*node) == *before);
+            }
+        };
+        let _ = timeout(INTERVAL * 3 / 2, all_new).await;
+    }
+}

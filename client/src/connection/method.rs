@@ -67,6 +67,7 @@ impl_service_client!(
     snapshots_client::SnapshotsClient,
     sql_scripts_client::SqlScriptsClient,
     timers_client::TimersClient,
+    upgrades_client::UpgradesClient,
     trust_client::TrustClient,
     variables_client::VariablesClient,
     volumes_client::VolumesClient,

@@ -28,7 +28,10 @@ fn systemd_accepts_the_unit() -> Result<()> {
         &file,
         unit()?.replace("/usr/local/bin/fleetd", &fleetd.to_string_lossy()),
     )?;
-    let output = Command::new(analyze).arg("verify").arg(&file).output()?;
+    let output = Command::new(analyze)
+        .args(["verify", "--man=no"])
+        .arg(&file)
+        .output()?;
     // systemd-analyze only warns about unknown keys and invalid values, so its output is checked
     // too.
     let warnings = String::from_utf8_lossy(&output.stderr);

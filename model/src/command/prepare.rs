@@ -15,6 +15,7 @@ use crate::{
     format::FormatLevel,
     ids::{EnvironmentKey, ReleaseId, ServiceName},
     manifest::{Manifest, Service},
+    node::Node,
     plan::placement,
     reference,
     release::Release,
@@ -86,6 +87,9 @@ pub(super) fn prepare(
         manifest.mount_shared_directory();
     }
     super::mounts::check(state, &environment.key, &manifest)?;
+    for (name, service) in &manifest.services {
+        check_gpus(state, build, name, service.requests.gpus)?;
+    }
     Ok(Loaded {
         release: id.clone(),
         build: build.id.clone(),
@@ -169,6 +173,32 @@ fn manifest_of(
         Some(message) => Err(Rejection::new(Code::Unsupported, message)),
         None => Ok(manifest),
     }
+}
+
+/// Rejects a request for GPUs that no worker could satisfy, even an idle one.
+fn check_gpus(
+    state: &State,
+    build: &Build,
+    service: &ServiceName,
+    gpus: Option<u32>,
+) -> Result<(), Rejection> {
+    let Some(gpus @ 1..) = gpus else {
+        return Ok(());
+    };
+    if build.image_of(service).is_none() {
+        let message = format!("service {service} needs GPUs, which only containers can have");
+        return Err(
+            Rejection::new(Code::Unsupported, message).hint("give it a Dockerfile or an image")
+        );
+    }
+    let most = state.nodes.values().map(Node::gpus).max().unwrap_or(0);
+    if most < gpus {
+        let message =
+            format!("service {service} has gpu: {gpus}, but no node has more than {most}");
+        return Err(Rejection::new(Code::Unsupported, message)
+            .hint("add a worker with GPUs; fleet node describe shows them (docs/containers.md)"));
+    }
+    Ok(())
 }
 
 /// Returns the build's name, such as `8ef9d2f`. If this environment already uses it, returns the

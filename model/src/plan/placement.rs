@@ -13,7 +13,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use self::{capacity::Requested, volumes::Needs};
+use self::{
+    capacity::{Fit, Requested},
+    volumes::Needs,
+};
 use crate::{
     State, Time,
     assignment::{PORTS_CAPABILITY, PRIVILEGED_CAPABILITY, TLS_CHECKS_CAPABILITY},
@@ -67,8 +70,8 @@ struct Candidate<'a> {
     now: Time,
     service: Option<&'a Service>,
     images: &'a [&'a Image],
-    /// Whether it has the requested CPU and memory.
-    fits: (bool, bool),
+    /// Whether it has the requested CPU, memory and GPUs.
+    fits: Fit,
     /// Whether the service is an agent and already has a frontend of this release on the node.
     occupied: bool,
 }
@@ -76,6 +79,7 @@ struct Candidate<'a> {
 type Filter = (fn(&Candidate<'_>) -> bool, &'static str);
 
 const NO_CPU: &str = "have too little free CPU";
+const NO_GPUS: &str = "have too few free GPUs";
 const NO_MEMORY: &str = "have too little free memory";
 
 const FILTERS: [Filter; 15] = [
@@ -138,8 +142,9 @@ const FILTERS: [Filter; 15] = [
         |c| c.service.is_none_or(|s| !s.runtime.tls) || c.node.supports(TLS_CHECKS_CAPABILITY),
         "need a newer fleetd to check a port with TLS",
     ),
-    (|c| c.fits.0, NO_CPU),
-    (|c| c.fits.1, NO_MEMORY),
+    (|c| c.fits.gpus, NO_GPUS),
+    (|c| c.fits.cpu, NO_CPU),
+    (|c| c.fits.memory, NO_MEMORY),
     (|c| !c.occupied, "already run this agent"),
 ];
 
@@ -221,7 +226,7 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
         service: entry,
         images: &images(state, loaded, service),
         fits: match capacity::request(state, loaded, service) {
-            no_request if no_request == Resources::default() => (true, true),
+            no_request if no_request == Resources::default() => Fit::ALL,
             request => Requested::on(state, node.id).has_capacity(node, request),
         },
         occupied: entry.is_some_and(|entry| entry.agent)
@@ -253,9 +258,9 @@ pub fn refusals(state: &State, loaded: &LoadedKey, service: &ServiceName) -> Vec
     refused.err().unwrap_or_default()
 }
 
-/// Whether one more frontend of a service has no node, but would have one with more CPU or memory.
+/// Whether one more frontend of a service has no node, but would have one with more capacity.
 pub(super) fn lacks_capacity(state: &State, loaded: &LoadedKey, service: &ServiceName) -> bool {
-    let full = |refusal: &Refusal| matches!(&*refusal.why, NO_CPU | NO_MEMORY);
+    let full = |refusal: &Refusal| matches!(&*refusal.why, NO_CPU | NO_MEMORY | NO_GPUS);
     capacity::request(state, loaded, service) != Resources::default()
         && refusals(state, loaded, service).iter().any(full)
 }
@@ -366,9 +371,9 @@ impl<'a> Tally<'a> {
         Ok(node)
     }
 
-    fn fits(&self, node: &Node, request: Resources) -> (bool, bool) {
+    fn fits(&self, node: &Node, request: Resources) -> Fit {
         if request == Resources::default() {
-            return (true, true);
+            return Fit::ALL;
         }
         let everywhere = || Requested::everywhere(self.state);
         let requested = self.requested.get_or_init(everywhere).get(&node.id);

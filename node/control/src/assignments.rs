@@ -197,6 +197,7 @@ fn service_assignment(
             .unwrap_or_else(|| health_check(service)),
         termination_grace: service.termination_grace.into(),
         limits: service.limits.into(),
+        gpus: service.requests.gpus.unwrap_or(0),
         build_id: build.id.to_string(),
         build_description: build.message.clone(),
         init_step: service.init_step.clone(),

@@ -1,7 +1,7 @@
 //! Compares the resource requests on a node with its capacity.
 //!
 //! A request is a reservation, not a limit. A service without requests fits on any node, and a node
-//! that has not reported its capacity accepts any request.
+//! that has not reported its capacity accepts any request for CPU and memory.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,23 @@ use crate::{
 pub struct Requested {
     pub cpu_millicores: u64,
     pub memory_bytes: u64,
+    pub gpus: u64,
+}
+
+/// Whether a node has enough of each for a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fit {
+    pub cpu: bool,
+    pub memory: bool,
+    pub gpus: bool,
+}
+
+impl Fit {
+    pub(super) const ALL: Self = Self {
+        cpu: true,
+        memory: true,
+        gpus: true,
+    };
 }
 
 impl Requested {
@@ -66,22 +83,25 @@ impl Requested {
         let add = |sum: u64, more: u64| sum.saturating_add(more);
         self.cpu_millicores = add(self.cpu_millicores, u64::from(cpu.unwrap_or(0)));
         self.memory_bytes = add(self.memory_bytes, memory.unwrap_or(0));
+        self.gpus = add(self.gpus, request.gpus.unwrap_or(0).into());
     }
 
-    /// Returns whether the node has enough CPU and enough memory for `request`.
-    pub(super) fn has_capacity(self, node: &Node, request: Resources) -> (bool, bool) {
+    pub(super) fn has_capacity(self, node: &Node, request: Resources) -> Fit {
+        let gpus = request.gpus.filter(|gpus| *gpus > 0);
+        let gpus = gpus.is_none_or(|gpus| self.gpus + u64::from(gpus) <= node.gpus().into());
         let Some(facts) = &node.facts else {
-            return (true, true);
+            return Fit { gpus, ..Fit::ALL };
         };
         let fits = |total: u64, used: u64, requested: u64| {
             requested == 0 || total == 0 || used.saturating_add(requested) <= total
         };
         let cpu = u64::from(request.cpu_millicores.unwrap_or(0));
         let memory = request.memory_bytes.unwrap_or(0);
-        (
-            fits(facts.cpu_millicores, self.cpu_millicores, cpu),
-            fits(facts.memory_bytes, self.memory_bytes, memory),
-        )
+        Fit {
+            cpu: fits(facts.cpu_millicores, self.cpu_millicores, cpu),
+            memory: fits(facts.memory_bytes, self.memory_bytes, memory),
+            gpus,
+        }
     }
 }
 

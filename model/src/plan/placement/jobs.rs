@@ -2,7 +2,11 @@
 
 use std::{borrow::Cow, cmp::Reverse, collections::BTreeMap};
 
-use super::{Candidate, FILTERS, Tally, affinity, capacity::Requested, volumes::Needs};
+use super::{
+    Candidate, FILTERS, Tally, affinity,
+    capacity::{Fit, Requested},
+    volumes::Needs,
+};
 use crate::{
     State, Time,
     ids::NodeId,
@@ -38,12 +42,12 @@ impl<'a> Requirements<'a> {
         }
     }
 
-    fn refusal(&self, node: &Node, fits: (bool, bool), now: Time) -> Option<Cow<'static, str>> {
+    fn refusal(&self, node: &Node, fits: Fit, now: Time) -> Option<Cow<'static, str>> {
         let general = || self.general_refusal(node, fits, now).map(Cow::Borrowed);
         self.needs.refusal(node).or_else(general)
     }
 
-    fn general_refusal(&self, node: &Node, fits: (bool, bool), now: Time) -> Option<&'static str> {
+    fn general_refusal(&self, node: &Node, fits: Fit, now: Time) -> Option<&'static str> {
         if self.job.spec.options.node.is_some_and(|id| id != node.id) {
             return Some("are not the node it must run on");
         }

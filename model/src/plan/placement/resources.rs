@@ -3,7 +3,10 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use super::{Candidate, FILTERS, Tally, capacity::Requested};
+use super::{
+    Candidate, FILTERS, Tally,
+    capacity::{Fit, Requested},
+};
 use crate::{
     State, Time,
     assignment::{PORTS_CAPABILITY, VOLUMES_CAPABILITY},
@@ -13,12 +16,12 @@ use crate::{
     resource::Resource,
 };
 
-/// `fits` returns whether the node has the requested CPU and memory.
+/// `fits` returns whether the node has the requested CPU, memory and GPUs.
 fn refusal(
     state: &State,
     resource: &Resource,
     node: &Node,
-    fits: impl FnOnce() -> (bool, bool),
+    fits: impl FnOnce() -> Fit,
     now: Time,
 ) -> Option<&'static str> {
     // There is no alternative to the node with the data, so it may be draining or quarantined. The
@@ -35,7 +38,7 @@ fn refusal(
         service: None,
         images: image.as_slice(),
         fits: match resource.node == Some(node.id) {
-            true => (true, true),
+            true => Fit::ALL,
             false => fits(),
         },
         occupied: false,

@@ -125,6 +125,44 @@ fn requests_must_fit_the_capacity_of_a_node() {
         web.requests.cpu_millicores = Some(500);
         web.requests.memory_bytes = Some(1_000);
     });
+    add_environment(&mut state);
+    for (id, facts) in [
+        (1, facts(1_000, 9_000)),
+        (2, facts(4_000, 1_999)),
+        (3, None),
+    ] {
+        state.nodes.get_mut(&NodeId(id)).unwrap().facts = facts;
+    }
+    // Nodes 1 and 2 have capacity for two and one. Node 3 reported none, so it takes the rest.
+    let placements = placements(&state, 6);
+    let on = |node: &str| placements.iter().filter(|place| *place == node).count();
+    assert_eq!((on("1"), on("2"), on("3")), (2, 1, 3), "{placements:?}");
+    state.nodes.remove(&NodeId(3));
+    let why = "1 have too little free CPU, 1 have too little free memory";
+    assert_eq!(super::tests::placements(&state, 4)[3], why);
+}
+
+#[test]
+fn each_frontend_needs_its_own_gpus() {
+    let mut state = state(|web| web.requests.gpus = Some(2));
+    add_environment(&mut state);
+    let gpu = crate::node::Capability {
+        name: crate::assignment::GPU_CAPABILITY.to_owned(),
+        enforced: true,
+        detail: String::new(),
+    };
+    state.nodes.get_mut(&NodeId(2)).unwrap().facts = Some(crate::node::Facts {
+        capabilities: vec![gpu; 5],
+        ..crate::node::Facts::default()
+    });
+    assert_eq!(
+        placements(&state, 3),
+        ["2", "2", "3 have too few free GPUs"]
+    );
+}
+
+/// Requests depend on the settings of the environment.
+fn add_environment(state: &mut State) {
     let settings = crate::environment::Settings::initial(&key().environment.name);
     let environment = crate::environment::Environment {
         key: key().environment,
@@ -141,20 +179,6 @@ fn requests_must_fit_the_capacity_of_a_node() {
         revision: 0,
     };
     state.environments.insert(key().environment, environment);
-    for (id, facts) in [
-        (1, facts(1_000, 9_000)),
-        (2, facts(4_000, 1_999)),
-        (3, None),
-    ] {
-        state.nodes.get_mut(&NodeId(id)).unwrap().facts = facts;
-    }
-    // Nodes 1 and 2 have capacity for two and one. Node 3 reported none, so it takes the rest.
-    let placements = placements(&state, 6);
-    let on = |node: &str| placements.iter().filter(|place| *place == node).count();
-    assert_eq!((on("1"), on("2"), on("3")), (2, 1, 3), "{placements:?}");
-    state.nodes.remove(&NodeId(3));
-    let why = "1 have too little free CPU, 1 have too little free memory";
-    assert_eq!(super::tests::placements(&state, 4)[3], why);
 }
 
 #[test]

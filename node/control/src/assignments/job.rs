@@ -54,6 +54,7 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
         desired: Instruction::for_job(job).desired(),
         command: Some(spec.command.clone()),
         limits: spec.options.limits.into(),
+        gpus: spec.options.requests.gpus.unwrap_or(0),
         singleton: spec.options.singleton,
         job: Some(AssignedJob {
             may_start: job.started.is_some(),

@@ -50,7 +50,7 @@ impl Alarms {
         active.values().map(|alarm| alarm.detail.clone()).collect()
     }
 
-    pub(super) fn problems(&self, node: NodeId) -> Vec<Problem> {
+    pub fn problems(&self, node: NodeId) -> Vec<Problem> {
         let problem = |(kind, alarm): (&ProblemKind, &Alarm)| Problem {
             node: Some(node),
             kind: *kind,

@@ -19,6 +19,7 @@ pub mod etcd;
 pub mod failover;
 pub mod faults;
 pub mod history;
+pub mod idle_bench;
 pub mod images;
 pub mod images_bench;
 pub mod ingress_bench;

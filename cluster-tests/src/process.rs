@@ -345,6 +345,18 @@ fn cgroup_dirs(line: &str) -> Vec<PathBuf> {
         .collect()
 }
 
+/// Returns the CPU time of the current threads of a process, from the scheduler's nanosecond
+/// counters. The 10 ms ticks of [`Process::cpu_time`] are too coarse for small amounts.
+pub fn thread_time(pid: impl std::fmt::Display) -> Result<Duration> {
+    let mut nanos = 0;
+    for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+        let text = fs::read_to_string(thread?.path().join("schedstat"))?;
+        let first = text.split(' ').next().context("invalid schedstat")?;
+        nanos += first.parse::<u64>()?;
+    }
+    Ok(Duration::from_nanos(nanos))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,6 +6,7 @@
 //! - `failover [TRIALS]`: the time to recover from the loss of the leader, compared with etcd.
 //! - `autoscale [--seed N] [--plots DIR] [--variance]`: autoscalers under simulated load.
 //! - `ingress [WORD]`: all kinds of requests, compared with haproxy and nginx. `WORD` selects rows.
+//! - `idle`: the memory and CPU time of a node without apps.
 //! - `images [WORD]`: container images.
 //! - `commits [ROW]`: the cost of a commit, compared with etcd.
 //! - `logs [LINES]`: the cost of storing output, compared with journald and a JSON file.
@@ -31,8 +32,8 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::{self, Process, Role};
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
-    binaries, commits_bench, failover, images, images_bench, ingress_bench, logs_bench, netns,
-    planning, workload,
+    binaries, commits_bench, failover, idle_bench, images, images_bench, ingress_bench, logs_bench,
+    netns, planning, workload,
 };
 use fleet_proto::v1;
 use fleet_sim::campaign::{self, Campaign};
@@ -59,6 +60,7 @@ async fn main() -> Result<()> {
         Some("commits") => return commits().await,
         Some("autoscale") => return autoscale(),
         Some("ingress") => return ingress().await,
+        Some("idle") => return idle().await,
         Some("images") => return container_images().await,
         Some("logs") => return logs().await,
         _ => {}
@@ -69,6 +71,25 @@ async fn main() -> Result<()> {
     commands(&cluster).await?;
     cluster.end()?;
     planning_cost()
+}
+
+async fn idle() -> Result<()> {
+    println!("idle: a node with all roles and no apps, for 30 s; goals: 100 MB, 0.5 % of a core");
+    for (nodes, title) in [(1, "one node"), (3, "mean of three")] {
+        println!("  {title:<16} {:>12} {:>12}", "PSS in MB", "% of a core");
+        let (mut memory, mut cpu) = (0.0, 0.0);
+        for (role, usage) in idle_bench::run(nodes).await? {
+            let name = format!("{role:?}").to_lowercase();
+            println!(
+                "    {name:<14} {:>12.1} {:>12.2}",
+                usage.memory_mb, usage.percent_of_core
+            );
+            (memory, cpu) = (memory + usage.memory_mb, cpu + usage.percent_of_core);
+        }
+        println!("    {:<14} {memory:>12.1} {cpu:>12.2}", "total");
+    }
+    println!("  The three nodes share the pages of one program, which separate machines cannot.");
+    Ok(())
 }
 
 async fn logs() -> Result<()> {

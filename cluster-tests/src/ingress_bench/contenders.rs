@@ -86,17 +86,8 @@ pub(super) async fn start(
 }
 
 impl Contender {
-    /// Returns the CPU time of all threads from the scheduler's nanosecond counters. The 10 ms
-    /// ticks of `/proc/<pid>/stat` are too coarse for one run.
     pub(super) fn cpu_time(&self) -> Result<Duration> {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", self.process.0.id()))?;
-        let mut nanos = 0;
-        for thread in threads {
-            let text = std::fs::read_to_string(thread?.path().join("schedstat"))?;
-            let first = text.split(' ').next().context("invalid schedstat")?;
-            nanos += first.parse::<u64>()?;
-        }
-        Ok(Duration::from_nanos(nanos))
+        crate::process::thread_time(self.process.0.id())
     }
 
     pub(super) fn resident_mib(&self) -> Result<f64> {

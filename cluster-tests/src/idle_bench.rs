@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::cluster::Cluster;
 use crate::process::{Process, Role, thread_time};
+use crate::wait;
 
 /// Excludes the work of starting, and lets the allocator return what that has freed.
 const WARM_UP: Duration = Duration::from_secs(15);
@@ -23,14 +24,18 @@ pub struct Usage {
 /// Starts a cluster, and returns the usage of each kind of process.
 pub async fn run(nodes: usize) -> Result<BTreeMap<Role, Usage>> {
     let cluster = Cluster::start(nodes).await?;
-    tokio::time::sleep(WARM_UP).await;
+    wait::holds_for("the warm-up", WARM_UP, async || Ok(())).await?;
     let processes = Vec::from_iter(cluster.nodes.iter().flat_map(|node| node.processes()));
     let before: Vec<_> = processes
         .iter()
         .map(|process| thread_time(process.pid))
         .collect::<Result<_>>()?;
     let began = Instant::now();
-    tokio::time::sleep(DURATION).await;
+    wait::holds_for("running processes", DURATION, async || {
+        ensure!(processes.iter().all(Process::is_alive), "one has exited");
+        Ok(())
+    })
+    .await?;
     let mut usage: BTreeMap<Role, Usage> = BTreeMap::new();
     for (process, before) in processes.iter().zip(before) {
         let share = thread_time(process.pid)?

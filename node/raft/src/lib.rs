@@ -48,6 +48,7 @@ mod salvage;
 mod snapshot;
 mod status;
 mod storage;
+mod ticks;
 mod transport;
 mod types;
 

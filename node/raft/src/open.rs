@@ -189,6 +189,7 @@ async fn assemble(
         .await
         .map_err(|fatal| OpenError::Start(fatal.to_string()))?;
     super::addresses::follow_membership(&raft, pool.clone());
+    super::ticks::stop_while_alone(raft.clone());
     voters.attach(&raft);
     let closing = Arc::new(AtomicBool::new(false));
     let status = watch_status(&raft, closing.clone());

@@ -1,0 +1,24 @@
+//! Stops Raft's timer on a leader without other members. It has no heartbeats to send, and the timer
+//! would wake its thread 50 times per second.
+
+use openraft::{ServerState, async_runtime::watch::WatchReceiver};
+
+use super::applier::Raft;
+
+/// Starts a task that ends when consensus stops.
+pub(super) fn stop_while_alone(raft: Raft) {
+    let mut metrics = raft.server_metrics();
+    tokio::spawn(async move {
+        loop {
+            let is_alone = {
+                let now = metrics.borrow_watched();
+                let members = now.membership_config.membership().nodes().count();
+                now.state == ServerState::Leader && members == 1
+            };
+            raft.runtime_config().tick(!is_alone);
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    });
+}

@@ -26,7 +26,7 @@ async fn counts_follow_external_metrics() -> Result<()> {
     shop.repository.write("fleet.yml", MANIFEST)?;
     shop.repository.write("length", "250\r\n")?;
     shop.commit_version("one")?;
-    let cli = cluster.cli.in_dir(shop.repository.path());
+    let cli = cluster.cli.in_dir(&shop.repository.dir);
     cli.ok(&["apps", "create", app::APP]).await?;
     cli.ok(&["env", "set", "MAX=2"]).await?;
     cli.ok(&["deploy"]).await?;

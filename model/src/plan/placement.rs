@@ -82,7 +82,7 @@ const NO_CPU: &str = "have too little free CPU";
 const NO_GPUS: &str = "have too few free GPUs";
 const NO_MEMORY: &str = "have too little free memory";
 
-const FILTERS: [Filter; 15] = [
+const FILTERS: &[Filter] = &[
     (|c| c.node.has(Role::Worker), "are not workers"),
     (|c| c.node.lease != Lease::New, "have never connected"),
     (|c| c.node.lease == Lease::Ready, "do not respond"),

@@ -28,6 +28,7 @@ mod resource;
 mod service;
 mod snapshot;
 mod sql_script;
+mod summary;
 mod timer;
 mod token;
 mod variables;
@@ -117,6 +118,19 @@ fn release_cell(id: &str, name: &str, wide: bool, narrow: &str) -> String {
     } else {
         narrow.to_owned()
     }
+}
+
+/// Returns escaped, indented text below a title, or nothing if the text is empty.
+fn paragraph(title: &str, text: &str) -> String {
+    if text.is_empty() {
+        return String::new();
+    }
+    let lines = crate::output::escape_lines(text);
+    format!(
+        "\n{}:\n  {}\n",
+        crate::output::escape(title),
+        lines.join("\n  ")
+    )
 }
 
 fn yes_no(yes: bool) -> &'static str {

@@ -2,6 +2,7 @@
 //! Dockerfile.
 
 mod buildah;
+mod notes;
 mod project;
 mod registry;
 
@@ -15,6 +16,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 
 pub use self::buildah::Buildah;
+pub use self::notes::{Framework, Site};
 pub use self::project::Project;
 pub use self::registry::Registry;
 use crate::binaries::source_root;

@@ -15,6 +15,7 @@ mod build;
 mod certificate;
 mod checks;
 mod clock;
+mod cloning;
 mod cluster;
 mod config;
 mod domain;

@@ -1,5 +1,6 @@
 //! Environments and the releases loaded into them.
 
+mod cloning;
 mod limits;
 mod loaded;
 mod name;
@@ -10,6 +11,7 @@ use fleet_wire::{Wire, with};
 use imbl::{OrdMap, OrdSet};
 
 pub use self::{
+    cloning::{ClonePhase, Cloning},
     limits::Limits,
     loaded::{Failure, Loaded, LoadedStatus, Slot},
     name::check_name,
@@ -56,6 +58,9 @@ pub struct Environment {
     /// listens. No two balancers of the cluster listen on the same port.
     #[wire(2250)]
     pub balancer_ports: OrdMap<TransportPort, u16>,
+    /// Set while a clone waits for its data, and if it did not get it.
+    #[wire(2350)]
+    pub cloning: Option<Cloning>,
     /// The environment is removed once all its releases are unloaded.
     #[wire(9)]
     pub destroying: bool,
@@ -73,6 +78,17 @@ impl Environment {
             number,
             ..requested
         })
+    }
+}
+
+impl Environment {
+    /// Returns why it could not be cloned, if that is the case.
+    #[must_use]
+    pub fn clone_failure(&self) -> Option<&str> {
+        match &self.cloning.as_ref()?.phase {
+            ClonePhase::Failed { reason } => Some(reason),
+            ClonePhase::Waiting { .. } | ClonePhase::Restoring => None,
+        }
     }
 }
 

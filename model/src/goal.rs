@@ -23,6 +23,8 @@ pub enum Goal {
     /// Includes the release that the rollout activates, if known.
     RolloutComplete(EnvironmentKey, RolloutId, Option<ReleaseId>),
     Unloaded(LoadedKey),
+    /// A new environment has its data, and its resources accept connections.
+    Created(EnvironmentKey),
     Gone(EnvironmentKey),
     CountReached(LoadedKey),
     /// A draining node has no frontends left.
@@ -53,7 +55,7 @@ impl Goal {
         match self {
             Self::BuildAvailable(_) | Self::Drained(_) => None,
             Self::SnapshotVerified(key, _) | Self::Restored(key, _) => Some(key),
-            Self::RolloutComplete(key, ..) | Self::Gone(key) => Some(key),
+            Self::RolloutComplete(key, ..) | Self::Created(key) | Self::Gone(key) => Some(key),
             Self::ResourceReady(key) => Some(&key.environment),
             Self::Loaded(key) | Self::Unloaded(key) | Self::CountReached(key) => {
                 Some(&key.environment)
@@ -79,6 +81,7 @@ impl Goal {
                 Some(loaded) if loaded.status == LoadedStatus::Unloading => unloading(state, key),
                 Some(_) => Progress::Failed("the release was loaded again".to_owned()),
             },
+            Self::Created(key) => snapshots::cloned(state, key),
             Self::Gone(key) => match state.environments.get(key) {
                 None => Progress::Reached(format!("environment {} is gone", key.name)),
                 Some(environment) if !environment.destroying => {

@@ -18,6 +18,7 @@ pub mod build;
 pub mod builtin;
 pub mod certificate;
 pub mod check;
+pub mod cloning;
 pub mod command;
 pub mod environment;
 pub mod event;

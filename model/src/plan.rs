@@ -14,6 +14,7 @@ pub mod balance;
 pub mod builds;
 mod certificates;
 pub mod clock;
+mod cloning;
 pub mod copies;
 mod disks;
 pub mod drain;
@@ -120,6 +121,7 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
     snapshots::plan(state, &mut draft);
     transfers::plan(state, &mut draft);
     git::plan(state, &mut draft);
+    cloning::plan(state, &mut draft);
     trust::plan(state, &mut draft);
     certificates::plan(state, &mut draft);
     acme::plan(state, &ingresses, &mut draft);

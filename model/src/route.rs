@@ -8,6 +8,7 @@ pub use self::balancer::BalancerRoute;
 use crate::{
     State,
     access::RequestLimits,
+    build::Build,
     environment::{Environment, Loaded, LoadedStatus},
     ids::{EnvironmentKey, FrontendId, LoadedKey, ReleaseId, ServiceName},
     manifest::{Service, check},
@@ -247,6 +248,17 @@ pub fn own_endpoint(
     service: &ServiceName,
 ) -> String {
     format!("{service}.{}.{}", loaded.name, suffix(state, key))
+}
+
+/// The host name that an environment has for the main web service of a build: `web` or `www`, or else
+/// the first public one.
+#[must_use]
+pub fn main_endpoint(state: &State, key: &EnvironmentKey, build: Option<&Build>) -> String {
+    let services = build.into_iter().flat_map(|build| &build.manifest.services);
+    let public = services.filter(|(_, service)| service.public());
+    let names = public.map(|(name, _)| name.as_str());
+    let service = names.min_by_key(|name| !matches!(*name, "web" | "www"));
+    format!("{}.{}", service.unwrap_or("web"), suffix(state, key))
 }
 
 /// The host name for SSH.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use fleet_wire::Wire;
 
 pub use self::template::Values;
-use crate::{Rejection, rejection::Code};
+use crate::{Rejection, ids::ResourceName, rejection::Code};
 
 /// The maximum number of scripts of an app.
 pub const MAX_SCRIPTS: usize = 50;
@@ -22,7 +22,7 @@ pub struct SqlScript {
     pub name: String,
     /// The database to run in. `None`: the only SQL database of the clone.
     #[wire(2)]
-    pub resource: Option<String>,
+    pub resource: Option<ResourceName>,
     /// SQL with template variables.
     #[wire(3)]
     pub text: Arc<str>,

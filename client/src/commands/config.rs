@@ -44,7 +44,7 @@ pub(super) async fn run(session: &mut Session, verb: ConfigVerb) -> Result {
     }
 }
 
-async fn get(session: &mut Session) -> Result<ClusterConfig> {
+pub(super) async fn get(session: &mut Session) -> Result<ClusterConfig> {
     let (app, stale) = (session.app().await?, session.globals.stale);
     let response = session.read(ClusterClient::get_config, GetConfigRequest { app, stale });
     Ok(response.await?.config.unwrap_or_default())

@@ -103,6 +103,12 @@ async fn destroy(
     if !no_confirm {
         let view = DescriptionView::from(&description(session, environment.clone()).await?);
         session.console.status(&view.text(true))?;
+        if view.has_data() {
+            session.console.status(match no_snapshot {
+                true => "\nIts data will be deleted without a final snapshot.\n",
+                false => "\nIts data will be saved in a final snapshot, and then deleted.\n",
+            })?;
+        }
         let prompt = "Type the name of the environment to destroy it";
         session.confirm(&environment, prompt)?;
     }

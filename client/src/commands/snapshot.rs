@@ -7,7 +7,7 @@ use fleet_proto::v1::{
     SnapshotType,
 };
 
-use super::receipt;
+use super::{config, environment, receipt};
 use crate::args::{SnapshotCreate, SnapshotKind, SnapshotRestore, SnapshotVerb};
 use crate::connection::request_id;
 use crate::failure::{Failure, Result};
@@ -103,7 +103,9 @@ async fn restore(session: &mut Session, options: SnapshotRestore) -> Result {
             ..request.clone()
         };
         let plan = session.read(SnapshotsClient::restore, dry_run).await?;
-        request.environment = plan.receipt.unwrap_or_default().environment;
+        let receipt = plan.receipt.unwrap_or_default();
+        receipt::print_notices(session, &receipt);
+        request.environment = receipt.environment;
         let text = restore_plan(&request.environment, &plan.parts);
         session.console.status(&text)?;
         let prompt = "Type the name of the environment to replace this data";
@@ -131,23 +133,33 @@ async fn cancel_restore(session: &mut Session) -> Result {
 }
 
 async fn schedule(session: &mut Session, when: Option<String>, keep: Option<u32>) -> Result {
-    let is = |word: &str| {
-        when.as_ref()
-            .is_some_and(|when| when.eq_ignore_ascii_case(word))
+    let name = match session.globals.env.clone() {
+        Some(name) => name,
+        None => config::get(session).await?.default_environment,
     };
-    let request = SetSnapshotScheduleRequest {
-        request_id: request_id(),
-        app: session.app().await?,
-        environment: session.environment(),
-        enabled: when.as_ref().map(|_| !is("off")),
-        time: when.clone().filter(|_| !is("on") && !is("off")),
-        keep,
+    let schedule = if when.is_none() && keep.is_none() {
+        environment::description(session, name.clone())
+            .await?
+            .snapshot_schedule
+    } else {
+        let is = |word| {
+            when.as_ref()
+                .is_some_and(|when| when.eq_ignore_ascii_case(word))
+        };
+        let request = SetSnapshotScheduleRequest {
+            request_id: request_id(),
+            app: session.app().await?,
+            environment: name.clone(),
+            enabled: when.as_ref().map(|_| !is("off")),
+            time: when.clone().filter(|_| !is("on") && !is("off")),
+            keep,
+        };
+        session
+            .write(SnapshotsClient::set_schedule, request)
+            .await?
+            .schedule
     };
-    let response = session
-        .write(SnapshotsClient::set_schedule, request)
-        .await?;
-    let environment = response.receipt.unwrap_or_default().environment;
-    let view = ScheduleView::from(&response.schedule.unwrap_or_default());
-    let text = |view: &ScheduleView| format!("Daily snapshots of {environment}: {}\n", view.text());
+    let view = ScheduleView::from(&schedule.unwrap_or_default());
+    let text = |view: &ScheduleView| format!("Daily snapshots of {name}: {}\n", view.text());
     session.console.print(&view, text)
 }

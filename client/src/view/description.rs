@@ -9,10 +9,13 @@ use serde::Serialize;
 
 use super::autoscaling::SettingsView;
 use super::environment::EnvironmentView;
+use super::resource::ResourceList;
+use super::snapshot::ScheduleView;
+use super::summary::Subject;
 use super::volume::VolumeList;
 use super::whitelist::LimitView;
-use super::{enum_name, label, on_off, release_cell};
-use crate::output::{Block, Table, Time, escape, escape_lines};
+use super::{enum_name, label, on_off, paragraph, release_cell};
+use crate::output::{Block, Table, Time, escape};
 use crate::settings::SETTINGS;
 
 #[derive(Debug, Serialize)]
@@ -46,7 +49,13 @@ pub(crate) struct DescriptionView {
     rollout: Option<RolloutView>,
     releases: Vec<LoadedReleaseView>,
     endpoints: Vec<EndpointView>,
+    resources: ResourceList,
     volumes: VolumeList,
+    snapshot_schedule: Option<ScheduleView>,
+    /// Why the last automated or final snapshot failed.
+    snapshot_failure: String,
+    /// Why it could not be cloned.
+    failure: String,
     waiting: Vec<WaitingView>,
 }
 
@@ -116,15 +125,16 @@ impl DescriptionView {
     /// Starts with an empty line, as in Anchor Fleet.
     pub(crate) fn text(&self, wide: bool) -> String {
         let mut out = format!("\n{}", self.properties(wide).render());
+        out.push_str(&paragraph("It could not be created", &self.failure));
         if !self.releases.is_empty() {
             out.push_str(&format!("\nReleases:\n{}", self.releases_table(wide)));
         }
         for release in self.releases.iter().filter(|r| !r.reason.is_empty()) {
-            let name = escape(&label(&release.release_id, &release.name));
-            out.push_str(&format!("\n{name} {}:\n", release.status));
-            for line in escape_lines(&release.reason) {
-                out.push_str(&format!("  {line}\n"));
-            }
+            let name = label(&release.release_id, &release.name);
+            out.push_str(&paragraph(
+                &format!("{name} {}", release.status),
+                &release.reason,
+            ));
         }
         let mut endpoints = Block::default();
         for EndpointView { name, host, port } in &self.endpoints {
@@ -136,10 +146,37 @@ impl DescriptionView {
         if !endpoints.is_empty() {
             out.push_str(&format!("\nEndpoints:\n{}", endpoints.render()));
         }
-        out.push_str(&self.volumes.section());
+        out.push_str(&self.data_sections());
         if !self.waiting.is_empty() {
             out.push_str("\nWaiting:\n");
             out.extend(self.waiting.iter().map(WaitingView::lines));
+        }
+        out
+    }
+
+    fn subjects(&self) -> impl Iterator<Item = Subject<'_>> {
+        self.resources.subjects().chain(self.volumes.subjects())
+    }
+
+    /// Whether a snapshot of it would contain anything.
+    pub(crate) fn has_data(&self) -> bool {
+        self.subjects().any(|subject| subject.snapshots.is_some())
+    }
+
+    fn data_sections(&self) -> String {
+        let mut out = self.resources.section() + &self.volumes.section();
+        out.push_str(&paragraph(
+            "The last snapshot failed",
+            &self.snapshot_failure,
+        ));
+        if self.subjects().any(|subject| subject.needs_restore()) {
+            let (name, app) = (
+                escape(&self.environment.name),
+                escape(&self.environment.app),
+            );
+            out.push_str(&format!(
+                "\nIf the node does not come back: fleet snapshot restore --lost -e {name} -a {app}\n"
+            ));
         }
         out
     }
@@ -178,6 +215,9 @@ impl DescriptionView {
         }
         if let Some(bytes) = self.body_bytes {
             block.row("request bodies", format!("up to {}", HumanBytes(bytes)));
+        }
+        if let Some(schedule) = self.snapshot_schedule.as_ref().filter(|_| self.has_data()) {
+            block.row("daily snapshots", schedule.text());
         }
         if let Some(rollout) = &self.rollout {
             block.row("rollout", rollout.line());
@@ -248,6 +288,13 @@ impl From<&EnvironmentDescription> for DescriptionView {
         Self {
             environment: EnvironmentView::from(&environment),
             whitelist: description.whitelist.clone(),
+            resources: ResourceList::new(&description.resources),
+            snapshot_schedule: description
+                .snapshot_schedule
+                .as_ref()
+                .map(ScheduleView::from),
+            snapshot_failure: description.snapshot_failure.clone(),
+            failure: description.failure.clone(),
             volumes: VolumeList::new(&description.volumes),
             recycling: description.recycling,
             settings: SettingValues(settings.collect()),

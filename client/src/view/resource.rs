@@ -4,6 +4,7 @@ use fleet_proto::v1::{Resource, ResourceStatus};
 use indicatif::HumanBytes;
 use serde::Serialize;
 
+use super::summary::{Subject, SummaryView, section};
 use super::{List, enum_name};
 use crate::output::{Block, Table, Time};
 
@@ -29,6 +30,7 @@ pub(crate) struct ResourceView {
     process: String,
     address: String,
     services: Vec<String>,
+    snapshots: Option<SummaryView>,
     created: Time,
 }
 
@@ -52,6 +54,7 @@ impl From<&Resource> for ResourceView {
             process: resource.process,
             address: resource.address,
             services: resource.services,
+            snapshots: resource.snapshots.as_ref().map(SummaryView::from),
             created: Time(resource.created),
         }
     }
@@ -78,6 +81,7 @@ impl ResourceView {
         if self.copies > 0 {
             block.row("Storage", HumanBytes(self.storage_bytes));
             block.row("Copies", self.copies);
+            block.optional_row("Last snapshot", SummaryView::cell(self.snapshots.as_ref()));
         }
         block.optional_row("Process", &self.process);
         block.optional_row("Services", self.services.join(", "));
@@ -94,6 +98,33 @@ impl ResourceView {
 }
 
 impl ResourceList {
+    /// Returns the section of `env describe`, which is empty without resources.
+    pub(super) fn section(&self) -> String {
+        let copy = |resource: &ResourceView| match resource.copies {
+            0 if resource.status == "external" => String::new(),
+            0 => "(keeps no data)".to_owned(),
+            _ => resource.node.clone(),
+        };
+        let table = Table::ruled(&self.0)
+            .column("name", |resource| &resource.name)
+            .column("type", |resource| &resource.r#type)
+            .column("status", |resource| resource.status.to_uppercase())
+            .column("only copy on", copy)
+            .column("last snapshot", |resource| {
+                SummaryView::cell(resource.snapshots.as_ref())
+            });
+        section("Resources", table.render(), self.subjects())
+    }
+
+    pub(super) fn subjects(&self) -> impl Iterator<Item = Subject<'_>> {
+        self.0.iter().map(|resource| Subject {
+            name: format!("resource {}", resource.name),
+            reason: &resource.reason,
+            is_lost: resource.node_lost,
+            snapshots: resource.snapshots.as_ref(),
+        })
+    }
+
     pub(crate) fn text(&self, wide: bool) -> String {
         Table::plain(&self.0)
             .column("NAME", |resource| &resource.name)

@@ -4,8 +4,8 @@ use fleet_proto::v1::{Snapshot, SnapshotPart, SnapshotSchedule, SnapshotType};
 use indicatif::HumanBytes;
 use serde::Serialize;
 
-use super::{List, enum_name};
-use crate::output::{Table, Time, escape, escape_lines};
+use super::{List, enum_name, paragraph};
+use crate::output::{Table, Time, escape};
 
 /// `snapshot list`.
 pub(crate) type SnapshotList = List<SnapshotView>;
@@ -73,13 +73,8 @@ impl SnapshotList {
             .column("expires", |s| s.expires)
             .only_if(wide && self.0.iter().any(|s| s.expires.0.is_some()))
             .render();
-        for snapshot in self.0.iter().filter(|s| wide && !s.reason.is_empty()) {
-            out.push_str(&format!("\n{}:\n", escape(&snapshot.name)));
-            out.extend(
-                escape_lines(&snapshot.reason)
-                    .iter()
-                    .map(|line| format!("  {line}\n")),
-            );
+        if wide {
+            out.extend(self.0.iter().map(|s| paragraph(&s.name, &s.reason)));
         }
         out
     }

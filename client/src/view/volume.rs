@@ -4,6 +4,7 @@ use fleet_proto::v1::{ConfigFile, Volume};
 use indicatif::HumanBytes;
 use serde::Serialize;
 
+use super::summary::{Subject, SummaryView, section};
 use super::{List, enum_name, or_empty};
 use crate::output::{Table, Time, escape};
 
@@ -20,6 +21,7 @@ pub(crate) struct VolumeView {
     reason: String,
     services: Vec<String>,
     used_bytes: Option<u64>,
+    snapshots: Option<SummaryView>,
     created: Time,
 }
 
@@ -34,6 +36,7 @@ impl From<&Volume> for VolumeView {
             reason: volume.reason.clone(),
             services: volume.services.clone(),
             used_bytes: volume.used_bytes,
+            snapshots: volume.snapshots.as_ref().map(SummaryView::from),
             created: Time(volume.created),
         }
     }
@@ -54,15 +57,24 @@ impl VolumeList {
 
     /// Returns the section of `env describe`, which is empty without volumes.
     pub(super) fn section(&self) -> String {
-        if self.0.is_empty() {
-            return String::new();
-        }
         let table = Table::ruled(&self.0)
             .column("name", |volume| &volume.name)
             .column("status", |volume| &volume.status)
             .column("only copy on", |volume| &volume.node)
+            .column("last snapshot", |volume| {
+                SummaryView::cell(volume.snapshots.as_ref())
+            })
             .column("services", |volume| volume.services.join(", "));
-        format!("\nVolumes:\n{}{}", table.render(), self.reasons())
+        section("Volumes", table.render(), self.subjects())
+    }
+
+    pub(super) fn subjects(&self) -> impl Iterator<Item = Subject<'_>> {
+        self.0.iter().map(|volume| Subject {
+            name: format!("volume {}", volume.name),
+            reason: &volume.reason,
+            is_lost: volume.status == "LOST",
+            snapshots: volume.snapshots.as_ref(),
+        })
     }
 
     fn reasons(&self) -> String {

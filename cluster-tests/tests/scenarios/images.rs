@@ -1,8 +1,10 @@
 //! Apps that run from container images.
 
 mod builds;
+mod clones;
 mod crashes;
 mod databases;
+mod durability;
 mod examples;
 mod full_disk;
 mod gate;
@@ -16,7 +18,7 @@ mod ssh;
 
 use anyhow::{Context as _, Result};
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::images::{Project, Registry};
+use fleet_cluster_tests::images::{Framework, Project, Registry};
 use fleet_cluster_tests::workload::RunningLoad;
 use fleet_cluster_tests::{images, netns};
 
@@ -38,6 +40,17 @@ fn isolated(base: &str, scenario: impl Future<Output = Result<()>>) -> Result<()
         return Ok(());
     }
     tokio::runtime::Runtime::new()?.block_on(scenario)
+}
+
+/// Like [`isolated`], for an example that uses PostgreSQL and Redis.
+fn isolated_with_databases(
+    framework: Framework,
+    scenario: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    if images::check_machine().is_ok() {
+        Framework::prepare_images()?;
+    }
+    isolated(framework.base, scenario)
 }
 
 /// Starts a cluster with a registry mirror for busybox, and creates the app `examples/hello`.

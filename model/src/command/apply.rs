@@ -116,6 +116,10 @@ impl State {
             Command::CreateEnvironment { app, name, options } => {
                 environment::create(self, &app, &name, &options, actor)
             }
+            Command::CloneEnvironment { clone, options } => {
+                super::cloning::create(self, &clone, &options, actor)
+            }
+            Command::AdvanceClone(environment) => super::cloning::advance(self, &environment),
             Command::DestroyEnvironment { environment } => {
                 environment::destroy(self, &environment, actor)
             }

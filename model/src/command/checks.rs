@@ -35,6 +35,22 @@ pub(super) fn refuse_if_destroying(environment: &Environment) -> Result<(), Reje
     ))
 }
 
+/// A clone can neither run nor provide anything before it has its data.
+pub(super) fn refuse_if_cloning(environment: &Environment) -> Result<(), Rejection> {
+    if environment.cloning.is_none() {
+        return Ok(());
+    }
+    let EnvironmentKey { app, name } = &environment.key;
+    let state = match environment.clone_failure() {
+        Some(_) => "could not be created",
+        None => "is still being created",
+    };
+    let message = format!("environment {name} {state}");
+    Err(Rejection::new(Code::NotReady, message).hint(format!(
+        "see its status: fleet env describe {name} -a {app}"
+    )))
+}
+
 /// An environment has one rollout at a time. The rejection names the current one and its phase.
 pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
     let Some(rollout) = state

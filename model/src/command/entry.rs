@@ -14,6 +14,7 @@ use super::{
 use crate::{
     Time,
     backup::Schedule,
+    cloning::NewClone,
     environment::Limits,
     format::FormatLevel,
     ids::{
@@ -212,6 +213,17 @@ pub enum Command {
         #[wire(flatten)]
         options: EnvironmentOptions,
     },
+    #[wire(2350)]
+    CloneEnvironment {
+        #[wire(1)]
+        clone: Box<NewClone>,
+        /// They override the settings of the source.
+        #[wire(2)]
+        options: EnvironmentOptions,
+    },
+    /// From the planner: a phase of cloning has ended.
+    #[wire(2352)]
+    AdvanceClone(EnvironmentKey),
     #[wire(31)]
     DestroyEnvironment {
         #[wire(1)]

@@ -35,6 +35,17 @@ pub(super) fn create(
     options: &EnvironmentOptions,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
+    let key = add(state, app, name, actor)?;
+    apply_options(state, &key, options, actor)
+}
+
+/// Adds an empty environment. It replaces a clone that has failed.
+pub(super) fn add(
+    state: &mut State,
+    app: &AppName,
+    name: &str,
+    actor: &Arc<str>,
+) -> Result<EnvironmentKey, Rejection> {
     if !state.apps.contains_key(app) {
         return Err(unknown_app(state, app.as_str()));
     }
@@ -45,14 +56,26 @@ pub(super) fn create(
         app: app.clone(),
         name: name.clone(),
     };
-    if state.environments.contains_key(&key) {
-        return Err(Rejection::new(
-            Code::AlreadyExists,
-            format!("environment {name} of {app} already exists"),
-        ));
+    if let Some(existing) = state.environments.get(&key) {
+        if existing.clone_failure().is_none() {
+            return Err(Rejection::new(
+                Code::AlreadyExists,
+                format!("environment {name} of {app} already exists"),
+            ));
+        }
+        forget(state, &key);
     }
     new_environment(state, key.clone());
     settings::record(state, &key, format!("environment {name} created"), actor);
+    Ok(key)
+}
+
+pub(super) fn apply_options(
+    state: &mut State,
+    key: &EnvironmentKey,
+    options: &EnvironmentOptions,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
     let EnvironmentOptions {
         protected,
         certificate,
@@ -66,10 +89,10 @@ pub(super) fn create(
         )?;
     }
     if !certificate.is_empty() {
-        certificate::choose(state, &key, certificate, actor)?;
+        certificate::choose(state, key, certificate, actor)?;
     }
     if !whitelist.is_empty() {
-        access::choose(state, &key, whitelist, actor)?;
+        access::choose(state, key, whitelist, actor)?;
     }
     Ok(Detail::Done)
 }
@@ -84,6 +107,7 @@ pub(super) fn new_environment(state: &mut State, key: EnvironmentKey) {
         variables: imbl::OrdMap::new(),
         newest_release: None,
         settings: Settings::initial(&key.name),
+        cloning: None,
         masked_variables: imbl::OrdSet::new(),
         balancer_ports: imbl::OrdMap::new(),
         destroying: false,
@@ -142,11 +166,13 @@ pub(super) fn unload_all(state: &mut State, key: &EnvironmentKey, actor: &Arc<st
     );
     super::job::stop_all(state, key, "its environment is being destroyed");
     super::restore::cancel(state, key, "its environment is being destroyed");
+    super::restore::release_own_snapshot(state, key);
 }
 
 /// Removes an environment and everything that belongs only to it.
 pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
     super::restore::forget_environment(state, key);
+    super::restore::release_own_snapshot(state, key);
     super::git::forget_environment(state, key);
     let releases: Vec<_> = state
         .releases

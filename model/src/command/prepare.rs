@@ -62,6 +62,7 @@ pub(super) fn prepare(
     environment: &Environment,
     id: &ReleaseId,
 ) -> Result<Loaded, Rejection> {
+    super::checks::refuse_if_cloning(environment)?;
     let release = state
         .releases
         .get(id)

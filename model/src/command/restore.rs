@@ -5,14 +5,14 @@ mod stage;
 
 use std::sync::Arc;
 
-use super::{Code, Rejection, checks::refuse_if_destroying, snapshot::lifecycle};
+use super::{Code, Rejection, checks::refuse_if_destroying, snapshot::lifecycle, system_actor};
 use crate::{
     State,
     event::Kind,
     ids::{EnvironmentKey, RestoreId},
     reference,
     restore::{Item, Purpose, Restore, Script, Stage, Status, select},
-    snapshot::Transfer,
+    snapshot::{Filter, Snapshot, Transfer},
 };
 
 /// Begins to load `items`, which must not be empty.
@@ -55,6 +55,27 @@ pub(super) fn begin(
     state.restores.insert(id, restore);
     advance(state, id);
     Ok(id)
+}
+
+/// Begins to verify a snapshot.
+pub(super) fn verify(state: &mut State, snapshot: &Snapshot) -> Result<(), Rejection> {
+    let items = select::of_snapshot(snapshot, &Filter::default())?;
+    let (key, actor) = (&snapshot.environment, system_actor());
+    begin(state, key, Purpose::Verify, items, Vec::new(), &actor).map(drop)
+}
+
+/// Deletes the snapshot that was taken for a clone, whose restore must have ended. If another
+/// restore reads it, it becomes an ordinary snapshot.
+pub(super) fn release_own_snapshot(state: &mut State, clone: &EnvironmentKey) {
+    let environment = state.environments.get_mut(clone);
+    let id = environment.and_then(|e| e.cloning.as_mut()?.own_snapshot.take());
+    let Some(snapshot) = id.and_then(|id| state.snapshots.get(&id)).cloned() else {
+        return;
+    };
+    let is_read = state.restores.values().any(|r| r.reads(snapshot.id));
+    if !is_read || verify(state, &snapshot).is_err() {
+        lifecycle::remove(state, snapshot.id, "is no longer needed", &system_actor());
+    }
 }
 
 /// The current item has been loaded.

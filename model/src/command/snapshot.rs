@@ -9,8 +9,9 @@ use fleet_wire::Wire;
 
 pub use self::transfer::TransferStep;
 use super::{
-    Code, Detail, Rejection, app, checks::refuse_if_destroying, environment, restore, settings,
-    system_actor,
+    Code, Detail, Rejection, app,
+    checks::{refuse_if_cloning, refuse_if_destroying},
+    environment, restore, settings, system_actor,
 };
 use crate::{
     State,
@@ -103,10 +104,11 @@ pub(super) fn apply(
             environment,
             name,
             filter,
-        } => return create(state, &environment, name, &filter, actor),
+        } => return create(state, &environment, name, &filter, actor).map(Detail::Snapshot),
         SnapshotCommand::Destroy { app, name, kind } => destroy(state, &app, &name, kind, actor)?,
         SnapshotCommand::SetSchedule(key, change) => set_schedule(state, &key, change, actor)?,
         SnapshotCommand::Restore(key, selection) => {
+            refuse_if_cloning(reference::environment(state, &key)?)?;
             let items = select::replacing(state, &key, &selection)?;
             let id = restore::begin(state, &key, Purpose::Replace, items, Vec::new(), actor)?;
             return Ok(Detail::Restore(id));
@@ -155,13 +157,13 @@ pub(super) fn apply(
     Ok(Detail::Done)
 }
 
-fn create(
+pub(super) fn create(
     state: &mut State,
     key: &EnvironmentKey,
     name: Option<SnapshotName>,
     filter: &Filter,
     actor: &Arc<str>,
-) -> Result<Detail, Rejection> {
+) -> Result<SnapshotId, Rejection> {
     reference::environment(state, key)?;
     let app = &key.app;
     let is_manual = |snapshot: &&Snapshot| snapshot.trigger == Trigger::Manual;
@@ -183,7 +185,7 @@ fn create(
         let hint = format!("wait until one has ended: fleet snapshot list -a {app}");
         return Err(Rejection::new(Code::LimitReached, message).hint(hint));
     }
-    lifecycle::begin(state, key, Trigger::Manual, name, filter, actor).map(Detail::Snapshot)
+    lifecycle::begin(state, key, Trigger::Manual, name, filter, actor)
 }
 
 fn destroy(
@@ -270,7 +272,13 @@ fn publish(state: &mut State, id: SnapshotId) -> Result<(), Rejection> {
     snapshot.status = Status::Available(Verification::Pending);
     let (snapshot, actor) = (snapshot.clone(), system_actor());
     lifecycle::record(state, &snapshot, "is available", &actor);
-    let items = select::of_snapshot(&snapshot, &Filter::default())?;
-    let key = &snapshot.environment;
-    restore::begin(state, key, Purpose::Verify, items, Vec::new(), &actor).map(drop)
+    // The clone for which a snapshot was taken restores it anyway, and then deletes it.
+    let mut clones = state
+        .environments
+        .values()
+        .filter_map(|e| e.cloning.as_ref());
+    if clones.any(|clone| clone.own_snapshot == Some(id)) {
+        return Ok(());
+    }
+    restore::verify(state, &snapshot)
 }

@@ -50,7 +50,9 @@ impl Command {
             Self::Timer(_) => FormatLevel::V2,
             Self::RecordSession(_) => FormatLevel::V2,
             Self::Git(..) => FormatLevel::V2,
-            Self::SqlScript(..) => FormatLevel::V2,
+            Self::SqlScript(..) | Self::CloneEnvironment { .. } | Self::AdvanceClone(_) => {
+                FormatLevel::V2
+            }
             Self::SetClock { .. } => FormatLevel::V2,
             Self::ReportBuild(report)
                 if report.end == Built::Images

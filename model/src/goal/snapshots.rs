@@ -1,8 +1,9 @@
-//! The progress of snapshots and restores.
+//! The progress of snapshots, restores and clones.
 
 use super::Progress;
 use crate::{
     State,
+    environment::ClonePhase,
     ids::{EnvironmentKey, RestoreId, SnapshotId},
     restore::{self, Restore},
     snapshot::FinalSnapshot,
@@ -52,6 +53,31 @@ pub(super) fn restored(state: &State, key: &EnvironmentKey, id: RestoreId) -> Pr
     }
     let phase = "starting";
     Progress::Pending { phase, done, total }
+}
+
+pub(super) fn cloned(state: &State, key: &EnvironmentKey) -> Progress {
+    let name = &key.name;
+    let Some(environment) = state.environments.get(key).filter(|e| !e.destroying) else {
+        return Progress::Failed(format!("environment {name} was destroyed"));
+    };
+    let running = || Progress::Reached(format!("environment {name} is RUNNING"));
+    let phase = environment.cloning.as_ref().map(|cloning| &cloning.phase);
+    match (phase, state.last_restore(key)) {
+        (Some(ClonePhase::Failed { reason }), _) => {
+            Progress::Failed(format!("environment {name} could not be created: {reason}"))
+        }
+        (Some(ClonePhase::Restoring), Some(restore)) => loading("restoring", restore),
+        (Some(_), _) => Progress::Pending {
+            phase: "taking a snapshot",
+            done: 0,
+            total: 0,
+        },
+        (None, None) => running(),
+        (None, Some(restore)) => match restored(state, key, restore.id) {
+            Progress::Reached(_) => running(),
+            other => other,
+        },
+    }
 }
 
 fn loading(phase: &'static str, restore: &Restore) -> Progress {

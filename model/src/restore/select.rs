@@ -91,16 +91,19 @@ pub fn last_good(state: &State, key: &EnvironmentKey, filter: &Filter) -> Vec<It
 pub fn of_snapshot(snapshot: &Snapshot, filter: &Filter) -> Result<Vec<Item>, Rejection> {
     let name = &snapshot.name;
     let message = match &snapshot.status {
-        _ if snapshot.is_usable() => {
-            let names = snapshot.parts.iter().map(|part| part.source.name.clone());
-            let names = names.filter(|name| filter.matches(name));
-            return Ok(names.map(|name| item(snapshot, name)).collect());
-        }
+        _ if snapshot.is_usable() => return Ok(matching(snapshot, filter)),
         Status::Creating(_) => format!("snapshot {name} is not available yet"),
         Status::Failed { reason } => format!("snapshot {name} failed: {reason}"),
         Status::Available(_) => format!("no copy of snapshot {name} is left"),
     };
     Err(Rejection::new(Code::NoData, message))
+}
+
+/// Like [`of_snapshot`], for a snapshot in any status.
+pub(crate) fn matching(snapshot: &Snapshot, filter: &Filter) -> Vec<Item> {
+    let names = snapshot.parts.iter().map(|part| part.source.name.clone());
+    let names = names.filter(|name| filter.matches(name));
+    names.map(|name| item(snapshot, name)).collect()
 }
 
 fn item(snapshot: &Snapshot, source: SourceName) -> Item {

@@ -122,7 +122,8 @@ impl State {
     }
 
     /// Whether the data of an environment must be kept until a final snapshot has been verified.
-    pub(crate) fn awaits_final_snapshot(&self, key: &EnvironmentKey) -> bool {
+    #[must_use]
+    pub fn awaits_final_snapshot(&self, key: &EnvironmentKey) -> bool {
         self.final_snapshot(key) != Some(FinalSnapshot::Done)
             && !self.snapshot_sources(key).is_empty()
     }

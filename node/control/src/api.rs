@@ -10,6 +10,7 @@ mod balancers;
 mod blobs;
 mod builds;
 mod certificates;
+mod clones;
 mod cluster;
 mod configs;
 mod describe;
@@ -101,6 +102,7 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
         .add_service(v1::balancers_server::BalancersServer::new(api()))
         .add_service(v1::builds_server::BuildsServer::new(api()))
         .add_service(v1::certificates_server::CertificatesServer::new(api()))
+        .add_service(v1::clones_server::ClonesServer::new(api()))
         .add_service(v1::cluster_server::ClusterServer::new(api()))
         .add_service(v1::configs_server::ConfigsServer::new(api()))
         .add_service(v1::environments_server::EnvironmentsServer::new(api()))
@@ -144,6 +146,17 @@ fn request_id(id: &str) -> Result<RequestId, Status> {
         ));
     }
     Ok(RequestId(id.into()))
+}
+
+/// Returns the URL of a host, without a trailing slash. It uses the ports of this node, because the
+/// state does not have those of other nodes.
+fn base_url(host: &str, https: bool, node: &fleet_local::config::Settings) -> String {
+    match node.https_listen.filter(|_| https) {
+        Some(https) if https.port() == 443 => format!("https://{host}"),
+        Some(https) => format!("https://{host}:{}", https.port()),
+        None if node.http_listen.port() == 80 => format!("http://{host}"),
+        None => format!("http://{host}:{}", node.http_listen.port()),
+    }
 }
 
 fn instant(time: fleet_model::Time) -> v1::Instant {

@@ -194,6 +194,7 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
             limits,
             ..Settings::initial(&key.environment.name)
         },
+        cloning: None,
         masked_variables: Default::default(),
         balancer_ports: Default::default(),
         destroying: false,

@@ -171,7 +171,7 @@ pub(in crate::command) fn prune(state: &mut State, key: &EnvironmentKey) {
     }
 }
 
-pub(super) fn remove(state: &mut State, id: SnapshotId, why: &str, actor: &Arc<str>) {
+pub(in crate::command) fn remove(state: &mut State, id: SnapshotId, why: &str, actor: &Arc<str>) {
     let Some(snapshot) = state.snapshots.remove(&id) else {
         return;
     };

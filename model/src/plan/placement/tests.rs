@@ -173,6 +173,7 @@ fn add_environment(state: &mut State) {
         variables: Variables::default(),
         newest_release: None,
         settings,
+        cloning: None,
         masked_variables: imbl::OrdSet::new(),
         balancer_ports: imbl::OrdMap::new(),
         destroying: false,

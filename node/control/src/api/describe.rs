@@ -41,6 +41,10 @@ fn status(state: &State, environment: &Environment) -> EnvironmentStatus {
     let rollout = state.rollouts.get(&environment.key);
     if environment.destroying {
         EnvironmentStatus::Destroying
+    } else if environment.clone_failure().is_some() {
+        EnvironmentStatus::Failed
+    } else if environment.cloning.is_some() {
+        EnvironmentStatus::Creating
     } else if rollout.is_some_and(|rollout| !rollout.phase.has_ended()) {
         EnvironmentStatus::Updating
     } else {
@@ -95,6 +99,7 @@ pub(super) fn description(
         endpoints: endpoints(state, environment, ssh_port),
         waiting,
         rollout: rollout.map(|rollout| self::rollout(state, rollout)),
+        failure: or_empty(environment.clone_failure()),
         snapshot_schedule: Some(super::snapshots::view::schedule(
             environment.settings.snapshots,
         )),

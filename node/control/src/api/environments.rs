@@ -10,6 +10,7 @@ use fleet_model::{
     environment::Limits,
     ids::EnvironmentKey,
     reference,
+    snapshot::KEPT_AFTER_DESTRUCTION,
     time::Millis,
     volume::NFS_SERVER_CAPABILITY,
 };
@@ -99,7 +100,17 @@ impl Environments for Api {
             true => SnapshotCommand::DestroyEnvironment(environment).into(),
             false => Command::DestroyEnvironment { environment },
         };
-        change.commit(command, Wait::REMOVAL).await
+        let mut receipt = change.receipt(&change.submit(command).await?, Wait::REMOVAL);
+        let state = self.0.read_after_commit().await;
+        if state.awaits_final_snapshot(&change.key) {
+            let EnvironmentKey { app, name } = &change.key;
+            receipt.notices.push(format!(
+                "its data is deleted after a final snapshot, which is kept for {} days: fleet \
+                 snapshot list -e {name} -a {app}",
+                KEPT_AFTER_DESTRUCTION.0 / 86_400_000
+            ));
+        }
+        respond(receipt)
     }
 
     async fn load(&self, call: Request<v1::LoadRequest>) -> EnvironmentReply {

@@ -5,7 +5,7 @@ pub(super) mod view;
 use fleet_model::{
     Detail, State,
     command::{ScheduleChange, SnapshotCommand},
-    ids::{AppName, SnapshotName},
+    ids::{AppName, EnvironmentKey, SnapshotName},
     restore::select::{self, Selection},
     snapshot::{Filter, Schedule, Snapshot, SourceKind},
 };
@@ -125,13 +125,15 @@ impl Snapshots for Api {
             let snapshot = state.snapshot_named(&key.app, name.as_str());
             key = snapshot.map_err(rejected)?.environment.clone();
         }
+        let warning = unscrubbed_warning(&state, &key, &request.name);
         if request.dry_run {
             let items = select::replacing(&state, &key, &selection).map_err(rejected)?;
-            let receipt = v1::Receipt {
+            let mut receipt = v1::Receipt {
                 app: key.app.to_string(),
                 environment: key.name.to_string(),
                 ..v1::Receipt::default()
             };
+            receipt::warn(&mut receipt, warning);
             return reply(v1::RestoreSnapshotResponse {
                 receipt: Some(receipt),
                 parts: view::items(&state, &items),
@@ -146,6 +148,7 @@ impl Snapshots for Api {
             ));
         };
         let mut receipt = receipt::of_environment(&outcome, &key);
+        receipt::warn(&mut receipt, warning);
         let since = receipt::index_before(&outcome);
         receipt.wait = Some(v1::WaitTarget {
             restore: restore.0,
@@ -242,6 +245,18 @@ fn kind(number: i32) -> Result<Option<SourceKind>, Status> {
             "see fleet/v1/snapshots.proto",
         )),
     }
+}
+
+/// Returns a warning if a restore brings in the data of another environment, which the user may
+/// expect the SQL scripts to change.
+fn unscrubbed_warning(state: &State, key: &EnvironmentKey, snapshot: &str) -> Option<String> {
+    let source = &state.snapshot_named(&key.app, snapshot).ok()?.environment;
+    (source != key && !state.apps.get(&key.app)?.sql_scripts.is_empty()).then(|| {
+        format!(
+            "{} gets the data of {} unchanged; SQL scripts run only in fleet env create",
+            key.name, source.name
+        )
+    })
 }
 
 fn selection(request: &v1::RestoreSnapshotRequest) -> Result<Selection, Status> {

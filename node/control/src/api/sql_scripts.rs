@@ -1,11 +1,13 @@
 //! `fleet.v1.SqlScripts`.
 
-use fleet_model::{Command, command::SqlScriptChange, reference, sql_script::SqlScript};
+use fleet_model::{
+    Command, command::SqlScriptChange, ids::ResourceName, reference, sql_script::SqlScript,
+};
 use fleet_proto::v1::{self, sql_scripts_server::SqlScripts};
 use tonic::Request;
 
 use super::{Api, Reply, message, non_empty, or_empty, receipt, reply, request_id, resolve};
-use crate::errors::rejected;
+use crate::errors::{invalid, rejected};
 
 #[tonic::async_trait]
 impl SqlScripts for Api {
@@ -19,9 +21,12 @@ impl SqlScripts for Api {
         } = request.script.unwrap_or_default();
         let replaces = reference::sql_script(&state, &app, &name).is_ok();
         let notice = replaces.then(|| format!("it replaces the earlier script {name}"));
+        let resource = non_empty(resource).map(|name| ResourceName::parse(&name));
         let script = SqlScript {
             name,
-            resource: non_empty(resource),
+            resource: resource
+                .transpose()
+                .map_err(|error| invalid(error.to_string(), "list the names: fleet resources"))?,
             text: text.into(),
         };
         // Checked here too, because a script that is too large for a log entry is never applied.

@@ -144,6 +144,7 @@ fn enable_autoscaling(state: &mut State) {
         variables: imbl::OrdMap::new(),
         newest_release: None,
         settings: Settings::initial(&EnvironmentName::parse("prod").unwrap()),
+        cloning: None,
         masked_variables: imbl::OrdSet::new(),
         balancer_ports: imbl::OrdMap::new(),
         destroying: false,

@@ -15,6 +15,8 @@ use fleet_model::{
 };
 use fleet_proto::v1::{RolloutProgress, ServiceProgress};
 
+use crate::api::base_url;
+
 use crate::{api::balancers, route_failures::RouteFailures};
 
 /// Returns `None` if the rollout is not a promotion.
@@ -71,8 +73,7 @@ fn manifest_service<'a>(
     state.loaded.get(key)?.manifest.services.get(name)
 }
 
-/// Returns the public URL of a service. It uses the ports of this node, because the state does not
-/// have those of other nodes.
+/// Returns the public URL of a service.
 fn url(
     state: &State,
     environment: &Environment,
@@ -81,10 +82,5 @@ fn url(
     node: &Settings,
 ) -> String {
     let host = route::public_host(state, environment, name, service);
-    match node.https_listen.filter(|_| state.redirects(environment)) {
-        Some(https) if https.port() == 443 => format!("https://{host}/"),
-        Some(https) => format!("https://{host}:{}/", https.port()),
-        None if node.http_listen.port() == 80 => format!("http://{host}/"),
-        None => format!("http://{host}:{}/", node.http_listen.port()),
-    }
+    base_url(&host, state.redirects(environment), node) + "/"
 }

@@ -177,6 +177,7 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
         WaitGoal::Active | WaitGoal::Inactive | WaitGoal::Promoted | WaitGoal::RolloutOver => {
             Goal::RolloutComplete(key.clone(), rollout(), ReleaseId::parse(&target.release))
         }
+        WaitGoal::EnvironmentRunning => Goal::Created(key),
         WaitGoal::EnvironmentGone => Goal::Gone(key),
         WaitGoal::ResourceReady => {
             let (app, name) = (app.as_str(), key.name.as_str());
@@ -190,7 +191,6 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
             Goal::Restored(key, id)
         }
         WaitGoal::Unspecified
-        | WaitGoal::EnvironmentRunning
         | WaitGoal::BuildAvailable
         | WaitGoal::Routed
         | WaitGoal::SnapshotVerified

@@ -1,0 +1,94 @@
+//! What the snapshots of a resource or volume guarantee, in `env describe`.
+
+use fleet_proto::v1::SnapshotSummary;
+use serde::Serialize;
+
+use super::paragraph;
+use crate::output::Time;
+
+#[derive(Debug, Serialize)]
+pub(super) struct SummaryView {
+    /// The snapshot that a restore would load.
+    last: Option<String>,
+    last_taken: Time,
+    last_verified: bool,
+    /// The snapshot of the last restore, which lost the writes between the two times below.
+    restored_from: Option<String>,
+    missing_from: Time,
+    missing_until: Time,
+}
+
+/// A resource or volume, for the notes below its table.
+pub(super) struct Subject<'a> {
+    /// Such as `resource main`.
+    pub(super) name: String,
+    /// Why it is not available; may be empty.
+    pub(super) reason: &'a str,
+    /// Its only copy is on a lost node.
+    pub(super) is_lost: bool,
+    pub(super) snapshots: Option<&'a SummaryView>,
+}
+
+/// Returns a table with the notes about its rows, or nothing if it has none.
+pub(super) fn section<'a>(
+    title: &str,
+    table: String,
+    rows: impl Iterator<Item = Subject<'a>>,
+) -> String {
+    let notes: Vec<_> = rows.map(|row| row.notes()).collect();
+    match notes.is_empty() {
+        true => String::new(),
+        false => format!("\n{title}:\n{table}{}", notes.concat()),
+    }
+}
+
+impl SummaryView {
+    /// Returns the cell of the column `last snapshot`.
+    pub(super) fn cell(summary: Option<&Self>) -> String {
+        match summary {
+            None => String::new(),
+            Some(Self { last: None, .. }) => "none".to_owned(),
+            Some(summary) if summary.last_verified => summary.last_taken.to_string(),
+            Some(summary) => format!("{} (not verified)", summary.last_taken),
+        }
+    }
+}
+
+impl Subject<'_> {
+    pub(super) fn needs_restore(&self) -> bool {
+        self.is_lost && self.snapshots.is_some_and(|summary| summary.last.is_some())
+    }
+
+    /// Returns what is wrong with it and which data is missing, or nothing.
+    fn notes(&self) -> String {
+        let mut lines: Vec<_> = self.reason.lines().map(str::to_owned).collect();
+        if let Some(summary) = self.snapshots {
+            lines.extend(self.is_lost.then(|| match &summary.last {
+                Some(name) => format!(
+                    "writes after {} are not in its last snapshot, {name}",
+                    summary.last_taken
+                ),
+                None => "it has no snapshot, so all its data is missing".to_owned(),
+            }));
+            lines.extend(summary.restored_from.as_ref().map(|name| {
+                let (from, until) = (summary.missing_from, summary.missing_until);
+                format!("restored from snapshot {name}; writes from {from} to {until} are missing")
+            }));
+        }
+        paragraph(&self.name, &lines.join("\n"))
+    }
+}
+
+impl From<&SnapshotSummary> for SummaryView {
+    fn from(summary: &SnapshotSummary) -> Self {
+        let last = summary.last.as_ref();
+        Self {
+            last: last.map(|part| part.snapshot.clone()),
+            last_taken: Time(last.and_then(|part| part.taken)),
+            last_verified: summary.last_verified,
+            restored_from: Some(summary.restored_from.clone()).filter(|name| !name.is_empty()),
+            missing_from: Time(summary.missing_from),
+            missing_until: Time(summary.missing_until),
+        }
+    }
+}

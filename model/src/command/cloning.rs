@@ -1,0 +1,202 @@
+//! Creates clones of environments, and moves them through their phases.
+
+mod scripts;
+
+use std::sync::Arc;
+
+use super::{
+    Code, Detail, EnvironmentOptions, Rejection,
+    checks::{invalid, refuse_if_cloning, refuse_if_destroying},
+    environment, release, restore, settings, snapshot,
+    status::touch,
+    system_actor,
+};
+use crate::{
+    State,
+    cloning::{Inheritance, NewClone, Transition, transition},
+    environment::{ClonePhase, Cloning, Environment},
+    ids::{EnvironmentKey, EnvironmentName, SnapshotId},
+    restore::{Item, Purpose, select},
+    snapshot::{Filter, Snapshot, SourceKind, Status},
+};
+
+pub(super) fn create(
+    state: &mut State,
+    new: &NewClone,
+    options: &EnvironmentOptions,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    let key = EnvironmentKey {
+        app: new.app.clone(),
+        name: EnvironmentName::parse(&new.name).map_err(invalid)?,
+    };
+    let source = new.origin.settings(state, &key.app)?.cloned();
+    if let Some(source) = &source {
+        refuse_if_cloning(source)?;
+    }
+    environment::add(state, &new.app, &new.name, actor)?;
+    if let Some(source) = &source {
+        inherit(state, &key, source, actor)?;
+    }
+    environment::apply_options(state, &key, options, actor)?;
+
+    let (items, own_snapshot) = select_data(state, new, source.as_ref(), actor)?;
+    let scripts = scripts::select(state, new, &items)?;
+    if items.is_empty() {
+        return Ok(Detail::Done);
+    }
+    let cloning = Cloning {
+        own_snapshot,
+        phase: ClonePhase::Waiting { items, scripts },
+    };
+    set(state, &key, Some(cloning));
+    Ok(Detail::Done)
+}
+
+/// Copies the settings, and creates a release with the build and the variables of the source.
+fn inherit(
+    state: &mut State,
+    key: &EnvironmentKey,
+    source: &Environment,
+    actor: &Arc<str>,
+) -> Result<(), Rejection> {
+    let inheritance = Inheritance::of(state, source);
+    let (copied, variables) = (inheritance.settings(&key.name), inheritance.variables());
+    let build = inheritance.build.map(|build| build.id.clone());
+    settings::change(state, key, |settings| *settings = copied)?;
+    if let Some(environment) = state.environments.get_mut(key) {
+        environment.masked_variables = source.masked_variables.clone();
+    }
+    let name = &source.key.name;
+    if build.is_some() || !variables.is_empty() {
+        release::create(
+            state,
+            key,
+            build,
+            variables,
+            format!("clone of {name}"),
+            actor,
+        );
+    }
+    settings::record(
+        state,
+        key,
+        format!("settings and variables copied from {name}"),
+        actor,
+    );
+    Ok(())
+}
+
+/// Returns the parts of snapshots to load, and the snapshot that it has begun for them, if any.
+fn select_data(
+    state: &mut State,
+    NewClone { app, origin, .. }: &NewClone,
+    source: Option<&Environment>,
+    actor: &Arc<str>,
+) -> Result<(Vec<Item>, Option<SnapshotId>), Rejection> {
+    let only = |kind| Filter {
+        kind: Some(kind),
+        names: Vec::new(),
+    };
+    let filter = match origin.no_volumes || origin.volume_snapshot.is_some() {
+        true => only(SourceKind::Resource),
+        false => Filter::default(),
+    };
+    let (mut items, mut own_snapshot) = (Vec::new(), None);
+    if let Some(name) = &origin.snapshot {
+        items = parts(state.snapshot_named(app, name)?, &filter)?;
+    } else if let Some(source) = source.filter(|_| origin.takes_snapshot()) {
+        own_snapshot = begin_snapshot(state, source, &filter, actor)?;
+        if let Some(snapshot) = own_snapshot.and_then(|id| state.snapshots.get(&id)) {
+            items = parts(snapshot, &filter)?;
+        }
+    }
+    if let Some(name) = &origin.volume_snapshot {
+        items.extend(parts(
+            state.snapshot_named(app, name)?,
+            &only(SourceKind::Volume),
+        )?);
+    }
+    Ok((items, own_snapshot))
+}
+
+/// Returns `None` if the source has no matching data.
+fn begin_snapshot(
+    state: &mut State,
+    source: &Environment,
+    filter: &Filter,
+    actor: &Arc<str>,
+) -> Result<Option<SnapshotId>, Rejection> {
+    refuse_if_destroying(source)?;
+    let mut data = state.snapshot_sources(&source.key);
+    data.retain(|data| filter.matches(&data.name));
+    if let Some(outage) = data.iter().find_map(|data| state.source_outage(data)) {
+        let message = format!("the data of {} cannot be copied: {outage}", source.key.name);
+        return Err(Rejection::new(Code::NoData, message)
+            .hint("use an earlier snapshot: add --snapshot SNAPSHOT"));
+    }
+    if data.is_empty() {
+        return Ok(None);
+    }
+    snapshot::create(state, &source.key, None, filter, actor).map(Some)
+}
+
+/// Returns the matching parts of a snapshot that is available or will be.
+fn parts(snapshot: &Snapshot, filter: &Filter) -> Result<Vec<Item>, Rejection> {
+    let items = match snapshot.status {
+        Status::Creating(_) => select::matching(snapshot, filter),
+        _ => select::of_snapshot(snapshot, filter)?,
+    };
+    if items.is_empty() {
+        let what = filter.kind.map_or("data", |kind| kind.as_str());
+        let message = format!("snapshot {} contains no {what}", snapshot.name);
+        return Err(Rejection::new(Code::NoData, message));
+    }
+    Ok(items)
+}
+
+/// From the planner: a phase has ended.
+pub(super) fn advance(state: &mut State, key: &EnvironmentKey) -> Result<Detail, Rejection> {
+    let environment = state.environments.get(key);
+    let due = environment.and_then(|e| Some((transition(state, e)?, e.cloning.clone()?)));
+    let (due, cloning) = due.ok_or_else(|| Rejection::stale(format_args!("environment {key}")))?;
+    let (actor, name) = (system_actor(), &key.name);
+    match due {
+        Transition::Restore(items, scripts) => {
+            restore::begin(state, key, Purpose::Clone, items, scripts, &actor)?;
+            let phase = ClonePhase::Restoring;
+            set(state, key, Some(Cloning { phase, ..cloning }));
+        }
+        Transition::Complete => {
+            restore::release_own_snapshot(state, key);
+            set(state, key, None);
+            // A clone has had no writes that the restore could have lost.
+            snapshot::lifecycle::history(state, key).restored.clear();
+            settings::record(
+                state,
+                key,
+                format!("environment {name} has its data"),
+                &actor,
+            );
+        }
+        Transition::Fail(reason) => {
+            restore::release_own_snapshot(state, key);
+            // Nothing is left to protect.
+            settings::change(state, key, |settings| settings.protected = false)?;
+            settings::record(state, key, format!("environment {name} is FAILED"), &actor);
+            let failed = Cloning {
+                own_snapshot: None,
+                phase: ClonePhase::Failed { reason },
+            };
+            set(state, key, Some(failed));
+        }
+    }
+    Ok(Detail::Done)
+}
+
+fn set(state: &mut State, key: &EnvironmentKey, cloning: Option<Cloning>) {
+    if let Some(environment) = state.environments.get_mut(key) {
+        environment.cloning = cloning;
+    }
+    touch(state, key);
+}

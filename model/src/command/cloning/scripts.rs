@@ -1,0 +1,85 @@
+//! Chooses the SQL scripts of a clone, and the database of each.
+
+use crate::{
+    Rejection, State,
+    cloning::NewClone,
+    ids::ResourceName,
+    reference,
+    rejection::Code,
+    resource::engine::Engine,
+    restore::{Item, Script},
+    snapshot::Content,
+    sql_script::{SqlScript, Values},
+};
+
+/// Returns the scripts in the order of their names. A script is left out only if the clone gets no
+/// data that it could be meant for.
+pub(super) fn select(
+    state: &State,
+    new: &NewClone,
+    items: &[Item],
+) -> Result<Vec<Script>, Rejection> {
+    for name in new.scripts.iter().flatten() {
+        reference::sql_script(state, &new.app, name)?;
+    }
+    let (mut databases, mut has_custom_image) = (Vec::new(), false);
+    for part in items.iter().filter_map(|item| state.part_of(item)) {
+        match &part.source.content {
+            Content::Dump(definition) if definition.engine().is_some_and(Engine::is_sql) => {
+                databases.extend(ResourceName::parse(&part.source.name.name));
+            }
+            Content::ResourceFiles(..) => has_custom_image = true,
+            Content::Dump(_) | Content::VolumeFiles(_) => {}
+        }
+    }
+    if databases.is_empty() && !has_custom_image {
+        return Ok(Vec::new());
+    }
+    let values = Values {
+        environment: &new.name,
+        base_url: &new.base_url,
+    };
+    let is_chosen = |script: &&SqlScript| {
+        let chosen = new.scripts.as_ref();
+        chosen.is_none_or(|names| names.contains(&script.name))
+    };
+    let app = state.apps.get(&new.app);
+    let scripts = app.iter().flat_map(|app| app.sql_scripts.values());
+    scripts
+        .filter(is_chosen)
+        .map(|script| {
+            Ok(Script {
+                name: script.name.clone(),
+                resource: database(script, &databases)?,
+                sql: script.render(&values)?.into(),
+            })
+        })
+        .collect()
+}
+
+fn database(script: &SqlScript, databases: &[ResourceName]) -> Result<ResourceName, Rejection> {
+    let name = &script.name;
+    let message = match (&script.resource, databases) {
+        (Some(resource), _) if databases.contains(resource) => return Ok(resource.clone()),
+        (None, [only]) => return Ok(only.clone()),
+        (_, []) => {
+            let message = format!("SQL script {name} cannot run in a resource with a custom image");
+            return Err(Rejection::new(Code::Unsupported, message)
+                .hint("to copy the data unchanged, add --no-sql-scripts"));
+        }
+        (Some(resource), _) => {
+            format!(
+                "SQL script {name} is for {resource}, which is not an SQL database of the clone"
+            )
+        }
+        (None, _) => format!("SQL script {name} does not name one of the clone's databases"),
+    };
+    let names: Vec<_> = databases.iter().map(ResourceName::to_string).collect();
+    let hint = format!(
+        "save it again: fleet config sql add {name} FILE --resource {}",
+        names.join("|")
+    );
+    Err(Rejection::new(Code::UnknownResource, message)
+        .hint(hint)
+        .candidates(names))
+}

@@ -1,0 +1,35 @@
+//! The stored state of a clone; [`crate::cloning`] has its rules.
+
+use fleet_wire::Wire;
+
+use crate::{
+    ids::SnapshotId,
+    restore::{Item, Script},
+};
+
+/// The state of a clone that does not have its data.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Cloning {
+    /// The snapshot that was taken for this clone. It is deleted afterwards.
+    #[wire(1)]
+    pub own_snapshot: Option<SnapshotId>,
+    #[wire(flatten)]
+    pub phase: ClonePhase,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum ClonePhase {
+    /// A snapshot is still being taken.
+    #[wire(2)]
+    Waiting {
+        #[wire(1)]
+        items: Vec<Item>,
+        #[wire(2)]
+        scripts: Vec<Script>,
+    },
+    #[wire(3)]
+    Restoring,
+    /// The environment has no data. It can only be destroyed or created again.
+    #[wire(4)]
+    Failed { reason: String },
+}

@@ -1,0 +1,127 @@
+//! `fleet.v1.Clones`.
+
+use fleet_model::{
+    Command, State,
+    builtin::SELF_SIGNED,
+    cloning::{Inheritance, NewClone, Origin},
+    command::EnvironmentOptions,
+    ids::{AppName, EnvironmentKey},
+    route,
+};
+use fleet_proto::v1::{self, WaitGoal, clones_server::Clones};
+use tonic::{Request, Status};
+
+use super::{Api, Reply, base_url, message, non_empty, receipt, reply, request_id, resolve};
+use crate::errors::invalid;
+
+#[tonic::async_trait]
+impl Clones for Api {
+    async fn create(
+        &self,
+        call: Request<v1::CreateCloneRequest>,
+    ) -> Reply<v1::EnvironmentResponse> {
+        let mut request = message(call);
+        let environment = request.environment.take().unwrap_or_default();
+        let id = request_id(&environment.request_id)?;
+        let (state, app) = self.target_app(&environment.app).await?;
+        let key = resolve::environment(&state, app.as_str(), &environment.name)?;
+        let origin = origin(&state, &app, &request)?;
+        // `apply` rejects a source that does not exist, unless this is a retry.
+        let source = origin.settings(&state, &app).ok().flatten();
+        let inheritance = source.map(|source| Inheritance::of(&state, source));
+        let build = inheritance
+            .as_ref()
+            .and_then(|inheritance| inheritance.build);
+        let builds = state.builds.values().filter(|build| build.app == app);
+        let build = build.or_else(|| builds.max_by_key(|build| build.id.index()));
+        let host = route::main_endpoint(&state, &key, build);
+        let chooses_scripts = request.no_sql_scripts || !request.sql_scripts.is_empty();
+        let https = ![SELF_SIGNED, ""].contains(&environment.certificate.as_str());
+        let clone = Box::new(NewClone {
+            app,
+            name: environment.name,
+            origin,
+            scripts: chooses_scripts.then_some(request.sql_scripts),
+            base_url: base_url(&host, https, &self.0.node.settings),
+        });
+        let options = EnvironmentOptions {
+            protected: environment.protected,
+            certificate: environment.certificate,
+            whitelist: environment.whitelist,
+        };
+        let command = Command::CloneEnvironment { clone, options };
+        let outcome = self.commit(&id, command).await?;
+        let mut receipt = receipt::of_environment(&outcome, &key);
+        let (goal, since) = (
+            WaitGoal::EnvironmentRunning,
+            receipt::index_before(&outcome),
+        );
+        receipt.wait = Some(receipt::wait(goal, &key, "", 0, since));
+        match &inheritance {
+            Some(inheritance) => explain(&mut receipt, &key, inheritance),
+            None if request.no_source_environment => {}
+            None => receipt.notices.push(
+                "the environment of the snapshot was destroyed, so no settings and variables are \
+                 copied"
+                    .to_owned(),
+            ),
+        }
+        let receipt = Some(receipt);
+        reply(v1::EnvironmentResponse { receipt })
+    }
+}
+
+fn origin(
+    state: &State,
+    app: &AppName,
+    request: &v1::CreateCloneRequest,
+) -> Result<Origin, Status> {
+    let names = [
+        &request.source_environment,
+        &request.snapshot,
+        &request.volume_snapshot,
+    ];
+    let [environment, snapshot, volume_snapshot] = names.map(|name| non_empty(name.clone()));
+    if names.iter().all(|name| name.is_empty())
+        || environment.is_some() && request.no_source_environment
+        || snapshot.is_some() && request.no_snapshot
+        || volume_snapshot.is_some() && request.no_volumes
+        || !request.sql_scripts.is_empty() && request.no_sql_scripts
+    {
+        return Err(invalid(
+            "a clone needs a source, and no field may be set together with its negation",
+            "see fleet/v1/clones.proto",
+        ));
+    }
+    let environment = environment.map(|name| resolve::environment(state, app.as_str(), &name));
+    Ok(Origin {
+        environment: environment.transpose()?.map(|key| key.name),
+        no_settings: request.no_source_environment,
+        snapshot,
+        no_snapshot: request.no_snapshot,
+        volume_snapshot,
+        no_volumes: request.no_volumes,
+    })
+}
+
+/// Adds what the user must know about the copied variables before the clone runs anything.
+fn explain(receipt: &mut v1::Receipt, key: &EnvironmentKey, inheritance: &Inheritance<'_>) {
+    let (EnvironmentKey { app, name }, source) = (key, &inheritance.source.key.name);
+    for variable in inheritance.database_variables() {
+        let warning = format!(
+            "{variable} is copied, so {name} would use the same database as {source}; to change \
+             that: fleet env unset {variable} -e {name} -a {app}"
+        );
+        receipt::warn(receipt, Some(warning));
+    }
+    receipt.notices.extend(
+        inheritance.domain_variables().map(|variable| {
+            format!("{variable} is not copied, because it has a domain of {source}")
+        }),
+    );
+    if inheritance.build.is_some() {
+        receipt.notices.push(format!(
+            "to run the code of {source} in it: fleet releases promote -e {name} -a {app}"
+        ));
+    }
+}

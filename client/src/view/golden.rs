@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod autoscaling;
+mod data;
 
 use fleet_proto::v1::*;
 use insta::assert_snapshot;

@@ -8,6 +8,7 @@ mod logs;
 mod registries;
 mod releases;
 mod services;
+mod sql_scripts;
 mod variables;
 mod whitelists;
 
@@ -30,6 +31,7 @@ use fleet_proto::v1::progress_server::ProgressServer;
 use fleet_proto::v1::registries_server::RegistriesServer;
 use fleet_proto::v1::releases_server::ReleasesServer;
 use fleet_proto::v1::services_server::ServicesServer;
+use fleet_proto::v1::sql_scripts_server::SqlScriptsServer;
 use fleet_proto::v1::variables_server::VariablesServer;
 use fleet_proto::v1::whitelists_server::WhitelistsServer;
 use fleet_proto::v1::{App, ErrorDetail, ListAppsResponse, ProgressLine, WaitRequest};
@@ -81,6 +83,7 @@ pub(crate) struct Script {
     /// The images of every build.
     pub(crate) images: Vec<fleet_proto::v1::BuildImage>,
     pub(crate) registries: Vec<fleet_proto::v1::AddRegistryRequest>,
+    pub(crate) sql_scripts: Vec<fleet_proto::v1::SqlScript>,
     /// The names of masked variables.
     pub(crate) masked: Vec<String>,
     /// Returned in addition to the fixed variables.
@@ -146,6 +149,7 @@ impl Fake {
             .add_service(RegistriesServer::new(self.clone()))
             .add_service(ReleasesServer::new(self.clone()))
             .add_service(ServicesServer::new(self.clone()))
+            .add_service(SqlScriptsServer::new(self.clone()))
             .add_service(LocalServer::new(self.clone()))
             .add_service(LogsServer::new(self.clone()))
             .add_service(WhitelistsServer::new(self.clone()))

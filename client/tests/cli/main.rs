@@ -26,6 +26,7 @@ mod registries;
 mod releases;
 mod repository;
 mod run;
+mod sql;
 mod transcript;
 mod uploads;
 mod verbs;

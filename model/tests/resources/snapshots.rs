@@ -1,5 +1,6 @@
 //! Snapshots of a database and a volume: taking, replicating, scheduling and expiring them.
 
+mod clones;
 mod destruction;
 mod restores;
 

@@ -1,0 +1,147 @@
+//! Snapshot tests of the views of resources, volumes and their snapshots.
+
+use fleet_proto::v1::*;
+use insta::assert_snapshot;
+
+use super::{at, prod};
+use crate::output::to_json;
+use crate::view::{DescriptionView, SnapshotList, restore_plan};
+
+fn part(name: &str, kind: SnapshotType) -> SnapshotPart {
+    SnapshotPart {
+        snapshot: "prod-20150608-1300".to_owned(),
+        r#type: kind.into(),
+        name: name.to_owned(),
+        size_bytes: 3 << 30,
+        taken: at("2015-06-08 13:00:02Z"),
+    }
+}
+
+fn resource(name: &str, kind: &str, snapshots: Option<SnapshotSummary>) -> Resource {
+    Resource {
+        name: name.to_owned(),
+        r#type: kind.to_owned(),
+        status: ResourceStatus::Running.into(),
+        node: "b".to_owned(),
+        copies: snapshots.is_some().into(),
+        snapshots,
+        ..Default::default()
+    }
+}
+
+fn with_data() -> EnvironmentDescription {
+    let summary = |last_verified| SnapshotSummary {
+        last: Some(part("main", SnapshotType::Database)),
+        last_verified,
+        ..Default::default()
+    };
+    let volume = Volume {
+        name: "uploads".to_owned(),
+        node: "c".to_owned(),
+        status: VolumeStatus::Available.into(),
+        services: vec!["www".to_owned()],
+        snapshots: Some(summary(false)),
+        ..Default::default()
+    };
+    EnvironmentDescription {
+        releases: Vec::new(),
+        endpoints: Vec::new(),
+        resources: vec![
+            resource("main", "postgres", Some(summary(true))),
+            resource("pages", "memcached", None),
+            resource("queue", "redis", Some(SnapshotSummary::default())),
+        ],
+        volumes: vec![volume],
+        snapshot_schedule: Some(SnapshotSchedule {
+            enabled: true,
+            time: "13:00".to_owned(),
+            keep: 7,
+        }),
+        ..prod()
+    }
+}
+
+/// Returns the text below the properties.
+fn sections(description: &EnvironmentDescription) -> String {
+    let text = DescriptionView::from(description).text(false);
+    text.split_once("\n\n").unwrap().1.to_owned()
+}
+
+#[test]
+fn describe_shows_the_only_copy_and_the_last_snapshot() {
+    assert_snapshot!(
+        "describe_data",
+        DescriptionView::from(&with_data()).text(false)
+    );
+}
+
+#[test]
+fn describe_shows_what_a_lost_node_had() {
+    let mut description = with_data();
+    for resource in description.resources.iter_mut().filter(|r| r.copies > 0) {
+        (resource.status, resource.node_lost) = (ResourceStatus::Lost.into(), true);
+        resource.reason = "has its only copy on node b, which is lost".to_owned();
+    }
+    assert_snapshot!("describe_lost", sections(&description));
+    description.resources.remove(0);
+    assert!(!sections(&description).contains("fleet snapshot restore"));
+}
+
+#[test]
+fn describe_shows_the_writes_that_a_restore_lost() {
+    let mut description = with_data();
+    let summary = description.resources[0].snapshots.as_mut().unwrap();
+    summary.restored_from = "prod-20150608-1300".to_owned();
+    summary.missing_from = at("2015-06-08 13:00:02Z");
+    summary.missing_until = at("2015-06-09 02:40:00Z");
+    description.volumes.clear();
+    description.snapshot_failure = "snapshot prod-20150609-1300 failed: disk is full".to_owned();
+    assert_snapshot!("describe_restored", sections(&description));
+}
+
+#[test]
+fn describe_shows_why_a_clone_failed() {
+    let description = EnvironmentDescription {
+        failure: "script 10 failed:\nERROR: \x1b[31mno table".to_owned(),
+        releases: Vec::new(),
+        endpoints: Vec::new(),
+        ..prod()
+    };
+    assert_snapshot!("describe_failed_clone", sections(&description));
+}
+
+#[test]
+fn snapshot_list_has_the_columns_of_anchor_fleet() {
+    let parts = vec![
+        part("main", SnapshotType::Database),
+        part("uploads", SnapshotType::Volume),
+    ];
+    let daily = Snapshot {
+        name: "prod-20150608-1300".to_owned(),
+        app: "ancora".to_owned(),
+        environment: "prod".to_owned(),
+        trigger: SnapshotTrigger::Automated.into(),
+        status: SnapshotStatus::Available.into(),
+        verification: SnapshotVerification::Passed.into(),
+        size_bytes: 6 << 30,
+        copies: 2,
+        created: at("2015-06-08 13:00:00Z"),
+        parts: parts.clone(),
+        ..Default::default()
+    };
+    let failed = Snapshot {
+        name: "before-upgrade".to_owned(),
+        trigger: SnapshotTrigger::Manual.into(),
+        status: SnapshotStatus::Failed.into(),
+        verification: 0,
+        reason: "disk is full".to_owned(),
+        size_bytes: 0,
+        copies: 0,
+        ..daily.clone()
+    };
+    let list = SnapshotList::new(&[failed, daily.clone()]);
+    assert_snapshot!("snapshot_list", list.text(false));
+    assert_snapshot!("snapshot_list_wide", list.text(true));
+    assert_snapshot!("snapshot_list_json", to_json(&SnapshotList::new(&[daily])));
+    assert_snapshot!("restore_plan", restore_plan("prod", &parts));
+}

@@ -1,0 +1,316 @@
+//! Clones: what they copy, their SQL scripts, and their failures.
+
+use fleet_model::{
+    Command, Detail,
+    cloning::{Inheritance, NewClone, Origin},
+    command::{
+        Code, EnvironmentOptions, Setting, SnapshotCommand, SqlScriptChange, TransferStep,
+        VariableChange,
+    },
+    environment::Environment,
+    goal::{Goal, Progress},
+    ids::{EnvironmentKey, ResourceName},
+    plan::transfers::Direction,
+    snapshot::SourceKind,
+    sql_script::{MAX_SCRIPT_BYTES, MAX_SCRIPTS, SqlScript},
+    time::Millis,
+};
+use fleet_wire::Wire as _;
+
+use super::{Shop, failed, shop};
+use crate::common::{app, count, environment, prod};
+
+fn qa() -> EnvironmentKey {
+    environment("shop/qa")
+}
+
+fn from_prod() -> Origin {
+    Origin {
+        environment: Some(prod().name),
+        ..Origin::default()
+    }
+}
+
+fn from_snapshot(name: &str) -> Origin {
+    Origin {
+        snapshot: Some(name.to_owned()),
+        ..Origin::default()
+    }
+}
+
+impl Shop {
+    fn try_command(&mut self, command: Command) -> Result<Detail, Code> {
+        let result = self.commit(command).map_err(|rejection| rejection.code);
+        self.fleet.plan();
+        result
+    }
+
+    fn clone_with(&mut self, origin: Origin, scripts: Option<&[&str]>) -> Result<Detail, Code> {
+        let clone = Box::new(NewClone {
+            app: app("shop"),
+            name: "qa".to_owned(),
+            origin,
+            scripts: scripts.map(|names| names.iter().map(ToString::to_string).collect()),
+            base_url: "http://web.qa.test".to_owned(),
+        });
+        let options = EnvironmentOptions::default();
+        let command = Command::CloneEnvironment { clone, options };
+        assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(&command));
+        self.try_command(command)
+    }
+
+    fn save_script(&mut self, name: &str, resource: Option<&str>, text: &str) -> Result<(), Code> {
+        let script = SqlScript {
+            name: name.to_owned(),
+            resource: resource.map(|name| ResourceName::parse(name).unwrap()),
+            text: text.into(),
+        };
+        let change = SqlScriptChange::Save(script);
+        self.try_command(Command::SqlScript(app("shop"), change))
+            .map(drop)
+    }
+
+    fn promote_qa(&mut self) -> Result<Detail, Code> {
+        self.try_command(Command::Promote {
+            environment: qa(),
+            reference: None,
+            force: false,
+        })
+    }
+
+    fn qa(&self) -> &Environment {
+        let qa = &self.state().environments[&qa()];
+        assert_eq!(Environment::decode(&qa.encode()).as_ref(), Ok(qa));
+        qa
+    }
+
+    fn data_of_qa(&self) -> Vec<String> {
+        let sources = self.state().snapshot_sources(&qa());
+        sources.into_iter().map(|source| source.name.name).collect()
+    }
+
+    fn creation(&self) -> Progress {
+        Goal::Created(qa()).progress(self.state(), &[])
+    }
+}
+
+#[test]
+fn a_clone_starts_nothing_until_its_scripts_have_run_in_order() {
+    let mut shop = shop();
+    shop.save_script("20-url", Some("main"), "'{{base_url}}'")
+        .unwrap();
+    shop.save_script("10-name", None, "'{{environment}}'")
+        .unwrap();
+    shop.clone_with(from_prod(), None).unwrap();
+    shop.save_script("30-too-late", None, "x").unwrap();
+    assert_eq!(shop.promote_qa(), Err(Code::NotReady));
+    assert!(shop.qa().cloning.is_some());
+    shop.store();
+
+    let (work, task) = shop.begin().unwrap();
+    let Direction::Load { scripts, .. } = task.direction else {
+        panic!("{task:?}");
+    };
+    let sql: Vec<_> = scripts.iter().map(|script| &*script.sql).collect();
+    assert_eq!(sql, ["'qa'", "'http://web.qa.test'"]);
+    assert_eq!(
+        shop.state().restores.len(),
+        1,
+        "the snapshot is also being verified"
+    );
+    assert_eq!(
+        (shop.promote_qa(), shop.data_of_qa()),
+        (Err(Code::NotReady), vec![])
+    );
+
+    shop.step(work, TransferStep::Loaded).unwrap();
+    shop.run_leader();
+    assert_eq!(
+        shop.creation(),
+        Progress::Reached("environment qa is RUNNING".into())
+    );
+    assert_eq!(shop.data_of_qa(), ["main", "uploads"]);
+    let main = shop
+        .state()
+        .resources
+        .values()
+        .find(|r| r.key.environment == qa());
+    assert_ne!(main.unwrap().password, shop.main().password);
+    assert!(shop.names().is_empty());
+    shop.promote_qa().unwrap();
+}
+
+#[test]
+fn a_failed_clone_has_no_data_and_can_be_created_again() {
+    let mut shop = shop();
+    let volumes = shop.state().volumes.clone();
+    shop.clone_with(from_prod(), None).unwrap();
+    assert_eq!(shop.clone_with(from_prod(), None), Err(Code::AlreadyExists));
+    shop.store();
+    shop.attempt(failed("script 10 failed"));
+    let failure = "environment qa could not be created: script 10 failed";
+    assert_eq!(shop.creation(), Progress::Failed(failure.to_owned()));
+    assert_eq!(
+        (&shop.state().volumes, shop.state().resources.len()),
+        (&volumes, 1)
+    );
+    assert!(shop.names().is_empty());
+    assert_eq!(shop.promote_qa(), Err(Code::NotReady));
+
+    shop.clone_with(from_prod(), None).unwrap();
+    shop.attempt(failed("disk is full"));
+    assert!(shop.qa().clone_failure().unwrap().ends_with("disk is full"));
+
+    shop.clone_with(from_prod(), None).unwrap();
+    shop.run_leader();
+    assert_eq!(shop.qa().cloning, None);
+}
+
+#[test]
+fn a_clone_can_be_destroyed_in_any_phase() {
+    for restoring in [false, true] {
+        let mut shop = shop();
+        let volumes = shop.state().volumes.clone();
+        shop.clone_with(from_prod(), None).unwrap();
+        if restoring {
+            shop.store();
+            assert!(shop.copy_part());
+        }
+        shop.try_command(Command::DestroyEnvironment { environment: qa() })
+            .unwrap();
+        assert!(!shop.state().environments.contains_key(&qa()));
+        assert!(shop.names().is_empty() && shop.state().restores.is_empty());
+        assert_eq!(shop.state().volumes, volumes);
+    }
+}
+
+#[test]
+fn a_clone_inherits_neither_the_protection_nor_the_domains_of_its_source() {
+    let mut shop = Shop::new(1);
+    let set = [
+        ("CACHE", "rediss://cache.test"),
+        ("DOMAIN", "shop.test"),
+        ("HOME_URL", "https://shop.test"),
+    ];
+    let change = VariableChange {
+        set: set.map(|(name, value)| (name.into(), value.into())).into(),
+        ..VariableChange::default()
+    };
+    let environment = prod();
+    shop.fleet.commit(Command::SetVariables {
+        environment,
+        change,
+    });
+    let web = count(1, |web| web.domains = vec!["www.${DOMAIN}".to_owned()]);
+    shop.fleet.promote("second", &[("web", web)]);
+    shop.finish();
+    for setting in [
+        Setting::Protected(prod(), true),
+        Setting::Maintenance(prod(), true),
+        Setting::Guard(prod(), Millis::seconds(7)),
+    ] {
+        shop.fleet.commit(Command::Set(setting));
+    }
+
+    shop.clone_with(from_prod(), None).unwrap();
+    let (settings, names) = (&shop.qa().settings, shop.qa().variables.keys());
+    assert!(!settings.protected && !settings.maintenance);
+    assert_eq!(settings.guard, Millis::seconds(7));
+    assert_eq!(
+        names.map(|name| &**name).collect::<Vec<_>>(),
+        ["CACHE", "HOME_URL"]
+    );
+    let inheritance = Inheritance::of(shop.state(), &shop.state().environments[&prod()]);
+    let shared: Vec<_> = inheritance
+        .database_variables()
+        .map(|name| &**name)
+        .collect();
+    assert_eq!(shared, ["CACHE"]);
+}
+
+#[test]
+fn the_options_select_the_data() {
+    let volumes_of = |name: &str, origin| Origin {
+        volume_snapshot: Some(name.to_owned()),
+        ..origin
+    };
+    let no_snapshot = || Origin {
+        no_snapshot: true,
+        ..from_prod()
+    };
+    let no_volumes = Origin {
+        no_volumes: true,
+        ..from_prod()
+    };
+    let mut shop = shop();
+    shop.take("db", Some(SourceKind::Resource));
+    shop.take("files", Some(SourceKind::Volume));
+    for (origin, expected) in [
+        (no_snapshot(), Ok("")),
+        (no_volumes, Ok("main")),
+        (from_snapshot("db"), Ok("main")),
+        (volumes_of("files", no_snapshot()), Ok("uploads")),
+        (volumes_of("files", from_prod()), Ok("main uploads")),
+        (volumes_of("files", from_snapshot("db")), Ok("main uploads")),
+        (volumes_of("db", from_prod()), Err(Code::NoData)),
+        (from_snapshot("other"), Err(Code::UnknownSnapshot)),
+    ] {
+        let result = shop.clone_with(origin.clone(), None);
+        shop.run_leader();
+        let data = result.map(|_| shop.data_of_qa().join(" "));
+        assert_eq!(data, expected.map(str::to_owned), "{origin:?}");
+        let destroyed = shop.request(SnapshotCommand::DestroyEnvironment(qa()));
+        assert_eq!(destroyed.is_ok(), expected.is_ok());
+        assert_eq!(shop.names(), ["db", "files"]);
+    }
+}
+
+#[test]
+fn a_source_with_lost_data_is_cloned_only_from_a_named_snapshot() {
+    let mut shop = shop();
+    shop.take("earlier", Some(SourceKind::Resource));
+    shop.lose(shop.process().1);
+    assert_eq!(shop.clone_with(from_prod(), None), Err(Code::NoData));
+    shop.clone_with(from_snapshot("earlier"), None).unwrap();
+}
+
+#[test]
+fn a_script_that_cannot_run_is_never_skipped_silently() {
+    let mut shop = shop();
+    shop.save_script("good", None, "x").unwrap();
+    shop.save_script("typo", Some("mian"), "x").unwrap();
+    assert_eq!(
+        shop.clone_with(from_prod(), None),
+        Err(Code::UnknownResource)
+    );
+    assert_eq!(
+        shop.clone_with(from_prod(), Some(&["god"])),
+        Err(Code::UnknownScript)
+    );
+    assert!(shop.names().is_empty());
+    shop.clone_with(from_prod(), Some(&["good"])).unwrap();
+}
+
+#[test]
+fn scripts_have_limits() {
+    let mut shop = Shop::new(1);
+    let largest = "x".repeat(MAX_SCRIPT_BYTES);
+    for (name, text, code) in [
+        ("../a", "x", Code::InvalidName),
+        ("a", " \n", Code::InvalidValue),
+        ("a", "x\0", Code::InvalidValue),
+        ("a", "{{typo}}", Code::InvalidValue),
+        ("a", &format!("{largest}x"), Code::LimitReached),
+    ] {
+        assert_eq!(
+            shop.save_script(name, None, text),
+            Err(code),
+            "{name} {text:.20}"
+        );
+    }
+    for number in 0..MAX_SCRIPTS {
+        shop.save_script(&number.to_string(), None, "x").unwrap();
+    }
+    shop.save_script("0", None, &largest).unwrap();
+    assert_eq!(shop.save_script("more", None, "x"), Err(Code::LimitReached));
+}

@@ -128,33 +128,27 @@ async fn proxy(session: &mut Session, options: ResourceProxyArgs) -> Result {
         ));
     }
     let (resource, credentials) = get(session, options.resource).await?;
-    let credentials = credentials.ok_or_else(|| not_running(&resource))?;
-    let standard_port = u16::try_from(credentials.port)
-        .ok()
-        .filter(|&port| port != 0);
-    let standard_port = standard_port.ok_or_else(|| {
-        Failure::failed(format!("the URL of resource {} has no port", resource.name))
-            .hint("fleet proxy HOST:PORT")
-    })?;
-    let (service, host, port) = if resource.status() == ResourceStatus::External {
-        (None, credentials.host, standard_port)
-    } else {
-        process(&resource)?;
-        // Without a container, the server listens on its port of the node.
-        let on_node = resource
-            .address
-            .rsplit_once(':')
-            .filter(|_| resource.image.is_empty());
-        let port = on_node
-            .and_then(|(_, port)| port.parse().ok())
-            .unwrap_or(standard_port);
-        // Unlike the name of the process, this name stays valid after a restart.
-        (
-            Some(format!("resource-{}", resource.name)),
-            "localhost".to_owned(),
-            port,
-        )
+    let (service, host, standard_port) = match (resource.status(), credentials) {
+        (ResourceStatus::External, Some(credentials)) => (None, credentials.host, credentials.port),
+        _ => {
+            process(&resource)?;
+            // Unlike the name of the process, this name stays valid after a restart.
+            let service = format!("resource-{}", resource.name);
+            (Some(service), "localhost".to_owned(), resource.port)
+        }
     };
+    let Ok(standard_port @ 1..) = u16::try_from(standard_port) else {
+        let message = format!("the URL of resource {} has no port", resource.name);
+        return Err(Failure::failed(message).hint("fleet proxy HOST:PORT"));
+    };
+    // Without a container, the server listens on its port of the node.
+    let on_node = resource
+        .address
+        .rsplit_once(':')
+        .filter(|_| resource.image.is_empty());
+    let port = on_node
+        .and_then(|(_, port)| port.parse().ok())
+        .unwrap_or(standard_port);
     let local_port = options.port.unwrap_or(standard_port);
     let options = ProxyArgs {
         forwards: vec![Forward {

@@ -7,6 +7,7 @@ mod environments;
 mod logs;
 mod registries;
 mod releases;
+mod resources;
 mod services;
 mod sql_scripts;
 mod variables;
@@ -30,6 +31,7 @@ use fleet_proto::v1::logs_server::LogsServer;
 use fleet_proto::v1::progress_server::ProgressServer;
 use fleet_proto::v1::registries_server::RegistriesServer;
 use fleet_proto::v1::releases_server::ReleasesServer;
+use fleet_proto::v1::resources_server::ResourcesServer;
 use fleet_proto::v1::services_server::ServicesServer;
 use fleet_proto::v1::sql_scripts_server::SqlScriptsServer;
 use fleet_proto::v1::variables_server::VariablesServer;
@@ -148,6 +150,7 @@ impl Fake {
             .add_service(ClusterServer::new(self.clone()))
             .add_service(RegistriesServer::new(self.clone()))
             .add_service(ReleasesServer::new(self.clone()))
+            .add_service(ResourcesServer::new(self.clone()))
             .add_service(ServicesServer::new(self.clone()))
             .add_service(SqlScriptsServer::new(self.clone()))
             .add_service(LocalServer::new(self.clone()))

@@ -25,6 +25,7 @@ mod reference;
 mod registries;
 mod releases;
 mod repository;
+mod resources;
 mod run;
 mod sql;
 mod transcript;

@@ -5,6 +5,7 @@ mod clones;
 mod crashes;
 mod databases;
 mod durability;
+mod engines;
 mod examples;
 mod full_disk;
 mod gate;

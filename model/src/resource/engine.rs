@@ -51,7 +51,8 @@ pub enum Runtime<'a> {
 /// last argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tool {
-    /// The interactive client. Without a terminal it executes stdin.
+    /// The interactive client. Without a terminal it executes stdin. Those of Redis and Memcached
+    /// continue after an error.
     Console,
     /// Executes the SQL on stdin.
     Sql,
@@ -301,5 +302,49 @@ impl Engine {
         let shell = if self.is_sql() { "bash" } else { "sh" };
         let line = format!(r#"eval "$FLEET_SCRIPT"; do_{action} "$@""#);
         vec![shell.into(), "-c".into(), line, self.name().into()]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::manifest::interpolated;
+
+    #[test]
+    fn a_version_selects_the_packages_of_its_series() {
+        for (engine, installed, version, offered) in [
+            (Engine::Postgres, "15, 16", None, true),
+            (Engine::Postgres, "15, 16", Some("16.2-alpine"), true),
+            (Engine::Postgres, "15, 16", Some("latest"), true),
+            (Engine::Postgres, "15, 16", Some("1"), false),
+            (Engine::Postgres, "9.5", Some("9.6.24"), false),
+            (Engine::Postgis, "15", Some("15-3.3"), true),
+            (Engine::Mariadb, "10.11.6", Some("10.11.2"), true),
+            (Engine::Mariadb, "10.11.6", Some("10.1"), false),
+            (Engine::Redis, "7.0.15", Some("7"), true),
+            (Engine::Redis, "7.0.15", Some("7.2"), false),
+        ] {
+            assert_eq!(engine.offers(installed, version), offered, "{version:?}");
+        }
+    }
+
+    #[test]
+    fn each_command_has_a_function_and_is_not_changed_by_the_worker() {
+        use Tool::{Console, Dump, Export, Import, Restore, Sql};
+        for engine in Engine::ALL {
+            let tools = [Console, Sql, Export, Import, Dump, Restore].map(|tool| engine.tool(tool));
+            let check = Some(engine.readiness().argv).filter(|argv| !argv.is_empty());
+            for argv in tools
+                .into_iter()
+                .chain([check, Some(engine.call("serve"))])
+                .flatten()
+            {
+                let line = &argv[2];
+                assert_eq!(&interpolated(line, |_| None), line);
+                let function = line.split(' ').find(|word| word.starts_with("do_"));
+                let definition = format!("\n{}() {{", function.unwrap_or_default());
+                assert!(engine.script().contains(&definition), "{argv:?}");
+            }
+        }
     }
 }

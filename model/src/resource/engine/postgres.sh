@@ -98,10 +98,14 @@ readonly EMPTY_DATABASE="
     END \$\$;
     CREATE SCHEMA public;"
 
-# The role app exists in every instance, with its own password.
+# The role app exists in every instance, with its own password. Other roles may exist too, and the
+# role postgres of old images cannot be dropped.
 do_dump() {
-    pg_dumpall --clean --if-exists |
-        LC_ALL=C sed -E '1,/^\\connect /{ /^(DROP ROLE IF EXISTS|CREATE ROLE|ALTER ROLE) app(;| WITH )/d; }'
+    # shellcheck disable=SC2016
+    pg_dumpall --clean --if-exists | LC_ALL=C sed -E '1,/^\\connect /{
+        /^(DROP ROLE |ALTER ROLE app WITH )/d
+        s/^CREATE ROLE .*;$/DO $role$ BEGIN & EXCEPTION WHEN duplicate_object THEN END $role$;/
+    }'
 }
 
 do_restore() {

@@ -150,6 +150,7 @@ fn to_api(state: &State, resource: &Resource) -> v1::Resource {
         address: or_empty(resource.address.as_ref()),
         services,
         created: Some(instant(resource.created)),
+        port: definition.port.into(),
         commands: definition.engine().map(commands),
         snapshots: resource
             .data(state)

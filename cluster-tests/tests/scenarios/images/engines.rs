@@ -1,0 +1,287 @@
+//! The commands of resources work with each engine, from images and from a node's packages.
+
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::cli::{Cli, Output};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::images::{self, DEADLINE, Project, Registry};
+use fleet_cluster_tests::programs::run;
+use fleet_cluster_tests::terminal::Terminal;
+use fleet_cluster_tests::{faults, long_run, wait};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+
+use super::isolated;
+
+const POSTGRES_AND_REDIS: [&str; 2] = ["postgres:17", "redis:7.2"];
+const MARIADB_AND_MEMCACHED: [&str; 2] = ["mariadb:11.4", "memcached:1.6"];
+
+#[derive(Clone, Copy)]
+enum Runtime {
+    Images,
+    Packages,
+}
+
+#[test]
+fn postgres_and_redis_from_images() -> Result<()> {
+    scenario(Runtime::Images, POSTGRES_AND_REDIS, postgres_and_redis)
+}
+
+#[test]
+fn postgres_and_redis_from_packages() -> Result<()> {
+    scenario(Runtime::Packages, POSTGRES_AND_REDIS, postgres_and_redis)
+}
+
+#[test]
+fn mariadb_and_memcached_from_images() -> Result<()> {
+    if !long_run() {
+        return Ok(());
+    }
+    scenario(
+        Runtime::Images,
+        MARIADB_AND_MEMCACHED,
+        mariadb_and_memcached,
+    )
+}
+
+#[test]
+fn mariadb_and_memcached_from_packages() -> Result<()> {
+    if !long_run() {
+        return Ok(());
+    }
+    scenario(
+        Runtime::Packages,
+        MARIADB_AND_MEMCACHED,
+        mariadb_and_memcached,
+    )
+}
+
+async fn postgres_and_redis(cluster: &mut Cluster, app: &Project) -> Result<()> {
+    let cli = &app.cli;
+    export_and_import(app).await?;
+    cli.expect_failure(
+        1,
+        &["already exists", "--replace"],
+        &["resources", "import", "main", "-f", "main.sql"],
+    )
+    .await?;
+
+    let mut terminal = Terminal::spawn(cli.command(&["resources", "console", "main"])?, 24, 80)?;
+    terminal.expect("app=#").await?;
+    terminal.press("\\q\r").await?;
+    ensure!(terminal.exit_code().await? == Some(0));
+
+    // The server must ask for the password, although the connection comes from its loopback device.
+    let startup = b"\0\0\0\x12\0\x03\0\0user\0app\0\0";
+    let reply: [u8; 9] = through_proxy(cli, "main", startup).await?;
+    ensure!(
+        matches!(reply, [b'R', .., method] if method != 0),
+        "{reply:?}"
+    );
+    ensure!(&through_proxy::<7>(cli, "cache", b"PING\r\n").await? == b"-NOAUTH");
+
+    console(app, "cache", "SET exported 1").await?;
+    cli.ok(&["resources", "export", "cache", "-f", "cache.rdb"])
+        .await?;
+    console(app, "cache", "SET later 1").await?;
+    let import = |file| ["resources", "import", "cache", "--replace", "-f", file];
+    cli.expect_failure(1, &["not a complete RDB file"], &import("main.sql"))
+        .await?;
+    cli.ok(&import("cache.rdb")).await?;
+
+    power_cycle(cluster, app).await?;
+    ensure!(console(app, "cache", "KEYS *").await? == "exported\n");
+
+    // An interrupted initialisation leaves a directory that has some of the files.
+    let interrupt = "cd $FLEET_MOUNT_RESOURCE && mv data staging && rm -r staging/global";
+    // The server may exit before this command has.
+    cli.run(&["exec", "resource-main", interrupt]).await?;
+    cli.ok(&["database", "reboot", "prod", "--wait"]).await?;
+    console(app, "main", "CREATE TABLE notes (id int);")
+        .await
+        .map(drop)
+}
+
+async fn mariadb_and_memcached(cluster: &mut Cluster, app: &Project) -> Result<()> {
+    export_and_import(app).await?;
+    let wrong = "FLEET_PASSWORD= bash -c 'eval \"$FLEET_SCRIPT\"; do_ready'";
+    app.cli
+        .expect_failure(1, &["Access denied"], &["exec", "resource-main", wrong])
+        .await?;
+
+    ensure!(console(app, "cache", "set key 0 0 1\r\nx\r\n").await? == "STORED\r\n");
+    ensure!(&through_proxy::<9>(&app.cli, "cache", b"get key\r\n").await? == b"VALUE key");
+    app.cli
+        .expect_failure(1, &["has no export"], &["resources", "export", "cache"])
+        .await?;
+    power_cycle(cluster, app).await
+}
+
+/// Leaves the table `notes` with the row `first`, and its export in `main.sql`.
+async fn export_and_import(app: &Project) -> Result<()> {
+    let cli = &app.cli;
+    let script = "CREATE TABLE notes (text text);\nINSERT INTO notes VALUES ('first');\n\
+                  SELECT missing;\nINSERT INTO notes VALUES ('after the error');";
+    let failed = with_input(app, script, &["database", "connect", "prod"]).await?;
+    ensure!(
+        failed.code != 0 && failed.stderr.contains("missing"),
+        "{failed}"
+    );
+
+    cli.ok(&["resources", "export", "main", "-f", "main.sql"])
+        .await?;
+    let export = std::fs::read_to_string(app.dir.join("main.sql"))?;
+    ensure!(
+        export.contains("first") && !export.contains("after the error"),
+        "{export}"
+    );
+    let dump = cli.ok(&["database", "dump", "prod"]).await?;
+    ensure!(
+        dump.stdout.lines().count() == export.lines().count(),
+        "{dump}"
+    );
+    cli.expect_failure(1, &["absent"], &["database", "dump", "prod", "absent"])
+        .await?;
+
+    // The export of a database that is gone fails, and must leave the earlier file.
+    console(app, "main", "CREATE DATABASE other;").await?;
+    let connect = ["database", "connect", "prod", "other"];
+    ensure!(with_input(app, "DROP DATABASE app;", &connect).await?.code == 0);
+    let files = images::entries(&app.dir).len();
+    cli.expect_failure(1, &[], &["resources", "export", "main", "-f", "main.sql"])
+        .await?;
+    ensure!(std::fs::read_to_string(app.dir.join("main.sql"))? == export);
+    ensure!(images::entries(&app.dir).len() == files);
+    ensure!(
+        with_input(app, "CREATE DATABASE app;", &connect)
+            .await?
+            .code
+            == 0
+    );
+    cli.ok(&["resources", "import", "main", "-f", "main.sql"])
+        .await?;
+
+    console(app, "main", "INSERT INTO notes VALUES ('second');").await?;
+    let replace = ["resources", "import", "main", "--replace"];
+    let (truncated, _) = export.split_once("first").context("no row")?;
+    let refused = with_input(app, truncated, &replace).await?;
+    ensure!(
+        refused.code == 1 && refused.stderr.contains("incomplete"),
+        "{refused}"
+    );
+    ensure!(notes(app).await?.contains("second"));
+    let replaced = with_input(app, &export, &replace).await?;
+    ensure!(replaced.code == 0, "{replaced}");
+    let rows = notes(app).await?;
+    ensure!(rows.contains("first") && !rows.contains("second"), "{rows}");
+    Ok(())
+}
+
+/// Kills all processes of the node, and waits until both resources run again and `main` has its rows.
+async fn power_cycle(cluster: &mut Cluster, app: &Project) -> Result<()> {
+    faults::power_off(&cluster.nodes[0]).await?;
+    cluster.nodes[0].start().await?;
+    wait::until_within("the resources", DEADLINE, async || {
+        console(app, "cache", "").await?;
+        ensure!(notes(app).await?.contains("first"));
+        Ok(())
+    })
+    .await
+}
+
+async fn notes(app: &Project) -> Result<String> {
+    console(app, "main", "SELECT text FROM notes;").await
+}
+
+async fn console(app: &Project, resource: &str, input: &str) -> Result<String> {
+    let output = with_input(app, input, &["resources", "console", resource]).await?;
+    ensure!(output.code == 0, "{output}");
+    Ok(output.stdout)
+}
+
+async fn with_input(app: &Project, input: &str, arguments: &[&str]) -> Result<Output> {
+    app.write("input", input)?;
+    app.cli
+        .with_stdin(&app.dir.join("input"))
+        .run(arguments)
+        .await
+}
+
+/// Sends `request` through `resources proxy`, and returns the start of the reply.
+async fn through_proxy<const N: usize>(
+    cli: &Cli,
+    resource: &str,
+    request: &[u8],
+) -> Result<[u8; N]> {
+    let mut proxy = cli.spawn(&["resources", "proxy", resource, "-p", "0"])?;
+    let mut lines = BufReader::new(proxy.stdout.take().context("no stdout")?).lines();
+    let exchange = async {
+        let line = lines.next_line().await?.context("the proxy has exited")?;
+        let mut socket = TcpStream::connect(line.split(' ').nth(1).context("no address")?).await?;
+        socket.write_all(request).await?;
+        let mut reply = [0; N];
+        socket.read_exact(&mut reply).await?;
+        anyhow::Ok(reply)
+    };
+    let reply = tokio::time::timeout(DEADLINE, exchange).await?;
+    proxy.kill().await?;
+    reply
+}
+
+/// Deploys the resources `main` and `cache`, with the types of the two base images, and runs `test`.
+fn scenario(
+    runtime: Runtime,
+    bases: [&str; 2],
+    test: impl AsyncFnOnce(&mut Cluster, &Project) -> Result<()>,
+) -> Result<()> {
+    if images::check_machine().is_ok() {
+        images::base_image(bases[1])?;
+    }
+    let [main, cache] = bases.map(|base| base.split_once(':').map_or(base, |(name, _)| name));
+    isolated(bases[0], async {
+        let packages = tempfile::tempdir()?;
+        let (mut cluster, _registry) = match runtime {
+            Runtime::Images => {
+                let cluster = Cluster::start(1).await?;
+                let registry = Registry::start_mirror(&cluster, bases[0]).await?;
+                registry.add_base(bases[1])?;
+                (cluster, Some(registry))
+            }
+            Runtime::Packages => {
+                install(&bases, packages.path())?;
+                let settings = format!("resource_packages = '{main},{cache}'");
+                (Cluster::start_configured(1, &settings).await?, None)
+            }
+        };
+        let app = Project::create(&cluster, "notes").await?;
+        app.write(
+            "fleet.yml",
+            &format!(
+                "resources: {{main: {{type: {main}}}, cache: {{type: {cache}}}}}\n\
+                 services: {{web: {{command: sleep infinity, resources: [main, cache]}}}}\n"
+            ),
+        )?;
+        app.deploy().await?;
+        test(&mut cluster, &app).await?;
+        cluster.end()
+    })
+}
+
+/// Adds the Debian packages of base images to `/usr` of this mount namespace, so that the machine
+/// needs no database servers.
+fn install(bases: &[&str], directory: &std::path::Path) -> Result<()> {
+    for base in bases {
+        let files = images::entries(&images::base_image(base)?).into_iter();
+        let layer = files.max_by_key(|file| file.metadata().map_or(0, |found| found.len()));
+        let mut tar = Command::new("tar");
+        run(tar
+            .arg("-C")
+            .arg(directory)
+            .arg("-xf")
+            .arg(layer.context("no layer")?)
+            .arg("usr"))?;
+    }
+    let options = format!("lowerdir=/usr:{}/usr", directory.display());
+    run(Command::new("mount").args(["-t", "overlay", "-o", &options, "overlay", "/usr"])).map(drop)
+}

@@ -33,6 +33,8 @@ struct PortView {
     /// Absent for an internal port.
     outside: Option<u32>,
     inside: u32,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    udp: bool,
 }
 
 impl From<&ServicePort> for PortView {
@@ -40,6 +42,7 @@ impl From<&ServicePort> for PortView {
         Self {
             outside: (port.outside != 0).then_some(port.outside),
             inside: port.inside,
+            udp: port.udp,
         }
     }
 }
@@ -96,6 +99,7 @@ impl ServiceList {
     pub(crate) fn hosts(&self) -> String {
         let port = |port: &PortView| match port.outside {
             Some(outside) => format!("{outside}:{}", port.inside),
+            None if port.udp => format!("{}/udp", port.inside),
             None => port.inside.to_string(),
         };
         let ports = |service: &ServiceView| Vec::from_iter(service.ports.iter().map(port));

@@ -11,6 +11,7 @@ mod full_disk;
 mod gate;
 mod jobs;
 mod lifecycle;
+mod links;
 mod prebuilt;
 mod resources;
 mod sessions;

@@ -147,6 +147,7 @@ impl services_server::Services for Fake {
                 format!("{name}.prod.myapp.localhost")
             },
             ports: vec![ServicePort {
+                udp: false,
                 outside,
                 inside: 5000,
             }],

@@ -1,7 +1,8 @@
 //! Namespaces, shell commands and polling.
 
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::os::fd::AsFd;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -121,6 +122,15 @@ pub(crate) fn try_sh(script: &str) -> Result<String, String> {
 
 pub(crate) fn sh(script: &str) -> String {
     try_sh(script).unwrap_or_else(|error| panic!("{script}: {error}"))
+}
+
+pub(crate) fn assert_connected(client: &TcpStream, program: &TcpStream) {
+    for (mut from, mut to) in [(client, program), (program, client)] {
+        let mut received = [0; 4];
+        from.write_all(b"ping").unwrap();
+        to.read_exact(&mut received).unwrap();
+        assert_eq!(&received, b"ping");
+    }
 }
 
 pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {

@@ -4,5 +4,6 @@
 mod addresses;
 mod firewall;
 mod harness;
+mod links;
 mod names;
 mod proxy;

@@ -14,7 +14,9 @@ use fleet_container::{Port, Ports};
 use fleet_model::port::Protocol;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg, sockopt};
 
-use crate::harness::{AUTOMATIC, DEADLINE, Namespace, isolated, stderr, wait_until};
+use crate::harness::{
+    AUTOMATIC, DEADLINE, Namespace, assert_connected, isolated, stderr, wait_until,
+};
 
 const NODE: &str = "127.0.0.2";
 const NODE_PORT: u16 = 20000;
@@ -245,15 +247,6 @@ fn connect(host: &str, listener: &TcpListener) -> (TcpStream, TcpStream) {
     client.set_read_timeout(Some(DEADLINE)).unwrap();
     client.set_nodelay(true).unwrap();
     (client, listener.accept().unwrap().0)
-}
-
-fn assert_connected(client: &TcpStream, program: &TcpStream) {
-    for (mut from, mut to) in [(client, program), (program, client)] {
-        let mut received = [0; 4];
-        from.write_all(b"ping").unwrap();
-        to.read_exact(&mut received).unwrap();
-        assert_eq!(&received, b"ping");
-    }
 }
 
 /// Writes until the connection blocks, and returns what was written.

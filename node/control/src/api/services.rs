@@ -5,7 +5,9 @@ use fleet_model::{
     command::Scale,
     environment::{Environment, Loaded},
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    manifest, route,
+    manifest,
+    port::Protocol,
+    route,
 };
 use fleet_proto::v1::{self, ServiceStatus, WaitGoal, services_server::Services};
 use tonic::Request;
@@ -141,11 +143,12 @@ fn service(
             String::new()
         },
         ports: service
-            .port
-            .iter()
-            .map(|port| v1::ServicePort {
-                outside: if public { PUBLIC_PORT } else { 0 },
+            .declared_ports()
+            .enumerate()
+            .map(|(index, port)| v1::ServicePort {
+                outside: if public && index == 0 { PUBLIC_PORT } else { 0 },
                 inside: u32::from(port.number),
+                udp: port.protocol == Protocol::Udp,
             })
             .collect(),
         desired,

@@ -103,3 +103,6 @@ fn links(state: &State, id: FrontendId) -> Vec<Link> {
     });
     links.unwrap_or_default()
 }
+
+#[cfg(test)]
+mod tests;

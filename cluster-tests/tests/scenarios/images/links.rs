@@ -1,0 +1,113 @@
+//! Extra ports, checks of other ports, and links between services.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
+use fleet_cluster_tests::cli::REFUSED;
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::images::{DEADLINE, Project, Registry};
+use fleet_cluster_tests::wait;
+
+use super::{BUSYBOX, isolated};
+
+/// `web` and `api` have the same port. `api` becomes healthy only through its check's port, and the
+/// two frontends of `plain` bind the same ports on one node.
+const MANIFEST: &str = r#"
+services:
+  web:
+    build: .
+    port: 3000
+    links: [api]
+    initContainer: {command: "sh -c 'until wget -qO- $API_URL; do sleep 1; done'"}
+    scale: 1
+  api:
+    build: .
+    port: 3000
+    ports: [4000]
+    internal: true
+    health: {port: 4001, path: /only-4001}
+    scale: 2
+  plain:
+    build: {manifest: none}
+    command: [/usr/bin/python3, -I, plain.py]
+    ports: [5000, 5001/udp]
+    health: {port: 5000}
+    links: [web]
+    scale: 2
+"#;
+
+const DOCKERFILE: &str = "FROM busybox\nCOPY serve /\nCMD [\"sh\", \"/serve\"]\n";
+
+/// Each port responds with its number and the host name.
+const SERVE: &str = r#"
+for port in $PORT_4000 $PORT_4001 $PORT; do
+    mkdir /$port && echo "$port $(hostname)" | tee /$port/only-$port >/$port/index.html
+    httpd -p $port -h /$port
+done
+exec sleep 3600
+"#;
+
+/// Serves HTTP, and TFTP because that is the UDP client of busybox.
+const PLAIN: &str = r#"
+import http.server, socket, threading
+udp = socket.socket(type=socket.SOCK_DGRAM)
+udp.bind(("0.0.0.0", 5001))
+server = http.server.HTTPServer(("0.0.0.0", 5000), http.server.SimpleHTTPRequestHandler)
+threading.Thread(target=server.serve_forever, daemon=True).start()
+while True:
+    request, client = udp.recvfrom(512)
+    if request.startswith(b"\0\1"):
+        udp.sendto(b"\0\3\0\1by udp\n", client)
+"#;
+
+#[test]
+fn containers_reach_the_ports_of_other_services() -> Result<()> {
+    isolated(BUSYBOX, async {
+        let cluster = Cluster::start(1).await?;
+        let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
+        let app = Project::create(&cluster, "shop").await?;
+        app.write("fleet.yml", MANIFEST)?;
+        app.write("Dockerfile", DOCKERFILE)?;
+        app.write("serve", SERVE)?;
+        app.write("plain.py", PLAIN)?;
+        app.write("index.html", "by tcp\n")?;
+        let refusal = ["service plain links to web", "WEB_URL"];
+        app.cli
+            .expect_failure(REFUSED, &refusal, &["deploy"])
+            .await?;
+        app.replace("fleet.yml", "    links: [web]\n", "")?;
+        app.deploy().await?;
+        app.wait_for_healthy(5).await?;
+        let services = app.cli.ok(&["services"]).await?.stdout;
+        ensure!(services.contains("5000 5001/udp"), "{services}");
+
+        let script = "wget -qO- $API_URL api.shop.$RACK.local:4000 web:3000 plain:5000 \
+                      && tftp -g -r file -l - plain 5001";
+        let job = app
+            .cli
+            .ok(&["run", "web", "--", "sh", "-c", script])
+            .await?;
+        let lines = job.stdout.lines();
+        let lines: Vec<_> = lines.filter_map(|line| line.split('-').next()).collect();
+        let expected = ["3000 api", "4000 api", "3000 web", "by tcp", "by udp"];
+        ensure!(lines == expected, "{}", job.stdout);
+
+        // The running frontend of web follows the replacement of all frontends of api.
+        let before = wait_for_api(&app, &BTreeSet::new()).await?;
+        app.cli.ok(&["restart", "api"]).await?;
+        wait_for_api(&app, &before).await?;
+        cluster.end()
+    })
+}
+
+/// Waits until `web` reaches two frontends of `api` that are not in `old`, and returns them.
+async fn wait_for_api(app: &Project, old: &BTreeSet<String>) -> Result<BTreeSet<String>> {
+    wait::until_within("two new frontends of api", DEADLINE, async || {
+        let command = ["exec", "web", "--", "wget", "-qO-", "api:3000", "api:3000"];
+        let pages = app.cli.ok(&command).await?.stdout;
+        let reached: BTreeSet<_> = pages.lines().map(str::to_owned).collect();
+        ensure!(reached.len() == 2 && reached.is_disjoint(old), "{pages}");
+        Ok(reached)
+    })
+    .await
+}

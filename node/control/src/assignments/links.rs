@@ -82,17 +82,21 @@ fn clients(state: &State, id: FrontendId) -> Option<Clients> {
 
 fn links(state: &State, id: FrontendId) -> Vec<Link> {
     let links = clients(state, id).and_then(|clients| {
-        let (build, manifest) = match state.loaded.get(&clients.release) {
-            Some(loaded) => (state.builds.get(&loaded.build)?, loaded.manifest.clone()),
+        let (build, manifest, variables) = match state.loaded.get(&clients.release) {
+            Some(loaded) => {
+                let build = state.builds.get(&loaded.build)?;
+                (build, loaded.manifest.clone(), &loaded.variables)
+            }
             None => {
                 let job = state.jobs.get(id)?;
-                (job.build(state)?, job.manifest(state)?)
+                let variables = &state.releases.get(&job.release)?.variables;
+                (job.build(state)?, job.manifest(state)?, variables)
             }
         };
         let release = Dependencies {
             environment: &clients.release.environment,
             manifest: &manifest,
-            variables: &state.releases.get(&clients.release.release)?.variables,
+            variables,
         };
         let mut links = match build.has_own_network(&clients.service) {
             true => release.links(state, &clients.service),

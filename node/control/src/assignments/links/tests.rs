@@ -159,6 +159,8 @@ fn a_release_without_targets_uses_those_of_the_active_one() {
         newest_release: None,
         settings: Settings::initial(&key.name),
         masked_variables: imbl::OrdSet::new(),
+        balancer_ports: imbl::OrdMap::new(),
+        cloning: None,
         destroying: false,
         revision: 1,
     };

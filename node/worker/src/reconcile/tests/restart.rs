@@ -313,3 +313,20 @@ async fn a_singleton_whose_lease_expired_is_stopped_and_not_restarted() {
         .unwrap();
     assert_eq!(node.machine.starts.lock().unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn extra_ports_survive_a_restart_of_the_agent() {
+    let node = Node::new();
+    let port = fleet_model::port::TransportPort::udp(53);
+    let assignment = Assignment {
+        ports: [port].into(),
+        ..run(1)
+    };
+    let first = node.start().await;
+    first.apply(full(10, vec![assignment])).await.unwrap();
+    let before = wait_for_phase(&first, 1, Phase::Healthy).await;
+    assert_eq!(before.ports, [(port, "127.0.0.1:20001".to_owned())].into());
+    drop(first);
+    let after = wait_for_phase(&node.start().await, 1, Phase::Healthy).await;
+    assert_eq!(after.ports, before.ports);
+}

@@ -68,6 +68,7 @@ mod timers;
 mod transcripts;
 mod trust;
 mod upgrade;
+mod volumes;
 mod whole_cluster_killed;
 mod without_quorum;
 mod worker_partitioned;

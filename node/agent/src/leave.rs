@@ -48,6 +48,7 @@ pub(super) async fn leave(
     // Clearing the identity ends the worker and the task that would restart the stopped processes.
     agent.node.send_replace(None);
     agent.processes.stop_all().await?;
+    fleet_worker::remove_exports(&node.identity).await;
     stop_frontends(agent).await?;
     delete_data(&agent.paths, node.identity.log_epoch)?;
     let volumes = agent.paths.volumes().join(&node.identity.cluster_id);

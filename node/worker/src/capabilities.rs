@@ -14,11 +14,12 @@ use fleet_model::{
     image::{BUILDER_CAPABILITY, CONTAINERS_CAPABILITY},
     job::JOBS_CAPABILITY,
     resource::engine::Engine,
+    volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY},
 };
 use fleet_proto::internal as wire;
 use tokio::sync::watch;
 
-use super::{error::blocking, packages, runtime::ContainerSettings};
+use super::{error::blocking, nfs, packages, runtime::ContainerSettings};
 
 /// The interval between detections. Each one also restores the firewall rules of containers if
 /// another program has removed them.
@@ -30,11 +31,13 @@ pub(super) async fn watch(
     packages: &[Engine],
     settings: ContainerSettings,
     scratch: PathBuf,
+    volumes: PathBuf,
 ) -> watch::Receiver<Vec<wire::Capability>> {
     let mut prober = Prober {
         fixed: fixed(supervisor, &settings),
         settings,
         scratch,
+        volumes,
         containers: CachedCheck::default(),
         builder: CachedCheck::default(),
         packages: Vec::from_iter(
@@ -85,6 +88,8 @@ struct Prober {
     fixed: Vec<wire::Capability>,
     settings: ContainerSettings,
     scratch: PathBuf,
+    /// The directory that has the volumes.
+    volumes: PathBuf,
     containers: CachedCheck,
     builder: CachedCheck,
     packages: Vec<(Engine, CachedCheck)>,
@@ -112,6 +117,12 @@ impl Prober {
                     .map(|gpu| capability_from_result(GPU_CAPABILITY, gpu)),
             );
         }
+        let server = nfs::server::detect(&self.volumes);
+        all.push(capability_from_result(NFS_SERVER_CAPABILITY, server));
+        all.push(capability_from_result(
+            NFS_CLIENT_CAPABILITY,
+            nfs::client::detect(),
+        ));
         all.push(capability_from_result(
             BUILDER_CAPABILITY,
             self.builder.run(fleet_builder::detect),

@@ -25,6 +25,7 @@ mod launch;
 mod ledger;
 mod log_forwarding;
 mod logs;
+mod nfs;
 mod order;
 mod packages;
 mod probe;
@@ -59,6 +60,7 @@ pub use self::{
     build_runtime::BUILD_IMAGE,
     error::{RuntimeError, VolumeError},
     launch::{Launch, Step},
+    nfs::server::remove_exports,
     runtime::{ContainerSettings, InventoryState, Runtime, UIDS},
 };
 
@@ -93,7 +95,7 @@ pub async fn run_processes(
     let runtime = Runtime::new(
         supervisor.clone(),
         data_dir,
-        volumes,
+        volumes.clone(),
         uids,
         containers.clone(),
     )
@@ -108,6 +110,7 @@ pub async fn run_processes(
         packages,
         containers,
         root.join("probe"),
+        volumes,
     )
     .await;
     let (builds, executor) = open_directories(node, &runtime)?;
@@ -141,7 +144,7 @@ pub async fn run_processes(
             memory_bytes: usage::memory_bytes(),
             host: config.host,
         },
-        volumes: Volumes::start(runtime.clone()),
+        volumes: Volumes::start(runtime.clone(), &node.identity),
         usage: usage::sample(runtime, reconciler.view()),
         reconciler,
         builds,

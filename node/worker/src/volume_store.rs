@@ -40,6 +40,11 @@ pub(crate) fn claim(id: VolumeId) -> String {
     format!("volume {id}")
 }
 
+/// Returns the place of a volume's files in the store at `root`, which may be that of another node.
+pub(crate) fn directory_in(root: &Path, id: VolumeId) -> PathBuf {
+    root.join(id.to_string()).join(DATA)
+}
+
 impl Store {
     pub(crate) fn new(root: PathBuf, records: PathBuf) -> Self {
         Self {
@@ -52,7 +57,7 @@ impl Store {
 
     /// Returns the place of a volume's files, whether or not it exists.
     pub(crate) fn directory(&self, id: VolumeId) -> PathBuf {
-        self.parent(id).join(DATA)
+        directory_in(&self.root, id)
     }
 
     /// Returns the directory of an existing volume.

@@ -1,4 +1,4 @@
-//! Executes the leader's orders to delete volumes, and reports the volumes of this node.
+//! Executes the leader's orders to delete and export volumes, and reports the volumes of this node.
 
 pub(crate) mod service;
 
@@ -8,12 +8,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use fleet_local::config::Identity;
 use fleet_model::ids::VolumeId;
 use fleet_proto::internal::{VolumeStatus, WorkerVolumes};
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
     error::{VolumeError, blocking, chain},
+    nfs::{self, server::Exports},
     runtime::Runtime,
     volume_store::Store,
 };
@@ -31,11 +33,12 @@ const MEASURE_PAUSE: u32 = 200;
 pub(crate) struct Volumes {
     /// The volumes to delete.
     pub(crate) orders: watch::Sender<Vec<u64>>,
+    pub(crate) exports: watch::Sender<Exports>,
     pub(crate) report: watch::Sender<WorkerVolumes>,
 }
 
 impl Volumes {
-    pub(crate) fn start(runtime: Arc<Runtime>) -> Self {
+    pub(crate) fn start(runtime: Arc<Runtime>, node: &Identity) -> Self {
         let volumes = Self::default();
         let (orders, report) = (&volumes.orders, &volumes.report);
         tokio::spawn(measure(
@@ -43,6 +46,8 @@ impl Volumes {
             orders.subscribe(),
             report.clone(),
         ));
+        let (file, exports) = (nfs::server::file_of(node), volumes.exports.subscribe());
+        tokio::spawn(nfs::server::serve(runtime.volumes(), file, exports));
         tokio::spawn(delete(runtime, orders.subscribe(), report.clone()));
         volumes
     }

@@ -27,6 +27,7 @@ use super::{
 use crate::{
     error::RuntimeError,
     launch::{Launch, Step},
+    nfs,
     volume_store::{Store, claim},
 };
 
@@ -34,6 +35,7 @@ use crate::{
 pub(super) struct Mounts {
     root: PathBuf,
     pub(super) volumes: Arc<Store>,
+    pub(super) nfs: nfs::client::Client,
     /// Without root, a directory that is meant to be in memory is on disk.
     has_tmpfs: bool,
 }
@@ -62,6 +64,7 @@ impl Mounts {
     pub(super) fn new(data_dir: &Path, volumes: PathBuf, has_tmpfs: bool) -> Self {
         Self {
             root: data_dir.join("worker/mounts"),
+            nfs: nfs::client::Client::new(volumes.file_name().unwrap_or_default()),
             volumes: Arc::new(Store::new(volumes, data_dir.join("worker/volumes"))),
             has_tmpfs,
         }
@@ -106,11 +109,7 @@ impl Mounts {
                     fs::metadata(&path).map_err(failed("use the host path", &path))?;
                     continue;
                 }
-                MountSource::Nfs { .. } => {
-                    return Err(RuntimeError::Impossible(
-                        "this node cannot mount NFS".into(),
-                    ));
-                }
+                MountSource::Nfs { .. } => continue,
             }
             if let Some(user) = user {
                 if let MountSource::Volume(id) = mount.source {
@@ -134,7 +133,7 @@ impl Mounts {
             target: mount.path.clone(),
             kind: match mount.source {
                 MountSource::Empty { memory: true, .. } => BindKind::Memory,
-                MountSource::Host(_) => BindKind::Host,
+                MountSource::Host(_) | MountSource::Nfs { .. } => BindKind::Host,
                 _ => BindKind::Disk,
             },
             read_only: !is_writable(mount),
@@ -178,6 +177,7 @@ impl Mounts {
 
     /// Removes the empty directories and files of a frontend that the supervisor has forgotten.
     pub(super) async fn remove(&self, id: FrontendId) -> Result<(), RuntimeError> {
+        self.nfs.unmount(id).await?;
         remove_tree(&self.root.join(id.to_string())).await
     }
 
@@ -203,7 +203,7 @@ impl Mounts {
                     let extension = Path::new(&mount.path).extension().unwrap_or_default();
                     own.join(index.to_string()).with_extension(extension)
                 }
-                MountSource::Nfs { .. } => own.join(index.to_string()),
+                MountSource::Nfs { .. } => self.nfs.mount_point(assignment.id, index),
             };
             (mount, path)
         })

@@ -92,6 +92,7 @@ impl Runtime {
             Some(_) => None,
             None => self.user(&uid_owner(assignment))?,
         };
+        self.mounts.nfs.mount(assignment, user).await?;
         let (mounts, assignment) = (self.mounts.clone(), assignment.clone());
         for parent in blocking(move || mounts.create(&assignment, user)).await? {
             user.map_or(Ok(()), |user| {

@@ -16,6 +16,7 @@ use super::heartbeats::Heartbeats;
 use super::{Session, changes, report};
 use crate::builds::{self, AssignedBuild};
 use crate::error::chain;
+use crate::nfs::server::Exports;
 use crate::order::Order;
 use crate::reconcile::{ApplyError, View};
 use fleet_local::clock::BootTime;
@@ -143,6 +144,10 @@ async fn receive_orders(
         }
         if let Some(orders) = volumes {
             session.volumes.orders.send_replace(orders.delete);
+            session.volumes.exports.send_replace(Exports {
+                volumes: orders.export,
+                clients: orders.nfs_clients,
+            });
         }
         if let Some(orders) = builds {
             let orders = orders

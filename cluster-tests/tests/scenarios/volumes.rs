@@ -1,0 +1,60 @@
+//! A volume keeps its files across deploys, ties its service to its node, and is deleted only on
+//! request.
+
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::repository::Repository;
+use fleet_cluster_tests::wait;
+
+const MANIFEST: &str = r#"
+configs: [{id: greeting, value: hello}]
+services:
+  web:
+    command: cat $FLEET_MOUNT_ETC_GREETING >> $FLEET_MOUNT_DATA/starts; exec sleep 3600
+    scale: {count: 2}
+    volumes: [/data]
+    configMounts: [{id: greeting, dir: /etc, filename: greeting}]
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_volume_outlives_deploys_and_is_deleted_on_request() -> Result<()> {
+    let cluster = Cluster::start(2).await?;
+    let repository = Repository::create(&cluster.path().join("notes"))?;
+    repository.write("fleet.yml", MANIFEST)?;
+    let cli = cluster.cli.in_dir(&repository.dir);
+    cli.ok(&["apps", "create", "notes"]).await?;
+    cli.ok(&["env", "guard", "prod", "0"]).await?;
+    cli.ok(&["deploy", "--wait"]).await?;
+    cli.ok(&["config", "set", "greeting", "--value", "+hi"])
+        .await?;
+    cli.ok(&["deploy", "--wait"]).await?;
+    let read = "cat $FLEET_MOUNT_DATA/starts";
+    let starts = cli.ok(&["run", "web", read]).await?.stdout;
+    ensure!(starts == "hellohello+hi+hi", "{starts:?}");
+
+    let described = cli.ok(&["env", "describe", "prod"]).await?.stdout;
+    ensure!(described.contains("web:/data"), "{described}");
+    let destroy = ["volumes", "destroy", "web:/data", "--no-confirm"];
+    cli.expect_failure(3, &["uses volume web:/data"], &destroy)
+        .await?;
+
+    // With an NFS server, this would change the exports of the machine.
+    let enabled = cli.ok(&["env", "nfs", "prod", "ON"]).await?;
+    if enabled.stderr.contains("no node has an NFS server") {
+        cli.expect_failure(3, &["has nfs ON, but no node"], &["deploy", "--wait"])
+            .await?;
+    }
+
+    let path = cli
+        .ok(&["exec", "web", "printenv", "FLEET_MOUNT_DATA"])
+        .await?;
+    let path = PathBuf::from(path.stdout.trim());
+    cli.ok(&["scale", "web=0", "--wait"]).await?;
+    ensure!(path.join("starts").exists(), "{path:?} has no files");
+    wait::until("the volume is unused", async || cli.ok(&destroy).await).await?;
+    wait::until_true("its directory is deleted", async || !path.exists()).await?;
+    cluster.wait_for_equal_states(2).await?;
+    cluster.end()
+}

@@ -1,0 +1,167 @@
+//! Exports the shared volumes of this node to the workers of the cluster.
+//!
+//! The exports are a file in `/etc/exports.d`, so they survive a restart of the server or of the
+//! machine without the agent.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use fleet_local::config::{Identity, write_atomic};
+use fleet_model::ids::VolumeId;
+use tokio::{sync::watch, time::timeout};
+
+use super::{client, program::EXPORTFS};
+use crate::{error::blocking, volume_store::Store};
+
+const DIRECTORY: &str = "/etc/exports.d";
+
+/// Every frontend has other uids, so the server treats all as the same user. That is root, which can
+/// also change the files from before the volume was exported. `secure` requires a source port below
+/// 1024, which apps cannot use.
+const OPTIONS: &str = "rw,sync,secure,no_subtree_check,all_squash,anonuid=0,anongid=0";
+
+const RETRY: Duration = Duration::from_secs(5);
+
+/// The leader's order: the volumes to export, and the hosts that may mount them.
+#[derive(Clone, Default)]
+pub(crate) struct Exports {
+    pub(crate) volumes: Vec<u64>,
+    pub(crate) clients: Vec<String>,
+}
+
+/// The result for [`fleet_model::volume::NFS_SERVER_CAPABILITY`]. `volumes` is the store's directory.
+pub(crate) fn detect(volumes: &Path) -> Result<String, String> {
+    EXPORTFS.find()?;
+    client::detect()?;
+    let read = |name| fs::read_to_string(Path::new("/proc/fs/nfsd").join(name)).unwrap_or_default();
+    if matches!(read("threads").trim(), "" | "0") {
+        return Err("the NFS server is not running; start nfs-server.service".to_owned());
+    }
+    if !read("versions").contains("+4") {
+        return Err("the NFS server does not offer version 4".to_owned());
+    }
+    // Clients must name the path without symbolic links. Only the data directory exists for sure.
+    let mut ancestors = volumes.ancestors();
+    let real = ancestors.find_map(|dir| {
+        let rest = volumes.strip_prefix(dir).ok()?;
+        Some(dir.canonicalize().ok()?.join(rest).components().collect())
+    });
+    let real: PathBuf = real.unwrap_or_default();
+    let text = real.into_os_string().into_string();
+    text.map_err(|_| "the path of the data directory is not UTF-8".to_owned())
+}
+
+/// Applies each order until the sender is dropped. The exports stay as they are before the first.
+pub(crate) async fn serve(store: Arc<Store>, file: PathBuf, mut orders: watch::Receiver<Exports>) {
+    let mut is_pending = false;
+    loop {
+        match timeout(RETRY, orders.changed()).await {
+            Ok(Err(_closed)) => return,
+            Err(_elapsed) if !is_pending => continue,
+            _ => {}
+        }
+        let (exports, store) = (orders.borrow_and_update().clone(), store.clone());
+        let (text, is_complete) = blocking(move || table(&store, &exports)).await;
+        let result = install(&file, text).await;
+        if let Err(error) = &result {
+            tracing::warn!(%error, "cannot update the NFS exports");
+        }
+        is_pending = result.is_err() || !is_complete;
+    }
+}
+
+/// Ends all exports of a node that leaves its cluster.
+pub async fn remove_exports(node: &Identity) {
+    if let Err(error) = install(&file_of(node), String::new()).await {
+        tracing::warn!(%error, "cannot remove the NFS exports");
+    }
+}
+
+/// Returns the lines of exports(5), and whether they have all volumes. Creates new volumes, because
+/// their first user may run on another node.
+fn table(store: &Store, exports: &Exports) -> (String, bool) {
+    let (mut text, mut is_complete) = (String::new(), true);
+    for id in &exports.volumes {
+        match store.open_or_create(VolumeId(*id)) {
+            Ok(directory) => text += &lines(&directory, &exports.clients),
+            Err(error) => {
+                tracing::warn!(volume = id, %error, "cannot export a volume");
+                is_complete = false;
+            }
+        }
+    }
+    (text, is_complete)
+}
+
+/// Leaves out a client that is not a plain host name or address: it could match other hosts.
+fn lines(directory: &Path, clients: &[String]) -> String {
+    let escape = |byte: &u8| match byte.is_ascii_alphanumeric() || b"/-_.".contains(byte) {
+        true => char::from(*byte).to_string(),
+        false => format!("\\{byte:03o}"),
+    };
+    let bytes = directory.as_os_str().as_encoded_bytes();
+    let path: String = bytes.iter().map(escape).collect();
+    let is_plain = |host: &&String| {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".:-_".contains(&byte);
+        !host.is_empty() && !host.starts_with('-') && host.bytes().all(is_allowed)
+    };
+    let hosts = clients.iter().filter(is_plain);
+    hosts
+        .map(|host| format!("{path} {host}({OPTIONS})\n"))
+        .collect()
+}
+
+/// Returns the file for the exports of a node. A machine can run several nodes.
+pub(crate) fn file_of(node: &Identity) -> PathBuf {
+    let name = format!("fleet-{}-{}.exports", node.cluster_id, node.node_id);
+    Path::new(DIRECTORY).join(name)
+}
+
+async fn install(path: &Path, text: String) -> Result<(), String> {
+    if text.is_empty() && !path.exists() {
+        return Ok(());
+    }
+    // An empty file stays until exportfs has succeeded, so that a failure is retried.
+    let is_empty = text.is_empty();
+    let file = path.to_owned();
+    let write = move || {
+        fs::create_dir_all(DIRECTORY).and_then(|()| write_atomic(&file, text.as_bytes(), 0o644))
+    };
+    let failed = |error: io::Error| format!("{}: {error}", path.display());
+    blocking(write).await.map_err(failed)?;
+    let warnings = EXPORTFS.run(&["-r".as_ref()]).await?;
+    if !warnings.is_empty() {
+        tracing::warn!(warnings, "exportfs reported problems");
+    }
+    match is_empty {
+        true => fs::remove_file(path).map_err(failed),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_is_escaped_and_only_single_hosts_are_clients() {
+        let clients = [
+            "10.0.0.1",
+            "*",
+            "",
+            "10.0.0.0/8",
+            "a(rw) b",
+            "-rw",
+            "fd00::1",
+        ];
+        let path = r"/my\040disk\043/7";
+        assert_eq!(
+            lines(Path::new("/my disk#/7"), &clients.map(str::to_owned)),
+            format!("{path} 10.0.0.1({OPTIONS})\n{path} fd00::1({OPTIONS})\n")
+        );
+    }
+}

@@ -58,9 +58,8 @@ fn a_node_with_the_only_copy_stays_until_there_is_another() {
     let leave = change(nodes[0], NodeChange::Leave);
     checked.commit(NOW, leave).unwrap();
     copy(&mut checked, digest(2), nodes[1]);
-    let only = copies::only_on(&checked.state, nodes[0]);
-    let only: Vec<_> = only.map(|build| build.name.clone()).collect();
-    assert_eq!(only, ["aaaa111"]);
+    let only: Vec<_> = copies::only_on(&checked.state, nodes[0]).collect();
+    assert_eq!(only, ["release aaaa111"]);
     let refusal = expect_rejection(&mut checked, removal(nodes[0]));
     assert_eq!(
         refusal.message,

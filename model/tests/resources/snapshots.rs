@@ -168,8 +168,9 @@ impl Shop {
     fn begin(&mut self) -> Option<(Work, Task)> {
         self.run_workers();
         let state = self.state();
-        let ready = |(work, ..)| Some((work, transfers::task(state, work)?));
-        let (work, task) = state.transfers().find_map(ready)?;
+        let all: Vec<Work> = state.transfers().map(|(work, ..)| work).collect();
+        let ready = |work| Some((work, transfers::task(state, work)?));
+        let (work, task) = all.into_iter().find_map(ready)?;
         self.step(work, TransferStep::Begin).unwrap();
         Some((work, task))
     }
@@ -225,6 +226,7 @@ impl Shop {
             leader: Some(self.fleet.node(1)),
             followers: [].into(),
             ingresses: [].into(),
+            failed_routes: [].into(),
         };
         let problems = Monitor::default().problems(self.state(), &view, Millis(0));
         let mut problems = problems.into_iter();

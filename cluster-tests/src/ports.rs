@@ -12,9 +12,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 
-/// The range of all blocks. Linux uses 32768 and above for ephemeral ports.
+/// The range of all blocks. fleet gives ports from 30000 to balancers, and Linux uses 32768 and above
+/// for ephemeral ports.
 const FIRST: u16 = 10_400;
-const LIMIT: u16 = 32_000;
+const LIMIT: u16 = 30_000;
 const BLOCK: u16 = 100;
 /// The number of ports in a block that are not for frontends.
 const FIXED: u16 = 10;

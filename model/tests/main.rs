@@ -11,6 +11,7 @@
 mod access;
 mod acme;
 mod activations;
+mod balancers;
 mod base;
 mod builds;
 mod certificates;

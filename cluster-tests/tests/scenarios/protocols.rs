@@ -1,5 +1,5 @@
 //! Third-party clients through the ingress: Python's grpcio, a WebSocket client, curl with HTTP/1
-//! and HTTP/2, and h2load.
+//! and HTTP/2, and h2load. The apps are served with and without TLS between ingress and frontend.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -21,20 +21,24 @@ async fn third_party_clients_work_through_the_ingress() -> Result<()> {
     deploy(&cluster, &grpc).await?;
     let ingress = cluster.nodes[1].http();
 
-    let authority = host("api");
-    let unknown = format!("unknown.{DOMAIN}");
-    let script = fixture("grpc_client.py");
-    run_client(Command::new(&grpc).args([&script, &ingress.to_string(), &authority, &unknown]))
-        .await?;
-    match WEBSOCKETS.python().await {
-        Ok(python) => {
-            let script = fixture("websocket_client.py");
-            run_client(Command::new(python).args([&script, &ingress.to_string(), &host("web")]))
-                .await?;
+    for (api, web) in [("api", "web"), ("secure-api", "secure-web")] {
+        let authority = host(api);
+        let unknown = format!("unknown.{DOMAIN}");
+        let script = fixture("grpc_client.py");
+        run_client(Command::new(&grpc).args([&script, &ingress.to_string(), &authority, &unknown]))
+            .await?;
+        match WEBSOCKETS.python().await {
+            Ok(python) => {
+                let script = fixture("websocket_client.py");
+                run_client(Command::new(python).args([&script, &ingress.to_string(), &host(web)]))
+                    .await?;
+            }
+            Err(error) => {
+                eprintln!("SKIPPED: Python's WebSocket client is not available: {error:#}")
+            }
         }
-        Err(error) => eprintln!("SKIPPED: Python's WebSocket client is not available: {error:#}"),
+        curl(ingress, &host(web)).await?;
     }
-    curl(ingress, &host("web")).await?;
     if !h2load(ingress, &host("web")).await? {
         eprintln!("SKIPPED: h2load is not installed (package nghttp2-client)");
     }
@@ -58,6 +62,11 @@ async fn deploy(cluster: &Cluster, grpc: &Path) -> Result<()> {
         packages.join("typing_extensions.py"),
         sources.join("lib/typing_extensions.py"),
     )?;
+    let certified = rcgen::generate_simple_self_signed(["unrelated.test".to_owned()])?;
+    let key = fleet_trust::pem_section("PRIVATE KEY", &certified.signing_key.serialize_der());
+    let certificate = fleet_trust::pem_section("CERTIFICATE", certified.cert.der());
+    std::fs::write(sources.join("key.pem"), key)?;
+    std::fs::write(sources.join("cert.pem"), certificate)?;
     let cli = cluster.cli.in_dir(&sources);
     cli.ok(&["apps", "create", APP]).await?;
     cli.ok(&["env", "set", "DOMAIN=apples.test", "-a", APP])

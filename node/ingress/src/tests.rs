@@ -2,6 +2,7 @@
 
 mod access_control;
 mod affinity;
+mod balancer_ports;
 mod buffering;
 mod container_connections;
 mod control;
@@ -25,4 +26,5 @@ mod streams;
 mod table_swaps;
 pub(crate) mod tls;
 mod tunnels;
+mod upstream_tls;
 mod upstreams;

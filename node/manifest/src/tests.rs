@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+mod balancers;
 mod containers;
 mod convox;
 mod examples;

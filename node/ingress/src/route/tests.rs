@@ -60,6 +60,7 @@ fn table() -> wire::RouteTable {
             burst: 20,
         }),
         body_bytes: 1 << 20,
+        balancers: Vec::new(),
     };
     wire::RouteTable {
         generation: 4,

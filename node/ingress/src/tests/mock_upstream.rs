@@ -15,10 +15,12 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::watch;
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::harness::TIMEOUT;
+use super::tls::certificates::TestCertificate;
 
 /// Responds with its id, except at these paths:
 /// - `/held` waits for `release`.
@@ -146,22 +148,33 @@ impl Drop for EchoGuard {
 }
 
 async fn accept(listener: TcpListener, protocol: Protocol, inner: Arc<Inner>) {
+    let acceptor = |alpn| TestCertificate::new(&["unrelated.test"]).acceptor(alpn);
+    let acceptor = match protocol {
+        Protocol::Http1Tls => Some(acceptor("http/1.1")),
+        Protocol::Http2Tls => Some(acceptor("h2")),
+        _ => None,
+    };
     loop {
         let (stream, _) = listener.accept().await.unwrap();
         *inner.connections.lock().unwrap() += 1;
         let shared = Arc::clone(&inner);
         let service = service_fn(move |request| respond(Arc::clone(&shared), request));
         let killed = inner.killed.clone();
-        let io = TokioIo::new(stream);
+        let acceptor = acceptor.clone();
         inner.tasks.spawn(async move {
             let connection = async {
+                let io = TokioIo::new(match acceptor {
+                    Some(acceptor) => Either::Left(acceptor.accept(stream).await.unwrap()),
+                    None => Either::Right(stream),
+                });
                 match protocol {
-                    Protocol::Http1 => {
+                    Protocol::Http1 | Protocol::Http1Tls => {
                         let builder = hyper::server::conn::http1::Builder::new();
                         let connection = builder.serve_connection(io, service);
                         drop(connection.with_upgrades().await);
                     }
-                    Protocol::Http2 => {
+                    Protocol::Tcp | Protocol::Udp => unreachable!("not HTTP"),
+                    Protocol::Http2 | Protocol::Http2Tls => {
                         let builder =
                             hyper::server::conn::http2::Builder::new(TokioExecutor::new());
                         drop(builder.serve_connection(io, service).await);

@@ -1,4 +1,4 @@
-//! haproxy and nginx as load balancers in front of one ingress. The scenario `balancers` in
+//! haproxy and nginx as load balancers in front of one ingress. The scenario `load_balancers` in
 //! cluster-tests runs them in front of a whole cluster.
 
 use fleet_proto::internal::backend::Protocol;

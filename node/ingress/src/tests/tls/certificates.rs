@@ -1,10 +1,12 @@
 //! Certificates and keys for tests.
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use fleet_proto::internal as wire;
 use fleet_trust::SelfSignedIssuer;
 use rcgen::{CertificateParams, DistinguishedName, DnType, IsCa, KeyPair};
+use tokio_rustls::TlsAcceptor;
 
 /// A self-signed certificate that stands in for one that an operator adds.
 pub(crate) struct TestCertificate {
@@ -27,6 +29,19 @@ impl TestCertificate {
             der: params.self_signed(&key).unwrap().der().to_vec(),
             key: key.serialize_der(),
         }
+    }
+
+    /// Returns a server with this certificate that refuses other protocols than `alpn`.
+    pub(crate) fn acceptor(self, alpn: &str) -> TlsAcceptor {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut config = rustls::ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![self.der.into()], self.key.try_into().unwrap())
+            .unwrap();
+        config.alpn_protocols = vec![alpn.into()];
+        Arc::new(config).into()
     }
 
     pub(crate) fn to_message(&self, name: &str) -> wire::ServedCertificate {

@@ -1,0 +1,5 @@
+//! The TCP and UDP ports of balancers.
+
+mod fixture;
+mod tcp;
+mod udp;

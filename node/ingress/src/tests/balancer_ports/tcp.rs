@@ -1,0 +1,237 @@
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use fleet_proto::internal::{Admitted, RouteLimit, backend::Protocol};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::fixture::{Balancer, Echo, backend, reserve_port, until, within};
+
+/// Returns a connection that has reached its upstream.
+async fn open(address: SocketAddr) -> io::Result<TcpStream> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.write_u8(7).await?;
+    assert_eq!(within(stream.read_u8()).await?, 7);
+    Ok(stream)
+}
+
+/// Closes the client's side, and returns the id of the upstream.
+async fn finish(mut stream: TcpStream) -> io::Result<u8> {
+    stream.shutdown().await?;
+    let mut rest = Vec::new();
+    within(stream.read_to_end(&mut rest)).await?;
+    assert_eq!(rest.len(), 1);
+    Ok(rest[0])
+}
+
+async fn upstream_id(address: SocketAddr) -> Option<u8> {
+    finish(open(address).await.ok()?).await.ok()
+}
+
+async fn assert_reset(mut stream: TcpStream) {
+    let error = within(stream.read_u8()).await.unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_data_than_the_buffers_hold_arrives_in_order() {
+    let echo = Echo::tcp(1).await;
+    let balancer = Balancer::new(&[&echo.backend]).await;
+    let _ingress = balancer.start().await;
+    let (mut read, mut write) = open(balancer.address).await.unwrap().into_split();
+    let sent: Vec<u8> = (0..4_000_000_u32).flat_map(u32::to_be_bytes).collect();
+    let mut received = Vec::new();
+    let send = async {
+        write.write_all(&sent).await?;
+        write.shutdown().await
+    };
+    within(async { tokio::try_join!(send, read.read_to_end(&mut received)) })
+        .await
+        .unwrap();
+    assert_eq!(received.pop(), Some(1));
+    assert!(received == sent);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_client_can_send_after_the_upstream_has_closed_its_side_and_sees_its_reset() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let upstream = backend(1, listener.local_addr().unwrap(), Protocol::Tcp);
+    let balancer = Balancer::new(&[&upstream]).await;
+    let _ingress = balancer.start().await;
+    let connect = async || {
+        let client = TcpStream::connect(balancer.address).await.unwrap();
+        (client, within(listener.accept()).await.unwrap().0)
+    };
+    let (mut client, mut server) = connect().await;
+    server.shutdown().await.unwrap();
+    assert_eq!(within(client.read(&mut [0])).await.unwrap(), 0);
+    client.write_u8(7).await.unwrap();
+    assert_eq!(within(server.read_u8()).await.unwrap(), 7);
+
+    let (client, server) = connect().await;
+    rustix::net::sockopt::set_socket_linger(&server, Some(Duration::ZERO)).unwrap();
+    drop(server);
+    assert_reset(client).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_connection_goes_to_another_upstream() {
+    let (closed, echo) = (reserve_port(), Echo::tcp(2).await);
+    let dead = backend(1, closed.local_addr().unwrap(), Protocol::Tcp);
+    let balancer = Balancer::new(&[&dead, &echo.backend]).await;
+    let _ingress = balancer.start().await;
+    for _ in 0..40 {
+        assert_eq!(upstream_id(balancer.address).await, Some(2));
+    }
+    let failed = |status: &fleet_proto::internal::IngressStatus| {
+        status
+            .load
+            .iter()
+            .any(|load| load.frontend_id == 1 && load.connection_errors > 0)
+    };
+    balancer.control.status(failed).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_connection_is_load_and_keeps_its_upstream_busy() {
+    let (old, new) = (Echo::tcp(1).await, Echo::tcp(2).await);
+    let mut balancer = Balancer::new(&[&old.backend]).await;
+    let _ingress = balancer.start().await;
+    let stream = open(balancer.address).await.unwrap();
+    balancer.pool().backends = vec![new.backend.clone()];
+    let status = balancer.apply().await;
+    assert_eq!((status.busy, status.load[0].in_flight), (vec![1], 1));
+    assert_eq!(upstream_id(balancer.address).await, Some(2));
+    assert_eq!(finish(stream).await.unwrap(), 1);
+    balancer
+        .control
+        .next_status(|status| status.busy.is_empty())
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_is_reset_after_the_drain_time() {
+    let echo = Echo::tcp(1).await;
+    let changes: [fn(&mut Balancer); 3] = [
+        |balancer| balancer.pool().backends.clear(),
+        |balancer| balancer.routes.maintenance = true,
+        |balancer| balancer.routes.balancers.clear(),
+    ];
+    for change in changes {
+        let mut balancer = Balancer::new(&[&echo.backend]).await;
+        balancer.pool().drain_ms = Some(100);
+        let _ingress = balancer.start().await;
+        let stream = open(balancer.address).await.unwrap();
+        change(&mut balancer);
+        balancer.apply().await;
+        assert_reset(stream).await;
+        assert_eq!(upstream_id(balancer.address).await, None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_connection_is_reset() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let silent = backend(1, listener.local_addr().unwrap(), Protocol::Tcp);
+    let mut balancer = Balancer::new(&[&silent]).await;
+    balancer.setup.timeouts.tcp_idle = Duration::from_millis(500);
+    let _ingress = balancer.start().await;
+    assert_reset(TcpStream::connect(balancer.address).await.unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn allowlists_and_limits_apply_to_the_address_in_the_proxy_header() {
+    let echo = Echo::tcp(1).await;
+    let mut balancer = Balancer::new(&[&echo.backend]).await;
+    let networks = |network: &str| Admitted {
+        networks: vec![network.to_owned()],
+    };
+    balancer.setup.balancers = vec!["127.0.0.1".parse().unwrap()];
+    balancer.routes.admitted = Some(networks("192.0.2.0/25"));
+    balancer.pool().admitted = vec![networks("192.0.2.64/26"), networks("192.0.2.0/24")];
+    balancer.routes.address_requests = Some(RouteLimit {
+        in_flight: 1,
+        ..RouteLimit::default()
+    });
+    let _ingress = balancer.start().await;
+    let open_from = async |client: &str| {
+        let mut stream = TcpStream::connect(balancer.address).await?;
+        stream
+            .write_all(format!("PROXY TCP4 {client} 192.0.2.200 1 2\r\nx").as_bytes())
+            .await?;
+        assert_eq!(within(stream.read_u8()).await?, b'x');
+        io::Result::Ok(stream)
+    };
+    let _first = open_from("192.0.2.64").await.unwrap();
+    for refused in ["192.0.2.64", "192.0.2.1", "192.0.2.129"] {
+        open_from(refused).await.expect_err(refused);
+    }
+    open_from("192.0.2.65").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_port_in_use_is_reported_until_it_is_free() {
+    let echo = Echo::tcp(1).await;
+    let balancer = Balancer::new(&[&echo.backend]).await;
+    let other = TcpListener::bind(balancer.address).await.unwrap();
+    let _ingress = balancer.start().await;
+    let status = balancer
+        .control
+        .status(|status| !status.listen_errors.is_empty())
+        .await;
+    assert_eq!(status.listen_errors[0].message, "another program uses it");
+    drop(other);
+    until(async || upstream_id(balancer.address).await == Some(1)).await;
+    balancer
+        .control
+        .next_status(|status| status.listen_errors.is_empty())
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_port_of_the_node_is_never_bound() {
+    let echo = Echo::tcp(1).await;
+    let mut balancer = Balancer::new(&[&echo.backend]).await;
+    let port = u32::from(balancer.address.port());
+    balancer.setup.balancer_options.reserved_tcp = vec![(port..=port, "api_listen")];
+    let _ingress = balancer.start().await;
+    let status = balancer
+        .control
+        .status(|status| !status.listen_errors.is_empty())
+        .await;
+    assert_eq!(
+        status.listen_errors[0].message,
+        "the node uses it for api_listen"
+    );
+    TcpListener::bind(balancer.address).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_process_refuses_no_connection_and_lets_open_ones_finish() {
+    let echo = Echo::tcp(1).await;
+    let mut balancer = Balancer::new(&[&echo.backend]).await;
+    balancer.setup.drain = Duration::from_millis(10);
+    let mut serving = balancer.start().await;
+    let replace = async {
+        for _ in 0..3 {
+            let stream = open(balancer.address).await.unwrap();
+            let old = std::mem::replace(&mut serving, balancer.start().await);
+            old.retire();
+            balancer.control.next_status(|status| status.stopping).await;
+            assert_eq!(finish(stream).await.unwrap(), 1);
+            assert_eq!(old.wait_until_stopped().await.aborted, 0);
+        }
+    };
+    let connect = async {
+        let mut ticks = tokio::time::interval(Duration::from_millis(2));
+        loop {
+            ticks.tick().await;
+            assert_eq!(upstream_id(balancer.address).await, Some(1));
+        }
+    };
+    tokio::select! {
+        () = replace => {}
+        () = connect => {}
+    }
+}

@@ -210,3 +210,34 @@ fn name(key: &EnvironmentKey) -> EnvironmentName {
         environment: key.name.to_string(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use backend::Protocol::{Http1, Http1Tls, Http2, Http2Tls};
+
+    use super::*;
+
+    fn table(protocols: &[backend::Protocol]) -> Routes {
+        let backend = |protocol: &backend::Protocol| Backend {
+            protocol: (*protocol).into(),
+            ..Backend::default()
+        };
+        let pool = ReleasePool {
+            backends: protocols.iter().map(backend).collect(),
+            ..ReleasePool::default()
+        };
+        Routes::Full(RouteTable {
+            environments: vec![EnvironmentRoutes {
+                pools: vec![pool],
+                ..EnvironmentRoutes::default()
+            }],
+            ..RouteTable::default()
+        })
+    }
+
+    #[test]
+    fn an_old_ingress_gets_only_the_protocols_that_it_knows() {
+        let all = table(&[Http1Tls, Http1, Http2Tls, Http2]);
+        assert_eq!(without_tls_backends(all), table(&[Http1, Http2]));
+    }
+}

@@ -167,10 +167,8 @@ pub(crate) const HTTP2_TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of idle connections to one upstream.
 pub(crate) const MAX_IDLE_CONNECTIONS: usize = 256;
 
-/// The TCP connections or UDP flows of one port of a balancer.
-pub(crate) const MAX_PORT_CONNECTIONS: usize = 10_000;
-/// Those of all balancers. They do not count towards [`MAX_CLIENT_CONNECTIONS`], so that they cannot
-/// displace HTTP.
+/// The TCP connections of all balancers, and separately their UDP flows. They do not count towards
+/// [`MAX_CLIENT_CONNECTIONS`], so that they cannot displace HTTP.
 pub(crate) const MAX_BALANCER_CONNECTIONS: usize = 20_000;
 /// A balancer's TCP connection is closed after this time without data, as on Convox.
 pub(crate) const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);

@@ -29,7 +29,9 @@ pub(super) struct Forwarder {
     pub(super) proxy: Arc<Proxy>,
     pub(super) server: Arc<Server>,
     pub(super) stats: Arc<PortStats>,
-    /// The connections of all ports.
+    /// The limit of this port.
+    pub(super) max_connections: usize,
+    /// The connections of all ports with its protocol.
     pub(super) slots: Arc<Semaphore>,
     /// The queued datagrams of all ports.
     pub(super) queued_bytes: Quota,

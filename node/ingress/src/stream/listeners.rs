@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use fleet_proto::internal::{ListenError, ListenPort};
 use rustix::net::{SocketType, sockopt};
+use rustix::process::{Resource, getrlimit};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
@@ -37,6 +38,8 @@ pub struct BalancerOptions {
     /// balancer could take one while its owner restarts.
     pub reserved_tcp: Vec<(RangeInclusive<u32>, &'static str)>,
     pub reserved_udp: Vec<(RangeInclusive<u32>, &'static str)>,
+    /// The limit for TCP connections, and separately for UDP flows. One port can have half of it.
+    pub max_connections: usize,
 }
 
 impl From<&Settings> for BalancerOptions {
@@ -57,7 +60,11 @@ impl From<&Settings> for BalancerOptions {
                 let first = u32::from(address?.port());
                 Some((first..=first + count - 1, setting))
             });
+        // A connection needs two descriptors and a flow one. Half of all stay free for HTTP.
+        let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let affordable = usize::try_from(descriptors / 6).unwrap_or(usize::MAX);
         Self {
+            max_connections: affordable.min(limit::MAX_BALANCER_CONNECTIONS),
             address: settings.http_listen.ip(),
             reserved_tcp: listeners.chain([frontends.clone()]).collect(),
             reserved_udp: vec![frontends],
@@ -71,7 +78,8 @@ pub(crate) struct BalancerListeners {
     directory: PathBuf,
     proxy: Arc<Proxy>,
     server: Arc<Server>,
-    slots: Arc<Semaphore>,
+    tcp_slots: Arc<Semaphore>,
+    udp_slots: Arc<Semaphore>,
     queued_bytes: Quota,
     ports: Mutex<HashMap<ListenPort, Port>>,
 }
@@ -95,11 +103,12 @@ impl BalancerListeners {
         server: Arc<Server>,
     ) -> Self {
         Self {
+            tcp_slots: Arc::new(Semaphore::new(options.max_connections)),
+            udp_slots: Arc::new(Semaphore::new(options.max_connections)),
             options,
             directory,
             proxy,
             server,
-            slots: Arc::new(Semaphore::new(limit::MAX_BALANCER_CONNECTIONS)),
             queued_bytes: Quota::new(limit::MAX_QUEUED_DATAGRAM_BYTES),
             ports: Mutex::default(),
         }
@@ -182,9 +191,9 @@ impl BalancerListeners {
         inherited: Option<OwnedFd>,
         stats: &Arc<PortStats>,
     ) -> Result<Listener, String> {
-        let mut reserved = match port.udp {
-            true => self.options.reserved_udp.iter(),
-            false => self.options.reserved_tcp.iter(),
+        let (mut reserved, slots) = match port.udp {
+            true => (self.options.reserved_udp.iter(), &self.udp_slots),
+            false => (self.options.reserved_tcp.iter(), &self.tcp_slots),
         };
         if let Some((_, setting)) = reserved.find(|(range, _)| range.contains(&port.number)) {
             return Err(format!("the node uses it for {setting}"));
@@ -194,7 +203,8 @@ impl BalancerListeners {
             proxy: Arc::clone(&self.proxy),
             server: Arc::clone(&self.server),
             stats: Arc::clone(stats),
-            slots: Arc::clone(&self.slots),
+            max_connections: self.options.max_connections / 2,
+            slots: Arc::clone(slots),
             queued_bytes: self.queued_bytes.clone(),
         });
         let socket = inherited.map_or_else(|| self.bind(port), Ok);

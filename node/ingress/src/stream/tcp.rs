@@ -23,7 +23,7 @@ const MAX_ATTEMPTS: usize = 3;
 
 /// Accepts connections until it is dropped. Above the limits, clients wait in the backlog.
 pub(super) async fn accept(forwarder: Arc<Forwarder>, socket: TcpListener) {
-    let own_slots = Arc::new(Semaphore::new(limit::MAX_PORT_CONNECTIONS));
+    let own_slots = Arc::new(Semaphore::new(forwarder.max_connections));
     loop {
         let slots = (
             Arc::clone(&own_slots).acquire_owned().await,

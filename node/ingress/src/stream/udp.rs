@@ -31,9 +31,6 @@ use crate::proxy::upstream::RequestGuard;
 use crate::route::load::Outcome;
 use crate::route::request_guard::Selection;
 
-/// The flows that are removed at once when the table is full, which spreads the cost of the scan.
-const EVICTION_BATCH: usize = limit::MAX_PORT_CONNECTIONS / 8;
-
 /// A datagram, with its share of the memory for queues.
 type Queued = (Vec<u8>, Share);
 
@@ -68,7 +65,7 @@ pub(super) async fn receive(forwarder: Arc<Forwarder>, socket: DatagramSocket) {
                 queued = unsent;
                 match Flow::start(&forwarder, &socket, ends) {
                     Ok(entry) => {
-                        make_room(&mut flows);
+                        make_room(&mut flows, forwarder.max_connections);
                         flows.insert(ends, entry);
                     }
                     Err(admission) => {
@@ -97,12 +94,13 @@ fn enqueue(forwarder: &Forwarder, flow: Option<&Entry>, datagram: Queued) -> Opt
 /// If the table is full, removes the flows that have ended, and then those that have been idle
 /// longest. Refusing new flows instead would stop protocols such as DNS, whose clients use a new
 /// port for each query.
-fn make_room(flows: &mut HashMap<Ends, Entry>) {
-    if flows.len() < limit::MAX_PORT_CONNECTIONS {
+fn make_room(flows: &mut HashMap<Ends, Entry>, max: usize) {
+    if flows.len() < max {
         return;
     }
     flows.retain(|_, flow| !flow.queue.is_closed());
-    let surplus = (flows.len() + EVICTION_BATCH).saturating_sub(limit::MAX_PORT_CONNECTIONS);
+    // Free an eighth of the table, which spreads the cost of the scan.
+    let surplus = flows.len().saturating_sub(max * 7 / 8);
     let by_age = flows.iter().map(|(ends, flow)| (flow.idle.since(), *ends));
     let mut by_age: Vec<_> = by_age.collect();
     by_age.sort_unstable_by_key(|(since, _)| *since);

@@ -1,5 +1,5 @@
 //! The TCP and UDP ports of balancers.
 
-mod fixture;
+pub(super) mod fixture;
 mod tcp;
 mod udp;

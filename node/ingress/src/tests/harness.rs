@@ -78,6 +78,7 @@ impl Setup {
                 address: [127, 0, 0, 1].into(),
                 reserved_tcp: Vec::new(),
                 reserved_udp: Vec::new(),
+                max_connections: 1_000,
             },
             metrics: None,
             access_log: AccessLogMode::Off,

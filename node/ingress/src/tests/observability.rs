@@ -415,7 +415,18 @@ async fn a_blocked_log_delays_neither_requests_nor_shutdown() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metrics_match_the_manual_and_pass_promtool() {
     let upstream = MockUpstream::start(1).await;
-    let (_control, observed) = ObservedIngress::start(table(1, &[&upstream])).await;
+    let mut table = table(1, &[&upstream]);
+    let reserved = super::balancer_ports::fixture::reserve_port();
+    let number = reserved.local_addr().unwrap().port().into();
+    table.environments[0].balancers = vec![fleet_proto::internal::BalancerRoute {
+        name: "mqtt".to_owned(),
+        port: Some(fleet_proto::internal::ListenPort { number, udp: false }),
+        pool: None,
+    }];
+    let (_control, observed) = ObservedIngress::start(table).await;
+    observed
+        .metrics(|metrics| metrics["fleet_balancer_listening"].sum(&[]) > 0.0)
+        .await;
     assert_eq!(observed.ingress.get(HOST, "/").await.0, 200);
     assert_eq!(observed.ingress.get(HOST, "/break").await.0, 502);
     observed.metrics_after(2).await;

@@ -62,7 +62,7 @@ pub(super) fn backend(id: u8, address: SocketAddr, protocol: Protocol) -> wire::
 
 /// Returns a socket that is bound but does not listen. The kernel gives its port to no other test,
 /// connections to it are refused, and the ingress can still listen on it.
-pub(super) fn reserve_port() -> TcpSocket {
+pub(crate) fn reserve_port() -> TcpSocket {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -130,7 +130,7 @@ impl Balancer {
         self.setup.balancer_options.address = address.into();
     }
 
-    fn table(&self) -> wire::RouteTable {
+    pub(super) fn table(&self) -> wire::RouteTable {
         wire::RouteTable {
             generation: self.version,
             environments: vec![self.routes.clone()],

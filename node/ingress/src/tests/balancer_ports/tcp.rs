@@ -7,6 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::fixture::{Balancer, Echo, backend, reserve_port, until, within};
+use crate::tests::observability::{Metrics, ObservedIngress};
 
 /// Returns a connection that has reached its upstream.
 async fn open(address: SocketAddr) -> io::Result<TcpStream> {
@@ -234,4 +235,45 @@ async fn a_replaced_process_refuses_no_connection_and_lets_open_ones_finish() {
         () = replace => {}
         () = connect => {}
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_above_the_limit_waits_for_another_to_end() {
+    let echo = Echo::tcp(1).await;
+    let mut balancer = Balancer::new(&[&echo.backend]).await;
+    balancer.setup.balancer_options.max_connections = 2;
+    let _ingress = balancer.start().await;
+    let first = open(balancer.address).await.unwrap();
+    let second = TcpStream::connect(balancer.address).await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(balancer.control.next_status(|_| true).await.connections, 1);
+    }
+    assert_eq!(
+        (finish(first).await.unwrap(), finish(second).await.unwrap()),
+        (1, 1)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connections_and_bytes_are_counted() {
+    let echo = Echo::tcp(1).await;
+    let balancer = Balancer::new(&[&echo.backend]).await;
+    let (_control, observed) = ObservedIngress::start(balancer.table()).await;
+    let value = |metrics: &Metrics, name: &str| {
+        metrics[&format!("fleet_balancer_{name}")].sum(&[("balancer", "echo")])
+    };
+    observed
+        .metrics(|metrics| value(metrics, "listening") == 1.0)
+        .await;
+    let _open = open(balancer.address).await.unwrap();
+    upstream_id(balancer.address).await.unwrap();
+    let names = [
+        "connections_total",
+        "connections_open",
+        "received_bytes_total",
+        "sent_bytes_total",
+    ];
+    observed
+        .metrics(|metrics| names.map(|name| value(metrics, name)) == [2.0, 1.0, 2.0, 3.0])
+        .await;
 }

@@ -129,17 +129,16 @@ async fn an_idle_flow_ends_and_a_forbidden_client_gets_none() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn more_clients_than_the_limit_are_all_served() {
-    crate::descriptors::raise_limit();
     let echo = Echo::udp(1).await;
-    let balancer = Balancer::new(&[&echo.backend]).await;
+    let mut balancer = Balancer::new(&[&echo.backend]).await;
+    balancer.setup.balancer_options.max_connections = 100;
     let _ingress = balancer.start().await;
-    for number in 0..crate::limit::MAX_PORT_CONNECTIONS + 100 {
-        let from = format!("127.0.{}.{}", number / 200, number % 200 + 1);
+    for number in 1..=200 {
+        let from = format!("127.0.0.{number}");
         exchange(&client(&from, balancer.address).await, b"a").await;
     }
-    let is_bounded = |flows: u64| (1..=crate::limit::MAX_PORT_CONNECTIONS as u64).contains(&flows);
-    balancer
+    let status = balancer
         .control
-        .next_status(|status| is_bounded(status.connections))
-        .await;
+        .next_status(|status| status.connections <= 50);
+    assert!(status.await.connections > 40);
 }

@@ -37,7 +37,6 @@ pub enum ConfigFileVerb {
 #[derive(Debug, Args)]
 pub struct SetConfigFile {
     /// The id in the manifest
-    #[arg(value_parser = parse_id)]
     pub id: String,
     /// File with the content: UTF-8, up to 256 KiB
     #[arg(short, long, value_name = "FILE")]
@@ -48,12 +47,4 @@ pub struct SetConfigFile {
     /// Restart all services, so that they get the new content
     #[arg(long)]
     pub restart: bool,
-}
-
-/// Other platforms set variables with `config set NAME=VALUE`.
-fn parse_id(text: &str) -> Result<String, String> {
-    match text.contains('=') {
-        true => Err("to set a variable: fleet env set NAME=VALUE".to_owned()),
-        false => Ok(text.to_owned()),
-    }
 }

@@ -21,6 +21,8 @@ pub enum SyntaxError {
     },
     #[error("\"{}\" cannot be the name of an environment", redact_value(.word))]
     NotAName { word: String, hint: String },
+    #[error("\"{}\" cannot be the id of a config", redact_value(.word))]
+    NotAConfig { word: String },
     #[error("two environments: \"{name}\" and -e \"{flag}\"")]
     TwoEnvironments { name: String, flag: String },
     #[error("{flag} needs a value")]
@@ -47,6 +49,7 @@ impl SyntaxError {
                 Some(format!("usage: fleet {usage}"))
             }
             Self::NotAName { hint, .. } => Some(hint.clone()),
+            Self::NotAConfig { .. } => Some("to set a variable: fleet env set NAME=VALUE".into()),
             Self::NotYet { .. }
             | Self::TwoEnvironments { .. }
             | Self::FlagWithoutValue { .. }

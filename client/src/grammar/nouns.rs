@@ -78,6 +78,12 @@ pub(super) fn dispatch(line: Line) -> Result<Vec<String>, SyntaxError> {
             let word = verb.to_owned();
             return Err(SyntaxError::UnknownVerb { noun, word });
         }
+        // Other platforms set variables with `config set NAME=VALUE`.
+        Some("set") if noun == "config" => {
+            if let Some(word) = line.positional(1).filter(|word| word.contains('=')) {
+                return Err(SyntaxError::NotAConfig { word: word.into() });
+            }
+        }
         None if !line.asks_help() => words.extend(DEFAULT_VERBS.into_iter().find(has_verb)),
         _ => {}
     }

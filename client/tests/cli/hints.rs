@@ -39,6 +39,7 @@ async fn mistyped_commands_get_a_command_that_parses() {
 async fn hints_do_not_repeat_secrets() {
     for typed in [
         "config:set A=s3cret",
+        "config set A=s3cret",
         "secrets set A s3cret",
         "env st A s3cret",
         "env prod st A=s3cret",

@@ -2,6 +2,7 @@
 
 use std::{
     fs, io,
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
 };
 
@@ -158,16 +159,17 @@ fn parent_directory(mount: &Path, own: Option<&str>, root: bool) -> Option<PathB
     root.then(|| mount.to_owned())
 }
 
+/// Creates a cgroup that every user can traverse. Otherwise a container cannot mount its own cgroup
+/// below it on Linux 6.1, which checks the permissions of the whole path.
 fn create_dir(dir: &Path) -> Result<(), CgroupError> {
-    match fs::create_dir(dir) {
-        Err(source) if source.kind() != io::ErrorKind::AlreadyExists => {
-            Err(CgroupError::ReadOnly {
-                path: dir.to_owned(),
-                source,
-            })
-        }
-        _ => Ok(()),
-    }
+    let result = match fs::create_dir(dir) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => fs::set_permissions(dir, fs::Permissions::from_mode(0o711)),
+    };
+    result.map_err(|source| CgroupError::ReadOnly {
+        path: dir.to_owned(),
+        source,
+    })
 }
 
 /// Enables the controllers for the children of a v2 cgroup, one at a time because one may be

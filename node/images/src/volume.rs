@@ -22,6 +22,10 @@ use crate::{
     tar_entry::{Entry, normalize, padding},
 };
 
+/// The owner of an unpacked volume whose files have lost their owners. No process has this uid, so
+/// the next user takes over all files.
+pub const UNOWNED: u32 = u32::MAX - 1;
+
 /// Unpacks an archive into an empty directory that no other user can reach, and syncs it. Reads
 /// `archive` to its end. Without root, all files belong to the caller.
 pub fn unpack(archive: impl Read, directory: &Path) -> Result<(), Error> {
@@ -55,10 +59,9 @@ fn extract(root: &Root, entry: &mut Entry, content: impl Read) -> io::Result<()>
         }
         (EntryType::Directory, None) => {
             metadata::apply(root, &root.file, entry)?;
-            // An owner that containers cannot have is kept here. It shows the next user of the
-            // volume that it must take over all files.
-            let uid = u32::try_from(entry.uid).ok().filter(|_| is_root);
-            fchown(&root.file, uid, None)
+            // The ids of plain processes are too large for containers, and were replaced.
+            let is_replaced = is_root && u16::try_from(entry.uid).is_err();
+            fchown(&root.file, is_replaced.then_some(UNOWNED), None)
         }
         (_, None) => Err(invalid("the root of a volume must be a directory")),
     }

@@ -173,23 +173,23 @@ async fn plain_processes_keep_their_uid_and_find_their_mounts_in_variables() {
     .await;
     assert_eq!(second, [&*first[0], "kept"]);
 
-    let archive = io::Cursor::new(export(&node.runtime, 1).await);
-    node.runtime
-        .import_volume(VolumeId(3), archive)
-        .await
-        .unwrap();
-    let database = Mount {
-        exclusive: true,
-        ..volume(3, "/data")
-    };
-    let third = run(
-        3,
-        vec![database],
-        "cat $FLEET_MOUNT_DATA/a; echo >> $FLEET_MOUNT_DATA/a",
-    )
-    .await;
-    assert_eq!(third[1], "kept");
-    assert_eq!(third[0] != first[0], node.runtime.capabilities().own_uids);
+    // A restored volume is writable with the uid of the original, and with another one.
+    let archive = export(&node.runtime, 1).await;
+    for (id, exclusive) in [(3, false), (4, true)] {
+        let archive = io::Cursor::new(archive.clone());
+        node.runtime
+            .import_volume(VolumeId(id), archive)
+            .await
+            .unwrap();
+        let mounts = vec![Mount {
+            exclusive,
+            ..volume(id, "/data")
+        }];
+        let output = run(id, mounts, "cd $FLEET_MOUNT_DATA; cat a; echo >> a").await;
+        assert_eq!(output[1], "kept");
+        let has_own_uid = exclusive && node.runtime.capabilities().own_uids;
+        assert_eq!(output[0] != first[0], has_own_uid);
+    }
     node.finish().await;
 }
 

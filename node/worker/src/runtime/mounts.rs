@@ -13,7 +13,7 @@ use std::{
 };
 
 use fleet_container::{Bind, BindKind};
-use fleet_images::tree;
+use fleet_images::{tree, volume::UNOWNED};
 use fleet_model::{
     assignment::{Assignment, Mount, MountSource},
     ids::{FrontendId, VolumeId},
@@ -230,11 +230,13 @@ fn create_file(path: &Path, content: &[u8]) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(0o644))
 }
 
-/// Lets only `user` enter `parent`, and makes it the owner of a writable directory.
+/// Lets only `user` enter `parent`, and makes it the owner of a directory that it writes or that
+/// has no owner.
 fn give(mount: &Mount, path: &Path, parent: &Path, user: User) -> io::Result<()> {
     chown(parent, None, Some(user.gid))?;
     fs::set_permissions(parent, Permissions::from_mode(0o710))?;
-    if is_writable(mount) && fs::metadata(path)?.uid() != user.uid {
+    let owner = fs::metadata(path)?.uid();
+    if owner == UNOWNED || is_writable(mount) && owner != user.uid {
         tree::set_owner(path, user.uid, user.gid)?;
     }
     Ok(())

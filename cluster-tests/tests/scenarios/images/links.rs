@@ -27,6 +27,10 @@ services:
     internal: true
     health: {port: 4001, path: /only-4001}
     scale: 2
+  stats:
+    build: .
+    agent: {ports: [8126]}
+    startupProbe: {tcpSocketPort: 8126, grace: 0, interval: 1, failureThreshold: 60}
   plain:
     build: {manifest: none}
     command: [/usr/bin/python3, -I, plain.py]
@@ -40,7 +44,7 @@ const DOCKERFILE: &str = "FROM busybox\nCOPY serve /\nCMD [\"sh\", \"/serve\"]\n
 
 /// Each port responds with its number and the host name.
 const SERVE: &str = r#"
-for port in $PORT_4000 $PORT_4001 $PORT; do
+for port in $PORT_4000 $PORT_4001 $PORT_8126 $PORT; do
     mkdir /$port && echo "$port $(hostname)" | tee /$port/only-$port >/$port/index.html
     httpd -p $port -h /$port
 done
@@ -77,19 +81,27 @@ fn containers_reach_the_ports_of_other_services() -> Result<()> {
             .await?;
         app.replace("fleet.yml", "    links: [web]\n", "")?;
         app.deploy().await?;
-        app.wait_for_healthy(5).await?;
+        app.wait_for_healthy(6).await?;
         let services = app.cli.ok(&["services"]).await?.stdout;
         ensure!(services.contains("5000 5001/udp"), "{services}");
+        tokio::net::TcpStream::connect("127.0.0.1:8126").await?;
 
-        let script = "wget -qO- $API_URL api.shop.$RACK.local:4000 web:3000 plain:5000 \
-                      && tftp -g -r file -l - plain 5001";
+        let script = "wget -qO- $API_URL api.shop.$RACK.local:4000 web:3000 stats:8126 \
+                      plain:5000 && tftp -g -r file -l - plain 5001";
         let job = app
             .cli
             .ok(&["run", "web", "--", "sh", "-c", script])
             .await?;
         let lines = job.stdout.lines();
         let lines: Vec<_> = lines.filter_map(|line| line.split('-').next()).collect();
-        let expected = ["3000 api", "4000 api", "3000 web", "by tcp", "by udp"];
+        let expected = [
+            "3000 api",
+            "4000 api",
+            "3000 web",
+            "8126 stats",
+            "by tcp",
+            "by udp",
+        ];
         ensure!(lines == expected, "{}", job.stdout);
 
         // The running frontend of web follows the replacement of all frontends of api.

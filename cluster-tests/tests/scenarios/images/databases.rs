@@ -21,7 +21,7 @@ services:
     image: postgres:15
     command: sleep infinity
     initContainer:
-      command: psql "$DATABASE_URL" -c 'insert into starts default values'
+      command: psql ${DATABASE_URL} -c 'insert into starts default values'
     resources: ["main:DATABASE_URL"]
     scale: {count: 1}
   task:

@@ -88,7 +88,7 @@ async fn copy(from: &TcpStream, to: &TcpStream, count: impl Fn(usize)) -> io::Re
 /// Reads once, and writes as much as `to` accepts. Returns that number and the remaining bytes, or
 /// `None` at the end of the stream.
 fn forward(from: &TcpStream, to: &TcpStream) -> io::Result<Option<(usize, Vec<u8>)>> {
-    let mut buffer = [MaybeUninit::uninit(); READ_SIZE];
+    let mut buffer = [const { MaybeUninit::uninit() }; READ_SIZE];
     let ((bytes, _), _) = rustix::net::recv(from, &mut buffer, RecvFlags::empty())?;
     if bytes.is_empty() {
         return Ok(None);

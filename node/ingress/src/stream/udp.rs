@@ -205,7 +205,7 @@ impl Flow {
     async fn send_replies(&self, upstream: &UdpSocket) -> io::Result<std::convert::Infallible> {
         let stats = &self.forwarder.stats;
         let forward = || {
-            let mut buffer = [MaybeUninit::uninit(); BUFFER_SIZE];
+            let mut buffer = [const { MaybeUninit::uninit() }; BUFFER_SIZE];
             let ((reply, _), _) = rustix::net::recv(upstream, &mut buffer, RecvFlags::empty())?;
             match self.listener.reply(self.ends, reply) {
                 Ok(()) => stats.sent.add(reply.len()),

@@ -243,7 +243,7 @@ impl Console {
     ) -> (impl Read + use<>, impl Write + use<>, impl Write + use<>) {
         (
             self.take_stdin(),
-            self.take_stdout(),
+            std::mem::replace(&mut self.stdout, Box::new(io::sink())),
             std::mem::replace(&mut self.stderr, Box::new(io::sink())),
         )
     }

@@ -110,7 +110,7 @@ async fn mariadb_and_memcached(cluster: &mut Cluster, app: &Project) -> Result<(
         .expect_failure(1, &["Access denied"], &["exec", "resource-main", wrong])
         .await?;
 
-    ensure!(console(app, "cache", "set key 0 0 1\r\nx\r\n").await? == "STORED\r\n");
+    ensure!(console(app, "cache", "set key 0 0 1\nx\n").await? == "STORED\n");
     ensure!(&through_proxy::<9>(&app.cli, "cache", b"get key\r\n").await? == b"VALUE key");
     app.cli
         .expect_failure(1, &["has no export"], &["resources", "export", "cache"])

@@ -4,9 +4,13 @@ do_serve() {
     exec memcached -p "$PORT" -U 0 -u nobody
 }
 
-# The images have no client. Those of Debian have bash, and those of Alpine have nc.
+# The images have no client. Those of Debian have bash, and those of Alpine have nc. The
+# protocol ends its lines with CRLF.
 do_console() {
     command -v bash >/dev/null || exec nc 127.0.0.1 "$PORT"
     # shellcheck disable=SC2016
-    exec bash -c 'exec 3<>"/dev/tcp/127.0.0.1/$PORT" 4<&0 || exit; { cat <&4; echo quit; } >&3 & cat <&3'
+    exec bash -c '
+        exec 3<>"/dev/tcp/127.0.0.1/$PORT" 4<&0 || exit
+        { while IFS= read -r line; do printf "%s\r\n" "$line"; done; echo quit; } <&4 >&3 &
+        while IFS= read -r line; do printf "%s\n" "${line%?}"; done <&3'
 }

@@ -66,6 +66,8 @@ do_import() {
         # An append-only file may start with an RDB file.
         expect OK CONFIG SET appendonly no
         mv "$file" "$data/appendonly.aof"
+        # The server appends to it, and may be another user.
+        chmod 666 "$data/appendonly.aof"
         expect OK DEBUG LOADAOF
         expect OK CONFIG SET appendonly yes
     fi

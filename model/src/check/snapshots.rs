@@ -35,7 +35,8 @@ pub(super) fn snapshots_are_consistent(state: &State, problems: &mut Vec<String>
                 "is incomplete",
             ),
             (
-                pending == state.verification_of(snapshot.id).is_some(),
+                pending == state.verification_of(snapshot.id).is_some()
+                    || state.is_taken_for_clone(snapshot.id),
                 "has the wrong verification",
             ),
             (

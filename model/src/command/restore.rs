@@ -73,7 +73,7 @@ pub(super) fn release_own_snapshot(state: &mut State, clone: &EnvironmentKey) {
         return;
     };
     let is_read = state.restores.values().any(|r| r.reads(snapshot.id));
-    if !is_read || verify(state, &snapshot).is_err() {
+    if !is_read || (snapshot.is_in_progress() && verify(state, &snapshot).is_err()) {
         lifecycle::remove(state, snapshot.id, "is no longer needed", &system_actor());
     }
 }

@@ -272,12 +272,7 @@ fn publish(state: &mut State, id: SnapshotId) -> Result<(), Rejection> {
     snapshot.status = Status::Available(Verification::Pending);
     let (snapshot, actor) = (snapshot.clone(), system_actor());
     lifecycle::record(state, &snapshot, "is available", &actor);
-    // The clone for which a snapshot was taken restores it anyway, and then deletes it.
-    let mut clones = state
-        .environments
-        .values()
-        .filter_map(|e| e.cloning.as_ref());
-    if clones.any(|clone| clone.own_snapshot == Some(id)) {
+    if state.is_taken_for_clone(id) {
         return Ok(());
     }
     restore::verify(state, &snapshot)

@@ -1,9 +1,9 @@
 //! Begins the snapshots that are due, and expires those of destroyed environments.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::Draft;
-use crate::{State, command::SnapshotCommand, snapshot::due};
+use crate::{State, command::SnapshotCommand, snapshot::due, volume::Kind};
 
 /// An automated snapshot waits while this many snapshots are in progress, because all environments
 /// are due at the same time by default.
@@ -21,19 +21,27 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     }
     let in_progress = state.snapshots.values().filter(|s| s.is_in_progress());
     let mut free = MAX_CONCURRENT.saturating_sub(in_progress.count());
-    let with_data: BTreeSet<_> = state.volumes.values().map(|v| &v.environment).collect();
-    for key in with_data {
+    // One pass over the volumes spares most environments the search for their data.
+    let mut oldest_data = BTreeMap::new();
+    for volume in state.volumes.values().filter(|v| v.kind != Kind::PerNode) {
+        let oldest = oldest_data
+            .entry(&volume.environment)
+            .or_insert(volume.created);
+        *oldest = volume.created.min(*oldest);
+    }
+    for (key, oldest) in oldest_data {
         let Some(environment) = state.environments.get(key) else {
             continue;
         };
-        let trigger =
-            (environment.destroying || free > 0).then(|| due::trigger(state, environment, now));
-        if let Some(trigger) = trigger.flatten() {
+        let schedule = environment.settings.snapshots;
+        if (environment.destroying || (free > 0 && schedule.last(now) > Some(oldest)))
+            && let Some(trigger) = due::trigger(state, environment, now)
+        {
             free = free.saturating_sub(1);
             propose(SnapshotCommand::BeginDue(key.clone(), trigger));
         }
         let history = state.snapshot_histories.get(key);
-        wakes.extend(environment.settings.snapshots.next(now));
+        wakes.extend(schedule.next(now));
         wakes.extend(history.and_then(|history| history.retry_at));
     }
     for at in wakes.into_iter().filter(|at| *at > now) {

@@ -73,6 +73,20 @@ pub fn replacing(
     Ok(items)
 }
 
+/// Returns a warning if selected data stays lost, because no snapshot has it.
+#[must_use]
+pub fn left_lost(state: &State, key: &EnvironmentKey, selection: &Selection) -> Option<String> {
+    let items = replacing(state, key, selection).ok()?;
+    let stays_lost = |source: &Source| {
+        selection.filter.matches(&source.name)
+            && state.source_outage(source).is_some()
+            && items.iter().all(|item| item.source != source.name)
+    };
+    let sources = state.snapshot_sources(key).into_iter().filter(stays_lost);
+    let names: Vec<_> = sources.map(|source| source.name.to_string()).collect();
+    (!names.is_empty()).then(|| format!("lost, and not in the snapshot: {}", names.join(", ")))
+}
+
 /// Returns the last good snapshot of each resource and volume of an environment that has one.
 #[must_use]
 pub fn last_good(state: &State, key: &EnvironmentKey, filter: &Filter) -> Vec<Item> {

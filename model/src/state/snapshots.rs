@@ -145,6 +145,15 @@ impl State {
         all.find(|restore| restore.purpose == Purpose::Verify && restore.reads(id))
     }
 
+    /// Whether a snapshot was taken for a clone, whose restore takes the place of its verification.
+    pub(crate) fn is_taken_for_clone(&self, id: SnapshotId) -> bool {
+        let mut clones = self
+            .environments
+            .values()
+            .filter_map(|e| e.cloning.as_ref());
+        clones.any(|clone| clone.own_snapshot == Some(id))
+    }
+
     /// Returns the part that an item of a restore loads.
     #[must_use]
     pub fn part_of(&self, item: &Item) -> Option<&Part> {

@@ -13,7 +13,7 @@ use fleet_proto::v1;
 /// Each kind, with the prefixes of its paths below the data directory. The first match counts.
 const KINDS: [(&str, &[&str]); 12] = [
     ("raft-log", &["raft"]),
-    ("snapshots", &["snapshots"]),
+    ("raft-snapshots", &["snapshots"]),
     ("builds", &["blobs"]),
     (
         "unpacked-artefacts",
@@ -93,7 +93,7 @@ mod tests {
         let paths = Paths::new("");
         for (path, kind) in [
             (paths.raft_of(2), "raft-log"),
-            (paths.snapshots(), "snapshots"),
+            (paths.raft_snapshots(), "raft-snapshots"),
             (paths.blobs(), "builds"),
             (paths.access_log(), "logs"),
             (paths.backups(), "backups"),

@@ -105,7 +105,7 @@ async fn stop_frontends(agent: &Agent) -> Result<(), MembershipError> {
 /// Deletes the identity last, so that an interrupted call can be repeated.
 fn delete_data(paths: &Paths, log_epoch: u64) -> Result<(), MembershipError> {
     // Each restore or recovery starts a new Raft log (epoch) and leaves the earlier ones on disk.
-    let logs = (0..=log_epoch).flat_map(|e| [paths.raft_of(e), paths.snapshots_of(e)]);
+    let logs = (0..=log_epoch).flat_map(|e| [paths.raft_of(e), paths.raft_snapshots_of(e)]);
     for directory in logs.chain([paths.blobs(), paths.git(), paths.worker(), paths.trust()]) {
         remove(&directory, |path| std::fs::remove_dir_all(path))?;
     }

@@ -137,7 +137,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
 
 /// Restricts directories that an earlier version, or the agent during a restore, has created.
 fn restrict_permissions(paths: &config::Paths, log_epoch: u64) -> io::Result<()> {
-    let logs = (0..=log_epoch).flat_map(|e| [paths.raft_of(e), paths.snapshots_of(e)]);
+    let logs = (0..=log_epoch).flat_map(|e| [paths.raft_of(e), paths.raft_snapshots_of(e)]);
     for directory in logs.chain([paths.blobs()]) {
         match fs::set_permissions(&directory, Permissions::from_mode(0o700)) {
             // Owned by another user, as a mounted volume can be.
@@ -161,9 +161,9 @@ mod tests {
         let paths = config::Paths::new(dir.path());
         let secret = [
             paths.raft(),
-            paths.snapshots(),
+            paths.raft_snapshots(),
             paths.raft_of(2),
-            paths.snapshots_of(2),
+            paths.raft_snapshots_of(2),
             paths.blobs(),
         ];
         // Frontends must be able to traverse this directory.

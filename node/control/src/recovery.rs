@@ -166,7 +166,7 @@ fn write_and_verify(
 }
 
 fn clear(paths: &Paths, log_epoch: u64) -> io::Result<()> {
-    for directory in [paths.raft_of(log_epoch), paths.snapshots_of(log_epoch)] {
+    for directory in [paths.raft_of(log_epoch), paths.raft_snapshots_of(log_epoch)] {
         match std::fs::remove_dir_all(&directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -198,5 +198,5 @@ pub fn first_node_identity(
 /// Returns the directories of the log epoch of `node`, which are unused after a recovery.
 pub fn log_directories(node: &Node) -> Vec<PathBuf> {
     let (paths, epoch) = (node.paths(), node.identity.log_epoch);
-    vec![paths.raft_of(epoch), paths.snapshots_of(epoch)]
+    vec![paths.raft_of(epoch), paths.raft_snapshots_of(epoch)]
 }

@@ -92,7 +92,7 @@ pub(super) fn store_options(settings: &Settings, identity: &Identity) -> Options
     let paths = settings.paths();
     Options::new(
         paths.raft_of(identity.log_epoch),
-        paths.snapshots_of(identity.log_epoch),
+        paths.raft_snapshots_of(identity.log_epoch),
         identity.raft_cluster_id(),
         identity.node_id,
         settings.advertise.to_string(),

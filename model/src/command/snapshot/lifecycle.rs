@@ -186,9 +186,11 @@ pub(in crate::command) fn remove(state: &mut State, id: SnapshotId, why: &str, a
 pub(in crate::command) fn orphan(state: &mut State, key: &EnvironmentKey) {
     let ids: Vec<_> = state.snapshots_of(key).map(|s| s.id).collect();
     for id in ids {
-        let status = state.snapshots.get(&id).map(|s| &s.status);
-        if matches!(status, Some(Status::Creating(_))) {
-            fail(state, id, "its environment was destroyed".to_owned());
+        let reason = "its environment was destroyed".to_owned();
+        match state.snapshots.get(&id).map(|s| &s.status) {
+            Some(Status::Creating(_)) => fail(state, id, reason),
+            Some(Status::Available(Verification::Pending)) => verified(state, id, Some(reason)),
+            _ => {}
         }
         if let Some(snapshot) = state.snapshots.get_mut(&id) {
             snapshot.orphaned = Some(state.now);

@@ -2,13 +2,13 @@
 
 use fleet_model::{
     Command,
-    command::{Code, SnapshotCommand},
+    command::{Code, NodeChange, SnapshotCommand},
     goal::{Goal, Progress},
     snapshot::Trigger,
 };
 
 use super::{DAY, Shop, failed, shop};
-use crate::common::{app, prod};
+use crate::common::{app, change, prod};
 
 impl Shop {
     fn delete_app(&mut self) -> Result<(), Code> {
@@ -75,7 +75,11 @@ fn a_failed_final_snapshot_keeps_the_data_until_the_user_decides() {
 #[test]
 fn data_on_a_lost_node_is_deleted_only_on_request() {
     let mut shop = shop();
-    shop.lose(shop.process().1);
+    let node = shop.process().1;
+    shop.lose(node);
+    assert_eq!(shop.delete_app(), Err(Code::NoData));
+    shop.fleet
+        .commit(change(node, NodeChange::Remove { force: true }));
     assert_eq!(shop.delete_app(), Err(Code::NoData));
     shop.create("partial", None).unwrap();
     shop.request(SnapshotCommand::DeleteApp(app("shop")))

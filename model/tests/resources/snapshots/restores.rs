@@ -5,7 +5,10 @@ use fleet_model::{
     command::{Code, Setting, SnapshotCommand},
     goal::{Goal, Progress},
     ids::{NodeId, VolumeId},
-    restore::{Restore, select::Selection},
+    restore::{
+        Restore,
+        select::{self, Selection},
+    },
     snapshot::SourceKind,
 };
 use fleet_wire::Wire as _;
@@ -139,8 +142,16 @@ fn only_lost_data_is_restored_in_a_protected_environment_and_its_node_gets_it_no
 fn the_users_of_a_lost_volume_follow_it_to_its_new_node() {
     let mut shop = shop();
     shop.take("first", None);
+    shop.take("database", Some(SourceKind::Resource));
     let node = shop.data()[1].1;
     shop.lose(node);
+    let database = Selection {
+        snapshot: Some(name("database")),
+        ..Selection::default()
+    };
+    let warning = select::left_lost(shop.state(), &prod(), &database);
+    assert!(warning.unwrap().ends_with("volume uploads"));
+    assert_eq!(select::left_lost(shop.state(), &prod(), &lost()), None);
     assert!(shop.fleet.healthy("web").is_empty());
     shop.restore(lost()).unwrap();
     shop.run_leader();

@@ -125,7 +125,10 @@ impl Snapshots for Api {
             let snapshot = state.snapshot_named(&key.app, name.as_str());
             key = snapshot.map_err(rejected)?.environment.clone();
         }
-        let warning = unscrubbed_warning(&state, &key, &request.name);
+        let warnings = [
+            unscrubbed_warning(&state, &key, &request.name),
+            select::left_lost(&state, &key, &selection),
+        ];
         if request.dry_run {
             let items = select::replacing(&state, &key, &selection).map_err(rejected)?;
             let mut receipt = v1::Receipt {
@@ -133,7 +136,9 @@ impl Snapshots for Api {
                 environment: key.name.to_string(),
                 ..v1::Receipt::default()
             };
-            receipt::warn(&mut receipt, warning);
+            for warning in warnings {
+                receipt::warn(&mut receipt, warning);
+            }
             return reply(v1::RestoreSnapshotResponse {
                 receipt: Some(receipt),
                 parts: view::items(&state, &items),
@@ -148,7 +153,9 @@ impl Snapshots for Api {
             ));
         };
         let mut receipt = receipt::of_environment(&outcome, &key);
-        receipt::warn(&mut receipt, warning);
+        for warning in warnings {
+            receipt::warn(&mut receipt, warning);
+        }
         let since = receipt::index_before(&outcome);
         receipt.wait = Some(v1::WaitTarget {
             restore: restore.0,

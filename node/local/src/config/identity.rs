@@ -119,7 +119,7 @@ impl Identity {
 }
 
 fn refuse_foreign(paths: &Paths) -> Result<(), IdentityError> {
-    let directories = [paths.raft(), paths.snapshots(), paths.worker()];
+    let directories = [paths.raft(), paths.raft_snapshots(), paths.worker()];
     for directory in directories {
         let occupied =
             std::fs::read_dir(&directory).is_ok_and(|mut entries| entries.next().is_some());

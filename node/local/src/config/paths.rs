@@ -90,8 +90,8 @@ impl Paths {
         self.raft_of(0)
     }
 
-    pub fn snapshots(&self) -> PathBuf {
-        self.snapshots_of(0)
+    pub fn raft_snapshots(&self) -> PathBuf {
+        self.raft_snapshots_of(0)
     }
 
     /// The Raft log of one epoch. Each has its own directory, so a recovery never modifies the old
@@ -100,7 +100,7 @@ impl Paths {
         self.of_epoch("raft", epoch)
     }
 
-    pub fn snapshots_of(&self, epoch: u64) -> PathBuf {
+    pub fn raft_snapshots_of(&self, epoch: u64) -> PathBuf {
         self.of_epoch("snapshots", epoch)
     }
 

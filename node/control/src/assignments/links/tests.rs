@@ -37,9 +37,11 @@ fn state() -> State {
         source: ImageSource::Upload { name: "app".into() },
         services: manifest.services.keys().cloned().collect(),
         init_steps: BTreeSet::new(),
+        resources: BTreeSet::new(),
         image: Some(Image {
             id: build.digest.clone(),
             pinned: None,
+            port: None,
             architecture: "amd64".into(),
             layers: Vec::new(),
             config: "{}".into(),

@@ -1,9 +1,7 @@
 //! Generates manifests in which every field varies.
 
 use fleet_model::{
-    ids::ServiceName,
-    ids::TimerName,
-    ids::{BalancerName, ServiceName},
+    ids::{BalancerName, ServiceName, TimerName},
     manifest::Balancer,
     manifest::{
         Affinity, Build, Concurrency, Declared, Deployment, ExternalMetric, Health, Lifecycle,

@@ -16,6 +16,9 @@ resources:
     options: {version: 15}
   cache:
     type: redis
+  custom:
+    type: kv
+    image: redis:7.2
 services:
   web:
     image: postgres:15
@@ -26,7 +29,7 @@ services:
     scale: {count: 1}
   task:
     command: "true"
-    resources: [cache]
+    resources: [cache, custom]
     scale: {count: 0}
 "#;
 
@@ -61,6 +64,9 @@ fn services_and_jobs_keep_their_data_across_deploys_and_restarts() -> Result<()>
         assert_eq!(cli.ok(&visit).await?.stdout, "+OK\r\n:1\r\n");
         cli.ok(&["resources", "restart", "cache"]).await?;
         assert_eq!(cli.ok(&visit).await?.stdout, "+OK\r\n:2\r\n");
+        let ping = r"exec 3<>/dev/tcp/$CUSTOM_HOST/$CUSTOM_PORT; echo PING >&3; head -n 1 <&3";
+        let pong = cli.ok(&["run", "task", "--", "bash", "-c", ping]).await?;
+        assert_eq!(pong.stdout, "+PONG\r\n");
 
         // The running frontend reaches the next process with the same URL.
         cli.ok(&["ps", "stop", &database]).await?;

@@ -127,6 +127,15 @@ pub enum Noun {
     Top(TopArgs),
     /// Show the reasons for the state of an app, a frontend or a node
     Why(WhyArgs),
+    /// Write a fleet.yml for an app, and a Dockerfile if it has none
+    Init {
+        /// The root of the app; default: the working directory
+        #[arg(value_name = "DIR")]
+        directory: Option<std::path::PathBuf>,
+        /// The port that the app listens on, instead of the detected one
+        #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+        port: Option<u16>,
+    },
     /// Manage apps
     #[command(subcommand)]
     Apps(AppVerb),

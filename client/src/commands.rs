@@ -13,6 +13,7 @@ mod context;
 mod environment;
 mod events;
 mod exec;
+mod first_steps;
 mod git;
 mod key;
 mod log;
@@ -36,6 +37,7 @@ mod variables;
 mod volumes;
 mod whitelist;
 
+pub(crate) use self::first_steps::situation;
 use crate::args::Noun;
 use crate::completion;
 use crate::failure::Result;
@@ -48,6 +50,7 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
         Noun::Status => Box::pin(overview::status(session)).await,
         Noun::Top(options) => Box::pin(overview::top(session, options)).await,
         Noun::Why(options) => Box::pin(overview::why(session, options)).await,
+        Noun::Init { directory, port } => first_steps::init(session, directory, port),
         Noun::Apps(verb) => Box::pin(apps::run(session, verb)).await,
         Noun::Release(verb) => Box::pin(release::run(session, verb)).await,
         Noun::Build(options) => Box::pin(build::build(session, options)).await,

@@ -19,6 +19,7 @@ mod exit;
 mod failure;
 pub mod grammar;
 mod hints;
+mod init;
 mod invocation;
 mod nearest;
 mod output;
@@ -46,7 +47,9 @@ pub async fn run(argv: &[String], mut invocation: Invocation) -> Exit {
     {
         return Box::pin(completion::run(words, invocation)).await;
     }
-    let words = match grammar::canonical(argv) {
+    // Without arguments, the command uses the default options of `status`.
+    let status = ["status".to_owned()];
+    let words = match grammar::canonical(if argv.is_empty() { &status } else { argv }) {
         Ok(words) => words,
         Err(error) => {
             let mut failure = Failure::from(error);
@@ -61,7 +64,11 @@ pub async fn run(argv: &[String], mut invocation: Invocation) -> Exit {
     };
     let console = Console::new(&mut invocation, cli.globals.output);
     let mut session = session::Session::new(cli.globals, console, invocation);
-    match commands::run(&mut session, cli.noun).await {
+    let result = match argv.is_empty() {
+        true => Box::pin(commands::situation(&mut session)).await,
+        false => commands::run(&mut session, cli.noun).await,
+    };
+    match result {
         Ok(()) => Exit::Done,
         Err(failure) => {
             session.console.failure(&failure);

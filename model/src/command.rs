@@ -35,6 +35,7 @@ mod promotion;
 mod recovery;
 mod registry;
 mod release;
+mod release_command;
 mod resource;
 mod restore;
 mod rollout;

@@ -13,7 +13,7 @@ use imbl::{OrdMap, OrdSet};
 pub use self::{
     cloning::{ClonePhase, Cloning},
     limits::Limits,
-    loaded::{Failure, Loaded, LoadedStatus, Slot},
+    loaded::{Failure, Loaded, LoadedStatus, ReleaseStep, Slot},
     name::check_name,
 };
 use crate::{

@@ -59,6 +59,8 @@ pub struct Manifest {
     pub services: BTreeMap<ServiceName, Service>,
     #[wire(1100)]
     pub timers: BTreeMap<TimerName, Timer>,
+    #[wire(2400)]
+    pub release: Option<ReleaseCommand>,
     /// The values of `configs`, by id. It has only those that a service mounts.
     #[wire(2100)]
     pub configs: BTreeMap<String, String>,
@@ -75,4 +77,14 @@ pub struct Manifest {
     /// Version 0.1.0 stored only the names of balancers, so such a build cannot be loaded.
     #[wire(6)]
     pub v1_balancers: BTreeSet<String>,
+}
+
+/// `release`: a command that must succeed once before the frontends of a release start.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct ReleaseCommand {
+    /// The service whose code, variables and limits it uses.
+    #[wire(1)]
+    pub service: ServiceName,
+    #[wire(2)]
+    pub command: Run,
 }

@@ -160,6 +160,7 @@ fn is_problem(reason: &Reason) -> bool {
             | Reason::InFlight { .. }
             | Reason::AwaitingReports { .. }
             | Reason::Building { .. }
+            | Reason::ReleaseCommand { .. }
             | Reason::Copies { .. }
     )
 }

@@ -27,6 +27,7 @@ pub mod loading;
 mod mass_failure;
 pub mod membership;
 pub mod placement;
+mod prerequisites;
 mod promotion;
 pub mod resources;
 pub mod rolling;

@@ -29,6 +29,8 @@ pub enum Reason {
         wanted: u32,
         slowest: Option<String>,
     },
+    /// The release command runs as this job.
+    ReleaseCommand { job: String },
     /// No node can take another frontend.
     NoNode {
         service: ServiceName,
@@ -227,6 +229,7 @@ impl fmt::Display for Reason {
                     List(nodes)
                 )
             }
+            Self::ReleaseCommand { job } => write!(f, "the release command runs as job {job}"),
             Self::Building { node } => write!(f, "the build step runs on {}", node.name),
             Self::NoBuilder { refusals } => {
                 f.write_str("no worker can take the build step")?;

@@ -43,7 +43,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("job run", "deploy"),
     ("up|push|redeploy|apply|launch|setup", "deploy"),
     ("container push|release", "deploy"),
-    ("init|create", "apps create [NAME]"),
+    ("create", "apps create [NAME]"),
     ("destroy", "apps delete {NAME}"),
     ("promote", "releases promote [RELEASE]"),
     ("release promote", "releases promote [RELEASE]"),

@@ -256,5 +256,11 @@ async fn version_help_and_completion_need_no_cluster() {
         let script = fleet(&format!("completion {shell}"), &[]).run().await;
         assert!(script.output.contains(expected), "{shell}");
     }
-    assert_eq!(fleet("", &[]).run().await.exit, Exit::Usage);
+    let situation = fleet("", &[]).run().await;
+    assert_eq!(situation.exit, Exit::Done);
+    assert!(
+        situation.output.contains("fleetd --dev"),
+        "{}",
+        situation.output
+    );
 }

@@ -9,6 +9,7 @@ mod engines;
 mod examples;
 mod full_disk;
 mod gate;
+mod init;
 mod jobs;
 mod lifecycle;
 mod links;

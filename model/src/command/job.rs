@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     State,
-    environment::Previous,
+    environment::{Previous, ReleaseStep},
     event::Kind,
     frontend::{Desired, Exit, Phase},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId},
@@ -303,6 +303,13 @@ fn end(state: &mut State, mut job: Job, exit: Option<Exit>, reason: String) {
     // Successful timer runs get no event, because they would displace all other events.
     if job.timer().is_none() || !end.is_success() {
         record(state, &job, &system_actor(), &end.to_string());
+    }
+    if let Some(loaded) = state.loaded.get_mut(&job.release_key())
+        && loaded.release_step == Some(ReleaseStep::Running(job.id))
+    {
+        let name = job.name();
+        let failure = format!("the release command {end}; fleet logs {name} shows its output");
+        loaded.release_step = (!end.is_success()).then_some(ReleaseStep::Failed(failure));
     }
     job.end = Some(end);
     job.revision = state.index;

@@ -77,7 +77,8 @@ pub(super) fn load(
         revision: state.index,
         ..loaded
     };
-    state.loaded.insert(loaded_key, fresh);
+    state.loaded.insert(loaded_key.clone(), fresh);
+    super::release_command::start(state, &loaded_key, actor)?;
     balancer::assign_ports(state, key)?;
     touch(state, key);
     state.reroute(key);

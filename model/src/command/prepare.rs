@@ -104,6 +104,7 @@ pub(super) fn prepare(
         desired: imbl::OrdMap::new(),
         slots: imbl::OrdMap::new(),
         failures: 0,
+        release_step: None,
         restarts: imbl::OrdMap::new(),
         scaling: imbl::OrdMap::new(),
         revision: state.index,

@@ -207,6 +207,8 @@ fn start(
             .map(|service| (service, 0_u32))
             .collect()
     };
+    // A rollback does not repeat the release command: the schema may be newer than its code.
+    let is_new = previous_counts.is_none() && !roll.known_good;
     let name = loaded.name.clone();
     let fresh = Loaded {
         desired: previous_counts.unwrap_or_else(zeros),
@@ -219,7 +221,10 @@ fn start(
         revision: state.index,
         ..loaded
     };
-    state.loaded.insert(incoming, fresh);
+    state.loaded.insert(incoming.clone(), fresh);
+    if is_new {
+        super::release_command::start(state, &incoming, actor)?;
+    }
     super::balancer::assign_ports(state, key)?;
     let id = begin(
         state,

@@ -8,7 +8,7 @@ use imbl::OrdMap;
 use super::{Limits, MAX_FRONTENDS, Settings};
 use crate::{
     Time,
-    ids::{BuildId, ReleaseId, ServiceName},
+    ids::{BuildId, FrontendId, ReleaseId, ServiceName},
     manifest::{Manifest, Resources},
     release::Variables,
     scaling::ScalingHistory,
@@ -50,12 +50,25 @@ pub struct Loaded {
     /// For each restarted service: frontends placed before this time must be replaced.
     #[wire(13)]
     pub restarts: OrdMap<ServiceName, Time>,
+    /// `None` if the manifest has no release command, or it has succeeded.
+    #[wire(2400)]
+    pub release_step: Option<ReleaseStep>,
     /// The scaling history of each service.
     #[wire(300)]
     pub scaling: OrdMap<ServiceName, ScalingHistory>,
     /// Log index of the last change of `status` or `desired`.
     #[wire(12)]
     pub revision: u64,
+}
+
+/// The state of a release command that has not succeeded.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum ReleaseStep {
+    /// This job runs it.
+    #[wire(1)]
+    Running(FrontendId),
+    #[wire(2)]
+    Failed(String),
 }
 
 fn count_failures(mut loaded: Loaded) -> fleet_wire::Result<Loaded> {

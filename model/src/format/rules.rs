@@ -126,6 +126,7 @@ impl Manifest {
                 || build.any(|build| build.target.is_some() || !build.secrets.is_empty())
         };
         if !self.timers.is_empty()
+            || self.release.is_some()
             || !self.resources.is_empty()
             || !self.balancers.is_empty()
             || self.services.values().any(needs_v2)

@@ -61,6 +61,7 @@ fn needs_space(reason: &Reason) -> bool {
             | Reason::Rolling { .. }
             | Reason::Reverting { .. }
             | Reason::Building { .. }
+            | Reason::ReleaseCommand { .. }
             | Reason::Copies { .. }
     )
 }

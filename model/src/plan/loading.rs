@@ -3,11 +3,7 @@
 //! A slot is one numbered position of a service. Failures are counted per slot, across the
 //! frontends that occupy it.
 
-use super::{
-    Draft,
-    resources::{self, Readiness},
-    warm_up,
-};
+use super::{Draft, prerequisites, resources::Readiness, warm_up};
 use crate::{
     State, Time,
     command::{Command, LoadResult},
@@ -51,7 +47,7 @@ fn loading(
     draft: &mut Draft,
 ) -> Option<LoadResult> {
     let deadline = loaded.since.plus(LOAD_DEADLINE);
-    match resources::readiness(state, key, loaded, deadline, draft) {
+    match prerequisites::readiness(state, key, loaded, deadline, draft) {
         Readiness::Ready => {}
         Readiness::Waiting => return None,
         Readiness::Failed(reason) => return Some(LoadResult::Failed { reason }),

@@ -7,8 +7,8 @@
 use super::{
     Draft, Observations, guard,
     ingress::Ingresses,
-    loading,
-    resources::{self, Readiness},
+    loading, prerequisites,
+    resources::Readiness,
     rolling,
     waits::{confirmed, wait},
     warm_up, withdrawal,
@@ -97,7 +97,7 @@ fn rolling(
         return revert(errors);
     }
     // No old frontend is stopped while the new ones cannot start.
-    match resources::readiness(state, &incoming, loaded, rollout.deadline, draft) {
+    match prerequisites::readiness(state, &incoming, loaded, rollout.deadline, draft) {
         Readiness::Ready => {}
         Readiness::Waiting => return None,
         Readiness::Failed(reason) => return revert(reason),

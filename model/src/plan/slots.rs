@@ -59,7 +59,9 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             } else {
                 reconciler.reconcile(service, draft)
             };
-            if !missing.is_empty() && resources::delay(state, key, loaded, service) {
+            let is_delayed =
+                || loaded.release_step.is_some() || resources::delay(state, key, loaded, service);
+            if !missing.is_empty() && is_delayed() {
                 continue;
             }
             if let Some(rollout) = rollout {

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     ids::ServiceName,
-    manifest::{Declared, Manifest},
+    manifest::{Declared, Manifest, ReleaseCommand, Service},
 };
 
 use super::{Dialect, ManifestError, Report, fields::Fields, node::Node, values};
@@ -40,6 +40,7 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
         environment: report.keep(declared(&top)).unwrap_or_default(),
         timers: timers::read(&top, &services, report),
         configs: mounts::configs(&top, &services, report),
+        release: report.keep(release(&top, &services)).flatten(),
         v1_timers: BTreeSet::new(),
         services,
         resources: resources::read(text, &top, report),
@@ -47,6 +48,27 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
         balancers,
         v1_balancers: BTreeSet::new(),
     }
+}
+
+fn release(
+    top: &Fields<'_>,
+    services: &BTreeMap<ServiceName, Service>,
+) -> Result<Option<ReleaseCommand>, ManifestError> {
+    let fields = top.within("release");
+    let (Some(node), Some(command)) = (fields.get("service"), fields.get("command")) else {
+        return Ok(None);
+    };
+    let name = values::text(node, "service")?;
+    let service = services.keys().find(|service| service.as_str() == name);
+    let unknown = || {
+        node.error(format!(
+            "release has service {name:?}, which is not in services"
+        ))
+    };
+    Ok(Some(ReleaseCommand {
+        service: service.ok_or_else(unknown)?.clone(),
+        command: values::run(command, "command")?,
+    }))
 }
 
 fn declared(fields: &Fields<'_>) -> Result<Declared, ManifestError> {

@@ -165,7 +165,7 @@ pub(super) fn missing(source: &str, options: &Options, hint: Option<String>) -> 
         None => Error::invalid(format!(
             "{what}; a minimal fleet.yml is:\nservices:\n  web:\n    port: 3000"
         ))
-        .hint("add this file, with the port that the app listens on"),
+        .hint("run fleet init, or add this file with the port that the app listens on"),
     }
 }
 

@@ -217,6 +217,7 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
         desired: [(service.clone(), MIN)].into_iter().collect(),
         slots: Default::default(),
         failures: 0,
+        release_step: None,
         restarts: Default::default(),
         scaling: Default::default(),
         revision: 1,

@@ -49,6 +49,7 @@ fn state(change: impl FnOnce(&mut Service)) -> State {
         desired: OrdMap::new(),
         slots: OrdMap::new(),
         failures: 0,
+        release_step: None,
         restarts: OrdMap::new(),
         scaling: OrdMap::new(),
         revision: 0,

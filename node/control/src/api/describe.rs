@@ -336,6 +336,7 @@ pub(super) fn waiting_to_api(waiting: &Waiting) -> v1::Waiting {
         Reason::SilentIngress { .. } => "INGRESS_SILENT",
         Reason::InFlight { .. } => "REQUESTS_IN_FLIGHT",
         Reason::AwaitingReports { .. } => "LEADER_LISTENING",
+        Reason::ReleaseCommand { .. } => "RELEASE_COMMAND_RUNNING",
         Reason::Building { .. } => "BUILD_RUNNING",
         Reason::NoBuilder { .. } => "NO_BUILDER",
         Reason::DiskFull { .. } => "DISK_FULL",

@@ -78,6 +78,7 @@ pub(crate) fn state(service: &str) -> State {
         desired: imbl::OrdMap::new(),
         slots: imbl::OrdMap::new(),
         failures: 0,
+        release_step: None,
         restarts: imbl::OrdMap::new(),
         scaling: imbl::OrdMap::new(),
         revision: 1,

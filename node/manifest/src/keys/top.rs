@@ -58,6 +58,12 @@ pub(crate) const TOP: &[Key] = &[
     )
     .ignored(),
     key(
+        "release",
+        Kind::Section(RELEASE),
+        "{service: www, command: ./migrate}",
+        "a command that must succeed once before a release starts",
+    ),
+    key(
         "resources",
         Kind::Each(RESOURCE),
         "{main: {type: postgres}}",
@@ -76,4 +82,21 @@ pub(crate) const TOP: &[Key] = &[
         "{nightly: {command: ./clean, schedule: '0 3 * * *', service: www}}",
         "commands that run on a schedule; see [deploying.md](deploying.md)",
     ),
+];
+
+const RELEASE: &[Key] = &[
+    key(
+        "command",
+        Kind::Run,
+        "./migrate",
+        "the command, which runs as a job",
+    )
+    .required(),
+    key(
+        "service",
+        Kind::Text,
+        "www",
+        "the service whose code, variables and limits it uses",
+    )
+    .required(),
 ];

@@ -45,6 +45,7 @@ pub(super) fn manifest() -> impl Strategy<Value = Manifest> {
                 services,
                 timers,
                 configs: Default::default(),
+                release: None,
                 v1_timers,
                 resources,
                 v1_resources,

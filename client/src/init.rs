@@ -1,0 +1,105 @@
+//! Works out the `fleet.yml` and the Dockerfile that a directory needs, for `fleet init`.
+
+mod directory;
+mod procfile;
+mod python;
+mod stack;
+#[cfg(test)]
+mod tests;
+
+use std::{fmt::Write as _, path::Path};
+
+use self::{directory::Directory, procfile::Process, stack::Stack};
+use crate::failure::{Failure, Result};
+
+/// What was found in a directory, and the files to write into it.
+#[derive(Debug, Default)]
+pub(crate) struct Setup {
+    pub(crate) findings: Vec<String>,
+    pub(crate) files: Vec<(&'static str, String)>,
+}
+
+/// `port` overrides the detected port. A directory that has a manifest gets no files.
+pub(crate) fn plan(path: &Path, port: Option<u16>) -> Result<Setup> {
+    let directory = Directory::open(path)?;
+    if let Some(name) = directory.first(&["fleet.yml", "convox.yml"]) {
+        return Ok(Setup {
+            findings: vec![format!("{name}: the directory is ready")],
+            files: Vec::new(),
+        });
+    }
+    let stack = stack::detect(&directory)?;
+    let mut findings = vec![stack.finding.clone()];
+    let processes = match directory.read("Procfile")? {
+        Some(text) => {
+            let processes = procfile::parse(&text)?;
+            let names = Vec::from_iter(processes.iter().map(|process| process.name.as_str()));
+            findings.push(format!("Procfile: {}", names.join(", ")));
+            processes
+        }
+        None => Vec::new(),
+    };
+    let is_release = |process: &&Process| process.name == "release";
+    let release = processes.iter().find(is_release);
+    let mut services: Vec<_> = processes
+        .iter()
+        .filter(|process| !is_release(process))
+        .map(|process| (process.name.as_str(), Some(process.command.as_str())))
+        .collect();
+    if services.is_empty() {
+        services.push(("web", web_command(&stack)?));
+    }
+    let port = port.unwrap_or(stack.port);
+    if let Some((_, command)) = services.iter().find(|(name, _)| *name == "web") {
+        let command = command.unwrap_or("the command of the image");
+        findings.push(format!(
+            "web runs {command}, and must listen on port {port} ($PORT)"
+        ));
+    }
+    let mut files = Vec::from_iter(stack.dockerfile.clone().map(|text| ("Dockerfile", text)));
+    files.push(("fleet.yml", manifest(&services, release, port)));
+    Ok(Setup { findings, files })
+}
+
+fn web_command(stack: &Stack) -> Result<Option<&str>> {
+    match &stack.command {
+        Ok(command) => Ok(command.as_deref()),
+        Err(missing) => Err(Failure::failed(format!(
+            "cannot tell how to start the app: {missing}"
+        ))
+        .hint("add a Procfile with a line such as: web: ./server --port $PORT")),
+    }
+}
+
+fn manifest(services: &[(&str, Option<&str>)], release: Option<&Process>, port: u16) -> String {
+    let mut text = "# `man fleet.yml` lists all keys.\nservices:\n".to_owned();
+    for (name, command) in services {
+        let _ = writeln!(text, "  {name}:\n    build: .");
+        if let Some(command) = command {
+            let _ = writeln!(text, "    command: {}", shell_command(command));
+        }
+        // As on Heroku, only `web` gets requests. Other processes may not be safe to run twice.
+        let _ = match *name {
+            "web" => writeln!(text, "    port: {port}"),
+            _ => writeln!(text, "    scale: 1"),
+        };
+    }
+    if let (Some(release), Some((first, _))) = (release, services.first()) {
+        let web = services.iter().find(|(name, _)| *name == "web");
+        let service = web.map_or(first, |(name, _)| name);
+        let command = shell_command(&release.command);
+        let _ = writeln!(text, "release:\n  service: {service}\n  command: {command}");
+    }
+    text
+}
+
+/// Returns the YAML list that runs a line in a shell.
+fn shell_command(line: &str) -> String {
+    // fleet would insert the value of `${NAME}` into the line, and the shell would then run it as
+    // code. It leaves `${NAME-}`, which means the same, to the shell.
+    let line = match regex::Regex::new(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}") {
+        Ok(variable) => variable.replace_all(line, "$${${1}-}"),
+        Err(_) => line.into(),
+    };
+    format!("[sh, -c, {}]", serde_json::Value::from(line))
+}

@@ -1,0 +1,70 @@
+//! Reads the files that identify a kind of app.
+
+use std::{
+    fs::{self, File},
+    io::Read as _,
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    failure::{Failure, Result},
+    output::decode,
+};
+
+/// Far more than any of these files has.
+const MAX_BYTES: u64 = 1 << 20;
+
+pub(super) struct Directory {
+    path: PathBuf,
+    /// The subdirectories with plain names, sorted.
+    pub(super) children: Vec<String>,
+}
+
+impl Directory {
+    pub(super) fn open(path: &Path) -> Result<Self> {
+        let entries = fs::read_dir(path).map_err(|error| Failure::unreadable(path, &error))?;
+        let directories = entries.flatten().filter(|entry| entry.path().is_dir());
+        let names = directories.filter_map(|entry| entry.file_name().into_string().ok());
+        let mut children: Vec<_> = names.filter(|name| is_plain(name)).collect();
+        children.sort();
+        let path = path.to_owned();
+        Ok(Self { path, children })
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.path.join(name).is_file()
+    }
+
+    pub(super) fn first(&self, names: &[&'static str]) -> Option<&'static str> {
+        names.iter().copied().find(|name| self.has(name))
+    }
+
+    /// Returns `None` if there is no such file.
+    pub(super) fn read(&self, name: &str) -> Result<Option<String>> {
+        if !self.has(name) {
+            return Ok(None);
+        }
+        let (path, mut bytes) = (self.path.join(name), Vec::new());
+        File::open(&path)
+            .and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes))
+            .map_err(|error| Failure::unreadable(&path, &error))?;
+        if bytes.len() as u64 > MAX_BYTES {
+            return Err(Failure::failed(format!("{name} is larger than 1 MiB")));
+        }
+        let not_text = || Failure::failed(format!("{name} is not text")).hint("save it as UTF-8");
+        let text = decode(bytes).ok_or_else(not_text)?;
+        Ok(Some(text.trim_start_matches('\u{feff}').to_owned()))
+    }
+}
+
+/// Whether a name can be written into a command or a Dockerfile without quotes.
+pub(super) fn is_plain(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+}

@@ -1,0 +1,141 @@
+#![allow(clippy::unwrap_used)]
+
+use std::fs;
+
+use super::*;
+
+/// Returns the written files as one text, or the error.
+fn init(files: &[(&str, &str)]) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let path = dir.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    match plan(dir.path(), None) {
+        Ok(setup) => setup.files.into_iter().map(|(_, text)| text).collect(),
+        Err(failure) => failure.message,
+    }
+}
+
+#[test]
+fn a_procfile_becomes_services_and_a_release_command() {
+    let procfile = "\u{feff}# Processes\r\nweb: serve -p ${PORT} \"$A\"\r\n\r\n\
+                    Mail_Worker:work: now\r\nrelease: migrate && seed\r\n";
+    let expected = r#"# `man fleet.yml` lists all keys.
+services:
+  web:
+    build: .
+    command: [sh, -c, "serve -p ${PORT-} \"$A\""]
+    port: 8080
+  mail-worker:
+    build: .
+    command: [sh, -c, "work: now"]
+    scale: 1
+release:
+  service: web
+  command: [sh, -c, "migrate && seed"]
+"#;
+    let files = [("Dockerfile", "FROM a"), ("Procfile", procfile)];
+    assert_eq!(init(&files), expected);
+}
+
+#[test]
+fn versions_ports_and_commands_are_detected() {
+    let cases: [(&[(&str, &str)], &str); 11] = [
+        (
+            &[(
+                "Dockerfile",
+                "FROM a\nEXPOSE 1\nFROM b\r\nexpose 53/udp 90/tcp 91\r\n",
+            )],
+            "port: 90\n",
+        ),
+        (
+            &[
+                ("package.json", r#"{"engines": {"node": "^20.1"}}"#),
+                ("app.js", ""),
+            ],
+            "node:20-slim",
+        ),
+        (
+            &[
+                ("package.json", r#"{"engines": {"node": ">=8"}}"#),
+                ("app.js", ""),
+            ],
+            "node:22-slim",
+        ),
+        (
+            &[("package.json", "{}"), ("yarn.lock", ""), ("app.js", "")],
+            "yarn install",
+        ),
+        (
+            &[("requirements.txt", "FastAPI==1"), ("main.py", "")],
+            "uvicorn main:app",
+        ),
+        (
+            &[
+                ("requirements.txt", ""),
+                ("site/wsgi.py", ""),
+                ("package.json", "{}"),
+            ],
+            "gunicorn site.wsgi",
+        ),
+        (
+            &[
+                ("requirements.txt", ""),
+                ("runtime.txt", "python-3.10.4"),
+                ("app.py", ""),
+            ],
+            "python:3.10-slim",
+        ),
+        (
+            &[
+                ("Gemfile", ""),
+                ("config.ru", ""),
+                (".ruby-version", "3.3.1\n"),
+            ],
+            "ruby:3.3.1\n",
+        ),
+        (
+            &[("go.mod", "module a.test/shop/v2\r\n"), ("main.go", "")],
+            "\"bin/shop\"",
+        ),
+        (
+            &[("go.mod", "module shop"), ("cmd/api/main.go", "")],
+            "\"bin/api\"",
+        ),
+        (
+            &[("Cargo.toml", "[package]\nname = 'shop'")],
+            "\"target/release/shop\"",
+        ),
+    ];
+    for (files, expected) in cases {
+        let text = init(files);
+        assert!(text.contains(expected), "{files:?}: {text}");
+    }
+    assert_eq!(init(&[("convox.yml", ""), ("Dockerfile", "")]), "");
+}
+
+#[test]
+fn what_cannot_be_detected_is_named() {
+    let docker = ("Dockerfile", "FROM a");
+    let cases: [(&[(&str, &str)], &str); 7] = [
+        (&[("notes.txt", "")], "has no Dockerfile, package.json"),
+        (&[("package.json", "{")], "package.json is invalid"),
+        (&[("package.json", "{}")], "has no start script"),
+        (
+            &[("Cargo.toml", "[package]\nname = 'a; rm'")],
+            "has no package",
+        ),
+        (&[docker, ("Procfile", "\nweb serve")], "line 2: no colon"),
+        (&[docker, ("Procfile", "web: a\nWEB: b")], "defined twice"),
+        (
+            &[docker, ("Procfile", "a b: c")],
+            "a name begins with a letter",
+        ),
+    ];
+    for (files, expected) in cases {
+        let text = init(files);
+        assert!(text.contains(expected), "{files:?}: {text}");
+    }
+}

@@ -1,0 +1,132 @@
+//! Directories of many kinds run after `fleet init` and `fleet deploy`.
+
+use anyhow::{Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::images::{self, Project, Registry};
+
+use super::isolated;
+
+type Files = &'static [(&'static str, &'static str)];
+
+const HTML: &str = "Hello";
+const BUSYBOX: &str =
+    "FROM busybox\nWORKDIR /www\nCOPY index.html .\nEXPOSE 81\nCMD httpd -f -p 81\n";
+const NODE: &str =
+    "require('http').createServer((_, r) => r.end('Hello')).listen(process.env.PORT)";
+const FLASK: &str =
+    "import flask\napp = flask.Flask('a')\napp.add_url_rule('/', 'a', lambda: 'Hello')\n";
+const WSGI: &str = "def application(_, start):\n    start('200 OK', [])\n    return [b'Hello']\n";
+const PYTHON: &str = "import http.server as h, os\n\
+    h.HTTPServer(('', int(os.environ['PORT'])), h.SimpleHTTPRequestHandler).serve_forever()\n";
+const GO: &str = r#"package main
+import ("net/http"; "os")
+func main() {
+    hello := func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte("Hello")) }
+    http.ListenAndServe(":"+os.Getenv("PORT"), http.HandlerFunc(hello))
+}
+"#;
+
+#[test]
+fn dockerfiles_and_static_files() -> Result<()> {
+    let kinds: &[Files] = &[
+        &[("Dockerfile", BUSYBOX), ("index.html", HTML)],
+        &[("index.html", HTML)],
+        &[("public/index.html", HTML)],
+    ];
+    deploy_each(&["nginx:stable", "busybox"], kinds)
+}
+
+#[test]
+fn node() -> Result<()> {
+    let start = r#"{"scripts": {"build": "cp a.js b.js", "start": "node b.js"}}"#;
+    let plain = [("package.json", "{}"), ("server.js", NODE)];
+    let with_scripts = [("package.json", start), ("a.js", NODE)];
+    deploy_each(&["node:22-slim"], &[&plain, &with_scripts])
+}
+
+#[test]
+fn python() -> Result<()> {
+    let kinds: &[Files] = &[
+        &[("requirements.txt", "Flask\r\n"), ("app.py", FLASK)],
+        &[("requirements.txt", ""), ("shop/wsgi.py", WSGI)],
+        &[
+            ("requirements.txt", ""),
+            ("main.py", PYTHON),
+            ("index.html", HTML),
+        ],
+    ];
+    deploy_each(&["python:3.12-slim"], kinds)
+}
+
+#[test]
+fn go() -> Result<()> {
+    let files = [("go.mod", "module a.test/shop\ngo 1.19\n"), ("main.go", GO)];
+    deploy_each(&["golang:1", "busybox"], &[&files])
+}
+
+#[test]
+fn a_procfile_whose_release_command_must_succeed() -> Result<()> {
+    const PROCFILE: &str = "web: httpd -f -p ${PORT}\r\nworker: sleep 3600\r\n\
+                            release: echo migrated && exit ${STATUS:-0}\r\n";
+    isolated("busybox", async {
+        let cluster = Cluster::start(1).await?;
+        let _registry = Registry::start_mirror(&cluster, "busybox").await?;
+        let files = [
+            ("Dockerfile", BUSYBOX),
+            ("index.html", HTML),
+            ("Procfile", PROCFILE),
+        ];
+        let app = init_and_deploy(&cluster, "shop", &files).await?;
+        let frontends = cluster.frontends();
+        ensure!(
+            frontends.len() == 3,
+            "two of web and a worker: {frontends:?}"
+        );
+
+        app.cli.ok(&["env", "set", "STATUS=3"]).await?;
+        let output = app.cli.run(&["deploy"]).await?;
+        let explains = output
+            .stderr
+            .contains("the release command exited with status 3");
+        ensure!(output.code == 1 && explains, "{output:?}");
+        ensure!(
+            cluster.frontends().is_superset(&frontends),
+            "a frontend was stopped"
+        );
+        let situation = app.cli.ok(&[]).await?.stdout;
+        ensure!(situation.contains("Next: fleet deploy"), "{situation}");
+        cluster.end()
+    })
+}
+
+fn deploy_each(bases: &[&str], kinds: &[&[(&str, &str)]]) -> Result<()> {
+    // The scenario has no network.
+    if images::check_machine().is_ok() {
+        bases
+            .iter()
+            .try_for_each(|base| images::base_image(base).map(drop))?;
+    }
+    isolated(bases[0], async {
+        let cluster = Cluster::start(1).await?;
+        let registry = Registry::start_mirror(&cluster, bases[0]).await?;
+        for base in &bases[1..] {
+            registry.add_base(base)?;
+        }
+        for (number, files) in kinds.iter().enumerate() {
+            init_and_deploy(&cluster, &format!("app-{number}"), files).await?;
+        }
+        cluster.end()
+    })
+}
+
+async fn init_and_deploy(cluster: &Cluster, name: &str, files: &[(&str, &str)]) -> Result<Project> {
+    let app = Project::create(cluster, name).await?;
+    for (file, text) in files {
+        std::fs::create_dir_all(app.dir.join(file).with_file_name(""))?;
+        app.write(file, text)?;
+    }
+    app.cli.ok(&["init"]).await?;
+    app.deploy().await?;
+    app.expect_page("Hello").await?;
+    Ok(app)
+}

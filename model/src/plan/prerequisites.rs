@@ -1,0 +1,45 @@
+//! What a release waits for before it starts or stops a frontend: its resources, and then its
+//! release command.
+
+use super::{
+    Draft,
+    resources::{self, Readiness},
+};
+use crate::{
+    State, Time,
+    environment::{Loaded, ReleaseStep},
+    ids::LoadedKey,
+    report::{Reason, Waiting},
+};
+
+pub(super) fn readiness(
+    state: &State,
+    key: &LoadedKey,
+    loaded: &Loaded,
+    deadline: Time,
+    draft: &mut Draft,
+) -> Readiness {
+    let of_resources = resources::readiness(state, key, loaded, deadline, draft);
+    let job = match (&of_resources, &loaded.release_step) {
+        (Readiness::Ready, Some(ReleaseStep::Running(id))) => state.jobs.get(*id),
+        (Readiness::Ready, Some(ReleaseStep::Failed(reason))) => {
+            return Readiness::Failed(reason.clone());
+        }
+        _ => return of_resources,
+    };
+    let job = job.map(|job| job.name()).unwrap_or_default();
+    if deadline <= draft.now {
+        let waited = draft.now.since(loaded.since);
+        return Readiness::Failed(format!(
+            "the release command has not ended after {waited}; fleet ps stop {job} stops it"
+        ));
+    }
+    draft.wake(deadline);
+    draft.waiting.push(Waiting {
+        environment: Some(key.environment.clone()),
+        release: Some(key.release.clone()),
+        since: loaded.since,
+        reason: Reason::ReleaseCommand { job },
+    });
+    Readiness::Waiting
+}

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The maximum number of manual snapshots of an app.
-pub const MAX_MANUAL: usize = 100;
+pub(crate) const MAX_MANUAL: usize = 100;
 
 /// The number of snapshots in progress at which an environment accepts no manual one.
 pub(crate) const MAX_IN_PROGRESS: usize = 3;
@@ -41,7 +41,7 @@ pub(crate) const MAX_KEPT: u32 = 100;
 pub const MAX_PART_BYTES: u64 = 1 << 40;
 
 /// How long the automated and final snapshots of a destroyed environment are kept.
-pub const KEPT_AFTER_DESTRUCTION: Millis = Millis::seconds(30 * 24 * 3_600);
+const KEPT_AFTER_DESTRUCTION: Millis = Millis::seconds(30 * 24 * 3_600);
 
 /// A copy of the data of an environment. It outlives the environment and its app.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]

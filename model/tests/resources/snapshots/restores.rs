@@ -5,6 +5,7 @@ use fleet_model::{
     command::{Code, Setting, SnapshotCommand},
     goal::{Goal, Progress},
     ids::{NodeId, VolumeId},
+    manifest::ResourceSpec,
     restore::{
         Restore,
         select::{self, Selection},
@@ -199,4 +200,29 @@ fn a_destroyed_resource_is_created_from_a_named_snapshot() {
     assert_eq!(shop.restored_from(), ["first"]);
     assert_eq!(shop.main().definition, definition);
     assert!(shop.main().healthy_process().is_some());
+}
+
+#[test]
+fn a_resource_without_a_dump_tool_gets_its_files_back_with_their_password() {
+    let mongo = ResourceSpec {
+        kind: "mongodb".to_owned(),
+        image: Some("mongo:7".to_owned()),
+        port: Some(27_017),
+        ..ResourceSpec::default()
+    };
+    let mut shop = Shop::with(3, mongo);
+    shop.take("first", None);
+    let password = shop.main().password.clone();
+    shop.bindings.clear();
+    shop.deploy("second", None);
+    shop.destroy(false).unwrap();
+    shop.restore(Selection {
+        snapshot: Some(name("first")),
+        ..Selection::default()
+    })
+    .unwrap();
+    assert!(shop.state().resources.is_empty(), "files need no instance");
+    shop.run_leader();
+    assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
+    assert_eq!(shop.main().password, password);
 }

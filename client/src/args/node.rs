@@ -59,7 +59,7 @@ pub enum NodeVerb {
     Remove {
         /// Id or name
         node: String,
-        /// Also remove an unreachable node that is not LOST yet
+        /// Also remove an unreachable node that is not LOST yet, or a node that has volumes
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation

@@ -55,7 +55,8 @@ impl Configs for Api {
             let mut unknown =
                 Rejection::unknown(Code::UnknownConfig, &kind, &id, known.into_iter());
             if environment.variables.contains_key(id.as_str()) {
-                unknown = unknown.hint(format!("for the variable: fleet env get {id}"));
+                unknown.hint = Some(format!("for the variable: fleet env get {id}"));
+                unknown.candidates.clear();
             }
             return Err(rejected(unknown));
         }

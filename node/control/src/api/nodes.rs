@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     Command, State,
+    assignment::PRIVILEGED_CAPABILITY,
     command::NodeChange,
     ids::NodeId,
     node::{Lease, Node, Role, Vote},
     plan::{drain, placement::capacity::Requested},
     status::{Problem, Source},
     time::Millis,
+    volume::{NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY},
 };
 use fleet_proto::v1::{self, CapabilityLevel, NodeRole, NodeState, nodes_server::Nodes};
 use tonic::Request;
@@ -26,6 +28,13 @@ struct Health {
     problems: Vec<Problem>,
     clock_offsets: BTreeMap<NodeId, i64>,
 }
+
+/// It is not a problem if a node lacks one of these.
+const OPTIONAL_CAPABILITIES: [&str; 3] = [
+    NFS_CLIENT_CAPABILITY,
+    NFS_SERVER_CAPABILITY,
+    PRIVILEGED_CAPABILITY,
+];
 
 #[tonic::async_trait]
 impl Nodes for Api {
@@ -199,7 +208,7 @@ impl Api {
         let advisory = facts
             .capabilities
             .iter()
-            .filter(|capability| !capability.enforced)
+            .filter(|c| !c.enforced && !OPTIONAL_CAPABILITIES.contains(&c.name.as_str()))
             .map(|c| format!("{} is advisory: {}", c.name, c.detail));
         let summary = self.node(state, &self.health(state), node);
         let messages = summary.problem_details.iter().map(|p| p.message.clone());

@@ -106,6 +106,7 @@ fn schemes_are_those_of_the_model() {
     let scheme = keys::TOP
         .iter()
         .flat_map(|key| key.kind.keys())
+        .filter(|key| key.name == "port")
         .flat_map(|key| key.kind.keys())
         .find(|key| key.name == "scheme")
         .unwrap();

@@ -113,7 +113,11 @@ async fn restore(session: &mut Session, options: SnapshotRestore) -> Result {
         // Nothing but the confirmed data is replaced, even if another node has been lost since.
         request.only = plan.parts.into_iter().map(|part| part.name).collect();
     }
-    let response = session.write(SnapshotsClient::restore, request).await?;
+    let mut response = session.write(SnapshotsClient::restore, request).await?;
+    if let Some(receipt) = response.receipt.as_mut().filter(|_| !options.no_confirm) {
+        // They were printed before the prompt.
+        receipt.notices.clear();
+    }
     session.globals.wait |= !options.no_wait;
     let message = |r: &Receipt| format!("The data of {} is now being restored", r.environment);
     receipt::report_with(session, response.receipt, message).await

@@ -1,6 +1,8 @@
 //! The output of `env describe`. It has the layout of Anchor Fleet, a platform whose commands fleet
 //! accepts. Rows that only fleet has appear only when they differ from the default.
 
+use std::collections::BTreeSet;
+
 use fleet_proto::v1::{
     Endpoint, EnvironmentDescription, LoadedRelease, PreviousReleaseState, Rollout, Waiting,
 };
@@ -169,16 +171,15 @@ impl DescriptionView {
             "The last snapshot failed",
             &self.snapshot_failure,
         ));
-        if self.subjects().any(|subject| subject.needs_restore()) {
-            let (name, app) = (
-                escape(&self.environment.name),
-                escape(&self.environment.app),
-            );
-            out.push_str(&format!(
-                "\nIf the node does not come back: fleet snapshot restore --lost -e {name} -a {app}\n"
-            ));
-        }
-        out
+        let (name, app) = (&self.environment.name, &self.environment.app);
+        let command = |subject: Subject<'_>| {
+            Some(format!("fleet {} -e {name} -a {app}\n", subject.remedy()?))
+        };
+        let commands: BTreeSet<_> = self.subjects().filter_map(command).collect();
+        out + &paragraph(
+            "If the node does not come back",
+            &String::from_iter(commands),
+        )
     }
 
     fn properties(&self, wide: bool) -> Block {

@@ -120,6 +120,7 @@ impl ResourceList {
         self.0.iter().map(|resource| Subject {
             name: format!("resource {}", resource.name),
             reason: &resource.reason,
+            destroy: format!("resources destroy {} --force", resource.name),
             is_lost: resource.node_lost,
             snapshots: resource.snapshots.as_ref(),
         })

@@ -26,6 +26,8 @@ pub(super) struct Subject<'a> {
     pub(super) reason: &'a str,
     /// Its only copy is on a lost node.
     pub(super) is_lost: bool,
+    /// The command, after `fleet`, that replaces it with an empty one.
+    pub(super) destroy: String,
     pub(super) snapshots: Option<&'a SummaryView>,
 }
 
@@ -55,8 +57,13 @@ impl SummaryView {
 }
 
 impl Subject<'_> {
-    pub(super) fn needs_restore(&self) -> bool {
-        self.is_lost && self.snapshots.is_some_and(|summary| summary.last.is_some())
+    /// Returns the command, after `fleet`, that brings it back if its data is lost.
+    pub(super) fn remedy(&self) -> Option<&str> {
+        let summary = self.snapshots.filter(|_| self.is_lost)?;
+        Some(match summary.last {
+            Some(_) => "snapshot restore --lost",
+            None => &self.destroy,
+        })
     }
 
     /// Returns what is wrong with it and which data is missing, or nothing.

@@ -72,6 +72,7 @@ impl VolumeList {
         self.0.iter().map(|volume| Subject {
             name: format!("volume {}", volume.name),
             reason: &volume.reason,
+            destroy: format!("volumes destroy {}", crate::grammar::quoted(&volume.name)),
             is_lost: volume.status == "LOST",
             snapshots: volume.snapshots.as_ref(),
         })

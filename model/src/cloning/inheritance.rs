@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     State,
-    build::Build,
+    build::{Build, BuildStatus},
     environment::{Environment, Settings},
     ids::EnvironmentName,
     logs::LogSettings,
@@ -31,6 +31,7 @@ impl<'a> Inheritance<'a> {
         let release = source.active.as_ref().or(source.newest_release.as_ref());
         let build = release.and_then(|id| state.releases.get(id)?.build.as_ref());
         let build = build.and_then(|id| state.builds.get(id));
+        let build = build.filter(|build| !matches!(build.status, BuildStatus::Failed { .. }));
         Self { source, build }
     }
 

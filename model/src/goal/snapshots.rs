@@ -61,17 +61,19 @@ pub(super) fn cloned(state: &State, key: &EnvironmentKey) -> Progress {
         return Progress::Failed(format!("environment {name} was destroyed"));
     };
     let running = || Progress::Reached(format!("environment {name} is RUNNING"));
+    let pending = |phase| Progress::Pending {
+        phase,
+        done: 0,
+        total: 0,
+    };
     let phase = environment.cloning.as_ref().map(|cloning| &cloning.phase);
     match (phase, state.last_restore(key)) {
         (Some(ClonePhase::Failed { reason }), _) => {
             Progress::Failed(format!("environment {name} could not be created: {reason}"))
         }
-        (Some(ClonePhase::Restoring), Some(restore)) => loading("restoring", restore),
-        (Some(_), _) => Progress::Pending {
-            phase: "taking a snapshot",
-            done: 0,
-            total: 0,
-        },
+        (Some(_), Some(restore)) if restore.is_running() => loading("restoring", restore),
+        (Some(_), Some(_)) => pending("finishing"),
+        (Some(_), None) => pending("waiting for the snapshot"),
         (None, None) => running(),
         (None, Some(restore)) => match restored(state, key, restore.id) {
             Progress::Reached(_) => running(),

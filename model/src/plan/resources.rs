@@ -88,10 +88,15 @@ fn may_start(state: &State, resource: &Resource, draft: &mut Draft) -> bool {
 
 fn not_ready(state: &State, resource: &Resource) -> Option<Reason> {
     let status = resource.status(state);
+    let is_failing = matches!(status, Status::Unhealthy | Status::Failed | Status::Lost);
+    // The restore reports the start of its instance, with the name that the user knows.
+    if resource.temporary && !is_failing {
+        return None;
+    }
     Some(Reason::Resource {
         why: resource.reason(state)?,
         resource: resource.key.name.clone(),
-        is_failing: matches!(status, Status::Unhealthy | Status::Failed | Status::Lost),
+        is_failing,
     })
 }
 

@@ -64,11 +64,13 @@ async fn scenario(cluster: &mut Cluster, disks: &[Disk]) -> Result<()> {
     site.post("/visits", "").await?;
     cli.ok(&["snapshot", "create", "prod", "--name", "last"])
         .await?;
-    let saved = site.get("/notes").await?;
-    site.post("/notes", "after the snapshot").await?;
+    let too_late = "after the snapshot".to_owned();
+    site.post("/notes", &too_late).await?;
+    rows.acknowledged.push(too_late.clone());
     cluster.kill_permanently(index)?;
     restore_lost_database(&cli, &described["node"]).await?;
-    site.expect("/notes", &saved).await?;
+    let lost = rows.lost().await?;
+    ensure!(lost == [too_late], "lost with the node: {lost:?}");
     site.expect("/visits", "1").await?;
     site.post("/notes", "after the restore").await
 }
@@ -82,8 +84,8 @@ async fn restore_lost_database(cli: &Cli, lost_node: &Value) -> Result<()> {
     })
     .await?;
     let text = cli.ok(&["env", "describe", "prod"]).await?.stdout;
-    let command = text.lines().find_map(|line| line.split_once(": fleet "));
-    let (_, command) = command.with_context(|| format!("no command is suggested:\n{text}"))?;
+    let command = text.lines().find_map(|line| line.strip_prefix("  fleet "));
+    let command = command.with_context(|| format!("no command is suggested:\n{text}"))?;
     let words: Vec<_> = command.split(' ').chain(["--no-confirm"]).collect();
     cli.ok(&words).await?;
 
@@ -181,14 +183,17 @@ impl<'a> Rows<'a> {
             result = inject => result,
         };
         result.context(name.to_owned())?;
-        let stored = self.site.get("/notes").await?;
-        let stored: BTreeSet<_> = stored.lines().collect();
-        let lost: Vec<_> = self
-            .acknowledged
-            .iter()
-            .filter(|row| !stored.contains(&***row))
-            .collect();
+        let lost = self.lost().await?;
         ensure!(lost.is_empty(), "lost in the {name}: {lost:?}");
         Ok(())
+    }
+
+    /// Returns the acknowledged rows that the database does not have.
+    async fn lost(&self) -> Result<Vec<String>> {
+        let stored = self.site.get("/notes").await?;
+        let stored: BTreeSet<_> = stored.lines().collect();
+        let mut lost = self.acknowledged.clone();
+        lost.retain(|row| !stored.contains(row.as_str()));
+        Ok(lost)
     }
 }

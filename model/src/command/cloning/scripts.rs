@@ -22,17 +22,17 @@ pub(super) fn select(
     for name in new.scripts.iter().flatten() {
         reference::sql_script(state, &new.app, name)?;
     }
-    let (mut databases, mut has_custom_image) = (Vec::new(), false);
+    let (mut databases, mut has_custom_type) = (Vec::new(), false);
     for part in items.iter().filter_map(|item| state.part_of(item)) {
         match &part.source.content {
             Content::Dump(definition) if definition.engine().is_some_and(Engine::is_sql) => {
                 databases.extend(ResourceName::parse(&part.source.name.name));
             }
-            Content::ResourceFiles(..) => has_custom_image = true,
+            Content::ResourceFiles(..) => has_custom_type = true,
             Content::Dump(_) | Content::VolumeFiles(_) => {}
         }
     }
-    if databases.is_empty() && !has_custom_image {
+    if databases.is_empty() && !has_custom_type {
         return Ok(Vec::new());
     }
     let values = Values {
@@ -63,7 +63,7 @@ fn database(script: &SqlScript, databases: &[ResourceName]) -> Result<ResourceNa
         (Some(resource), _) if databases.contains(resource) => return Ok(resource.clone()),
         (None, [only]) => return Ok(only.clone()),
         (_, []) => {
-            let message = format!("SQL script {name} cannot run in a resource with a custom image");
+            let message = format!("SQL script {name} cannot run in a resource of a custom type");
             return Err(Rejection::new(Code::Unsupported, message)
                 .hint("to copy the data unchanged, add --no-sql-scripts"));
         }

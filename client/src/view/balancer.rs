@@ -74,11 +74,6 @@ impl BalancerList {
                     .iter()
                     .map(|problem| format!("warning: {problem}")),
             );
-            if !view.problems.is_empty() {
-                notes.push(format!(
-                    "hint: to use another port: fleet balancers move {port}/{protocol} NEW_PORT"
-                ));
-            }
         }
         notes
     }

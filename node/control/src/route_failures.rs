@@ -30,8 +30,11 @@ impl IngressSupport {
 
     fn of_port(&self, port: TransportPort) -> Option<String> {
         let reason = match self {
-            Self::Outdated => "its fleetd is too old for balancers; upgrade it",
-            Self::Current(errors) => errors.get(&listen_port(port))?,
+            Self::Outdated => "its fleetd is too old for balancers; upgrade it".to_owned(),
+            Self::Current(errors) => {
+                let error = errors.get(&listen_port(port))?;
+                format!("{error}; choose another with fleet balancers move")
+            }
         };
         Some(format!("cannot listen on port {port}: {reason}"))
     }

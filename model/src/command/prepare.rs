@@ -134,12 +134,18 @@ fn manifest_of(
             );
         }
     }
-    let names_only = [
-        ("timers", &build.manifest.v1_timers),
-        ("resources", &build.manifest.v1_resources),
+    let mut services = build.manifest.services.values();
+    let refused_by_v1 = [
+        ("timers", !build.manifest.v1_timers.is_empty()),
+        ("resources", !build.manifest.v1_resources.is_empty()),
+        ("balancers", !build.manifest.v1_balancers.is_empty()),
+        (
+            "a port with TLS",
+            services.any(|s| s.checks_with_tls(None) && !s.runtime.tls),
+        ),
     ];
     if level > FormatLevel::V1
-        && let Some((section, _)) = names_only.iter().find(|(_, names)| !names.is_empty())
+        && let Some((section, _)) = refused_by_v1.iter().find(|(_, present)| *present)
     {
         let message = format!(
             "build {} has {section}, but was made by fleet 0.1.0",

@@ -2,11 +2,10 @@
 
 use fleet_model::{
     ids::{BalancerName, ServiceName, TimerName},
-    manifest::Balancer,
     manifest::{
-        Affinity, Build, Concurrency, Declared, Deployment, ExternalMetric, Health, Lifecycle,
-        Liveness, Manifest, MetricSource, NumberTemplate, Parallelism, Port, Resources, Run, Scale,
-        Scheme, Service, Startup, Targets, Timer, Timings, Variable,
+        Affinity, Balancer, Build, Concurrency, Declared, Deployment, ExternalMetric, Health,
+        Lifecycle, Liveness, Manifest, MetricSource, NumberTemplate, Parallelism, Port, Resources,
+        Run, Scale, Scheme, Service, Startup, Targets, Timer, Timings, Variable,
     },
     port::TransportPort,
     time::Millis,

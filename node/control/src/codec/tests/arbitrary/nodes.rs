@@ -1,7 +1,13 @@
 //! Generates commands that change nodes, move frontends or change cluster-wide settings.
 
 use fleet_model::{
-    Command, Time, command::NodeChange, format::FormatLevel, ids::NodeId, node::Vote, time::Millis,
+    Command, Time,
+    command::{MoveBalancerPort, NodeChange},
+    format::FormatLevel,
+    ids::NodeId,
+    node::Vote,
+    port::TransportPort,
+    time::Millis,
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
@@ -39,6 +45,14 @@ pub(super) fn cluster_command() -> impl Strategy<Value = Command> {
         (0..40_u64).prop_map(|last| Command::RaiseFormatLevel {
             level: FormatLevel::LATEST,
             confirmed: (0..last).map(NodeId).collect(),
+        }),
+        (super::key(), any::<u16>()).prop_map(|(environment, to)| {
+            let from = TransportPort::udp(53);
+            Command::MoveBalancerPort(MoveBalancerPort {
+                environment,
+                from,
+                to,
+            })
         }),
         (0..9_000_000_u64).prop_map(|to| Command::SetClock { to: Time(to) }),
     ]

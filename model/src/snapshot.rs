@@ -41,7 +41,7 @@ pub(crate) const MAX_KEPT: u32 = 100;
 pub const MAX_PART_BYTES: u64 = 1 << 40;
 
 /// How long the automated and final snapshots of a destroyed environment are kept.
-const KEPT_AFTER_DESTRUCTION: Millis = Millis::seconds(30 * 24 * 3_600);
+pub const KEPT_AFTER_DESTRUCTION: Millis = Millis::seconds(30 * 24 * 3_600);
 
 /// A copy of the data of an environment. It outlives the environment and its app.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]

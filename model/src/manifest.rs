@@ -11,10 +11,13 @@ mod external;
 mod health;
 mod interpolate;
 mod mount;
+mod number_template;
 mod numbers;
 mod ports;
 mod resource;
+mod run;
 mod scale;
+mod scheme;
 mod security;
 mod service;
 mod storage;
@@ -32,14 +35,16 @@ pub use self::{
     health::{Health, Liveness, Startup, Timings},
     interpolate::{interpolated, names_in},
     mount::{MAX_CONFIG_BYTES, MAX_MOUNTS, ServiceMount, Storage, is_storage_id},
-    numbers::{NumberTemplate, NumberTemplates},
+    number_template::{NumberTemplate, NumberTemplates},
     ports::MAX_PORTS,
     resource::{Binding, Credential, MAX_RESOURCES, ResourceSpec},
+    run::Run,
     scale::{Resources, Scale, Targets},
+    scheme::{Port, Scheme},
     security::SecurityContext,
     service::{
-        Affinity, Build, DEFAULT_TERMINATION_GRACE, Deployment, Lifecycle, Port, Run,
-        RuntimeOptions, Scheme, Service, SourceStep,
+        Affinity, Build, DEFAULT_TERMINATION_GRACE, Deployment, Lifecycle, RuntimeOptions, Service,
+        SourceStep,
     },
     timer::{Concurrency, MAX_TIMERS, Parallelism, Timer},
 };

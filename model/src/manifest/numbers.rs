@@ -3,33 +3,8 @@
 //! The parser reads such a key as if it were absent. When the release is loaded, its value is
 //! checked and set here.
 
-use std::collections::BTreeMap;
-
-use fleet_wire::Wire;
-
-use super::{Health, Scale, Service, Timings};
+use super::{Health, NumberTemplate, Scale, Service, Timings};
 use crate::time::Millis;
-
-/// The text of a number, and the rules that its key has for the value.
-#[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct NumberTemplate {
-    #[wire(1)]
-    pub text: String,
-    #[wire(2)]
-    pub low: u32,
-    #[wire(3)]
-    pub high: u32,
-    /// Whether 0 is the same as an absent key.
-    #[wire(4)]
-    pub zero_is_default: bool,
-    /// Added to the value after it has been checked.
-    #[wire(5)]
-    pub offset: u32,
-}
-
-/// The templates of a service by key, such as `scale.memory`. If there is any, the keys without
-/// variables are included, because they override the defaults that other keys imply.
-pub type NumberTemplates = BTreeMap<String, NumberTemplate>;
 
 type Setter = fn(&mut Service, u32);
 

@@ -1,15 +1,12 @@
 //! An entry of `services`.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_wire::{Wire, with};
 
 use super::{
-    Declared, ExternalMetric, Health, Liveness, Manifest, NumberTemplates, Resources, Scale,
-    SecurityContext, ServiceMount, Startup, Targets,
+    Declared, ExternalMetric, Health, Liveness, Manifest, NumberTemplates, Port, Resources, Run,
+    Scale, Scheme, SecurityContext, ServiceMount, Startup, Targets,
 };
 use crate::{ids::ServiceName, port::TransportPort, time::Millis};
 
@@ -172,27 +169,6 @@ pub struct RuntimeOptions {
     pub tls: bool,
 }
 
-/// A command to run.
-#[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub enum Run {
-    /// A command line for `/bin/sh -c`.
-    #[wire(1)]
-    Shell(String),
-    /// An argument list, executed without a shell.
-    #[wire(2)]
-    Argv(#[wire(1)] Vec<String>),
-}
-
-impl fmt::Display for Run {
-    /// For display only: arguments are joined with spaces and not quoted.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Shell(line) => f.write_str(line),
-            Self::Argv(words) => f.write_str(&words.join(" ")),
-        }
-    }
-}
-
 /// The `build` section of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Build {
@@ -257,49 +233,6 @@ impl Manifest {
             }
         }
         steps
-    }
-}
-
-/// The port and protocol of a service. `number` is the app's default; the worker passes the actual
-/// port in `PORT`.
-#[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Port {
-    #[wire(1)]
-    pub scheme: Scheme,
-    #[wire(2)]
-    pub number: u16,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
-pub enum Scheme {
-    #[wire(1)]
-    Http,
-    #[wire(2)]
-    Https,
-    #[wire(3)]
-    Grpc,
-    /// gRPC over TLS.
-    #[wire(4)]
-    SecureGrpc,
-}
-
-impl Scheme {
-    pub const ALL: [Self; 4] = [Self::Http, Self::Https, Self::Grpc, Self::SecureGrpc];
-
-    #[must_use]
-    pub fn uses_tls(self) -> bool {
-        matches!(self, Self::Https | Self::SecureGrpc)
-    }
-}
-
-impl fmt::Display for Scheme {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Http => "http",
-            Self::Https => "https",
-            Self::Grpc => "grpc",
-            Self::SecureGrpc => "secure-grpc",
-        })
     }
 }
 

@@ -1,0 +1,26 @@
+//! The stored form of numbers that depend on variables.
+
+use std::collections::BTreeMap;
+
+use fleet_wire::Wire;
+
+/// The text of a number, and the rules that its key has for the value.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct NumberTemplate {
+    #[wire(1)]
+    pub text: String,
+    #[wire(2)]
+    pub low: u32,
+    #[wire(3)]
+    pub high: u32,
+    /// Whether 0 is the same as an absent key.
+    #[wire(4)]
+    pub zero_is_default: bool,
+    /// Added to the value after it has been checked.
+    #[wire(5)]
+    pub offset: u32,
+}
+
+/// The templates of a service by key, such as `scale.memory`. If there is any, the keys without
+/// variables are included, because they override the defaults that other keys imply.
+pub type NumberTemplates = BTreeMap<String, NumberTemplate>;

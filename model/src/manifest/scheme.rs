@@ -1,0 +1,48 @@
+//! The ports that speak HTTP or gRPC.
+
+use std::fmt;
+
+use fleet_wire::Wire;
+
+/// The port and protocol of a service. `number` is the app's default; the worker passes the actual
+/// port in `PORT`.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Port {
+    #[wire(1)]
+    pub scheme: Scheme,
+    #[wire(2)]
+    pub number: u16,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+pub enum Scheme {
+    #[wire(1)]
+    Http,
+    #[wire(2)]
+    Https,
+    #[wire(3)]
+    Grpc,
+    /// gRPC over TLS.
+    #[wire(4)]
+    SecureGrpc,
+}
+
+impl Scheme {
+    pub const ALL: [Self; 4] = [Self::Http, Self::Https, Self::Grpc, Self::SecureGrpc];
+
+    #[must_use]
+    pub fn uses_tls(self) -> bool {
+        matches!(self, Self::Https | Self::SecureGrpc)
+    }
+}
+
+impl fmt::Display for Scheme {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Http => "http",
+            Self::Https => "https",
+            Self::Grpc => "grpc",
+            Self::SecureGrpc => "secure-grpc",
+        })
+    }
+}

@@ -264,6 +264,8 @@ fn scenario(
         )?;
         app.deploy().await?;
         test(&mut cluster, &app).await?;
+        // A killed PostgreSQL would leave its shared memory on the machine.
+        cluster.nodes[0].stop().await?;
         cluster.end()
     })
 }

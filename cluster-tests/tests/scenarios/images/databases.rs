@@ -18,7 +18,7 @@ resources:
     type: redis
   custom:
     type: kv
-    image: redis:7.2
+    image: memcached:1.6
 services:
   web:
     image: postgres:15
@@ -39,12 +39,14 @@ const COUNT: &str = r#"psql "$DATABASE_URL" -Atc 'select count(*) from starts'"#
 fn services_and_jobs_keep_their_data_across_deploys_and_restarts() -> Result<()> {
     if images::check_machine().is_ok() {
         images::base_image("redis")?;
+        images::base_image("memcached")?;
     }
     isolated("postgres", async {
         let cluster = Cluster::start(1).await?;
         let registry = Registry::start_mirror(&cluster, "postgres:15").await?;
         registry.add_base("postgres:16")?;
         registry.add_base("redis:7.2")?;
+        registry.add_base("memcached:1.6")?;
         let app = Project::create(&cluster, "shop").await?;
         let cli = &app.cli;
         app.write("convox.yml", MANIFEST)?;
@@ -64,9 +66,9 @@ fn services_and_jobs_keep_their_data_across_deploys_and_restarts() -> Result<()>
         assert_eq!(cli.ok(&visit).await?.stdout, "+OK\r\n:1\r\n");
         cli.ok(&["resources", "restart", "cache"]).await?;
         assert_eq!(cli.ok(&visit).await?.stdout, "+OK\r\n:2\r\n");
-        let ping = r"exec 3<>/dev/tcp/$CUSTOM_HOST/$CUSTOM_PORT; echo PING >&3; head -n 1 <&3";
-        let pong = cli.ok(&["run", "task", "--", "bash", "-c", ping]).await?;
-        assert_eq!(pong.stdout, "+PONG\r\n");
+        let get = r"exec 3<>/dev/tcp/$CUSTOM_HOST/$CUSTOM_PORT; echo get key >&3; head -n 1 <&3";
+        let answer = cli.ok(&["run", "task", "--", "bash", "-c", get]).await?;
+        assert_eq!(answer.stdout, "END\r\n");
 
         // The running frontend reaches the next process with the same URL.
         cli.ok(&["ps", "stop", &database]).await?;

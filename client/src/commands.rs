@@ -37,7 +37,7 @@ mod variables;
 mod volumes;
 mod whitelist;
 
-pub(crate) use self::first_steps::situation;
+pub(crate) use self::first_steps::status_and_next_step;
 use crate::args::Noun;
 use crate::completion;
 use crate::failure::Result;

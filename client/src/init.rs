@@ -1,5 +1,6 @@
 //! Works out the `fleet.yml` and the Dockerfile that a directory needs, for `fleet init`.
 
+mod detect;
 mod directory;
 mod procfile;
 mod python;
@@ -28,7 +29,7 @@ pub(crate) fn plan(path: &Path, port: Option<u16>) -> Result<Setup> {
             files: Vec::new(),
         });
     }
-    let stack = stack::detect(&directory)?;
+    let stack = detect::detect(&directory)?;
     let mut findings = vec![stack.finding.clone()];
     let processes = match directory.read("Procfile")? {
         Some(text) => {

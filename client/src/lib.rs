@@ -37,7 +37,7 @@ pub use failure::Failure;
 pub use invocation::Invocation;
 pub use output::sparkline;
 
-use args::Format;
+use args::{Format, Noun};
 use output::Console;
 
 /// Runs one command. `argv` does not include the program name.
@@ -47,9 +47,7 @@ pub async fn run(argv: &[String], mut invocation: Invocation) -> Exit {
     {
         return Box::pin(completion::run(words, invocation)).await;
     }
-    // Without arguments, the command uses the default options of `status`.
-    let status = ["status".to_owned()];
-    let words = match grammar::canonical(if argv.is_empty() { &status } else { argv }) {
+    let words = match grammar::canonical(argv) {
         Ok(words) => words,
         Err(error) => {
             let mut failure = Failure::from(error);
@@ -58,14 +56,22 @@ pub async fn run(argv: &[String], mut invocation: Invocation) -> Exit {
             return Exit::Usage;
         }
     };
-    let cli = match args::parse(&words) {
+    // A line has no command if `status` completes it.
+    let with_status = args::parse(&[&words[..], &["status".to_owned()]].concat());
+    let without_command = with_status
+        .ok()
+        .filter(|cli| matches!(cli.noun, Noun::Status));
+    let suggests = without_command
+        .as_ref()
+        .is_some_and(|cli| cli.globals.output != Format::Json);
+    let cli = match without_command.map_or_else(|| args::parse(&words), Ok) {
         Ok(cli) => cli,
         Err(error) => return print_clap_error(&error, argv, &mut invocation),
     };
     let console = Console::new(&mut invocation, cli.globals.output);
     let mut session = session::Session::new(cli.globals, console, invocation);
-    let result = match argv.is_empty() {
-        true => Box::pin(commands::situation(&mut session)).await,
+    let result = match suggests {
+        true => Box::pin(commands::status_and_next_step(&mut session)).await,
         false => commands::run(&mut session, cli.noun).await,
     };
     match result {

@@ -368,7 +368,9 @@ fn counts_are_in_bounds(state: &State, problems: &mut Vec<String>) {
 /// autoscaling added.
 fn promotion_targets_are_in_bounds(state: &State, problems: &mut Vec<String>) {
     for rollout in state.rollouts.values().filter(|r| !r.phase.has_ended()) {
-        let Some(roll) = rollout.roll() else { continue };
+        let Some(roll) = rollout.rolling_update() else {
+            continue;
+        };
         let environment = state.environments.get(&rollout.environment);
         let sides = [
             (

@@ -42,8 +42,8 @@ pub struct Repository {
 pub struct Branch {
     /// The last commit whose builds succeeded.
     #[wire(1)]
-    pub head: Option<Commit>,
-    /// The pushes after `head`, oldest first.
+    pub last_built: Option<Commit>,
+    /// The pushes after `last_built`, oldest first.
     #[wire(2)]
     pub pending: Vec<Push>,
     /// Log index of the last webhook call. It is cleared when a fetch that began after it has
@@ -161,10 +161,10 @@ impl Repository {
 }
 
 impl Branch {
-    /// The head and the pending commits, oldest first.
+    /// The last built commit and the pending commits, oldest first.
     pub fn commits(&self) -> impl Iterator<Item = &Commit> {
         let pending = self.pending.iter().map(|push| &push.commit);
-        self.head.iter().chain(pending)
+        self.last_built.iter().chain(pending)
     }
 
     /// The branch's newest commit, whether or not it has been built.

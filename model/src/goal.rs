@@ -215,7 +215,11 @@ fn stopping(state: &State, rollout: &Rollout, waiting: &[Waiting]) -> Option<Pro
             && waiting.environment.as_ref() == Some(&key.environment)
     });
     let total = state.frontends_of(&key).filter(|f| f.is_live()).count() as u32;
-    (complete && unloading && !rollout.roll()?.known_good && !blocked_by_ingress && total > 0)
+    (complete
+        && unloading
+        && !rollout.rolling_update()?.known_good
+        && !blocked_by_ingress
+        && total > 0)
         .then_some(Progress::Pending {
             phase: "stopping",
             done: 0,

@@ -111,7 +111,7 @@ pub fn loaded(
         .collect();
     let not_unloading =
         |(_, loaded): &(&LoadedKey, &Loaded)| loaded.status != LoadedStatus::Unloading;
-    if state.is_v2() && matching.iter().any(not_unloading) {
+    if state.has_format_level_2() && matching.iter().any(not_unloading) {
         matching.retain(not_unloading);
     }
     // If `8ef9d2f` and `8ef9d2f-2` are both loaded, the bare name is ambiguous. Only a name with a
@@ -135,7 +135,7 @@ pub fn loaded(
 
 /// Returns an unambiguous reference to a loaded release, for commands in hints.
 pub(crate) fn unambiguous_reference<'a>(state: &State, loaded: &'a Loaded) -> &'a str {
-    match state.is_v2() {
+    match state.has_format_level_2() {
         true => loaded.release.as_str(),
         false => &loaded.name,
     }
@@ -148,7 +148,7 @@ fn find_by_suffixed_name(
     reference: &str,
 ) -> Option<ReleaseId> {
     let has_suffix = |l: &Loaded| state.builds.get(&l.build).is_some_and(|b| b.name != l.name);
-    let mut loaded = state.loaded_in(key).filter(|_| state.is_v2());
+    let mut loaded = state.loaded_in(key).filter(|_| state.has_format_level_2());
     let found = loaded.find(|(_, loaded)| loaded.name == reference && has_suffix(loaded));
     found.map(|(key, _)| key.release.clone())
 }
@@ -247,7 +247,7 @@ fn only_release_of(
     build: &Build,
     reference: &str,
 ) -> Result<ReleaseId, Rejection> {
-    let by_name = state.is_v2() && build.id.as_str() != reference;
+    let by_name = state.has_format_level_2() && build.id.as_str() != reference;
     let is_requested_build = |id: &BuildId| {
         *id == build.id || by_name && state.builds.get(id).is_some_and(|b| b.name == build.name)
     };
@@ -265,7 +265,9 @@ fn only_release_of(
             "promote it: fleet releases promote {} -a {}",
             build.name, key.app
         ))),
-        [newest, others @ ..] if others.is_empty() || !state.is_v2() => Ok(newest.id.clone()),
+        [newest, others @ ..] if others.is_empty() || !state.has_format_level_2() => {
+            Ok(newest.id.clone())
+        }
         several => {
             let list = several.iter().map(|release| {
                 format!(
@@ -343,7 +345,7 @@ pub fn only_build<'a>(
     let found = build(state, app, reference)?;
     let mut same = state.builds_newest_first(app);
     same.retain(|other| other.name == found.name);
-    if same.len() == 1 || found.id.as_str() == reference || !state.is_v2() {
+    if same.len() == 1 || found.id.as_str() == reference || !state.has_format_level_2() {
         return Ok(found);
     }
     let message = format!("{reference:?} was built {} times", same.len());

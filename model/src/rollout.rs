@@ -61,7 +61,7 @@ pub enum Strategy {
     },
     /// A rolling update, during which both releases serve (`promote`).
     #[wire(11)]
-    Roll(Roll),
+    RollingUpdate(RollingUpdate),
 }
 
 /// A rollout that was stored without a strategy is a switch.
@@ -84,7 +84,7 @@ mod strategy_or_switch {
 
 /// The targets of a promotion, and the state to restore in a rollback.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Roll {
+pub struct RollingUpdate {
     /// The final counts of the incoming release.
     #[wire(1)]
     pub targets: OrdMap<ServiceName, u32>,
@@ -118,10 +118,10 @@ pub struct Roll {
 /// keep old frontends for them, so that a full cluster does not block it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct AutoscaledCounts {
-    /// The number of added frontends included in [`Roll::targets`].
+    /// The number of added frontends included in [`RollingUpdate::targets`].
     #[wire(300)]
     pub targets: OrdMap<ServiceName, u32>,
-    /// The number of added frontends included in [`Roll::outgoing`].
+    /// The number of added frontends included in [`RollingUpdate::outgoing`].
     #[wire(301)]
     pub outgoing: OrdMap<ServiceName, u32>,
 }
@@ -230,9 +230,9 @@ impl Rollout {
     }
 
     #[must_use]
-    pub fn roll(&self) -> Option<&Roll> {
+    pub fn rolling_update(&self) -> Option<&RollingUpdate> {
         match &self.strategy {
-            Strategy::Roll(roll) => Some(roll),
+            Strategy::RollingUpdate(roll) => Some(roll),
             Strategy::Switch { .. } => None,
         }
     }
@@ -259,7 +259,7 @@ impl Rollout {
             Phase::Failed { .. } => false,
             _ => true,
         };
-        self.roll().is_some() && self.incoming.as_ref() == Some(release) && is_current
+        self.rolling_update().is_some() && self.incoming.as_ref() == Some(release) && is_current
     }
 
     /// Returns the release that a promotion is currently scaling down.
@@ -275,8 +275,8 @@ impl Rollout {
     /// Returns the counts that a promotion, or its rollback, is moving towards.
     pub(crate) fn target_counts(&self) -> Option<&OrdMap<ServiceName, u32>> {
         match (&self.strategy, &self.phase) {
-            (Strategy::Roll(roll), Phase::Reverting { .. }) => Some(&roll.outgoing),
-            (Strategy::Roll(roll), _) => Some(&roll.targets),
+            (Strategy::RollingUpdate(roll), Phase::Reverting { .. }) => Some(&roll.outgoing),
+            (Strategy::RollingUpdate(roll), _) => Some(&roll.targets),
             (Strategy::Switch { .. }, _) => None,
         }
     }

@@ -56,8 +56,8 @@ fn write_all(directory: &Path, files: &[(&str, String)]) -> Result {
     Ok(())
 }
 
-/// Shows the situation and the command that most likely comes next.
-pub(crate) async fn situation(session: &mut Session) -> Result {
+/// Prints the status of the cluster and the command that most likely comes next.
+pub(crate) async fn status_and_next_step(session: &mut Session) -> Result {
     const HELP: &str = "fleet help lists all commands.\n";
     if let Err(failure) = session.connection().await {
         return session.console.write(&format!(

@@ -16,7 +16,7 @@ pub struct Trace {
     pub name: &'static str,
     /// A description in one line.
     pub title: &'static str,
-    /// An arbitrary number that gives each trace of a seed its own random requests.
+    /// Combined with the seed, so that traces with the same seed get different random requests.
     pub id: u64,
     pub seed: u64,
     /// Requests per second, for each second.

@@ -30,7 +30,7 @@ pub(super) fn advance(
         .ok_or_else(|| Rejection::stale(format_args!("the rollout of {key}")))?;
     let route_version = rollout.phase.route_version().unwrap_or_default();
     match step {
-        _ if rollout.roll().is_some() => promotion::advance(state, key, &rollout, step)?,
+        _ if rollout.rolling_update().is_some() => promotion::advance(state, key, &rollout, step)?,
         Advance::Switch => {
             let incoming = rollout.incoming_key();
             if !incoming.is_some_and(|incoming| warm_up::of(state, &incoming).is_warm()) {
@@ -44,7 +44,7 @@ pub(super) fn advance(
             complete(state, key, &rollout);
         }
         Advance::Fail { reason } => fail(state, key, &rollout, &reason, Outcome::Failed)?,
-        Advance::Roll
+        Advance::RollingStep
         | Advance::Settle
         | Advance::Guarded
         | Advance::Revert { .. }

@@ -78,7 +78,7 @@ pub(super) fn delete(
                     .hint(format!("fleet env protected {} OFF -a {name}", key.name)),
             );
         }
-        if state.is_v2() {
+        if state.has_format_level_2() {
             refuse_if_rolling(state, key)?;
             continue;
         }

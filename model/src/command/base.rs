@@ -2,7 +2,7 @@
 //! were not promoted yet (docs/deploying.md).
 //!
 //! This base is stored as `Environment::variables` and the build of `Environment::newest_release`.
-//! While the cluster still uses the data format of fleet 0.1.0 (`is_v2` is false), the base is
+//! While the cluster still uses the data format of fleet 0.1.0 (`has_format_level_2` is false), the base is
 //! always the release that was created last, so nothing here has an effect.
 
 use crate::{
@@ -17,7 +17,11 @@ use crate::{
 /// it.
 pub(super) fn activate(state: &mut State, incoming: &ReleaseId) {
     let now = state.now;
-    let Some(new) = state.releases.get(incoming).filter(|_| state.is_v2()) else {
+    let Some(new) = state
+        .releases
+        .get(incoming)
+        .filter(|_| state.has_format_level_2())
+    else {
         return;
     };
     let (new, key) = (new.clone(), new.environment.clone());
@@ -39,7 +43,7 @@ pub(super) fn activate(state: &mut State, incoming: &ReleaseId) {
 
 /// Records that the release is no longer active.
 pub(super) fn deactivate(state: &mut State, outgoing: &ReleaseId) {
-    let now = state.is_v2().then_some(state.now);
+    let now = state.has_format_level_2().then_some(state.now);
     if let Some(release) = state.releases.get_mut(outgoing) {
         release.deactivated = now;
     }
@@ -92,7 +96,12 @@ fn rebase(state: &mut State, environment: &Environment, old: &Release, new: &Rel
 
 /// Records that a release failed or was reverted, and takes its changes out of the base.
 pub(super) fn discard(state: &mut State, id: &ReleaseId, outcome: Outcome) {
-    let Some(bad) = state.releases.get(id).filter(|_| state.is_v2()).cloned() else {
+    let Some(bad) = state
+        .releases
+        .get(id)
+        .filter(|_| state.has_format_level_2())
+        .cloned()
+    else {
         return;
     };
     // Cancelling a switch back to a release that has served well does not mark that release as bad.
@@ -154,7 +163,11 @@ pub(super) fn discard_build(state: &mut State, build: &BuildId) {
 
 /// Takes a build out of the base. Pending variables stay.
 pub(super) fn remove_build(state: &mut State, key: &EnvironmentKey, build: &BuildId) {
-    let Some(environment) = state.environments.get(key).filter(|_| state.is_v2()) else {
+    let Some(environment) = state
+        .environments
+        .get(key)
+        .filter(|_| state.has_format_level_2())
+    else {
         return;
     };
     let used = newest(state, environment).is_some_and(|r| r.build.as_ref() == Some(build));
@@ -198,7 +211,7 @@ fn set_base(state: &mut State, key: &EnvironmentKey, build_source: &Release, var
 }
 
 fn set_outcome(state: &mut State, id: &ReleaseId, outcome: Outcome) {
-    let outcome = state.is_v2().then_some(outcome);
+    let outcome = state.has_format_level_2().then_some(outcome);
     if let Some(release) = state.releases.get_mut(id) {
         release.outcome = outcome;
     }

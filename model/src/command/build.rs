@@ -322,18 +322,18 @@ pub(super) fn destroy(
 
 fn refuse_if_loaded(state: &State, build: &Build) -> Result<(), Rejection> {
     let mut users = state.loaded.iter().filter(|(_, l)| l.build == build.id);
-    let mut active = users.clone().filter(|_| state.is_v2());
+    let mut active = users.clone().filter(|_| state.has_format_level_2());
     let active = active.find(|(_, loaded)| loaded.status == LoadedStatus::Active);
     let Some((key, loaded)) = active.or_else(|| users.next()) else {
         return Ok(());
     };
     let (app, name) = (&build.app, &key.environment.name);
     let (what, hint) = match loaded.status {
-        LoadedStatus::Active if state.is_v2() => (
+        LoadedStatus::Active if state.has_format_level_2() => (
             "active",
             format!("deploy or activate another release first: fleet deploy -e {name} -a {app}"),
         ),
-        LoadedStatus::Unloading if state.is_v2() => (
+        LoadedStatus::Unloading if state.has_format_level_2() => (
             "being unloaded",
             "try again when its frontends have stopped".to_owned(),
         ),

@@ -62,7 +62,7 @@ pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(
     };
     let incoming = rollout.incoming_key();
     let what = match incoming.and_then(|incoming| state.loaded.get(&incoming)) {
-        Some(loaded) if rollout.roll().is_some() => {
+        Some(loaded) if rollout.rolling_update().is_some() => {
             format!("the promotion of {} ({})", loaded.release, loaded.name)
         }
         Some(loaded) => {
@@ -75,7 +75,9 @@ pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(
     let cancel = format!("fleet apps cancel -e {name} -a {app}");
     let describe = format!("fleet env describe {name} -a {app}");
     let (progress, hint) = match rollout.phase {
-        _ if !state.is_v2() => (rollout.phase.as_str(), format!("watch it: {describe}")),
+        _ if !state.has_format_level_2() => {
+            (rollout.phase.as_str(), format!("watch it: {describe}"))
+        }
         Phase::Guarding { until, .. } if until > state.now => (
             "being checked",
             format!(

@@ -130,7 +130,9 @@ pub(super) fn destroy(
     if app.is_some_and(|app| app.default_environment == key.name) {
         let app = &key.app;
         let hint = match state.environments_of(app).nth(1) {
-            None if state.is_v2() => format!("delete the whole app: fleet apps delete {app}"),
+            None if state.has_format_level_2() => {
+                format!("delete the whole app: fleet apps delete {app}")
+            }
             _ => format!("choose another first: fleet config default-env NAME -a {app}"),
         };
         let message = format!("{} is the default environment of {app}", key.name);

@@ -214,7 +214,7 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
                     rerouted.push(current.loaded.environment.clone());
                 }
                 withdrawn.push(frontend);
-                let message = match state.is_v2() {
+                let message = match state.has_format_level_2() {
                     true => format!("{} no longer gets requests ({why})", current.name()),
                     false => format!("{} leaves routing: {why}", current.name()),
                 };
@@ -225,7 +225,7 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
                 if current.routable() {
                     rerouted.push(current.loaded.environment.clone());
                 }
-                let message = match state.is_v2() {
+                let message = match state.has_format_level_2() {
                     true => format!("{} is stopping ({why})", current.name()),
                     false => format!("{} is being stopped: {why}", current.name()),
                 };

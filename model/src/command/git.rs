@@ -65,7 +65,7 @@ pub enum GitChange {
         #[wire(flatten, with = fetch_result)]
         result: Result<CommitId, String>,
     },
-    /// From the planner: the builds of a pending push have ended, so update the branch's head.
+    /// From the planner: the builds of a pending push have ended, so update the branch.
     #[wire(12)]
     Settle(BranchName),
     /// From the planner: load or deploy the queued build.
@@ -317,7 +317,7 @@ impl Edit<'_> {
         }
     }
 
-    /// The newest push that succeeded becomes the head. Older ones are dropped even if their builds
+    /// The newest push that succeeded becomes `last_built`. Older ones are dropped even if their builds
     /// still run, so they can never be deployed after it.
     fn settle(&mut self, name: &BranchName) -> Result<(), Rejection> {
         let stale = || Rejection::stale(format_args!("branch {name}"));
@@ -337,7 +337,7 @@ impl Edit<'_> {
             return Err(stale());
         }
         let Some(push) = newest else { return Ok(()) };
-        branch.head = Some(push.commit);
+        branch.last_built = Some(push.commit);
         for (environment, build) in push.builds {
             if let Some(tracker) = self.repository.trackers.get_mut(&environment)
                 && tracker.branch == *name

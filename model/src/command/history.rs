@@ -48,7 +48,7 @@ impl State {
         let cached = CachedResponse {
             index: self.index,
             result: response.clone(),
-            fingerprint: fingerprint.filter(|_| self.is_v2()),
+            fingerprint: fingerprint.filter(|_| self.has_format_level_2()),
         };
         self.cached_responses.insert(request.clone(), cached.into());
         self.request_order.insert(self.index, request);
@@ -107,7 +107,7 @@ impl State {
     ) {
         let sequence = self.next_event;
         self.record(kind, actor, None, subject, message);
-        if self.is_v2()
+        if self.has_format_level_2()
             && let Some(event) = self.events.get_mut(&sequence)
         {
             event.app = Some(app.clone());
@@ -116,7 +116,7 @@ impl State {
 
     /// Returns a message in the wording of the cluster's format level.
     fn stored_message(&self, message: String) -> String {
-        match self.is_v2() {
+        match self.has_format_level_2() {
             true => message,
             false => v1_messages::translate(&message),
         }
@@ -134,7 +134,7 @@ impl State {
     /// Returns the user to store in a release or rollout. It is empty at format level 1, because
     /// fleet 0.1.0 has no such field.
     pub(super) fn stored_user(&self, actor: &Arc<str>) -> Arc<str> {
-        match self.is_v2() {
+        match self.has_format_level_2() {
             true => actor.clone(),
             false => Arc::default(),
         }

@@ -58,7 +58,7 @@ pub(super) fn load(
         release: release.clone(),
     };
     let loaded = match state.loaded.get(&loaded_key) {
-        Some(loaded) if loaded.status == LoadedStatus::Loading && state.is_v2() => {
+        Some(loaded) if loaded.status == LoadedStatus::Loading && state.has_format_level_2() => {
             let name = loaded.name.clone();
             return Ok(Detail::Loaded { release, name });
         }
@@ -97,13 +97,13 @@ fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded
     );
     match loaded.status {
         LoadedStatus::Failed { .. } => Ok(loaded.clone()),
-        LoadedStatus::Unloading if state.is_v2() => Ok(loaded.clone()),
+        LoadedStatus::Unloading if state.has_format_level_2() => Ok(loaded.clone()),
         LoadedStatus::Unloading => Err(Rejection::new(
             Code::InUse,
             format!("release {label} is just being unloaded from {}", key.name),
         )
         .hint("load it when it is gone: fleet env describe shows it")),
-        LoadedStatus::Active if state.is_v2() => Err(already_loaded),
+        LoadedStatus::Active if state.has_format_level_2() => Err(already_loaded),
         _ => Err(already_loaded.hint(format!(
             "activate it: fleet env {} activate {}",
             key.name,

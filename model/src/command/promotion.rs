@@ -28,14 +28,14 @@ use super::{
 use crate::{
     State,
     environment::{Environment, Loaded, LoadedStatus, Settings},
-    event::Kind,
+    event::{Kind, ROLLOUT_STATUS},
     ids::{EnvironmentKey, LoadedKey, ReleaseId, ServiceName},
     plan::{
         rolling::{bounds, targets},
         standby,
     },
     reference::{self, Loadable},
-    rollout::{AutoscaledCounts, Phase, Roll, Strategy},
+    rollout::{AutoscaledCounts, Phase, RollingUpdate, Strategy},
     scaling::ScalingHistory,
     time::Millis,
 };
@@ -140,7 +140,11 @@ fn promote_active(
     }
     let label = state.stored_label(release, release);
     // Format level 1 must store exactly the same text as fleet 0.1.0.
-    let again = if state.is_v2() { "again" } else { "anew" };
+    let again = if state.has_format_level_2() {
+        "again"
+    } else {
+        "anew"
+    };
     Err(Rejection::new(
         Code::AlreadyActive,
         format!("release {label} is already active in {}", key.name),
@@ -166,7 +170,9 @@ fn start(
     let (loaded, previous_counts) = match before.map(|loaded| (&loaded.status, loaded)) {
         None => (prepare(state, environment, release)?, None),
         Some((LoadedStatus::Failed { .. }, loaded)) => (loaded.clone(), None),
-        Some((LoadedStatus::Unloading, loaded)) if state.is_v2() => (loaded.clone(), None),
+        Some((LoadedStatus::Unloading, loaded)) if state.has_format_level_2() => {
+            (loaded.clone(), None)
+        }
         Some((LoadedStatus::Running, loaded)) => (loaded.clone(), Some(loaded.desired.clone())),
         Some((status, loaded)) => {
             let label = state.stored_label(release, &loaded.name);
@@ -187,13 +193,13 @@ fn start(
         refuse_if_stuck(&loaded, &targets, outgoing)?;
     }
     let stop_time = max_stop_time(&loaded, &targets, outgoing, &environment.settings);
-    let roll = Roll {
+    let roll = RollingUpdate {
         outgoing: outgoing.map(|o| o.desired.clone()).unwrap_or_default(),
         incoming: previous_counts.clone(),
         previous: environment.previous.clone(),
         tolerated_failures: outgoing.map_or(0, |o| recent_failures(state, o, environment)),
         standby: outgoing
-            .filter(|_| state.is_v2())
+            .filter(|_| state.has_format_level_2())
             .map(|outgoing| standby::services(outgoing, &targets))
             .unwrap_or_default(),
         known_good: is_known_good(state, release),
@@ -231,7 +237,7 @@ fn start(
         key,
         Some(release.clone()),
         environment.active.clone(),
-        Strategy::Roll(roll),
+        Strategy::RollingUpdate(roll),
         actor,
     );
     if let Some(rollout) = state.rollouts.get_mut(key) {
@@ -359,5 +365,5 @@ fn recent_failures(state: &State, loaded: &Loaded, environment: &Environment) ->
 /// Records a status change of the app, in the format of Convox, whose commands fleet accepts.
 fn record_app_status(state: &mut State, key: &EnvironmentKey, from: &str, to: &str) {
     let message = format!("Status: {from} => {to}");
-    state.record_system(Kind::Rollout, key, "app", message);
+    state.record_system(Kind::Rollout, key, ROLLOUT_STATUS, message);
 }

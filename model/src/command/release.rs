@@ -106,7 +106,7 @@ pub(super) fn copy(
 ) -> Result<ReleaseId, Rejection> {
     let original = find_release(state, source)?;
     let label = state.stored_label(source, source);
-    let description = match state.is_v2() {
+    let description = match state.has_format_level_2() {
         true => format!("rollback to {label}"),
         false => original.description,
     };
@@ -118,7 +118,7 @@ pub(super) fn copy(
         description,
         actor,
     );
-    if !state.is_v2() {
+    if !state.has_format_level_2() {
         set_base(state, key, &copy);
     } else if let Some(copy) = state.releases.get_mut(&copy) {
         // Later releases start from the copy only once it is active. The pending changes are then

@@ -38,7 +38,7 @@ pub enum Advance {
     Fail { reason: String },
     /// Promotion: change the counts as far as the committed state allows.
     #[wire(8)]
-    Roll,
+    RollingStep,
     /// Promotion: the incoming release has replaced the outgoing one.
     #[wire(9)]
     Settle,
@@ -115,8 +115,12 @@ fn join_or_replace(
     now: bool,
 ) -> Result<Option<Detail>, Rejection> {
     let (key, release) = (&incoming.environment, incoming.release.clone());
-    let earlier = state.rollouts.get(key).filter(|_| state.is_v2());
-    let earlier = earlier.filter(|rollout| rollout.roll().is_none() && !rollout.phase.has_ended());
+    let earlier = state
+        .rollouts
+        .get(key)
+        .filter(|_| state.has_format_level_2());
+    let earlier =
+        earlier.filter(|rollout| rollout.rolling_update().is_none() && !rollout.phase.has_ended());
     let (Some(earlier), Some(loaded)) = (earlier.cloned(), state.loaded.get(incoming)) else {
         return Ok(None);
     };
@@ -178,7 +182,7 @@ fn refuse_unless_ready(
     let describe = format!("fleet env describe {} -a {}", key.name, key.app);
     match &loaded.status {
         LoadedStatus::Running | LoadedStatus::Deactivating => Ok(()),
-        LoadedStatus::Loading if state.is_v2() => Ok(()),
+        LoadedStatus::Loading if state.has_format_level_2() => Ok(()),
         LoadedStatus::Active | LoadedStatus::Activating => Err(Rejection::new(
             Code::AlreadyActive,
             format!("release {name} is already active in {}", key.name),
@@ -197,7 +201,7 @@ fn refuse_unless_ready(
             Code::NotLoaded,
             format!("release {name} is being unloaded from {}", key.name),
         )
-        .hint(match state.is_v2() {
+        .hint(match state.has_format_level_2() {
             true => format!("load it again: {load}"),
             false => format!("load it again when it is gone: {describe}"),
         })),
@@ -225,7 +229,7 @@ pub(super) fn begin(
 ) -> RolloutId {
     let phase = match strategy {
         Strategy::Switch { .. } => Phase::Warming,
-        Strategy::Roll(_) => Phase::Rolling,
+        Strategy::RollingUpdate(_) => Phase::Rolling,
     };
     let id = RolloutId(state.index);
     let rollout = Rollout {

@@ -327,7 +327,7 @@ fn grow_promotion(state: &mut State, key: &LoadedKey, service: &ServiceName, mor
         return;
     };
     let guarding = matches!(rollout.phase, Phase::Guarding { .. });
-    let Strategy::Roll(roll) = &mut rollout.strategy else {
+    let Strategy::RollingUpdate(roll) = &mut rollout.strategy else {
         return;
     };
     let sides = [

@@ -147,7 +147,7 @@ fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
     else {
         return;
     };
-    let Strategy::Roll(mut roll) = rollout.strategy.clone() else {
+    let Strategy::RollingUpdate(mut roll) = rollout.strategy.clone() else {
         return;
     };
     let of = |key: Option<LoadedKey>| key.and_then(|key| state.loaded.get(&key));
@@ -168,7 +168,7 @@ fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
     }
     let index = state.index;
     if let Some(rollout) = state.rollouts.get_mut(key) {
-        rollout.strategy = Strategy::Roll(roll);
+        rollout.strategy = Strategy::RollingUpdate(roll);
         rollout.revision = index;
     }
 }

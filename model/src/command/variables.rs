@@ -53,7 +53,7 @@ pub(super) fn set(
     let fork = Fork::new(state, key, change)?;
     // Fleet 0.1.0 (format level 1) has no such limit, and log entries of that level must have the
     // same result on every version.
-    if state.is_v2() {
+    if state.has_format_level_2() {
         fork.check_size(key)?;
     }
     let Fork {

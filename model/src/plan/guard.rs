@@ -116,7 +116,7 @@ pub(super) fn rollback_reason(
     rollout: &Rollout,
 ) -> Option<String> {
     let loaded = state.loaded.get(&rollout.incoming_key()?)?;
-    let tolerated = rollout.roll()?.tolerated_failures as usize;
+    let tolerated = rollout.rolling_update()?.tolerated_failures as usize;
     let mut failed = failed_since(loaded, rollout);
     failed.sort_by_key(|(_, slot)| slot.last_failure.as_ref().map(|failure| failure.at));
     if failed.len() > tolerated {

@@ -103,7 +103,7 @@ fn rolling(
         Readiness::Failed(reason) => return revert(reason),
     }
     // A rollback does not wait until the frontends of the bad release have ended.
-    let known_good = rollout.roll().is_some_and(|roll| roll.known_good);
+    let known_good = rollout.rolling_update().is_some_and(|roll| roll.known_good);
     if is_replacement_done(state, rollout, ingresses)
         || known_good && rolling::replaced(state, rollout)
     {
@@ -119,7 +119,7 @@ fn rolling(
     draft.wake(rollout.deadline);
     report_progress(state, rollout, draft);
     warm_up::report(state, &incoming, loaded, draft);
-    (!rolling::step(state, rollout).is_empty()).then_some(Advance::Roll)
+    (!rolling::step(state, rollout).is_empty()).then_some(Advance::RollingStep)
 }
 
 fn revert(reason: String) -> Option<Advance> {
@@ -176,8 +176,11 @@ fn guarding(
         let remaining = until.since(draft.now);
         wait(rollout, Reason::Guarding { remaining }, draft);
         // Continue the rolling update: standby frontends must stop when the new release scales up.
-        let standby = rollout.roll().is_some_and(|roll| !roll.standby.is_empty());
-        return (standby && !rolling::step(state, rollout).is_empty()).then_some(Advance::Roll);
+        let standby = rollout
+            .rolling_update()
+            .is_some_and(|roll| !roll.standby.is_empty());
+        return (standby && !rolling::step(state, rollout).is_empty())
+            .then_some(Advance::RollingStep);
     }
     confirmed(rollout, route_version, ingresses, draft).then_some(Advance::Guarded)
 }
@@ -207,7 +210,7 @@ fn reverting(
     {
         warm_up::report(state, &outgoing, loaded, draft);
     }
-    (!rolling::step(state, rollout).is_empty()).then_some(Advance::Roll)
+    (!rolling::step(state, rollout).is_empty()).then_some(Advance::RollingStep)
 }
 
 fn report_progress(state: &State, rollout: &Rollout, draft: &mut Draft) {

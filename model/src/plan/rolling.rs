@@ -147,7 +147,7 @@ struct Direction<'a> {
 
 impl<'a> Direction<'a> {
     fn of(state: &'a State, rollout: &'a Rollout) -> Option<Self> {
-        let roll = rollout.roll()?;
+        let roll = rollout.rolling_update()?;
         let incoming = rollout.incoming_key();
         let outgoing = rollout.outgoing_key();
         // The `deployment` bounds are those of the incoming release, also in a rollback.

@@ -11,11 +11,11 @@ use crate::{
     State,
     environment::Loaded,
     ids::{LoadedKey, ServiceName},
-    rollout::{Phase, Roll, Rollout},
+    rollout::{Phase, RollingUpdate, Rollout},
     state::Group,
 };
 
-/// Returns [`Roll::standby`] for a new promotion: the services whose old frontends stay on standby.
+/// Returns [`RollingUpdate::standby`] for a new promotion: the services whose old frontends stay on standby.
 /// Services without a public port or a balancer are left out: a queue worker cannot be cut off from
 /// its work, and would keep running the old code.
 pub(crate) fn services(
@@ -30,7 +30,7 @@ pub(crate) fn services(
 }
 
 /// The counts that the outgoing release keeps if the bounds allow it.
-pub(super) fn counts(roll: &Roll) -> OrdMap<ServiceName, u32> {
+pub(super) fn counts(roll: &RollingUpdate) -> OrdMap<ServiceName, u32> {
     let count = |name: &ServiceName| Some((name.clone(), *roll.outgoing.get(name)?));
     roll.standby.keys().filter_map(count).collect()
 }
@@ -59,7 +59,10 @@ pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> boo
     let Some(rollout) = rollout.filter(|r| r.shrinking_release() == Some(&key.release)) else {
         return false;
     };
-    let Some(&target) = rollout.roll().and_then(|roll| roll.standby.get(service)) else {
+    let Some(&target) = rollout
+        .rolling_update()
+        .and_then(|roll| roll.standby.get(service))
+    else {
         return false;
     };
     let routable = |key: Option<LoadedKey>| {
@@ -89,7 +92,7 @@ pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> boo
 pub fn warnings(state: &State, rollout: &Rollout) -> Vec<String> {
     let guarded = matches!(rollout.phase, Phase::Guarding { until, .. } if until > rollout.since);
     let (Some(roll), Some((_, old)), Some((_, new)), true) = (
-        rollout.roll(),
+        rollout.rolling_update(),
         loaded(state, rollout.outgoing_key()),
         loaded(state, rollout.incoming_key()),
         guarded,

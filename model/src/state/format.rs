@@ -12,7 +12,7 @@ impl State {
 
     /// Whether the cluster is at level 2 or higher, so it need not behave exactly like fleet 0.1.0.
     #[must_use]
-    pub fn is_v2(&self) -> bool {
+    pub fn has_format_level_2(&self) -> bool {
         self.format >= FormatLevel::V2
     }
 }

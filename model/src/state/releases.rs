@@ -21,7 +21,7 @@ impl State {
             _ if environment.active.as_ref() == id => Status::Active,
             // Format level 1 (that of fleet 0.1.0) does not record failures, so a failed release
             // would look pending.
-            _ if !self.is_v2() => Status::Inactive,
+            _ if !self.has_format_level_2() => Status::Inactive,
             _ if incoming => Status::Pending,
             Some(outcome) => Status::Ended(outcome),
             None if next && release.activated.is_none() => Status::Pending,
@@ -62,7 +62,7 @@ impl State {
     /// Returns [`State::release_label`] for text that `apply` stores. At format level 1 it returns
     /// the argument `v1` instead, the name that fleet 0.1.0 stores.
     pub(crate) fn stored_label(&self, id: &ReleaseId, v1: impl ToString) -> String {
-        match self.is_v2() {
+        match self.has_format_level_2() {
             true => self.release_label(id),
             false => v1.to_string(),
         }

@@ -21,8 +21,10 @@ impl State {
     /// zero for a first release, and for a rollback to a release that ran well.
     #[must_use]
     pub fn guard_period(&self, rollout: &Rollout) -> Millis {
-        let guarded =
-            rollout.outgoing.is_some() && rollout.roll().is_some_and(|roll| !roll.known_good);
+        let guarded = rollout.outgoing.is_some()
+            && rollout
+                .rolling_update()
+                .is_some_and(|roll| !roll.known_good);
         let environment = self.environments.get(&rollout.environment);
         environment
             .filter(|_| guarded)

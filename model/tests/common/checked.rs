@@ -340,8 +340,11 @@ fn statuses_follow_their_table(before: &State, after: &State, context: &str) {
                     .get(key)
                     .filter(|was| !was.phase.has_ended());
                 // One activation may replace another.
-                let switches = |was: &Rollout| was.roll().is_none() && rollout.roll().is_none();
-                let unfinished = unfinished.filter(|was| !(after.is_v2() && switches(was)));
+                let switches = |was: &Rollout| {
+                    was.rolling_update().is_none() && rollout.rolling_update().is_none()
+                };
+                let unfinished =
+                    unfinished.filter(|was| !(after.has_format_level_2() && switches(was)));
                 assert_eq!(
                     unfinished, None,
                     "a rollout replaced an unfinished one {context}"

@@ -52,7 +52,7 @@ fn a_promotion_that_is_cancelled_goes_back_to_what_the_load_needs() {
     let mut cluster = growing();
     let targets = |cluster: &Cluster| {
         let roll = cluster.checked.state.rollouts[&prod()]
-            .roll()
+            .rolling_update()
             .cloned()
             .unwrap();
         (

@@ -70,8 +70,9 @@ fn reversible(
             .rollback_of
             .is_none(),
     };
-    let promoting = rollout.roll().is_some() && rollout.is_advancing();
-    (state.is_v2() && promoting && targets_outgoing).then(|| (rollout.clone(), outgoing))
+    let promoting = rollout.rolling_update().is_some() && rollout.is_advancing();
+    (state.has_format_level_2() && promoting && targets_outgoing)
+        .then(|| (rollout.clone(), outgoing))
 }
 
 /// The last release that was active and healthy, was not rolled back, and differs from the active
@@ -80,7 +81,7 @@ fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Reje
     let key = &environment.key;
     let active = environment.active.as_ref();
     let active = active.and_then(|id| state.releases.get(id));
-    let has_same_content = |a: &Release, b: &Release| match state.is_v2() {
+    let has_same_content = |a: &Release, b: &Release| match state.has_format_level_2() {
         true => a.build == b.build && a.variables == b.variables,
         false => a.id == b.id,
     };
@@ -100,7 +101,7 @@ fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Reje
         .max()
         .map(|(_, _, id)| id.clone())
         .ok_or_else(|| {
-            let message = match state.is_v2() {
+            let message = match state.has_format_level_2() {
                 true => format!("{key} has no earlier release that ran well"),
                 false => format!("no other release of {key} was ever active and healthy"),
             };

@@ -15,7 +15,7 @@ use crate::{
         status::{change_status, set_phase, set_status, touch},
     },
     environment::LoadedStatus,
-    event::Kind,
+    event::{Kind, ROLLOUT_STATUS},
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     plan::{rolling, standby},
     release::Outcome,
@@ -32,7 +32,7 @@ pub(in crate::command) fn advance(
     step: Advance,
 ) -> Result<(), Rejection> {
     match step {
-        Advance::Roll => roll(state, key, rollout),
+        Advance::RollingStep => roll(state, key, rollout),
         Advance::Settle if rolling::replaced(state, rollout) => settle(state, key, rollout),
         Advance::Guarded => complete(state, key, rollout),
         Advance::Revert { reason } => revert(state, key, rollout, reason, Outcome::Failed),
@@ -79,7 +79,7 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
 /// standby.
 fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
     set_active_release(state, key, rollout)?;
-    if let (Some(incoming), Some(roll)) = (rollout.incoming_key(), rollout.roll())
+    if let (Some(incoming), Some(roll)) = (rollout.incoming_key(), rollout.rolling_update())
         && !roll.autoscaled.targets.is_empty()
     {
         // The rolling update ends here, so start the remaining frontends that autoscaling added.
@@ -90,11 +90,11 @@ fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<
     record_app_status(state, key, "Updating", "Running");
     let guard = state.guard_period(rollout);
     if guard.0 > 0 {
-        let message = match state.is_v2() {
+        let message = match state.has_format_level_2() {
             true => format!("Checking the new release for {guard}"),
             false => format!("the new release is watched for {guard}"),
         };
-        state.record_system(Kind::Rollout, key, "app", message);
+        state.record_system(Kind::Rollout, key, ROLLOUT_STATUS, message);
     }
     let until = state.now.plus(guard);
     set_phase(
@@ -107,7 +107,7 @@ fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<
     )?;
     let warnings = state.rollouts.get(key).map(|r| standby::warnings(state, r));
     for warning in warnings.into_iter().flatten() {
-        state.record_system(Kind::Rollout, key, "app", warning);
+        state.record_system(Kind::Rollout, key, ROLLOUT_STATUS, warning);
     }
     Ok(())
 }
@@ -120,7 +120,7 @@ fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Resul
     if let Some(outgoing) = rollout.outgoing_key() {
         set_status(state, &outgoing, LoadedStatus::Unloading);
     }
-    if let (Some(incoming), Some(roll)) = (rollout.incoming_key(), rollout.roll()) {
+    if let (Some(incoming), Some(roll)) = (rollout.incoming_key(), rollout.rolling_update()) {
         // The scaling limits, and with them the targets, may have changed during the guard period.
         set_counts(state, &incoming, &roll.targets);
     }
@@ -145,7 +145,7 @@ pub(super) fn revert(
     reason: String,
     mut outcome: Outcome,
 ) -> Result<(), Rejection> {
-    let Some(roll) = rollout.roll() else {
+    let Some(roll) = rollout.rolling_update() else {
         return Err(Rejection::stale(format_args!("the promotion in {key}")));
     };
     if matches!(rollout.phase, Phase::Guarding { .. }) {
@@ -197,7 +197,7 @@ fn record_reversal(state: &mut State, rollout: &Rollout, reason: &str) {
     let cause = reason.lines().next().unwrap_or_default();
     let cause = cause.trim_end_matches("; last output:");
     let message = match &rollout.outgoing {
-        _ if !state.is_v2() => format!("promotion of {incoming} is reversed: {cause}"),
+        _ if !state.has_format_level_2() => format!("promotion of {incoming} is reversed: {cause}"),
         Some(outgoing) => format!("Rolled back to {}: {cause}", state.release_label(outgoing)),
         None => format!("Release {} failed: {cause}", state.release_label(incoming)),
     };
@@ -210,7 +210,7 @@ fn record_reversal(state: &mut State, rollout: &Rollout, reason: &str) {
 fn rollback_stop_time(state: &State, rollout: &Rollout) -> Millis {
     let loaded = |key: Option<LoadedKey>| state.loaded.get(&key?);
     let (Some(roll), Some(incoming), Some(environment)) = (
-        rollout.roll(),
+        rollout.rolling_update(),
         loaded(rollout.incoming_key()),
         state.environments.get(&rollout.environment),
     ) else {
@@ -223,7 +223,7 @@ fn rollback_stop_time(state: &State, rollout: &Rollout) -> Millis {
 /// Raises the counts of the outgoing release to keep the frontends that have not been withdrawn
 /// yet.
 fn keep_remaining_frontends(state: &mut State, rollout: &Rollout) {
-    let (Some(roll), Some(outgoing)) = (rollout.roll(), rollout.outgoing_key()) else {
+    let (Some(roll), Some(outgoing)) = (rollout.rolling_update(), rollout.outgoing_key()) else {
         return;
     };
     let index = state.index;
@@ -240,7 +240,8 @@ fn keep_remaining_frontends(state: &mut State, rollout: &Rollout) {
 
 /// Ends a rollback, even if the outgoing release is not fully healthy.
 fn reverted(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
-    let (Phase::Reverting { reason }, Some(roll)) = (&rollout.phase, rollout.roll()) else {
+    let (Phase::Reverting { reason }, Some(roll)) = (&rollout.phase, rollout.rolling_update())
+    else {
         return Err(Rejection::stale(format_args!("the promotion in {key}")));
     };
     set_phase(

@@ -26,7 +26,7 @@ pub(super) fn bounds_hold(before: &State, after: &State, context: &str) {
             .get(key)
             .is_some_and(|was| was.id == rollout.id && was.phase.shares_traffic());
         let (Some(roll), true) = (
-            rollout.roll(),
+            rollout.rolling_update(),
             in_progress && rollout.phase.shares_traffic(),
         ) else {
             continue;

@@ -63,7 +63,7 @@ impl Apps for Api {
             Ok(name) => name,
             Err(_) => resolve::app(&state, &request.app)?,
         };
-        let command = match request.no_snapshot && state.is_v2() {
+        let command = match request.no_snapshot && state.has_format_level_2() {
             true => SnapshotCommand::DeleteApp(name.clone()).into(),
             false => Command::DeleteApp { app: name.clone() },
         };

@@ -150,9 +150,13 @@ fn loaded(
         .map(|(name, n)| service(state, key, loaded, name, *n))
         .collect();
     // Version 0.1.0 leaves services with a fixed count (`pinned`) out of the totals. Until the
-    // cluster is upgraded (`is_v2`), a node may still run that version, so all nodes leave them out
+    // cluster is upgraded (`has_format_level_2`), a node may still run that version, so all nodes leave them out
     // and their responses agree.
-    let counted = || services.iter().filter(|s| state.is_v2() || !s.pinned);
+    let counted = || {
+        services
+            .iter()
+            .filter(|s| state.has_format_level_2() || !s.pinned)
+    };
     let public = loaded
         .manifest
         .services
@@ -268,7 +272,7 @@ fn rollout(state: &State, rollout: &Rollout) -> v1::Rollout {
         deadline: Some(instant(rollout.deadline)),
         strategy: match rollout.strategy {
             Strategy::Switch { .. } => RolloutStrategy::Activate,
-            Strategy::Roll(_) => RolloutStrategy::Promote,
+            Strategy::RollingUpdate(_) => RolloutStrategy::Promote,
         }
         .into(),
     }

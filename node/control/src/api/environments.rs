@@ -96,7 +96,7 @@ impl Environments for Api {
 
     async fn destroy(&self, call: Request<v1::EnvironmentRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
-        let command = match request.no_snapshot && self.0.local_state().is_v2() {
+        let command = match request.no_snapshot && self.0.local_state().has_format_level_2() {
             true => SnapshotCommand::DestroyEnvironment(environment).into(),
             false => Command::DestroyEnvironment { environment },
         };

@@ -26,7 +26,7 @@ pub(super) fn progress(
     node: &Settings,
     failures: &RouteFailures,
 ) -> Option<RolloutProgress> {
-    let (roll, key) = (rollout.roll()?, rollout.incoming_key()?);
+    let (roll, key) = (rollout.rolling_update()?, rollout.incoming_key()?);
     let environment = state.environments.get(&key.environment)?;
     let service = |(name, desired): (&ServiceName, &u32)| ServiceProgress {
         name: name.to_string(),

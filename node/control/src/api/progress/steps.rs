@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     State,
-    event::{Event, Kind},
+    event::{Event, Kind, ROLLOUT_STATUS},
     frontend::{Frontend, Phase},
     goal::Progress,
     ids::{EnvironmentKey, FrontendId},
@@ -115,7 +115,7 @@ fn step_texts(state: &State, frontend: &Frontend, before: Step, reached: Step) -
 /// Returns the prefix of an event's line, in the format of Convox, whose commands fleet accepts.
 pub(super) fn source(event: &Event) -> String {
     let subject = match (event.kind, event.subject.as_str()) {
-        (Kind::Rollout, subject) if subject != "app" => "app",
+        (Kind::Rollout, subject) if subject != ROLLOUT_STATUS => "app",
         (_, "") => "app",
         (_, subject) => subject,
     };

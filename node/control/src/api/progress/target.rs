@@ -3,7 +3,7 @@
 
 use fleet_model::{
     State,
-    event::{Event, Kind},
+    event::{Event, Kind, ROLLOUT_STATUS},
     goal::{Goal, Progress},
     ids::{
         AppName, BuildId, EnvironmentKey, EnvironmentName, LoadedKey, ReleaseId, RestoreId,
@@ -112,7 +112,9 @@ impl Target {
         // Skip the first event of a promotion, which only repeats the request.
         let is_first_event = match &self.goal {
             Goal::RolloutComplete(_, id, _) => {
-                event.kind == Kind::Rollout && event.index == id.0 && event.subject != "app"
+                event.kind == Kind::Rollout
+                    && event.index == id.0
+                    && event.subject != ROLLOUT_STATUS
             }
             _ => false,
         };

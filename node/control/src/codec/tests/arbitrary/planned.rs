@@ -33,7 +33,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         Just(Advance::Confirmed),
         Just(Advance::Drained),
         text().prop_map(|reason| Advance::Fail { reason }),
-        Just(Advance::Roll),
+        Just(Advance::RollingStep),
         Just(Advance::Settle),
         Just(Advance::Guarded),
         text().prop_map(|reason| Advance::Revert { reason }),

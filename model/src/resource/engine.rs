@@ -19,9 +19,6 @@ pub const DATA_PATH: &str = "/resource";
 /// The time between SIGTERM and SIGKILL, in which a server writes its last checkpoint.
 pub const TERMINATION_GRACE: Duration = Duration::from_secs(60);
 
-/// The database that the SQL engines create.
-const DATABASE: &str = "app";
-
 /// A type of resource that fleet can set up, check and dump. A resource of any other type runs its
 /// image unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,42 +125,20 @@ impl Engine {
     }
 
     #[must_use]
-    pub fn has_password(self) -> bool {
-        self != Self::Memcached
-    }
-
-    #[must_use]
     pub fn is_sql(self) -> bool {
         !matches!(self, Self::Redis | Self::Memcached)
-    }
-
-    /// The value of `NAME_USER`, which may be empty.
-    #[must_use]
-    pub fn user(self) -> &'static str {
-        match self {
-            Self::Postgres | Self::Postgis => "app",
-            Self::Mysql | Self::Mariadb => "root",
-            Self::Redis | Self::Memcached => "",
-        }
-    }
-
-    /// The value of `NAME_NAME`, which may be empty.
-    #[must_use]
-    pub fn database(self) -> &'static str {
-        if self.is_sql() { DATABASE } else { "" }
     }
 
     /// Returns the value of `NAME_URL`. `address` is `host:port`, and `password` must need no
     /// escaping.
     #[must_use]
     pub fn url(self, address: &str, password: &str) -> String {
-        let login = format!("{}:{password}@{address}", self.user());
         match self {
             Self::Postgres | Self::Postgis => {
-                format!("postgres://{login}/{DATABASE}?sslmode=disable")
+                format!("postgres://app:{password}@{address}/app?sslmode=disable")
             }
-            Self::Mysql | Self::Mariadb => format!("mysql://{login}/{DATABASE}"),
-            Self::Redis => format!("redis://{login}"),
+            Self::Mysql | Self::Mariadb => format!("mysql://root:{password}@{address}/app"),
+            Self::Redis => format!("redis://:{password}@{address}"),
             Self::Memcached => format!("memcached://{address}"),
         }
     }

@@ -20,6 +20,10 @@ expect() {
 do_serve() {
     prepare_volume mkdir -m 700 "$staging"
     cd "$data" || exit
+    # Version 7 moves the append-only file. If its start is undone, an older one would start empty.
+    if [ "$version" -lt 7 ] && [ -d appendonlydir ] && [ ! -f appendonly.aof ]; then
+        fail "the data has the format of Redis 7; deploy version 7 or newer, or restore a snapshot"
+    fi
     # A write is acknowledged only when it is on disk.
     cat >redis.conf <<CONF
 port $PORT

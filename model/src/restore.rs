@@ -67,6 +67,9 @@ pub struct Item {
     pub source: SourceName,
     #[wire(3)]
     pub stage: Stage,
+    /// It may replace only data that is lost or does not exist. That can change while it loads.
+    #[wire(4)]
+    pub only_if_lost: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]

@@ -108,21 +108,29 @@ fn advance(state: &mut State, id: RestoreId) {
         return;
     };
     let Some(item) = restore.current_item() else {
-        let key = &restore.environment;
-        // A deploy can have created a resource in the meantime.
-        let replaced = restore
-            .items
-            .iter()
-            .filter(|item| item.stage != Stage::Done);
-        let conflict = replaced
-            .map(|item| select::check_type(state, key, item))
-            .find_map(Result::err);
-        return end(state, id, conflict.map(|rejection| rejection.message));
+        return finish(state, restore);
     };
     match stage::prepare(state, &restore, item) {
         Ok(prepared) => change_current(state, id, |_, _, _| prepared),
         Err(reason) => end(state, id, Some(reason)),
     }
+}
+
+/// Ends a restore whose items are all loaded, unless one of them must be loaded again.
+fn finish(state: &mut State, mut restore: Restore) {
+    let (id, key) = (restore.id, restore.environment.clone());
+    let mut loaded = restore.items.iter().filter(|i| i.stage != Stage::Done);
+    if let Some(conflict) = loaded.find_map(|item| select::conflict(state, &key, item)) {
+        return end(state, id, Some(conflict));
+    }
+    let mut items = restore.items.iter_mut();
+    let Some(item) = items.find(|item| stage::is_outdated(state, &key, item)) else {
+        return end(state, id, None);
+    };
+    stage::discard(state, &key, &item.stage);
+    item.stage = Stage::Waiting;
+    state.restores.insert(id, restore);
+    advance(state, id);
 }
 
 fn change_current(

@@ -58,7 +58,8 @@ pub fn replacing(
         let hint = format!("list the snapshots: fleet snapshot list -a {app}");
         return Err(Rejection::new(Code::NoData, message).hint(hint));
     }
-    for item in &items {
+    for item in &mut items {
+        item.only_if_lost = selection.lost || environment.settings.protected;
         let exists = sources.iter().any(|source| source.name == item.source);
         if environment.settings.protected && exists && !lost.contains(&&item.source) {
             let source = &item.source;
@@ -125,15 +126,27 @@ fn item(snapshot: &Snapshot, source: SourceName) -> Item {
         snapshot: snapshot.id,
         source,
         stage: Stage::Waiting,
+        only_if_lost: false,
     }
 }
 
+/// Returns why a loaded item must not replace the present data. While it was loading, a node can
+/// have returned, or a deploy can have created a resource.
+pub(crate) fn conflict(state: &State, key: &EnvironmentKey, item: &Item) -> Option<String> {
+    let is_live =
+        |source: &Source| source.name == item.source && state.source_outage(source).is_none();
+    if item.only_if_lost && state.snapshot_sources(key).iter().any(is_live) {
+        return Some(format!(
+            "{} is available again and may have newer data; to restore what is still lost: \
+             fleet snapshot restore --lost",
+            item.source
+        ));
+    }
+    Some(check_type(state, key, item).err()?.message)
+}
+
 /// Refuses to load a part into a resource that could not read it.
-pub(crate) fn check_type(
-    state: &State,
-    key: &EnvironmentKey,
-    item: &Item,
-) -> Result<(), Rejection> {
+fn check_type(state: &State, key: &EnvironmentKey, item: &Item) -> Result<(), Rejection> {
     let stored = state.part_of(item);
     let stored = stored.and_then(|part| part.source.content.definition());
     let current = state.source_resource(key, &item.source);

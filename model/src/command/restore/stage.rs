@@ -87,6 +87,23 @@ pub(super) fn discard(state: &mut State, key: &EnvironmentKey, stage: &Stage) {
     }
 }
 
+/// Whether a dump was loaded with a password or version that its resource does not have, because a
+/// deploy has created or changed the resource since.
+pub(super) fn is_outdated(state: &State, key: &EnvironmentKey, item: &Item) -> bool {
+    let Stage::Loaded {
+        resource: Some((definition, password)),
+        ..
+    } = &item.stage
+    else {
+        return false;
+    };
+    let current = state.source_resource(key, &item.source);
+    definition.engine().is_some()
+        && current.is_some_and(|current| {
+            current.password != *password || !current.definition.opens_data_of(definition)
+        })
+}
+
 /// Makes a loaded volume the data of its resource or volume, and discards the old data.
 pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpose: Purpose) {
     let (Stage::Loaded { volume, resource }, Some(snapshot)) =
@@ -107,10 +124,12 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
             resource::create(state, target.clone(), definition.clone());
         }
         if let Some(resource) = state.resources.get_mut(&target) {
-            if resource.definition != *definition {
+            // Files need the image that wrote them. A dump must not undo a later deploy.
+            if definition.engine().is_none() && resource.definition != *definition {
                 resource.declared_by = definition.build.clone();
+                resource.definition = definition.clone();
             }
-            (resource.definition, resource.password) = (definition.clone(), password.clone());
+            resource.password = password.clone();
         }
         if let Some(volume) = state.volumes.get_mut(volume) {
             volume.kind = Kind::Resource;

@@ -15,7 +15,10 @@ use fleet_model::{
 use fleet_wire::Wire as _;
 
 use super::{Shop, failed, interrupted, name, shop};
-use crate::common::prod;
+use crate::{
+    common::prod,
+    resources::{postgres, spec},
+};
 
 fn lost() -> Selection {
     Selection {
@@ -137,6 +140,49 @@ fn only_lost_data_is_restored_in_a_protected_environment_and_its_node_gets_it_no
             .volumes_to_delete(node)
             .any(|id| id == old[0].0)
     );
+}
+
+#[test]
+fn a_restore_of_lost_data_fails_if_its_node_returns_first() {
+    let mut shop = shop();
+    shop.take("first", None);
+    let old = shop.data();
+    let number = shop.lose(old[0].1);
+    shop.restore(lost()).unwrap();
+    shop.fleet.reconnect(number);
+    shop.fleet.advance(5);
+    shop.run_leader();
+    assert!(matches!(shop.restore_progress(), Progress::Failed(why) if why.contains("newer data")));
+    assert_eq!(shop.data(), old);
+}
+
+#[test]
+fn a_restore_does_not_undo_a_deploy() {
+    let mut shop = shop();
+    shop.take("first", None);
+    shop.restore(Selection::default()).unwrap();
+    shop.deploy("patched", Some(spec("postgres", "14.10")));
+    shop.run_leader();
+    assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
+    assert_eq!(shop.main().definition.software(), "postgres:14.10");
+}
+
+#[test]
+fn a_resource_that_is_created_during_a_restore_keeps_its_password() {
+    let mut shop = shop();
+    shop.take("first", None);
+    shop.destroy(false).unwrap();
+    shop.restore(Selection {
+        snapshot: Some(name("first")),
+        ..Selection::default()
+    })
+    .unwrap();
+    shop.deploy("third", Some(postgres()));
+    let main = shop.main().clone();
+    shop.run_leader();
+    assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
+    assert_ne!(shop.main().volume, main.volume);
+    assert_eq!(shop.main().password.as_str(), main.password.as_str());
 }
 
 #[test]

@@ -34,20 +34,36 @@ pub(super) fn read(
             break;
         }
         let fields = Fields::of(node);
-        for option in CLOUD_OPTIONS {
-            if let Some(node) = fields.within("options").get(option) {
-                let name = &key.name;
-                report.warn(|| {
-                    node.error(format!(
-                        "options.{option} has no effect: resource {name} runs as one instance \
-                         on a node of the cluster"
-                    ))
-                });
-            }
-        }
+        warn_of_unused_options(&key.name, &fields, report);
         resources.extend(report.keep(resource(source, key, &fields, top)));
     }
     resources
+}
+
+fn warn_of_unused_options(name: &str, fields: &Fields<'_>, report: &mut Report) {
+    let mut warn = |option: &str, why: &str| {
+        if let Some(node) = fields.within("options").get(option) {
+            report.warn(|| {
+                node.error(format!(
+                    "options.{option} has no effect: resource {name} {why}"
+                ))
+            });
+        }
+    };
+    for option in CLOUD_OPTIONS {
+        warn(option, "runs as one instance on a node of the cluster");
+    }
+    if !is_custom(fields) {
+        for option in ["path", "port"] {
+            warn(option, "does not have a custom type");
+        }
+    }
+}
+
+fn is_custom(fields: &Fields<'_>) -> bool {
+    fields
+        .text("type")
+        .is_none_or(|kind| Engine::named(&kind).is_none())
 }
 
 fn resource(
@@ -69,7 +85,8 @@ fn resource(
     let options = fields.within("options");
     let option = |name| options.get(name).map(|node| scalar(source, node, name));
     let size = |name| option(name).transpose().map(Option::unwrap_or_default);
-    let port = options.get("port").map(|node| values::port(node, "port"));
+    let custom = |name| options.get(name).filter(|_| is_custom(fields));
+    let port = custom("port").map(|node| values::port(node, "port"));
     let spec = ResourceSpec {
         kind: values::text(kind, "type")?,
         image: fields.text("image"),
@@ -78,7 +95,7 @@ fn resource(
         cpu: size("cpu")?,
         memory: size("mem")?,
         port: port.transpose()?.map(|port| port.number),
-        path: options.get("path").map(path).transpose()?,
+        path: custom("path").map(path).transpose()?,
         packages: false,
     };
     check_type(&name, &spec).map_err(|problem| kind.error(problem))?;
@@ -105,12 +122,6 @@ fn check_type(name: &ResourceName, spec: &ResourceSpec) -> Result<(), String> {
     }
     spec.check_type(name)
         .map_err(|error| format!("{}; {}", error.message, error.hint.unwrap_or_default()))?;
-    if Engine::named(&spec.kind).is_some() && (spec.port.is_some() || spec.path.is_some()) {
-        let kind = &spec.kind;
-        return Err(format!(
-            "options.port and options.path are for custom types, not for {kind}"
-        ));
-    }
     // It becomes the scheme of the URL.
     let as_name = ResourceName::parse(&spec.kind).map(drop);
     as_name.map_err(|error| format!("type {:?} {}", spec.kind, error.problem))

@@ -43,11 +43,6 @@ fn invalid_resources_are_refused() {
             "options.mem must be a whole",
         ),
         (
-            "{type: redis, options: {port: 1}}",
-            "[main]",
-            "are for custom types",
-        ),
-        (
             "{type: x, image: x, options: {path: /a/..}}",
             "[main]",
             "must be an absolute",

@@ -13,6 +13,10 @@ use std::{fmt::Write as _, path::Path};
 use self::{directory::Directory, procfile::Process, stack::Stack};
 use crate::failure::{Failure, Result};
 
+/// Secrets, and what the build installs or compiles again.
+const DOCKERIGNORE: &str =
+    "**/.env\n**/.env.*\n**/__pycache__\n**/node_modules\n.venv\ntarget\nvenv\n";
+
 /// What was found in a directory, and the files to write into it.
 #[derive(Debug, Default)]
 pub(crate) struct Setup {
@@ -58,6 +62,9 @@ pub(crate) fn plan(path: &Path, port: Option<u16>) -> Result<Setup> {
         ));
     }
     let mut files = Vec::from_iter(stack.dockerfile.clone().map(|text| ("Dockerfile", text)));
+    if !files.is_empty() && !directory.has(".dockerignore") {
+        files.push((".dockerignore", DOCKERIGNORE.to_owned()));
+    }
     files.push(("fleet.yml", manifest(&services, release, port)));
     Ok(Setup { findings, files })
 }
@@ -102,5 +109,16 @@ fn shell_command(line: &str) -> String {
         Ok(variable) => variable.replace_all(line, "$${${1}-}"),
         Err(_) => line.into(),
     };
-    format!("[sh, -c, {}]", serde_json::Value::from(line))
+    // Debian's shell would stay the parent of a single command, and not pass SIGTERM on to it.
+    let first = line.split_whitespace().next().unwrap_or_default();
+    let prefix = match first {
+        _ if line.contains([';', '&', '|', '(', '\n']) => "",
+        "exec" | "exit" => "",
+        _ if first.contains('=') => "exec env ",
+        _ => "exec ",
+    };
+    format!(
+        "[sh, -c, {}]",
+        serde_json::Value::from(format!("{prefix}{line}"))
+    )
 }

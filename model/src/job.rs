@@ -114,6 +114,9 @@ pub struct JobOptions {
     /// `${NAME}` in the words of the command is replaced, as for a service.
     #[wire(14)]
     pub expand_variables: bool,
+    /// It is the `release` command of the manifest.
+    #[wire(2400)]
+    pub is_release_command: bool,
     /// ENTRYPOINT of the image does not precede the command.
     #[wire(12)]
     pub skip_entrypoint: bool,

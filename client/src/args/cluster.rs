@@ -39,13 +39,16 @@ pub enum ClusterVerb {
         #[arg(long)]
         no_confirm: bool,
     },
-    /// Restart the nodes that have a new fleetd, one by one; if there are none, raise the format level
+    /// Restart the nodes that have a new fleetd, one by one
     #[command(
-        after_help = "Install the new version on all nodes first, with FLEETD_UPGRADE=later. Older \
-                      versions cannot run control nodes once the format level is raised. See \
-                      docs/compatibility.md."
+        after_help = "Install the new version on all nodes first, with FLEETD_UPGRADE=later. \
+                            See docs/compatibility.md."
     )]
-    Upgrade,
+    Upgrade {
+        /// Raise the format level instead. Older versions cannot run control nodes afterwards
+        #[arg(long)]
+        finish: bool,
+    },
     /// Manage the CA that signs the certificates of nodes
     #[command(subcommand)]
     Ca(CaVerb),

@@ -22,7 +22,8 @@ pub(super) async fn run(session: &mut Session, verb: ClusterVerb) -> Result {
         ClusterVerb::Ca(CaVerb::Show) => show_ca(session).await,
         ClusterVerb::Ca(CaVerb::Rotate) => rotate(session).await,
         ClusterVerb::Backup(options) => backup::run(session, options).await,
-        ClusterVerb::Upgrade => upgrade::run(session).await,
+        ClusterVerb::Upgrade { finish: false } => upgrade::run(session).await,
+        ClusterVerb::Upgrade { finish: true } => upgrade::finish(session).await,
         ClusterVerb::Restore { file, name } => recovery::restore(session, &file, name).await,
         ClusterVerb::Recover { no_confirm, .. } => recovery::recover(session, no_confirm).await,
     }

@@ -27,7 +27,7 @@ pub(super) fn init(session: &mut Session, directory: Option<PathBuf>, port: Opti
         let found = setup.findings.iter();
         let mut text: String = found.map(|line| format!("{}\n", escape(line))).collect();
         if !written.is_empty() {
-            text += &format!("Wrote {}.\n", written.join(" and "));
+            text += &format!("Wrote {}.\n", written.join(", "));
         }
         match directory {
             Some(_) => text + "Next, in that directory: fleet apps create NAME && fleet deploy\n",

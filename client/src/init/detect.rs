@@ -23,10 +23,16 @@ const DETECTORS: [Detector; 7] = [
 ];
 
 pub(super) fn detect(directory: &Directory) -> Result<Stack> {
+    let mut without_command = None;
     for detector in DETECTORS {
-        if let Some(stack) = detector(directory)? {
-            return Ok(stack);
+        match detector(directory)? {
+            Some(stack) if stack.command.is_ok() || directory.has("Procfile") => return Ok(stack),
+            // Its file may only configure tools.
+            stack => without_command = without_command.or(stack),
         }
+    }
+    if let Some(stack) = without_command {
+        return Ok(stack);
     }
     let message = format!(
         "{} has no Dockerfile, package.json, requirements.txt, pyproject.toml, Gemfile, go.mod, \
@@ -85,15 +91,21 @@ fn node(directory: &Directory) -> Result<Option<Stack>> {
     };
     let has_script = |name: &str| package["scripts"][name].is_string();
     let main = directory.first(&["server.js", "index.js", "app.js"]);
-    let command = match main {
-        _ if has_script("start") => Ok(Some("npm start".to_owned())),
-        Some(main) => Ok(Some(format!("node {main}"))),
-        None => Err("package.json has no start script"),
+    let from = format!("FROM node:{major}-slim");
+    let command = match (package["scripts"]["start"].as_str(), main) {
+        (Some(_), _) if has_script("prestart") => Ok(Some("npm start".to_owned())),
+        // Without npm in between, the app gets the stop signal.
+        (Some(start), _) => Ok(Some(start.to_owned())),
+        (None, Some(main)) => Ok(Some(format!("node {main}"))),
+        (None, None) if has_script("build") && !directory.has("Procfile") => {
+            return Ok(Some(built_site(&from, install)));
+        }
+        (None, None) => Err("package.json has no start script"),
     };
     Ok(Some(Stack {
         finding: format!("package.json: Node {major}"),
         dockerfile: generated(&[
-            &format!("FROM node:{major}-slim"),
+            &from,
             "WORKDIR /app",
             "COPY . .",
             install,
@@ -109,13 +121,31 @@ fn node(directory: &Directory) -> Result<Option<Stack>> {
     }))
 }
 
-fn ruby(directory: &Directory) -> Result<Option<Stack>> {
-    if !directory.has("Gemfile") {
-        return Ok(None);
+/// An app such as those of Vite, whose build script writes static files.
+fn built_site(from: &str, install: &str) -> Stack {
+    Stack {
+        finding: "package.json: its build script writes dist, which nginx serves".to_owned(),
+        dockerfile: generated(&[
+            &format!("{from} AS build"),
+            "WORKDIR /app",
+            "COPY . .",
+            install,
+            "RUN npm run build",
+            "FROM nginx:stable",
+            "COPY --from=build /app/dist /usr/share/nginx/html",
+        ]),
+        command: Ok(None),
+        port: 80,
     }
-    let wanted = directory
-        .read(".ruby-version")?
-        .and_then(|text| version(&text, 3));
+}
+
+fn ruby(directory: &Directory) -> Result<Option<Stack>> {
+    let Some(gemfile) = directory.read("Gemfile")? else {
+        return Ok(None);
+    };
+    let line = gemfile.lines().find(|line| line.starts_with("ruby "));
+    let wanted = directory.read(".ruby-version")?.or(line.map(str::to_owned));
+    let wanted = wanted.and_then(|text| version(&text, 3));
     let ruby = wanted.as_deref().unwrap_or("3");
     let command = match directory.first(&["bin/rails", "config.ru"]) {
         Some("bin/rails") => Ok("bundle exec rails server --port $PORT"),
@@ -218,7 +248,7 @@ fn rust(directory: &Directory) -> Result<Option<Stack>> {
 }
 
 fn static_files(directory: &Directory) -> Result<Option<Stack>> {
-    let roots = [".", "public", "dist", "_site", "build"];
+    let roots = [".", "public"];
     let has_index = |root: &&str| directory.has(&format!("{root}/index.html"));
     Ok(roots.into_iter().find(has_index).map(|root| Stack {
         finding: format!("{root}/index.html: static files, served by nginx"),

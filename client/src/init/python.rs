@@ -43,19 +43,26 @@ pub(super) fn detect(directory: &Directory) -> Result<Option<Stack>> {
     };
     let mut install = match file {
         "requirements.txt" => "RUN pip install --no-cache-dir -r requirements.txt".to_owned(),
-        _ => "RUN pip install --no-cache-dir .".to_owned(),
+        _ => "RUN pip install --no-cache-dir uv && uv pip install --system -r pyproject.toml"
+            .to_owned(),
     };
-    if let Some(server) = server.filter(|server| !needs(server) && !directory.has("Procfile")) {
+    if let Some(server) = server.filter(|server| !needs(server)) {
         install = format!("{install} {server}");
     }
     Ok(Some(Stack {
         finding: format!("{file}: Python {python}"),
         dockerfile: generated(&[
-            &format!("FROM python:{python}-slim"),
+            &format!("FROM python:{python}"),
             "ENV PYTHONUNBUFFERED=1",
             "WORKDIR /app",
             "COPY . .",
             &install,
+            match directory.has("manage.py") {
+                true => {
+                    "RUN python3 manage.py collectstatic --noinput || echo 'warning: no static files were collected'"
+                }
+                false => "",
+            },
         ]),
         command: command.map(Some),
         port: 8000,

@@ -26,11 +26,11 @@ fn a_procfile_becomes_services_and_a_release_command() {
 services:
   web:
     build: .
-    command: [sh, -c, "serve -p ${PORT-} \"$A\""]
+    command: [sh, -c, "exec serve -p ${PORT-} \"$A\""]
     port: 8080
   mail-worker:
     build: .
-    command: [sh, -c, "work: now"]
+    command: [sh, -c, "exec work: now"]
     scale: 1
 release:
   service: web
@@ -86,7 +86,7 @@ fn versions_ports_and_commands_are_detected() {
                 ("runtime.txt", "python-3.10.4"),
                 ("app.py", ""),
             ],
-            "python:3.10-slim",
+            "python:3.10\n",
         ),
         (
             &[
@@ -98,15 +98,15 @@ fn versions_ports_and_commands_are_detected() {
         ),
         (
             &[("go.mod", "module a.test/shop/v2\r\n"), ("main.go", "")],
-            "\"bin/shop\"",
+            "\"exec bin/shop\"",
         ),
         (
             &[("go.mod", "module shop"), ("cmd/api/main.go", "")],
-            "\"bin/api\"",
+            "\"exec bin/api\"",
         ),
         (
             &[("Cargo.toml", "[package]\nname = 'shop'")],
-            "\"target/release/shop\"",
+            "\"exec target/release/shop\"",
         ),
     ];
     for (files, expected) in cases {

@@ -109,7 +109,12 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
             app::create_release(&cli, &commit).await?;
             if direction == "upgrade" && index == 0 {
                 expect_refusal(&cli, &ADD_REGISTRY, "supports only level 1").await?;
-                expect_refusal(&cli, &["cluster", "upgrade"], "supports only level 1").await?;
+                expect_refusal(
+                    &cli,
+                    &["cluster", "upgrade", "--finish"],
+                    "supports only level 1",
+                )
+                .await?;
             }
             cluster.wait_for_equal_states(3).await?;
         }
@@ -149,7 +154,7 @@ async fn the_released_version_is_refused_once_format_level_2_is_in_use() -> Resu
     cli.retry(&ADD_REGISTRY).await?;
     ensure!(is_level_raised().await?, "the level was not raised");
     ensure!(
-        cli.ok(&["cluster", "upgrade"])
+        cli.ok(&["cluster", "upgrade", "--finish"])
             .await?
             .stdout
             .contains("format level 2")

@@ -73,7 +73,6 @@ pub(super) fn observe(
         if next.routable() != current.routable()
             || next.routable()
                 && (next.observed.address != current.observed.address
-                    || next.routable() && next.observed.ports != current.observed.ports
                     || next.observed.ports != current.observed.ports)
         {
             rerouted.insert(current.loaded.environment.clone());

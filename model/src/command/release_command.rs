@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use super::{Rejection, job};
+use super::{Code, Rejection, job};
 use crate::{
     State,
     environment::ReleaseStep,
     ids::LoadedKey,
-    job::{JobOptions, JobSpec, Origin},
+    job::{Job, JobOptions, JobSpec, Origin},
 };
 
-/// Call it after the release has been added to the loaded ones. A job of an earlier attempt that is
-/// still active is awaited instead, so that a migration does not run twice at the same time.
+/// Call it after the release has been added to the loaded ones. It is refused while the command of
+/// an earlier attempt is active, so that two migrations never run at the same time.
 pub(super) fn start(state: &mut State, key: &LoadedKey, actor: &Arc<str>) -> Result<(), Rejection> {
     let Some(loaded) = state.loaded.get(key) else {
         return Ok(());
@@ -19,8 +19,15 @@ pub(super) fn start(state: &mut State, key: &LoadedKey, actor: &Arc<str>) -> Res
     let Some(release) = loaded.manifest.release.clone() else {
         return Ok(());
     };
-    if let Some(ReleaseStep::Running(_)) = loaded.release_step {
-        return Ok(());
+    let active = state.jobs.active_in(&key.environment);
+    if let Some(name) = active
+        .filter(|job| job.spec.options.is_release_command)
+        .map(Job::name)
+        .next()
+    {
+        let message = format!("an earlier release command still runs as job {name}");
+        let hint = format!("wait for it, or stop it: fleet ps stop {name}");
+        return Err(Rejection::new(Code::InUse, message).hint(hint));
     }
     let spec = JobSpec {
         environment: key.environment.clone(),
@@ -32,6 +39,7 @@ pub(super) fn start(state: &mut State, key: &LoadedKey, actor: &Arc<str>) -> Res
         },
         options: JobOptions {
             expand_variables: true,
+            is_release_command: true,
             ..JobOptions::default()
         },
     };

@@ -74,9 +74,6 @@ impl UpgradeView<'_> {
                 Some(Upgrade::Complete | Upgrade::Incomplete(_)) | None => {}
             }
         }
-        if pending.is_empty() && restarted.is_none() {
-            return UpgradeStep::Done;
-        }
         let of_node = |node: &Node| Some(format!("node {}: {}", node.name, self.obstacle(node)?));
         let obstacle = state.nodes.values().find_map(of_node);
         if let Some(obstacle) = obstacle.or_else(|| Some(self.problems.first()?.message(state))) {

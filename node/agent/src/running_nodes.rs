@@ -27,7 +27,7 @@ pub fn running_nodes() -> anyhow::Result<Vec<Paths>> {
             roots.extend(files.filter_map(|file| data_dir_of_lock(&file)));
         }
     }
-    Ok(roots.iter().map(|root| Paths::new(root)).collect())
+    Ok(roots.iter().map(Paths::new).collect())
 }
 
 /// A process in another container or chroot can have the same path for another program.

@@ -1,5 +1,4 @@
-//! `cluster upgrade`: restarts the nodes that have a new program, one by one. If there are none, it
-//! raises the format level.
+//! `cluster upgrade`: restarts the nodes that have a new program, one by one.
 
 use std::time::Duration;
 
@@ -21,6 +20,14 @@ use crate::session::Session;
 /// 30 s to become ready, and a control node may have to read a large state.
 const NODE_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// Raises the format level: the version of the stored and replicated data that the cluster writes.
+pub(super) async fn finish(session: &mut Session) -> Result {
+    let response = session.write(ClusterClient::upgrade, UpgradeClusterRequest {});
+    let level = response.await?.format_level;
+    let text = format!("The cluster is at format level {level}.");
+    session.console.print_field("format_level", level, &text)
+}
+
 pub(super) async fn run(session: &mut Session) -> Result {
     let mut nodes = Vec::new();
     if let Err(failure) = restart_nodes(session, &mut nodes).await {
@@ -28,12 +35,6 @@ pub(super) async fn run(session: &mut Session) -> Result {
             true => failure,
             false => failure.hint(way_back(&nodes)),
         });
-    }
-    if nodes.is_empty() {
-        let response = session.write(ClusterClient::upgrade, UpgradeClusterRequest {});
-        let level = response.await?.format_level;
-        let text = format!("The cluster is at format level {level}.");
-        return session.console.print_field("format_level", level, &text);
     }
     let status = session.read(ClusterClient::status, ClusterStatusRequest {});
     let status = status.await?;
@@ -45,8 +46,7 @@ pub(super) async fn run(session: &mut Session) -> Result {
     session.console.print(&view, |_| {
         let mut text = "Every node runs the program that is installed on it.\n".to_owned();
         if level < status.supported_format_level {
-            text += "When you no longer need to go back, run this command again to raise the \
-                     format level.\n";
+            text += "When you no longer need to go back: fleet cluster upgrade --finish\n";
         }
         text
     })

@@ -41,7 +41,12 @@ fn node() -> Result<()> {
     let start = r#"{"scripts": {"build": "cp a.js b.js", "start": "node b.js"}}"#;
     let plain = [("package.json", "{}"), ("server.js", NODE)];
     let with_scripts = [("package.json", start), ("a.js", NODE)];
-    deploy_each(&["node:22-slim"], &[&plain, &with_scripts])
+    let build = r#"{"scripts": {"build": "mkdir dist && echo Hello > dist/index.html"}}"#;
+    let site = [("package.json", build), ("index.html", "source")];
+    deploy_each(
+        &["node:22-slim", "nginx:stable"],
+        &[&plain, &with_scripts, &site],
+    )
 }
 
 #[test]
@@ -55,7 +60,7 @@ fn python() -> Result<()> {
             ("index.html", HTML),
         ],
     ];
-    deploy_each(&["python:3.12-slim"], kinds)
+    deploy_each(&["python:3.12"], kinds)
 }
 
 #[test]

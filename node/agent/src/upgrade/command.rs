@@ -47,7 +47,7 @@ pub async fn upgrade(paths: &Paths) -> anyhow::Result<bool> {
         let seconds = TIMEOUT.as_secs();
         ensure!(
             Instant::now() + POLL_INTERVAL < deadline,
-            "its processes were not replaced within {seconds} s; fleet node status shows them. \
+            "its new processes did not run within {seconds} s; fleet node status shows them. \
              {waiting_for}"
         );
         sleep(POLL_INTERVAL).await;

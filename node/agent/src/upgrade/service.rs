@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use fleet_model::{ids::NodeId, status::Upgrade};
+use fleet_model::{ids::NodeId, node::Role, status::Upgrade};
 use fleet_proto::internal::{
     AgentUpgradeRequest, AgentUpgradeResponse,
     agent_upgrade_server::{AgentUpgrade, AgentUpgradeServer},
 };
 use tonic::{Request, Response, Status};
 
-use crate::Agent;
+use crate::{Agent, ready};
 
 pub(crate) struct Service(Arc<Agent>);
 
@@ -38,9 +38,16 @@ impl AgentUpgrade for Service {
             }
             Upgrade::InProgress | Upgrade::Complete => {}
         }
+        let node = self.0.node.borrow().clone();
+        // A quorum is not awaited, because other nodes may be restarting too.
+        let works = async || match node.filter(|node| node.settings.roles.has(Role::Control)) {
+            Some(node) => ready::responds(&node.trust, &node.settings.advertise).await,
+            None => true,
+        };
+        let complete = state == Upgrade::Complete && works().await;
         let problems = self.0.alarms.problems(NodeId(0)).into_iter();
         Ok(Response::new(AgentUpgradeResponse {
-            complete: state == Upgrade::Complete,
+            complete,
             problems: problems.map(|problem| problem.detail).collect(),
         }))
     }

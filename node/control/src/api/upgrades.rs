@@ -13,7 +13,7 @@ use fleet_proto::v1::{
     upgrades_server::Upgrades,
 };
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Request};
+use tonic::Request;
 
 use super::{Api, Reply, message, reply};
 use crate::{errors::unavailable, forward, monitor};
@@ -30,11 +30,7 @@ impl Upgrades for Api {
         // Only the leader knows which ingresses are connected.
         if let Some(peer) = forward::leader(&self.0).await? {
             let mut client = UpgradesClient::new(peer);
-            return match client.next_step(request).await {
-                // Nodes of version 0.1.0 are restarted by hand.
-                Err(status) if status.code() == Code::Unimplemented => reply(Default::default()),
-                result => result.map_err(forward::relayed),
-            };
+            return client.next_step(request).await.map_err(forward::relayed);
         }
         self.wait_for_new_reports(&self.0.local_state()).await;
         let state = self.0.read(false).await?;

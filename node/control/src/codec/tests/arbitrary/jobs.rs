@@ -69,6 +69,7 @@ fn options() -> impl Strategy<Value = JobOptions> {
             timeout: timeout.map(Millis),
             expand_variables: flags[0],
             skip_entrypoint: flags[1],
+            is_release_command: flags[0],
             singleton: flags[2],
         },
     )

@@ -128,6 +128,9 @@ pub struct Transfer {
     /// Log index of the last change.
     #[wire(4)]
     pub revision: u64,
+    /// The part is ready, and waits only for the leader to finish others.
+    #[wire(5)]
+    pub queued: bool,
 }
 
 /// The copy of one resource or volume.
@@ -334,6 +337,7 @@ impl Transfer {
     pub(crate) fn new(since: Time, revision: u64) -> Self {
         Self {
             running: false,
+            queued: false,
             failures: 0,
             since,
             revision,

@@ -58,9 +58,6 @@ impl Summary {
             _ if line.r#final => return self.end(console, line.outcome()),
             (Stage::Rolling, "watching") if self.rollout.guard_ms > 0 => {
                 self.end_rolling(console)?;
-                for warning in &self.rollout.warnings {
-                    console.eprintln(&format!("warning: {warning}"));
-                }
                 let seconds = self.rollout.guard_ms / 1000;
                 console.begin_task(&format!("Checking the new release for {seconds} s"));
                 self.stage = Stage::Checking;
@@ -105,7 +102,11 @@ impl Summary {
     fn end_rolling(&self, console: &mut Console) -> Result {
         console.end_task("OK");
         let lines = services(&self.rollout.services);
-        lines.iter().try_for_each(|line| console.line(line))
+        lines.iter().try_for_each(|line| console.line(line))?;
+        for warning in &self.rollout.warnings {
+            console.eprintln(&format!("warning: {warning}"));
+        }
+        Ok(())
     }
 
     fn end(&self, console: &mut Console, outcome: ProgressOutcome) -> Result {

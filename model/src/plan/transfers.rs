@@ -13,6 +13,9 @@ use crate::{
     time::Millis,
 };
 
+/// The number of parts that are copied at once. Each can keep a core busy with compression.
+pub const MAX_CONCURRENT: usize = 4;
+
 /// How long a part waits for its database to accept connections.
 const START_DEADLINE: Millis = Millis::seconds(600);
 
@@ -58,6 +61,8 @@ pub fn task(state: &State, work: Work) -> Option<Task> {
 }
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
+    let running = state.transfers().filter(|(.., transfer)| transfer.running);
+    let is_busy = running.count() >= MAX_CONCURRENT;
     for (work, key, transfer) in state.transfers() {
         let (what, limit) = match examine(state, work) {
             Err(Blocked::Failed(reason)) => {
@@ -73,6 +78,17 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
             Err(Blocked::Replicating(_)) => {
                 let what = "another control node to store a copy of the snapshot";
                 (what.to_owned(), COPY_DEADLINE)
+            }
+            // The time in the queue must not count towards the start deadline.
+            Ok(_) if is_busy && !transfer.running && !transfer.queued => {
+                let step = TransferStep::Queued;
+                draft.commands.push(command(work, transfer, step));
+                continue;
+            }
+            Err(Blocked::Starting(_)) if transfer.queued => {
+                let step = TransferStep::Dequeued;
+                draft.commands.push(command(work, transfer, step));
+                continue;
             }
             // A busy database can fail its check during a transfer that will succeed.
             Err(Blocked::Starting(what)) if transfer.running => (what, COPY_DEADLINE),
@@ -96,10 +112,14 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
 }
 
 fn failure(work: Work, transfer: Transfer, reason: String) -> Command {
+    command(work, transfer, TransferStep::Failed { reason })
+}
+
+fn command(work: Work, transfer: Transfer, step: TransferStep) -> Command {
     Command::from(SnapshotCommand::Transfer {
         work,
         expected_revision: transfer.revision,
-        step: TransferStep::Failed { reason },
+        step,
     })
 }
 

@@ -113,11 +113,23 @@ impl Definition {
         let Some(engine) = self.engine() else {
             return true;
         };
+        // musl and glibc sort text differently, which corrupts the indexes of PostgreSQL.
+        if matches!(engine, Engine::Postgres | Engine::Postgis)
+            && let (Some(old), Some(new)) = (older.is_alpine(), self.is_alpine())
+            && old != new
+        {
+            return false;
+        }
         let (old, new) = (older.series(engine), self.series(engine));
         // `8` is the newest `8.x`, so only the numbers that both have are compared.
         let difference = old.iter().zip(&new).find(|(old, new)| old != new);
         // MySQL and MariaDB can convert their files, but not back, so a rollback would fail.
         difference.is_none_or(|(old, new)| !engine.is_sql() && old < new)
+    }
+
+    /// Returns `None` if it has no image with a tag.
+    fn is_alpine(&self) -> Option<bool> {
+        Some(tag(self.image.as_deref()?)?.contains("alpine"))
     }
 
     /// Returns the numbers of its version that select the format of the data.

@@ -78,7 +78,13 @@ impl Resource {
     pub(crate) fn failure(&self, state: &State) -> Option<String> {
         let name = &self.key.name;
         if let Some(outage) = self.outage(state) {
-            return Some(format!("resource {name} {outage}"));
+            let key = &self.key.environment;
+            let target = format!("-e {} -a {}", key.name, key.app);
+            return Some(format!(
+                "resource {name} {outage}; if the node does not return, run `fleet snapshot \
+                 restore --lost {target}`, or start without the data: `fleet resources destroy \
+                 {name} --force {target}`"
+            ));
         }
         let failure = self.last_failure.as_ref()?;
         (self.failures >= START_ATTEMPTS && !self.is_ready(state))

@@ -49,7 +49,9 @@ fn a_database_never_starts_without_its_data() {
     assert_eq!(shop.fleet.healthy("web").len(), 2);
     let job = shop.run("shop/prod");
     let end = shop.fleet.checked.state.jobs.get(job).unwrap().end.clone();
-    assert_eq!(end.unwrap().reason, format!("did not start: {outage}"));
+    let reason = end.unwrap().reason;
+    assert!(reason.starts_with(&format!("did not start: {outage}; ")));
+    assert!(reason.contains("`fleet snapshot restore --lost -e prod -a shop`"));
 
     shop.fleet.reconnect(number);
     shop.fleet.advance(1);

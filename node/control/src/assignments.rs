@@ -3,7 +3,7 @@
 
 mod job;
 mod links;
-mod resource;
+pub(crate) mod resource;
 
 use std::collections::BTreeMap;
 

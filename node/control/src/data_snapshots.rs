@@ -9,16 +9,13 @@ use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc};
 use fleet_model::{
     State,
     command::{SnapshotCommand, TransferStep},
-    plan::transfers::{self, Task},
+    plan::transfers::{self, MAX_CONCURRENT, Task},
     snapshot::{Transfer, Work},
 };
 use futures::FutureExt as _;
 use tokio::{task::JoinSet, time::sleep};
 
 use crate::{context::Context, errors::CommandError, periodic::RETRY_DELAY};
-
-/// The number of parts that are copied at once. Each can keep a core busy with compression.
-const MAX_CONCURRENT: usize = 4;
 
 pub(super) async fn run(context: Arc<Context>) {
     context.while_leader(|| lead(&context)).await;

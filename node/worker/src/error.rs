@@ -32,6 +32,8 @@ pub enum RuntimeError {
 pub enum VolumeError {
     #[error("the node does not have volume {0}")]
     NotFound(VolumeId),
+    #[error("volume {0} was deleted from this node; restore a snapshot")]
+    Deleted(VolumeId),
     #[error(
         "the directory of volume {id} is missing: {}; mount its disk or put it back, or restore a snapshot",
         path.display()

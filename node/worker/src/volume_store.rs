@@ -5,7 +5,9 @@
 //! and may put set-user-id programs there, so its parent is closed to other users.
 //!
 //! The file `worker/volumes/<id>` records that the volume was created. If the directory is lost, for
-//! example because its disk is not mounted, that is an error instead of a new, empty volume.
+//! example because its disk is not mounted, that is an error instead of a new, empty volume. For the
+//! same reason, `<id>.deleted` replaces it for good: after `cluster recover`, the state can be older
+//! than the deletion.
 
 use std::{
     collections::BTreeSet,
@@ -31,8 +33,8 @@ pub(crate) struct Store {
     records: PathBuf,
     /// The names of this agent's temporary directories begin with it.
     staging_prefix: String,
-    /// The volumes that this agent has deleted. The lock also serialises creation and deletion.
-    deleted: Mutex<BTreeSet<VolumeId>>,
+    /// Serialises creation and deletion.
+    changes: Mutex<()>,
 }
 
 /// The name of the supervisor's claim that the users of a volume have.
@@ -51,7 +53,7 @@ impl Store {
             root,
             records,
             staging_prefix: format!(".{:x}-", rand::random::<u64>()),
-            deleted: Mutex::default(),
+            changes: Mutex::default(),
         }
     }
 
@@ -66,6 +68,8 @@ impl Store {
         let exists = |path: &Path| path.try_exists().map_err(failed("inspect", path));
         if exists(&path)? {
             Ok(path)
+        } else if exists(&self.tombstone(id))? {
+            Err(VolumeError::Deleted(id))
         } else if exists(&record)? || exists(&self.parent(id))? {
             Err(VolumeError::Missing { id, path })
         } else {
@@ -75,11 +79,9 @@ impl Store {
 
     /// Returns the directory of a volume, and creates it if the node has never had the volume.
     pub(crate) fn open_or_create(&self, id: VolumeId) -> Result<PathBuf, VolumeError> {
-        let deleted = self.lock();
+        let _guard = self.lock();
         match self.open(id) {
-            Err(VolumeError::NotFound(_)) if !deleted.contains(&id) => {
-                self.publish(id, &self.stage()?)?;
-            }
+            Err(VolumeError::NotFound(_)) => self.publish(id, &self.stage()?)?,
             // The previous agent may have been killed before it wrote the record.
             result => result.and_then(|_| self.ensure_record(id))?,
         }
@@ -88,16 +90,16 @@ impl Store {
 
     /// Creates a volume with all files of `archive`, or not at all.
     pub(crate) fn import(&self, id: VolumeId, archive: impl Read) -> Result<(), VolumeError> {
-        let check_new = |deleted: &BTreeSet<VolumeId>| match self.open(id) {
-            Err(VolumeError::NotFound(_)) if !deleted.contains(&id) => Ok(()),
+        let check_new = || match self.open(id) {
+            Err(VolumeError::NotFound(_)) => Ok(()),
             Ok(_) => Err(VolumeError::Exists(id)),
             Err(error) => Err(error),
         };
-        check_new(&self.lock())?;
+        check_new()?;
         let staging = self.stage()?;
         fleet_images::volume::unpack(archive, &staging.path().join(DATA))?;
-        let deleted = self.lock();
-        check_new(&deleted)?;
+        let _guard = self.lock();
+        check_new()?;
         self.publish(id, &staging)
     }
 
@@ -108,10 +110,14 @@ impl Store {
     /// Deletes a volume durably. Succeeds if it does not exist.
     pub(crate) fn delete(&self, id: VolumeId) -> Result<(), VolumeError> {
         let (path, trash) = (self.parent(id), self.root.join(format!(".deleted-{id}")));
-        let record = self.record(id);
+        let (record, tombstone) = (self.record(id), self.tombstone(id));
         {
-            let mut deleted = self.lock();
-            deleted.insert(id);
+            let _guard = self.lock();
+            // The file is empty, so that a volume that has filled the disk can be deleted.
+            create_durably(&self.records)
+                .and_then(|()| fs::File::create(&tombstone)?.sync_all())
+                .and_then(|()| sync_directory(&self.records))
+                .map_err(failed("create", &tombstone))?;
             // Rename first, so that a partly deleted volume is never used.
             let renamed = fs::rename(&path, &trash).and_then(|()| sync_directory(&self.root));
             ignore_absent(renamed).map_err(failed("remove", &path))?;
@@ -149,8 +155,8 @@ impl Store {
 
     /// Stores a text in the record of an existing volume.
     pub(crate) fn set_note(&self, id: VolumeId, note: &str) -> Result<(), VolumeError> {
-        let deleted = self.lock();
-        if deleted.contains(&id) || self.note(id) == note {
+        let _guard = self.lock();
+        if self.tombstone(id).exists() || self.note(id) == note {
             return Ok(());
         }
         self.write_record(id, note)
@@ -202,8 +208,12 @@ impl Store {
         self.records.join(id.to_string())
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<VolumeId>> {
-        self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
+    fn tombstone(&self, id: VolumeId) -> PathBuf {
+        self.records.join(format!("{id}.deleted"))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ()> {
+        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -249,5 +259,28 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Volume
         action,
         path,
         error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deleted_volume_is_not_created_again_by_the_next_agent() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let agent = || Store::new(path("volumes/cluster"), path("worker/volumes"));
+        let (first, id) = (agent(), VolumeId(7));
+        first.open_or_create(id).unwrap();
+        first.delete(id).unwrap();
+
+        let next = agent();
+        next.remove_leftovers().unwrap();
+        let (created, imported) = (next.open_or_create(id), next.import(id, io::empty()));
+        assert!(matches!(created, Err(VolumeError::Deleted(_))));
+        assert!(matches!(imported, Err(VolumeError::Deleted(_))));
+        next.open_or_create(VolumeId(8)).unwrap();
+        assert_eq!(next.list(), BTreeSet::from([VolumeId(8)]));
     }
 }

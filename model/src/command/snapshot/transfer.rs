@@ -38,6 +38,12 @@ pub enum TransferStep {
     Interrupted { reason: String },
     #[wire(5)]
     Failed { reason: String },
+    /// The current part is ready, but the leader is busy with others.
+    #[wire(6)]
+    Queued,
+    /// A queued part is no longer ready. Its wait for the endpoint begins now.
+    #[wire(7)]
+    Dequeued,
 }
 
 pub(super) fn apply(
@@ -57,6 +63,10 @@ pub(super) fn apply(
     match (step, work, before.running) {
         (TransferStep::Begin, _, false) => {
             (next.running, next.failures) = (true, before.failures);
+            set(state, work, next);
+        }
+        (step @ (TransferStep::Queued | TransferStep::Dequeued), _, false) => {
+            (next.queued, next.failures) = (step == TransferStep::Queued, before.failures);
             set(state, work, next);
         }
         (TransferStep::Stored { digest, size, node }, Work::Snapshot(id), true) => {

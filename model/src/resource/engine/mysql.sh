@@ -46,7 +46,9 @@ do_ready() { query 'DO 1'; }
 
 do_console() { connect "$client" --database="${1:-app}"; }
 
-do_sql() { do_console "$@"; }
+# A transaction that the script leaves open would be rolled back without an error. Its last statement
+# may lack the semicolon.
+do_sql() { { cat && printf '\n;\nCOMMIT;\n'; } | do_console "$@"; }
 
 do_export() { dump -- "${1:-app}"; }
 

@@ -61,11 +61,12 @@ initialise_with_packages() (
 do_ready() { reply=$(pg_isready --host=127.0.0.1 --dbname=postgres) || fail "$reply"; }
 
 do_console() {
-    [ -t 0 ] || { do_sql "$@"; return; }
+    [ -t 0 ] || { PGDATABASE=${1:-app} batch --file=-; return; }
     PGDATABASE=${1:-app} exec psql
 }
 
-do_sql() { PGDATABASE=${1:-app} batch --file=-; }
+# A transaction that the script leaves open would be rolled back without an error.
+do_sql() { PGDATABASE=${1:-app} batch --file=- --command='SET client_min_messages = error; COMMIT'; }
 
 batch() { psql --no-psqlrc --no-password --set=ON_ERROR_STOP=1 "$@"; }
 

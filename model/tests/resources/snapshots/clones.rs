@@ -8,9 +8,11 @@ use fleet_model::{
         VariableChange,
     },
     environment::Environment,
+    frontend::Phase,
     goal::{Goal, Progress},
     ids::{EnvironmentKey, ResourceName},
     plan::transfers::Direction,
+    restore::select::Selection,
     snapshot::SourceKind,
     sql_script::{MAX_SCRIPT_BYTES, MAX_SCRIPTS, SqlScript},
     time::Millis,
@@ -313,4 +315,31 @@ fn scripts_have_limits() {
     }
     shop.save_script("0", None, &largest).unwrap();
     assert_eq!(shop.save_script("more", None, "x"), Err(Code::LimitReached));
+}
+
+#[test]
+fn time_in_the_queue_does_not_count_towards_the_start_deadline() {
+    let mut shop = shop();
+    shop.take("base", None);
+    shop.clone_with(from_snapshot("base"), None).unwrap();
+    shop.request(SnapshotCommand::Restore(prod(), Selection::default()))
+        .unwrap();
+    shop.create("first", None).unwrap();
+    shop.create("second", None).unwrap();
+    shop.run_workers();
+    let all: Vec<_> = shop.state().transfers().map(|(work, ..)| work).collect();
+    assert_eq!(all.len(), 4);
+    for work in all {
+        shop.step(work, TransferStep::Begin).unwrap();
+    }
+
+    shop.create("queued", Some(SourceKind::Resource)).unwrap();
+    shop.skip(700);
+    shop.report(Phase::Failed);
+    shop.fleet.plan();
+    shop.skip(599);
+    assert!(shop.snapshot("queued").is_in_progress());
+    shop.skip(1);
+    let failure = shop.snapshot("queued").failure().unwrap();
+    assert!(failure.contains("waited 10 min"), "{failure}");
 }

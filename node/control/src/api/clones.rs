@@ -104,13 +104,22 @@ fn origin(
     })
 }
 
-/// Adds what the user must know about the copied variables before the clone runs anything.
+/// Adds what the user must know about the copied variables and configs before the clone runs
+/// anything.
 fn explain(receipt: &mut v1::Receipt, key: &EnvironmentKey, inheritance: &Inheritance<'_>) {
     let (EnvironmentKey { app, name }, source) = (key, &inheritance.source.key.name);
     for variable in inheritance.database_variables() {
         let warning = format!(
             "{variable} is copied, so {name} would use the same database as {source}; to change \
              that: fleet env unset {variable} -e {name} -a {app}"
+        );
+        receipt::warn(receipt, Some(warning));
+    }
+    // A file can have any format, so a database in it cannot be recognised.
+    for id in inheritance.source.settings.configs.keys() {
+        let warning = format!(
+            "config {id} is copied, so {name} would use any database or key of {source} that it \
+             names; to change that: fleet config set {id} --file FILE -e {name} -a {app}"
         );
         receipt::warn(receipt, Some(warning));
     }

@@ -45,17 +45,14 @@ pub(super) fn assignment(
         limits: definition.limits.into(),
         ..Assignment::new(process.id, artefact)
     };
-    let path = match definition.engine() {
-        Some(engine) => {
-            let version = definition.version.as_deref();
-            let runtime = image.map_or(Runtime::Packages { version }, |_| Runtime::Image);
-            assignment.command = Some(engine.command());
-            assignment.variables = engine.variables(runtime, resource.password.as_str());
-            assignment.health = engine.readiness();
-            Some(DATA_PATH.to_owned())
-        }
-        None => definition.path.clone().or_else(|| first_volume(image?)),
-    };
+    if let Some(engine) = definition.engine() {
+        let version = definition.version.as_deref();
+        let runtime = image.map_or(Runtime::Packages { version }, |_| Runtime::Image);
+        assignment.command = Some(engine.command());
+        assignment.variables = engine.variables(runtime, resource.password.as_str());
+        assignment.health = engine.readiness();
+    }
+    let path = data_path(state, resource);
     // A stopping process may belong to data that has been replaced, and must not create the new
     // volume on its node.
     let volume = resource.volume.filter(|_| process.stop_reason.is_none());
@@ -67,6 +64,26 @@ pub(super) fn assignment(
         )
     }));
     Some(assignment)
+}
+
+/// Returns a warning if nothing says where a resource writes its data.
+pub(crate) fn data_path_warning(state: &State, resource: &Resource) -> Option<String> {
+    data_path(state, resource).is_none().then(|| {
+        format!(
+            "resource {} keeps only the files in {DEFAULT_PATH}, because its image has no VOLUME; \
+             set options.path to its data directory",
+            resource.key.name
+        )
+    })
+}
+
+fn data_path(state: &State, resource: &Resource) -> Option<String> {
+    let definition = &resource.definition;
+    if definition.engine().is_some() {
+        return Some(DATA_PATH.to_owned());
+    }
+    let declared = definition.path.clone();
+    declared.or_else(|| first_volume(resource.image(state)?))
 }
 
 fn first_volume(image: &Image) -> Option<String> {

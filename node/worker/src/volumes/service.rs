@@ -93,7 +93,7 @@ impl Read for Upload {
 
 fn status(error: VolumeError) -> Status {
     let code = match &error {
-        VolumeError::NotFound(_) => Code::NotFound,
+        VolumeError::NotFound(_) | VolumeError::Deleted(_) => Code::NotFound,
         VolumeError::Missing { .. } => Code::DataLoss,
         VolumeError::Exists(_) => Code::AlreadyExists,
         VolumeError::Archive(error) if error.is_invalid() => Code::InvalidArgument,

@@ -15,9 +15,11 @@ use fleet_model::{
 };
 use fleet_proto::v1::{RolloutProgress, ServiceProgress};
 
-use crate::api::base_url;
-
-use crate::{api::balancers, route_failures::RouteFailures};
+use crate::{
+    api::{balancers, base_url},
+    assignments::resource::data_path_warning,
+    route_failures::RouteFailures,
+};
 
 /// Returns `None` if the rollout is not a promotion.
 pub(super) fn progress(
@@ -47,6 +49,9 @@ pub(super) fn progress(
         _ => 0,
     };
     let manifest = state.loaded.get(&key).map(|loaded| &loaded.manifest);
+    let mut warnings = standby::warnings(state, rollout);
+    let resources = state.visible_resources(&key.environment);
+    warnings.extend(resources.filter_map(|resource| data_path_warning(state, resource)));
     Some(RolloutProgress {
         release: state.release_label(&key.release),
         outgoing: old
@@ -55,7 +60,7 @@ pub(super) fn progress(
         services: roll.targets.iter().map(service).collect(),
         changed_variables: changed.map(ToString::to_string).collect(),
         guard_ms,
-        warnings: standby::warnings(state, rollout),
+        warnings,
         balancers: manifest
             .map(|manifest| balancers::ports(state, environment, manifest, failures))
             .unwrap_or_default(),

@@ -31,6 +31,8 @@ fn transfer() -> BoxedStrategy<SnapshotCommand> {
     let step = prop_oneof![
         Just(TransferStep::Begin),
         Just(TransferStep::Loaded),
+        Just(TransferStep::Queued),
+        Just(TransferStep::Dequeued),
         ((0..3_u8).prop_map(digest), any::<u64>(), node())
             .prop_map(|(digest, size, node)| TransferStep::Stored { digest, size, node }),
         text().prop_map(|reason| TransferStep::Interrupted { reason }),

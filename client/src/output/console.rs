@@ -181,7 +181,7 @@ impl Console {
         Ok(())
     }
 
-    /// Prints escaped text before the result. Prints nothing if the format is JSON.
+    /// Prints progress text, which the caller has escaped. Prints nothing if the format is JSON.
     pub(crate) fn status(&mut self, text: &str) -> Result {
         if self.is_json() {
             return Ok(());

@@ -86,7 +86,8 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
     }
 }
 
-/// Adjusts the counts of agent services to the number of eligible nodes.
+/// Sets the count of each service with `agent: true`, which runs one frontend per node like a
+/// DaemonSet, to the number of eligible nodes.
 fn recount(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
     let agents = loaded.manifest.services.iter().filter(|(_, s)| s.agent);
     for (name, _) in agents {
@@ -254,8 +255,8 @@ fn stop_all(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) 
 }
 
 /// The number of healthy frontends above the count; negative if there are too few. Only that many
-/// healthy frontends may be withdrawn, because a duplicate in one slot carries the load of an empty
-/// slot.
+/// healthy frontends may be removed from routing. The count is for the whole service: if one slot
+/// has two healthy frontends and another has none, both keep running.
 struct Surplus(i64);
 
 impl Surplus {

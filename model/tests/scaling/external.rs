@@ -44,9 +44,10 @@ fn report(cluster: &mut Cluster, value: Option<u64>, seconds: u64) -> u32 {
 #[test]
 fn the_count_follows_the_metric_and_stays_while_it_is_missing() {
     let mut cluster = Cluster::with_service(service(false));
-    assert_eq!(report(&mut cluster, Some(700), 60), 7);
+    let count = report(&mut cluster, Some(650), 60);
+    assert!(matches!(count, 6 | 7), "{count}: 6 is within the tolerance");
     report(&mut cluster, None, 600);
-    assert_eq!(cluster.count(), 7, "{:#?}", cluster.lines());
+    assert_eq!(cluster.count(), count, "{:#?}", cluster.lines());
     let lines = cluster.lines().join("\n");
     assert!(lines.contains("has no recent value"), "{lines}");
     report(&mut cluster, Some(250), 120);

@@ -115,6 +115,10 @@ timers:
                 max: 1
             }),
             termination_grace: Millis::seconds(30),
+            runtime: RuntimeOptions {
+                tls: true,
+                ..RuntimeOptions::default()
+            },
             ..Service::new(Run::Shell("python3 admin.py --quiet".into()))
         }
     );

@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 
 use seccompiler::BpfProgram;
 
-pub use self::seccomp::forbid_new_code;
+pub use self::seccomp::deny_exec_and_library_loading;
 use super::spec::Sandbox;
 
 /// A Landlock ruleset and seccomp filters, ready to apply.

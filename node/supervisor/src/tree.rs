@@ -1,6 +1,6 @@
 //! Finds the descendants of a process on a machine without usable cgroups, by searching `/proc` for
 //! a *mark*: an environment variable that all descendants inherit. A program that clears its
-//! environment and detaches is missed, so this method is reported as advisory.
+//! environment and detaches is missed, so `fleet node describe` lists this method as a fallback.
 
 use std::{collections::BTreeMap, fs};
 

@@ -85,21 +85,21 @@ fn a_duplicate_node_is_distinguished_from_a_restart() {
 }
 
 #[test]
-fn both_processes_of_a_replacement_are_waited_for() {
+fn the_old_and_the_new_ingress_are_tracked_during_a_replacement() {
     let observations = ObservationStore::default();
     let node = NodeId(1);
     observations.ingress_opened(node, 7, observation(3));
     observations.ingress_opened(node, 8, observation(3));
-    let waited_for = || -> Vec<u64> {
+    let tracked_ingresses = || -> Vec<u64> {
         let data = observations.snapshot();
         data.ingresses[&node].keys().copied().collect()
     };
-    assert_eq!(waited_for(), [7, 8]);
+    assert_eq!(tracked_ingresses(), [7, 8]);
     observations.ingress_closed(node, 7, false);
-    assert_eq!(waited_for(), [7, 8], "it may reconnect");
+    assert_eq!(tracked_ingresses(), [7, 8], "it may reconnect");
     observations.ingress_opened(node, 7, observation(3));
     observations.ingress_closed(node, 7, true);
-    assert_eq!(waited_for(), [8]);
+    assert_eq!(tracked_ingresses(), [8]);
 }
 
 #[test]

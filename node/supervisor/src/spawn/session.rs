@@ -13,7 +13,7 @@ use std::{
 use fleet_wire::Wire as _;
 use rustix::process::{Pid, WaitOptions, waitpid};
 
-pub use super::super::sandbox::forbid_new_code;
+pub use super::super::sandbox::deny_exec_and_library_loading;
 use super::{
     super::{cgroup::Cgroup, record::Record, sandbox, spec::ProcessSpec, sys, tree},
     ChildSetup, Step, c_string,

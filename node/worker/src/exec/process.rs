@@ -206,7 +206,7 @@ fn tool(spec: &ProcessSpec, keeper: Option<&Path>) -> anyhow::Result<u8> {
     if let Some(keeper) = keeper {
         let container = RunningContainer::open(keeper)?;
         container.enter()?;
-        child::forbid_new_code()?;
+        child::deny_exec_and_library_loading()?;
         env = container.env.into_iter().chain(env).collect();
     }
     child::set_environment(&env)?;

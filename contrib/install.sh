@@ -22,7 +22,8 @@ esac
 for program in $programs; do
     "bin/$program" --version >/dev/null || fail "$program does not run on this machine; nothing was installed"
 done
-mkdir -p "$prefix/bin" "$prefix/share" && [ -w "$prefix/bin" ] || fail "cannot write to $prefix; use sudo, or set PREFIX"
+mkdir -p "$prefix/bin" "$prefix/share" 2>/dev/null || true
+[ -w "$prefix/bin" ] || fail "cannot write to $prefix; use sudo, or set PREFIX"
 
 # A rename replaces a program completely or not at all, also while it runs.
 for program in $programs; do

@@ -12,7 +12,8 @@ stages() {
         report_progress "[$number/$total] $1" >&2 &
         reporter=$!
         "$2"
-        kill "$reporter" && wait "$reporter" || true
+        # With a signal that it can catch, a subshell that has just started would run our EXIT trap.
+        { kill -KILL "$reporter" && wait "$reporter"; } 2>/dev/null || true
         shift 2
     done
 }
@@ -20,7 +21,6 @@ stages() {
 # Runs until it is killed or the script has ended. Adds the last line of $LOG_DIR/progress.
 report_progress() {
     local began=$SECONDS pause=$FIRST_REPORT never elapsed detail
-    trap - EXIT
     # Waits with `read`, because a `sleep` process would outlive this one and keep a pipe open.
     exec {never}<> <(:)
     while ! read -r -t 1 -u "$never" && kill -0 $$ 2>/dev/null; do

@@ -1,0 +1,205 @@
+# shellcheck shell=bash
+# Installs what `./dev` needs and the machine lacks.
+
+ensure_build_tools() {
+    local missing=()
+    command -v git >/dev/null || missing+=(git)
+    command -v cc >/dev/null && command -v c++ >/dev/null && command -v make >/dev/null || missing+=(build-essential)
+    command -v clang >/dev/null || missing+=(clang)
+    have_libclang || missing+=(libclang-dev)
+    command -v pkg-config >/dev/null || missing+=(pkg-config)
+    command -v ip >/dev/null || [ -x /usr/sbin/ip ] || missing+=(iproute2)
+    [ -e /etc/ssl/certs/ca-certificates.crt ] || missing+=(ca-certificates)
+    install_packages ${missing[@]+"${missing[@]}"}
+    ensure_rust
+}
+
+# bindgen, which generates RocksDB's bindings, loads libclang at build time.
+have_libclang() {
+    [ -n "${LIBCLANG_PATH:-}" ] || compgen -G '/usr/lib/llvm-*/lib/libclang*.so*' >/dev/null ||
+        compgen -G '/usr/lib/*/libclang*.so*' >/dev/null
+}
+
+# The sample app and one test need the system's Python: frontends cannot read home directories.
+ensure_python() {
+    [ -x /usr/bin/python3 ] && /usr/bin/python3 -c 'import venv, ensurepip' 2>/dev/null && return
+    install_packages python3 python3-venv
+}
+
+# Some scenarios run each node in a network namespace to create partitions.
+ensure_network_tools() {
+    command -v ip >/dev/null && command -v nsenter >/dev/null && return
+    install_packages iproute2 util-linux
+}
+
+# For the clock scenarios, the compatibility checks and the check of the systemd unit.
+ensure_test_tools() {
+    local program missing=()
+    for program in curl patchelf zstd; do
+        command -v "$program" >/dev/null || missing+=("$program")
+    done
+    command -v systemd-analyze >/dev/null || missing+=(systemd)
+    command -v sftp >/dev/null || missing+=(openssh-client)
+    /usr/bin/python3 -c 'import google.protobuf' 2>/dev/null || missing+=(python3-protobuf)
+    command -v vi >/dev/null || missing+=(vim-tiny)
+    command -v top >/dev/null || missing+=(procps)
+    install_packages ${missing[@]+"${missing[@]}"}
+}
+
+# The load balancers, gRPC libraries and app server that the ingress is tested with (docs/testing.md).
+ensure_ingress_peers() {
+    local missing=()
+    command -v gunicorn >/dev/null || missing+=(gunicorn)
+    command -v h2load >/dev/null || missing+=(nghttp2-client)
+    command -v go >/dev/null || missing+=(golang-go)
+    [ -d /usr/share/gocode/src/google.golang.org/grpc ] || missing+=(golang-google-grpc-dev)
+    command -v javac >/dev/null || missing+=(default-jdk-headless)
+    [ -e /usr/share/java/grpc-netty.jar ] || missing+=(libgrpc-java)
+    [ -e /usr/share/java/netty-codec-http2.jar ] || missing+=(libnetty-java)
+    [ -e /usr/share/java/perfmark-api.jar ] || missing+=(libperfmark-java)
+    install_packages ${missing[@]+"${missing[@]}"}
+    ensure_proxies
+}
+
+ensure_proxies() {
+    local libraries
+    ensure_program nginx nginx
+    ensure_program haproxy haproxy
+    haproxy -v >/dev/null 2>&1 && return
+    mapfile -t libraries < <(LC_ALL=C apt-cache depends haproxy | awk '$1 == "Depends:" && $2 ~ /^lib/ { print $2 }')
+    install_packages "${libraries[@]}"
+}
+
+# The ACME scenarios order certificates from pebble. They are skipped without it.
+ensure_acme_server() {
+    command -v pebble >/dev/null && command -v pebble-challtestsrv >/dev/null && return
+    is_packaged pebble || return 0
+    install_packages pebble || say "pebble could not be installed: the ACME scenarios are skipped"
+}
+
+# For the Go example of docs/api.md.
+ensure_api_client_tools() {
+    local program missing=()
+    command -v go >/dev/null || missing+=(golang-go)
+    command -v protoc >/dev/null || missing+=(protobuf-compiler)
+    [ -d /usr/share/gocode/src/google.golang.org/grpc ] || missing+=(golang-google-grpc-dev)
+    # apt would choose version 1.3, which cannot compile the generated code.
+    [ -d /usr/share/gocode/src/google.golang.org/protobuf ] || missing+=(golang-github-golang-protobuf-1-5-dev)
+    for program in protoc-gen-go protoc-gen-go-grpc; do
+        command -v "$program" >/dev/null || missing+=("$program")
+    done
+    install_packages ${missing[@]+"${missing[@]}"}
+}
+
+# Containers need root. For other users their tests are skipped, so nothing is installed.
+ensure_container_tools() {
+    is_root || return 0
+    local program missing=()
+    for program in buildah catatonit iptables runc skopeo; do
+        command -v "$program" >/dev/null || missing+=("$program")
+    done
+    command -v nft >/dev/null || missing+=(nftables)
+    # ldd fails on a static program.
+    if ! program=$(command -v busybox) || ldd "$program" >/dev/null 2>&1; then missing+=(busybox-static); fi
+    install_packages ${missing[@]+"${missing[@]}"}
+    ensure_program docker-registry docker-registry
+}
+
+# ensure_program PROGRAM PACKAGE. Installing the package would start a server, so only the program is extracted.
+ensure_program() {
+    command -v "$1" >/dev/null && return
+    is_packaged "$2" || die "please install: $2"
+    say "installing $1 into $CACHE/tools (once)"
+    local work
+    mkdir -p "$CACHE/tools/bin"
+    work=$(mktemp -d "$CACHE/tools/$1.XXXXXX")
+    (cd "$work" && apt-get download -qq -o APT::Sandbox::User=root "$2")
+    dpkg-deb --extract "$work"/*.deb "$work"
+    mv "$work"/usr/*bin/"$1" "$CACHE/tools/bin/"
+    rm -rf -- "$work"
+}
+
+ensure_rust() {
+    rust_is_new_enough && return
+    if command -v rustup >/dev/null; then
+        rustup toolchain install stable --profile minimal --component rustfmt --component clippy
+    elif is_packaged rustup; then
+        install_packages rustup
+        rustup toolchain install stable --profile minimal --component rustfmt --component clippy
+    elif is_packaged cargo-web; then
+        # Debian stable keeps a current toolchain under this name, for building browsers.
+        install_packages cargo-web rustc-web rustfmt-web rust-web-clippy
+    fi
+    rust_is_new_enough ||
+        die "Rust $RUST_FLOOR or newer is needed; install it with rustup (see the Rust project's site), then run this again"
+}
+
+rust_is_new_enough() {
+    local version
+    version=$(rustc --version 2>/dev/null | awk '{ print $2 }') || return 1
+    [ -n "$version" ] && command -v cargo >/dev/null &&
+        cargo fmt --version >/dev/null 2>&1 && cargo clippy --version >/dev/null 2>&1 &&
+        printf '%s\n%s\n' "$RUST_FLOOR" "$version" | sort --version-sort --check=quiet
+}
+
+ensure_cargo_deny() {
+    [ "$(cargo deny --version 2>/dev/null)" = "cargo-deny $DENY_VERSION" ] || install_crate cargo-deny "$DENY_VERSION"
+}
+
+ensure_packaging_tools() {
+    local missing=()
+    command -v dh >/dev/null || missing+=(debhelper)
+    command -v lowdown >/dev/null || missing+=(lowdown)
+    [ -x /usr/bin/python3 ] || missing+=(python3)
+    install_packages ${missing[@]+"${missing[@]}"}
+    [[ "$(cargo cyclonedx --version 2>/dev/null)" == *" $CYCLONEDX_VERSION" ]] ||
+        install_crate cargo-cyclonedx "$CYCLONEDX_VERSION"
+}
+
+ensure_package_test_tools() {
+    command -v dh >/dev/null && command -v lowdown >/dev/null && command -v lintian >/dev/null &&
+        command -v debootstrap >/dev/null || install_packages debhelper debootstrap lintian lowdown
+}
+
+# install_crate NAME VERSION: without optimisation, because compiling takes longer than any use of it.
+install_crate() {
+    say "installing $1 into $CACHE/tools (once)"
+    CARGO_TARGET_DIR="$CACHE/tools/target" CARGO_PROFILE_DEV_DEBUG=false \
+        quiet_cargo install --debug --locked --root "$CACHE/tools" --version "$2" "$1" || return 1
+    rm -rf -- "$CACHE/tools/target"
+}
+
+is_packaged() {
+    command -v apt-cache >/dev/null || return 1
+    refresh_package_lists
+    [[ "$(LC_ALL=C apt-cache policy "$1" 2>/dev/null)" == *"Candidate: "[0-9]* ]]
+}
+
+install_packages() {
+    [ $# -gt 0 ] || return 0
+    command -v apt-get >/dev/null || die "please install: $*"
+    refresh_package_lists
+    say "installing $*"
+    as_root "$*" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" </dev/null >/dev/null
+}
+
+LISTS_ARE_FRESH=no
+refresh_package_lists() {
+    [ "$LISTS_ARE_FRESH" = no ] || return 0
+    as_root "(package lists)" apt-get update -qq </dev/null
+    LISTS_ARE_FRESH=yes
+}
+
+is_root() { [ "$(id -u)" -eq 0 ]; }
+
+as_root() {
+    local what="$1"
+    shift
+    if is_root; then
+        "$@"
+    elif command -v sudo >/dev/null; then
+        sudo "$@"
+    else
+        die "root or sudo is needed to install: $what"
+    fi
+}

@@ -1,0 +1,78 @@
+# shellcheck shell=bash
+# The steps of `./dev test` and `./dev lint`, and the summary of their results.
+
+PASSED=0
+FAILED=0
+FAILURES=()
+SKIPPED=()
+
+# step NAME COMMAND...: runs a command and counts it as one test.
+step() {
+    local name="$1" began=$SECONDS
+    shift
+    if "$@"; then
+        PASSED=$((PASSED + 1))
+        say "ok    $name ($((SECONDS - began)) s)"
+    else
+        FAILED=$((FAILED + 1))
+        FAILURES+=("$name")
+        say "FAIL  $name ($((SECONDS - began)) s)"
+        return 1
+    fi
+}
+
+# cargo_step NAME COMMAND...: runs cargo test and adds its results to the totals.
+cargo_step() {
+    local name="$1" log="$LOG_DIR/cargo" began=$SECONDS status=0 passed failed
+    shift
+    say "----  $name"
+    "$@" 2>&1 </dev/null | tee "$log" || status=$?
+    failure_output "$log" >>"$LOG_DIR/failures"
+    passed=$(sum_of passed "$log")
+    failed=$(sum_of failed "$log")
+    # A crate that does not compile, or a test binary that dies, prints no result line.
+    if [ "$status" -ne 0 ] && [ "$failed" -eq 0 ]; then failed=1; fi
+    PASSED=$((PASSED + passed))
+    FAILED=$((FAILED + failed))
+    if [ "$status" -ne 0 ]; then
+        FAILURES+=("$name")
+        say "FAIL  $name: $passed passed, $failed failed ($((SECONDS - began)) s)"
+    else
+        say "ok    $name: $passed passed ($((SECONDS - began)) s)"
+    fi
+}
+
+sum_of() {
+    awk -v word="$1;" '/^test result:/ { for (i = 2; i <= NF; i++) if ($i == word) n += $(i - 1) } END { print n + 0 }' "$2"
+}
+
+# Prints the first 10 and the last 30 lines of the output of each failed test.
+failure_output() {
+    awk '
+        function flush(  i) {
+            for (i = 1; i <= n; i++)
+                if (i <= 10 || i > n - 30) print text[i]
+                else if (i == 11) print "[...]"
+            n = 0
+        }
+        /^---- .* stdout ----$/ { flush(); inside = 1 }
+        /^failures:$/ || /^test result:/ { flush(); inside = 0 }
+        inside && NF { text[++n] = $0 }
+        END { flush() }
+    ' "$1"
+}
+
+skip() {
+    SKIPPED+=("$1: $2")
+    say "skip  $1: $2"
+}
+
+summary() {
+    local note
+    echo
+    [ ! -s "$LOG_DIR/failures" ] || cat "$LOG_DIR/failures"
+    for note in ${SKIPPED[@]+"${SKIPPED[@]}"}; do say "skipped: $note"; done
+    for note in ${FAILURES[@]+"${FAILURES[@]}"}; do say "failed: $note"; done
+    echo "$PASSED passed, $FAILED failed"
+    [ "$FAILED" -eq 0 ]
+}

@@ -32,7 +32,11 @@ done
 for program in $programs; do
     mv "$prefix/bin/.$program.new" "$prefix/bin/$program"
 done
-cp -R share/. "$prefix/share/"
+# One by one, because a directory such as share/man can be a link.
+for directory in share/*; do
+    mkdir -p "$prefix/$directory"
+    cp -R "$directory/." "$prefix/$directory/"
+done
 echo "Installed $programs in $prefix/bin."
 [ "$programs" != fleet ] || exit 0
 

@@ -33,7 +33,7 @@ debootstrap --variant=minbase --include=ca-certificates "$suite" "$root" "$mirro
     exit 1
 }
 cp /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
-cp -r "$work/packages" cluster-tests/packages/inside.sh "$root/srv/"
+cp -r "$work/packages" "$(command -v busybox)" cluster-tests/packages/inside.sh "$root/srv/"
 
 # inside STEP [OPTION...]: runs a step of inside.sh. All its processes and mounts end with it.
 inside() {

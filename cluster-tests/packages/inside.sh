@@ -35,6 +35,9 @@ use() {
     retry fleet status
     mkdir /srv/hello && cd /srv/hello
     echo 'Hello from the package' >index.html
+    # There is no network, and so no base image.
+    cp /srv/busybox .
+    printf '%s\n' 'FROM scratch' 'COPY . /' 'EXPOSE 8000' 'CMD ["/busybox", "httpd", "-f", "-p", "8000"]' >Dockerfile
     fleet init
     fleet apps create hello
     fleet deploy

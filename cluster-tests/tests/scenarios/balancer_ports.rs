@@ -136,7 +136,7 @@ async fn transfer(address: SocketAddr) -> Result<()> {
     );
     let seconds = began.elapsed().as_secs_f64();
     let rate = TRANSFER_MB as f64 / seconds;
-    println!(
+    eprintln!(
         "{TRANSFER_MB} MB in each direction in {seconds:.1} s ({rate:.0} MB/s), same checksum"
     );
     Ok(())
@@ -149,7 +149,7 @@ async fn short_connections(address: SocketAddr) -> Result<()> {
     ensure!(versions.iter().all(|version| version == "one"));
     let seconds = began.elapsed().as_secs_f64();
     let rate = CONNECTIONS as f64 / seconds;
-    println!(
+    eprintln!(
         "{CONNECTIONS} short connections in {seconds:.1} s ({rate:.0} per second), none failed"
     );
     Ok(())
@@ -227,7 +227,7 @@ async fn steady_traffic(endpoints: Endpoints, stop: impl Future<Output = ()>) ->
         "last {last:?}"
     );
     let count = versions.len();
-    println!(
+    eprintln!(
         "{count} connections and {count} datagrams across a replaced ingress and a deploy, all with replies"
     );
     Ok(())

@@ -59,7 +59,8 @@ pub enum Hold {
     /// The load needs more than the maximum.
     #[wire(11)]
     AtMaximum,
-    /// The grace period or the cooldown since the last change is not over.
+    /// The wait after the last change is not over: `grace-period` of the policy `step`, or
+    /// `cooldown` of the policy `target`.
     #[wire(12)]
     Grace { remaining: Millis },
     /// A rollout prevents scaling down.
@@ -178,8 +179,8 @@ pub struct Reading {
     pub signal: Signal,
     #[wire(2)]
     pub window: Millis,
-    /// In thousandths of the signal's unit: the sum of all frontends for `target`, the mean for
-    /// `step`.
+    /// In thousandths of the signal's unit. With the policy `target` it is the sum over all
+    /// frontends; with the policy `step` it is their mean.
     #[wire(3)]
     pub value: u64,
     /// In thousandths: the target of one frontend, or the threshold.

@@ -77,7 +77,7 @@ pub enum Refusal {
     #[error("is more than {limit} directories deep")]
     Deep { limit: usize },
     #[error("is a link that leaves the archive, to {target:?}")]
-    LinkLeaves { target: String },
+    LinkOutsideArchive { target: String },
     #[error("is a link to {target:?}, which has .. after a name and could leave the archive")]
     LinkWithInnerParent { target: String },
     #[error("is a hard link to {target:?}, which is not an earlier regular file")]

@@ -88,7 +88,7 @@ impl Name {
 pub(super) fn check_target(name: &Name, target: &[u8]) -> Result<(), Refusal> {
     let printable_target = || printable(target);
     if target.is_empty() || target.starts_with(b"/") {
-        return Err(Refusal::LinkLeaves {
+        return Err(Refusal::LinkOutsideArchive {
             target: printable_target(),
         });
     }
@@ -114,7 +114,7 @@ pub(super) fn check_target(name: &Name, target: &[u8]) -> Result<(), Refusal> {
         }
     }
     if climbed > name.depth() {
-        return Err(Refusal::LinkLeaves {
+        return Err(Refusal::LinkOutsideArchive {
             target: printable_target(),
         });
     }

@@ -189,10 +189,10 @@ impl Entry {
             Kind::HardLink => {
                 require_no_body("hard link")?;
                 let printable_name = printable(&link);
-                let leaves = |_| Refusal::LinkLeaves {
+                let outside = |_| Refusal::LinkOutsideArchive {
                     target: printable_name.clone(),
                 };
-                let target = Name::parse(&link).map_err(leaves)?;
+                let target = Name::parse(&link).map_err(outside)?;
                 Ok(Self::HardLink {
                     name,
                     target,

@@ -83,6 +83,12 @@ impl Monitor {
         Some(report)
     }
 
+    /// Returns when the latest report of a process arrived.
+    #[must_use]
+    pub fn received(&self, node: NodeId, source: Source) -> Option<Millis> {
+        self.reports.get(&(node, source)).map(|(_, at)| *at)
+    }
+
     /// The report of a node's control process, or else that of its agent.
     #[must_use]
     pub fn node_report(&self, node: NodeId, now: Millis) -> Option<Report> {

@@ -78,13 +78,13 @@ impl Api {
     /// Waits until each agent has reported again, so that a program that was installed before this
     /// call is known. An agent that stays silent is left to the decision.
     async fn wait_for_new_reports(&self, state: &State) {
-        let clock = |node| Some(self.0.monitor.report(node, Source::Agent)?.clock);
+        let received = |node| self.0.monitor.last_agent_report(node);
         let nodes = state.nodes.keys().copied();
-        let mut old: BTreeMap<_, _> = nodes.map(|node| (node, clock(node))).collect();
+        let mut old: BTreeMap<_, _> = nodes.map(|node| (node, received(node))).collect();
         let all_new = async {
             while !old.is_empty() {
                 sleep(POLL_INTERVAL).await;
-                old.retain(|node, before| clock(*node) == *before);
+                old.retain(|node, before| received(*node) == *before);
             }
         };
         let _ = timeout(INTERVAL * 3 / 2, all_new).await;

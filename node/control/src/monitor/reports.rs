@@ -28,6 +28,11 @@ impl Monitor {
         self.lock().report(node, source, now())
     }
 
+    /// When the latest report of a node's agent arrived.
+    pub(crate) fn last_agent_report(&self, node: NodeId) -> Option<Millis> {
+        self.lock().received(node, Source::Agent)
+    }
+
     /// The nodes whose agents report a full disk.
     pub(crate) fn full_disks(&self, state: &State) -> BTreeSet<NodeId> {
         let disk = |node| self.report(node, Source::Agent)?.disk;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use fleet_model::{
     Command, Rejection,
     assignment::{MountSource, PRIVILEGED_CAPABILITY, VOLUMES_CAPABILITY},
-    command::{Code, EnvironmentOptions, JobCommand, NodeChange, Setting, VolumeCommand},
+    command::{
+        Code, EnvironmentOptions, JobCommand, NodeChange, Setting, SnapshotCommand, VolumeCommand,
+    },
     frontend::{Desired, Frontend},
     job::{JOBS_CAPABILITY, JobOptions, JobSpec, Origin},
     manifest::{Manifest, Run, Service, ServiceMount, Storage},
@@ -239,7 +241,17 @@ fn destroying_an_environment_orders_the_deletion_of_its_volumes() {
     let (kept, state) = (volume(&fleet, "data"), &fleet.checked.state);
     let qa = environment("shop/qa");
     let doomed = state.named_volume(&qa, "data").unwrap().clone();
-    fleet.commit(Command::DestroyEnvironment { environment: qa });
+    fleet.commit(Command::DestroyEnvironment {
+        environment: qa.clone(),
+    });
+    finish(&mut fleet);
+    assert_eq!(
+        fleet.checked.state.volumes.len(),
+        2,
+        "the final snapshot is missing"
+    );
+    let without_snapshot = SnapshotCommand::DestroyEnvironment(qa);
+    fleet.commit(without_snapshot.into());
     finish(&mut fleet);
     let state = &fleet.checked.state;
     assert!(state.volumes.values().eq([&kept]));

@@ -1,6 +1,8 @@
 //! The TCP and UDP ports of a manifest's `balancers`: large transfers, many connections, a deploy, a
 //! replaced ingress, a second environment, and a port that is in use.
 
+#![allow(clippy::print_stderr, reason = "the figures are a result")]
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 

@@ -15,7 +15,7 @@ retry() {
 
 install() {
     # Only the packages and what they recommend, and tools for the checks.
-    apt-get install -y -qq --no-install-recommends man-db systemd >/dev/null
+    apt-get install -y -qq --no-install-recommends man-db procps systemd >/dev/null
     # shellcheck disable=SC2046 # one word per package
     apt-get install -y -qq --no-install-recommends /srv/packages/first/*.deb \
         $(dpkg-deb --field /srv/packages/first/fleetd_*.deb Recommends | tr -d ,) >/dev/null
@@ -26,7 +26,8 @@ install() {
     fleetd --config /etc/fleet/fleetd.toml check
 }
 
-frontends() { fleet ps -o json | grep '"pid"' | sort; }
+# Each container has a keeper, which ends with it.
+frontends() { pgrep -f 'fleetd keep'; }
 
 use() {
     ip link set lo up
@@ -63,6 +64,9 @@ upgrade_under_load() {
     [ "$sent" -gt 0 ] && [ "$failed" -eq 0 ] || exit 1
     [ "$(frontends)" = "$before" ]
     echo "the frontends have the same pids"
+    for process in --dev hold control ingress; do
+        retry test "/proc/$(pgrep --newest -f "fleetd $process")/exe" -ef /usr/bin/fleetd
+    done
     fleet node list | grep -F "$(fleetd --version | cut -d ' ' -f 2)"
 }
 

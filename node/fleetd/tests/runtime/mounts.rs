@@ -37,16 +37,16 @@ async fn the_init_step_shares_empty_directories_that_end_with_the_frontend() {
         return;
     };
     let mut main = node.spec("", |c| {
-        c.config.cmd = vec!["/work/run".into()];
+        c.config.cmd = vec!["/app/run".into()];
         c.config.user = "app".into();
         c.security.read_only_root = true;
     });
-    let script = "#!/bin/sh\ncat /dev/shm/a /work/app.conf; stat -f -c %T /dev/shm; touch /work/b
-        (echo > /work/app.conf) 2>&- || echo read-only; dd if=/dev/zero of=/dev/shm/b bs=1M count=2 2>&- || echo full";
+    let script = "#!/bin/sh\ncat /dev/shm/a /app/app.conf; stat -f -c %T /dev/shm; touch /app/b
+        (echo > /app/app.conf) 2>&- || echo read-only; dd if=/dev/zero of=/dev/shm/b bs=1M count=2 2>&- || echo full";
     main.assignment.mounts = vec![
-        file("config\n", "/work/app.conf"),
+        file("config\n", "/app/app.conf"),
         file(script, "/etc/new/script"),
-        empty("disk", false, "/work"),
+        empty("disk", false, "/app"),
         empty("disk", false, "/init"),
         empty("memory", true, "/dev/shm"),
     ];

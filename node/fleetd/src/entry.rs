@@ -44,18 +44,9 @@ pub(crate) fn upgrade() -> anyhow::Result<()> {
         print(&format!("Upgrading {node} to {version}... "));
         let result = with_runtime(fleet_agent::upgrade(&paths));
         print(match result {
-            Ok(true) => {
-                "OK
-"
-            }
-            Ok(false) => {
-                "its agent is stopped, and does that when it starts
-"
-            }
-            Err(_) => {
-                "FAILED
-"
-            }
+            Ok(true) => "OK\n",
+            Ok(false) => "its agent is stopped, and does that when it starts\n",
+            Err(_) => "FAILED\n",
         });
         result.with_context(|| format!("failed upgrading {node}"))?;
     }
@@ -65,8 +56,7 @@ pub(crate) fn upgrade() -> anyhow::Result<()> {
 /// Reports that the settings have been read. An agent of an earlier version parses this line.
 pub(crate) fn check() {
     print(&format!(
-        "fleetd {}: the settings are valid
-",
+        "fleetd {}: the settings are valid\n",
         version::get()
     ));
 }

@@ -66,11 +66,20 @@ pub(crate) trait Executor: Send + Sync + 'static {
     /// Removes old artefacts and layers that are not in `in_use`.
     fn collect(&self, in_use: &BTreeSet<Digest>) -> impl Future<Output = ()> + Send;
 
-    fn port_is_free(&self, port: TransportPort) -> bool;
+    fn port_state(&self, port: TransportPort) -> PortState;
 
     /// Passes the links of a frontend to its containers, including those that start later. It is
     /// synchronous, so that older targets cannot overwrite newer ones.
     fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), String>;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PortState {
+    Free,
+    /// Connections of an earlier listener are left, usually in `TIME_WAIT` for a minute. Only a
+    /// program that sets `SO_REUSEADDR` can listen on the port.
+    Closing,
+    InUse,
 }
 
 #[derive(Clone, Debug)]

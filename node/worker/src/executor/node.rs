@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    net::{Ipv4Addr, TcpListener, UdpSocket},
+    net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -16,11 +16,12 @@ use fleet_model::{
 };
 use fleet_supervisor::ProcessExit;
 use tokio::{
+    net::TcpSocket,
     sync::mpsc,
     time::{Instant, sleep},
 };
 
-use super::{Executor, RuntimeEvent, Started};
+use super::{Executor, PortState, RuntimeEvent, Started};
 use crate::{
     artefacts::{Artefacts, FetchError, Layers, Replicas},
     error::{RuntimeError, chain},
@@ -196,13 +197,21 @@ impl Executor for NodeExecutor {
         self.runtime.set_links(id, links).map_err(|e| chain(&e))
     }
 
-    fn port_is_free(&self, port: TransportPort) -> bool {
-        // Test the wildcard address, because most applications bind it.
-        let address = (Ipv4Addr::UNSPECIFIED, port.number);
-        match port.protocol {
-            Protocol::Tcp => TcpListener::bind(address).is_ok(),
-            Protocol::Udp => UdpSocket::bind(address).is_ok(),
-        }
+    fn port_state(&self, port: TransportPort) -> PortState {
+        port_state(port)
+    }
+}
+
+fn port_state(port: TransportPort) -> PortState {
+    // Test the wildcard address, because most applications bind it.
+    let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port.number));
+    let bind_without_reuse = || TcpSocket::new_v4()?.bind(address);
+    match port.protocol {
+        Protocol::Udp if UdpSocket::bind(address).is_ok() => PortState::Free,
+        Protocol::Tcp if bind_without_reuse().is_ok() => PortState::Free,
+        // The standard library sets SO_REUSEADDR.
+        Protocol::Tcp if TcpListener::bind(address).is_ok() => PortState::Closing,
+        _ => PortState::InUse,
     }
 }
 
@@ -219,4 +228,28 @@ async fn watch(runtime: &Runtime, events: &mpsc::Sender<RuntimeEvent>) -> Result
         event = RuntimeEvent::Exited(id, exit);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io::Read as _, net::TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn a_port_with_a_connection_of_an_earlier_listener_is_not_free() -> std::io::Result<()> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let address = listener.local_addr()?;
+        let state = || port_state(TransportPort::tcp(address.port()));
+        assert_eq!(state(), PortState::InUse);
+        // The side that closes first stays in TIME_WAIT.
+        let mut client = TcpStream::connect(address)?;
+        drop(listener.accept()?);
+        assert_eq!(client.read(&mut [0])?, 0);
+        // Unlike closing, this also ends a copy of the listener in a child of another test.
+        rustix::net::shutdown(&listener, rustix::net::Shutdown::Read)?;
+        drop((client, listener));
+        assert_eq!(state(), PortState::Closing);
+        Ok(())
+    }
 }

@@ -38,8 +38,8 @@ impl<H: Executor> EventLoop<H> {
         }
         if frontend.ports == ChosenPorts::default() {
             let (range, taken) = (self.config.ports, self.state.ports_in_use());
-            let is_free = |port| self.executor.port_is_free(port);
-            let ports = ChosenPorts::choose(assignment, range, taken, is_free);
+            let state = |port| self.executor.port_state(port);
+            let ports = ChosenPorts::choose(assignment, range, taken, state);
             self.state.set_ports(id, ports.map_err(|e| e.to_string())?);
         }
         Ok(())

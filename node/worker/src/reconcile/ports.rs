@@ -1,12 +1,17 @@
 //! Chooses the node ports of a frontend.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter::once,
+};
 
 use fleet_local::config::Range;
 use fleet_model::{
     assignment::{Assignment, FixedPort},
     port::{Protocol, TransportPort},
 };
+
+use crate::executor::PortState;
 
 /// This fraction of the range, at its end, is for fixed ports. Other frontends use it last, so that
 /// they do not take the port of a resource between two of its processes.
@@ -28,16 +33,29 @@ pub(crate) enum PortError {
 }
 
 impl ChosenPorts {
-    /// Chooses ports that are not `taken` by another frontend, and for which `is_free` holds.
+    /// Chooses ports that are not `taken` by another frontend, and not in use according to `state`.
     pub(crate) fn choose(
         assignment: &Assignment,
         range: Range,
         mut taken: BTreeSet<TransportPort>,
-        is_free: impl Fn(TransportPort) -> bool,
+        state: impl Fn(TransportPort) -> PortState,
     ) -> Result<Self, PortError> {
-        let mut take = |number, protocol| {
-            let port = TransportPort { number, protocol };
-            !taken.contains(&port) && is_free(port) && taken.insert(port)
+        // Takes the first free port of `numbers`, or else the first closing one.
+        let mut take = |numbers: &mut dyn Iterator<Item = u16>, protocol| {
+            let ports = numbers.map(|number| TransportPort { number, protocol });
+            let mut best = None;
+            for port in ports.filter(|port| !taken.contains(port)) {
+                match state(port) {
+                    PortState::Free => {
+                        best = Some(port);
+                        break;
+                    }
+                    PortState::Closing => best = best.or(Some(port)),
+                    PortState::InUse => {}
+                }
+            }
+            taken.extend(best);
+            best.map(|port| port.number)
         };
         // The redirect of a plain process would apply to a node port with a declared number too.
         let is_declared = |number: &u16| assignment.ports.iter().any(|p| p.number == *number);
@@ -45,30 +63,28 @@ impl ChosenPorts {
         let mut chosen = Self::default();
         for &port in &assignment.ports {
             // Clients of an agent know its ports from the manifest.
-            let number = match assignment.agent {
-                true if take(port.number, port.protocol) => port.number,
-                true => return Err(PortError::InUse(port)),
-                false => any()
-                    .filter(|number| Some(*number) != assignment.manifest_port)
-                    .find(|number| take(*number, port.protocol))
-                    .ok_or(PortError::RangeFull(range))?,
+            let number = if assignment.agent {
+                take(&mut once(port.number), port.protocol).ok_or(PortError::InUse(port))
+            } else {
+                let mut numbers = any().filter(|number| Some(*number) != assignment.manifest_port);
+                take(&mut numbers, port.protocol).ok_or(PortError::RangeFull(range))
             };
-            chosen.extra.insert(port, number);
+            chosen.extra.insert(port, number?);
         }
         chosen.main = match assignment.fixed_port {
             _ if !assignment.wants_port => None,
-            Some(FixedPort::Chosen(number)) if take(number, Protocol::Tcp) => Some(number),
             Some(FixedPort::Chosen(number)) => {
-                return Err(PortError::InUse(TransportPort::tcp(number)));
+                let in_use = PortError::InUse(TransportPort::tcp(number));
+                Some(take(&mut once(number), Protocol::Tcp).ok_or(in_use)?)
             }
             Some(FixedPort::Choose) | None => {
                 // A container in the node's network listens on its manifest port there.
                 let preferred = assignment
                     .manifest_port
                     .filter(|_| assignment.agent && assignment.image.is_some());
-                let mut candidates = preferred.into_iter().chain(any());
-                let free = candidates.find(|number| take(*number, Protocol::Tcp));
-                Some(free.ok_or(PortError::RangeFull(range))?)
+                let number = take(&mut preferred.into_iter(), Protocol::Tcp)
+                    .or_else(|| take(&mut any(), Protocol::Tcp));
+                Some(number.ok_or(PortError::RangeFull(range))?)
             }
         };
         Ok(chosen)
@@ -108,7 +124,25 @@ mod tests {
 
     fn choose(assignment: &Assignment, taken: &[u16]) -> Result<ChosenPorts, PortError> {
         let taken = taken.iter().copied().map(TransportPort::tcp).collect();
-        ChosenPorts::choose(assignment, RANGE, taken, |port| port.number != 20_002)
+        ChosenPorts::choose(assignment, RANGE, taken, |port| match port.number {
+            20_002 => PortState::InUse,
+            20_010 => PortState::Closing,
+            _ => PortState::Free,
+        })
+    }
+
+    #[test]
+    fn a_closing_port_is_used_only_if_there_is_no_other() {
+        let main = |assignment, taken| choose(assignment, taken).unwrap().main;
+        let (any, others) = (assignment(10), Vec::from_iter(20_000..20_010));
+        assert_eq!(main(&any, &others), Some(20_011));
+        let others = Vec::from_iter((20_000..=20_020).filter(|&port| port != 20_010));
+        assert_eq!(main(&any, &others), Some(20_010));
+        let fixed = Assignment {
+            fixed_port: Some(FixedPort::Chosen(20_010)),
+            ..assignment(1)
+        };
+        assert_eq!(main(&fixed, &[]), Some(20_010));
     }
 
     #[test]

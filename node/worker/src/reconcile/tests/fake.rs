@@ -22,7 +22,7 @@ use tokio::{
 use crate::{
     artefacts::FetchError,
     assignment::testing::assignment,
-    executor::{Executor, RuntimeEvent, Started},
+    executor::{Executor, PortState, RuntimeEvent, Started},
     launch::{Launch, Step},
     ledger::{Ledger, LedgerFrontend},
     order::{Change, Fence, Item, Order},
@@ -239,8 +239,11 @@ impl Executor for FakeExecutor {
         Ok(())
     }
 
-    fn port_is_free(&self, port: TransportPort) -> bool {
-        !self.0.taken_ports.lock().unwrap().contains(&port.number)
+    fn port_state(&self, port: TransportPort) -> PortState {
+        match self.0.taken_ports.lock().unwrap().contains(&port.number) {
+            true => PortState::InUse,
+            false => PortState::Free,
+        }
     }
 }
 

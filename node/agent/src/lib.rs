@@ -36,6 +36,7 @@ use fleet_local::{
     telemetry, trust,
 };
 use fleet_model::{node::Role, status::Upgrade};
+use futures::future::BoxFuture;
 use tokio::sync::{Mutex, watch};
 
 use self::{lock::Lock, processes::ManagedProcesses, upgrade::Upgrades};
@@ -70,7 +71,11 @@ struct Agent {
 ///
 /// # Errors
 /// If another agent uses the data directory, or the directory, the supervisor or the worker fails.
-pub async fn run(settings: Settings) -> anyhow::Result<End> {
+pub fn run(settings: Settings) -> BoxFuture<'static, anyhow::Result<End>> {
+    Box::pin(run_agent(settings))
+}
+
+async fn run_agent(settings: Settings) -> anyhow::Result<End> {
     // Every health check in progress needs a socket.
     fleet_local::descriptors::raise_limit();
     let paths = settings.paths();

@@ -59,6 +59,7 @@ use std::{
 
 use anyhow::Context as _;
 use fleet_local::descriptors;
+use futures::future::BoxFuture;
 use rustix::{fs::Mode, process::umask};
 use tokio::sync::watch;
 
@@ -72,7 +73,11 @@ pub use replica::VOTER_SERVICE;
 /// # Errors
 /// If the node's identity, disk or port cannot be used, or Raft has failed permanently. The
 /// supervisor then restarts the process.
-pub async fn run(node: &config::Node) -> anyhow::Result<()> {
+pub fn run(node: config::Node) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move { run_control(&node).await })
+}
+
+async fn run_control(node: &config::Node) -> anyhow::Result<()> {
     let clock = clock::ClusterClock::new();
     let paths = node.paths();
     descriptors::raise_limit();

@@ -23,7 +23,7 @@ pub(crate) fn agent(settings: Settings) -> anyhow::Result<()> {
 
 /// Runs the control process.
 pub(crate) fn control(settings: Settings) -> anyhow::Result<()> {
-    with_runtime(fleet_control::run(&Node::load(settings)?))
+    with_runtime(fleet_control::run(Node::load(settings)?))
 }
 
 /// Stops all processes of the node, or of every node that runs this program.
@@ -32,8 +32,8 @@ pub(crate) fn stop(settings: &Settings, all: bool) -> anyhow::Result<()> {
         true => fleet_agent::running_nodes()?,
         false => vec![settings.paths()],
     };
-    let mut nodes = nodes.iter();
-    nodes.try_for_each(|paths| with_runtime(fleet_agent::stop(paths)))
+    let mut nodes = nodes.into_iter();
+    nodes.try_for_each(|paths| with_runtime(async move { fleet_agent::stop(&paths).await }))
 }
 
 /// Upgrades the nodes that run this program, one by one.
@@ -42,7 +42,7 @@ pub(crate) fn upgrade() -> anyhow::Result<()> {
     for paths in fleet_agent::running_nodes()? {
         let node = format!("the node in {}", paths.root().display());
         print(&format!("Upgrading {node} to {version}... "));
-        let result = with_runtime(fleet_agent::upgrade(&paths));
+        let result = with_runtime(async move { fleet_agent::upgrade(&paths).await });
         print(match result {
             Ok(true) => "OK\n",
             Ok(false) => "its agent is stopped, and does that when it starts\n",
@@ -68,15 +68,19 @@ fn print(text: &str) {
 }
 
 /// Runs `process` on a new runtime.
-pub(crate) fn with_runtime<T>(
-    process: impl Future<Output = anyhow::Result<T>>,
+///
+/// The crates of the long-running processes return boxed futures. The code of an `async fn` is generated
+/// in the crate that polls it, which would be this one, with its optimisation level.
+pub(crate) fn with_runtime<T: Send + 'static>(
+    process: impl Future<Output = anyhow::Result<T>> + Send + 'static,
 ) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
     let runtime = runtime.context("failed starting the runtime")?;
-    let outcome = runtime.block_on(process);
+    // On the main thread, each event of the process would wake a second thread.
+    let outcome = runtime.block_on(runtime.spawn(process));
     // Do not wait for blocking tasks that are still running.
     runtime.shutdown_background();
-    outcome
+    outcome.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }

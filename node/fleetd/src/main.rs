@@ -64,7 +64,7 @@ fn dispatch(run: Run) -> anyhow::Result<()> {
         // No tokio runtime: the supervisor must stay single-threaded to clone safely.
         Some(Process::Hold) => Ok(fleet_supervisor::run(&settings.data_dir)?),
         Some(Process::Control) => entry::control(settings),
-        Some(Process::Ingress) => entry::with_runtime(fleet_ingress::run(&Node::load(settings)?)),
+        Some(Process::Ingress) => entry::with_runtime(fleet_ingress::run(Node::load(settings)?)),
         Some(Process::Stop { all }) => entry::stop(&settings, all),
         Some(Process::Upgrade) => entry::upgrade(),
         Some(Process::Check) => {

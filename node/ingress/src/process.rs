@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use fleet_proto::internal::DurableTable;
 use fleet_trust::WebAcceptor;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
@@ -104,7 +105,11 @@ pub struct DrainOutcome {
 ///
 /// It uses the sockets named `http` and `https` that it inherits from the node's supervisor
 /// process. Without any, it binds the node's `http_listen` and `https_listen`.
-pub async fn run(node: &Node) -> anyhow::Result<()> {
+pub fn run(node: Node) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move { run_ingress(&node).await })
+}
+
+async fn run_ingress(node: &Node) -> anyhow::Result<()> {
     let mut inherited = Inherited::take().context("failed to take over the sockets")?;
     descriptors::raise_limit();
     let mut listeners = std::mem::take(&mut inherited.listeners);

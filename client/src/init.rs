@@ -2,8 +2,10 @@
 
 mod detect;
 mod directory;
+mod node;
 mod procfile;
 mod python;
+mod shell;
 mod stack;
 #[cfg(test)]
 mod tests;
@@ -16,6 +18,9 @@ use crate::failure::{Failure, Result};
 /// Secrets, and what the build installs or compiles again.
 const DOCKERIGNORE: &str =
     "**/.env\n**/.env.*\n**/__pycache__\n**/node_modules\n.venv\ntarget\nvenv\n";
+
+/// Heroku's users define these processes for `heroku run`. They would exit at once.
+const INTERACTIVE: [&str; 2] = ["console", "rake"];
 
 /// What was found in a directory, and the files to write into it.
 #[derive(Debug, Default)]
@@ -33,17 +38,18 @@ pub(crate) fn plan(path: &Path, port: Option<u16>) -> Result<Setup> {
             files: Vec::new(),
         });
     }
-    let stack = detect::detect(&directory)?;
+    let procfile = directory.read("Procfile")?.unwrap_or_default();
+    let processes = procfile::parse(&procfile)?;
+    let web = processes.iter().find(|process| process.name == "web");
+    let stack = detect::detect(&directory, web.map(|web| web.command.as_str()))?;
     let mut findings = vec![stack.finding.clone()];
-    let processes = match directory.read("Procfile")? {
-        Some(text) => {
-            let processes = procfile::parse(&text)?;
-            let names = Vec::from_iter(processes.iter().map(|process| process.name.as_str()));
-            findings.push(format!("Procfile: {}", names.join(", ")));
-            processes
-        }
-        None => Vec::new(),
-    };
+    if !processes.is_empty() {
+        let names = processes.iter().map(|process| match process.name.as_str() {
+            name if INTERACTIVE.contains(&name) => format!("{name} (not started)"),
+            name => name.to_owned(),
+        });
+        findings.push(format!("Procfile: {}", Vec::from_iter(names).join(", ")));
+    }
     let is_release = |process: &&Process| process.name == "release";
     let release = processes.iter().find(is_release);
     let mut services: Vec<_> = processes
@@ -64,6 +70,11 @@ pub(crate) fn plan(path: &Path, port: Option<u16>) -> Result<Setup> {
     let mut files = Vec::from_iter(stack.dockerfile.clone().map(|text| ("Dockerfile", text)));
     if !files.is_empty() && !directory.has(".dockerignore") {
         files.push((".dockerignore", DOCKERIGNORE.to_owned()));
+        if let Some(name) = directory.first(&[".env.production", ".env"]) {
+            findings.push(format!(
+                "{name}: not uploaded; use fleet env set, or edit .dockerignore if the build needs it"
+            ));
+        }
     }
     files.push(("fleet.yml", manifest(&services, release, port)));
     Ok(Setup { findings, files })
@@ -84,41 +95,20 @@ fn manifest(services: &[(&str, Option<&str>)], release: Option<&Process>, port: 
     for (name, command) in services {
         let _ = writeln!(text, "  {name}:\n    build: .");
         if let Some(command) = command {
-            let _ = writeln!(text, "    command: {}", shell_command(command));
+            let _ = writeln!(text, "    command: {}", shell::command(command));
         }
         // As on Heroku, only `web` gets requests. Other processes may not be safe to run twice.
         let _ = match *name {
             "web" => writeln!(text, "    port: {port}"),
+            name if INTERACTIVE.contains(&name) => writeln!(text, "    scale: 0"),
             _ => writeln!(text, "    scale: 1"),
         };
     }
     if let (Some(release), Some((first, _))) = (release, services.first()) {
         let web = services.iter().find(|(name, _)| *name == "web");
         let service = web.map_or(first, |(name, _)| name);
-        let command = shell_command(&release.command);
+        let command = shell::command(&release.command);
         let _ = writeln!(text, "release:\n  service: {service}\n  command: {command}");
     }
     text
-}
-
-/// Returns the YAML list that runs a line in a shell.
-fn shell_command(line: &str) -> String {
-    // fleet would insert the value of `${NAME}` into the line, and the shell would then run it as
-    // code. It leaves `${NAME-}`, which means the same, to the shell.
-    let line = match regex::Regex::new(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}") {
-        Ok(variable) => variable.replace_all(line, "$${${1}-}"),
-        Err(_) => line.into(),
-    };
-    // Debian's shell would stay the parent of a single command, and not pass SIGTERM on to it.
-    let first = line.split_whitespace().next().unwrap_or_default();
-    let prefix = match first {
-        _ if line.contains([';', '&', '|', '(', '\n']) => "",
-        "exec" | "exit" => "",
-        _ if first.contains('=') => "exec env ",
-        _ => "exec ",
-    };
-    format!(
-        "[sh, -c, {}]",
-        serde_json::Value::from(format!("{prefix}{line}"))
-    )
 }

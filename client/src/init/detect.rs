@@ -1,10 +1,8 @@
 //! Detects the language of an app, and writes a Dockerfile for it.
 
-use serde_json::Value;
-
 use super::{
     directory::{Directory, is_plain},
-    python,
+    node, python,
     stack::{Stack, generated, version},
 };
 use crate::failure::{Failure, Result};
@@ -18,13 +16,22 @@ const DETECTORS: [Detector; 7] = [
     ruby,
     go,
     rust,
-    node,
+    node::detect,
     static_files,
 ];
 
-pub(super) fn detect(directory: &Directory) -> Result<Stack> {
+/// `web` is the command of the Procfile. It shows the language if there are files of several.
+pub(super) fn detect(directory: &Directory, web: Option<&str>) -> Result<Stack> {
+    let mut words = web.unwrap_or_default().split_whitespace();
+    let named = words.find_map(|word| match word {
+        "node" | "npm" | "npx" | "pnpm" | "yarn" => Some(node::detect as Detector),
+        "bundle" | "bin/rails" | "puma" | "rails" | "ruby" => Some(ruby),
+        "gunicorn" | "python" | "python3" | "uvicorn" => Some(python::detect),
+        _ => None,
+    });
+    let named = named.filter(|_| !directory.has("Dockerfile"));
     let mut without_command = None;
-    for detector in DETECTORS {
+    for detector in named.into_iter().chain(DETECTORS) {
         match detector(directory)? {
             Some(stack) if stack.command.is_ok() || directory.has("Procfile") => return Ok(stack),
             // Its file may only configure tools.
@@ -35,8 +42,8 @@ pub(super) fn detect(directory: &Directory) -> Result<Stack> {
         return Ok(stack);
     }
     let message = format!(
-        "{} has no Dockerfile, package.json, requirements.txt, pyproject.toml, Gemfile, go.mod, \
-         Cargo.toml or index.html",
+        "{} has no Dockerfile, package.json, requirements.txt, pyproject.toml, Pipfile, Gemfile, \
+         go.mod, Cargo.toml or index.html",
         directory.path().display()
     );
     Err(Failure::failed(message).hint("run this in the root of the app, or add a Dockerfile"))
@@ -71,74 +78,6 @@ fn dockerfile(directory: &Directory) -> Result<Option<Stack>> {
     }))
 }
 
-fn node(directory: &Directory) -> Result<Option<Stack>> {
-    let Some(text) = directory.read("package.json")? else {
-        return Ok(None);
-    };
-    let package: Value = serde_json::from_str(&text)
-        .map_err(|error| Failure::failed(format!("package.json is invalid: {error}")))?;
-    // A range such as `>=14` names the oldest version that works, which is not the one to run.
-    let wanted = package["engines"]["node"]
-        .as_str()
-        .filter(|text| !text.starts_with('>'));
-    let major = wanted.and_then(|text| version(text, 1));
-    let major = major.as_deref().unwrap_or("22");
-    let install = match directory.first(&["pnpm-lock.yaml", "yarn.lock", "package-lock.json"]) {
-        Some("pnpm-lock.yaml") => "RUN corepack enable && pnpm install --frozen-lockfile",
-        Some("yarn.lock") => "RUN corepack enable && yarn install",
-        Some(_) => "RUN npm ci",
-        None => "RUN npm install",
-    };
-    let has_script = |name: &str| package["scripts"][name].is_string();
-    let main = directory.first(&["server.js", "index.js", "app.js"]);
-    let from = format!("FROM node:{major}-slim");
-    let command = match (package["scripts"]["start"].as_str(), main) {
-        (Some(_), _) if has_script("prestart") => Ok(Some("npm start".to_owned())),
-        // Without npm in between, the app gets the stop signal.
-        (Some(start), _) => Ok(Some(start.to_owned())),
-        (None, Some(main)) => Ok(Some(format!("node {main}"))),
-        (None, None) if has_script("build") && !directory.has("Procfile") => {
-            return Ok(Some(built_site(&from, install)));
-        }
-        (None, None) => Err("package.json has no start script"),
-    };
-    Ok(Some(Stack {
-        finding: format!("package.json: Node {major}"),
-        dockerfile: generated(&[
-            &from,
-            "WORKDIR /app",
-            "COPY . .",
-            install,
-            if has_script("build") {
-                "RUN npm run build"
-            } else {
-                ""
-            },
-            "ENV NODE_ENV=production PATH=/app/node_modules/.bin:$PATH",
-        ]),
-        command,
-        port: 3000,
-    }))
-}
-
-/// An app such as those of Vite, whose build script writes static files.
-fn built_site(from: &str, install: &str) -> Stack {
-    Stack {
-        finding: "package.json: its build script writes dist, which nginx serves".to_owned(),
-        dockerfile: generated(&[
-            &format!("{from} AS build"),
-            "WORKDIR /app",
-            "COPY . .",
-            install,
-            "RUN npm run build",
-            "FROM nginx:stable",
-            "COPY --from=build /app/dist /usr/share/nginx/html",
-        ]),
-        command: Ok(None),
-        port: 80,
-    }
-}
-
 fn ruby(directory: &Directory) -> Result<Option<Stack>> {
     let Some(gemfile) = directory.read("Gemfile")? else {
         return Ok(None);
@@ -152,6 +91,15 @@ fn ruby(directory: &Directory) -> Result<Option<Stack>> {
         Some(_) => Ok("bundle exec rackup --port $PORT"),
         None => Err("there is no config.ru"),
     };
+    let has_assets = directory.has("config/initializers/assets.rb");
+    // Rails then calls Node to compile the assets.
+    let node = node::Package::read(directory)?.filter(|_| has_assets);
+    let node = node.map(|package| {
+        let (image, install) = (package.image(), package.install);
+        format!(
+            "COPY --from={image} /usr/local /usr/local\nCOPY --from={image} /opt /opt\n{install}"
+        )
+    });
     Ok(Some(Stack {
         finding: format!("Gemfile: Ruby {ruby}"),
         dockerfile: generated(&[
@@ -160,7 +108,8 @@ fn ruby(directory: &Directory) -> Result<Option<Stack>> {
             "WORKDIR /app",
             "COPY . .",
             "RUN bundle install",
-            match directory.has("config/initializers/assets.rb") {
+            &node.unwrap_or_default(),
+            match has_assets {
                 true => "RUN SECRET_KEY_BASE=unused bundle exec rails assets:precompile",
                 false => "",
             },
@@ -189,9 +138,15 @@ fn go(directory: &Directory) -> Result<Option<Stack>> {
         .trim()
         .trim_matches('"')
         .rsplit('/');
+    let mut has_main = directory.has("main.go");
+    for name in directory.files.iter().filter(|name| name.ends_with(".go")) {
+        // Generated files can exceed the limit, and do not decide this.
+        let source = directory.read(name).ok().flatten().unwrap_or_default();
+        has_main |= source.lines().any(|line| line.trim() == "package main");
+    }
     let program = match commands.as_slice() {
-        [only] if !directory.has("main.go") => Some(only.as_str()),
-        [_, _, ..] if !directory.has("main.go") => None,
+        [only] if !has_main => Some(only.as_str()),
+        [_, _, ..] if !has_main => None,
         _ => parts
             .find(|part| !is_major(part))
             .filter(|name| is_plain(name)),
@@ -223,9 +178,17 @@ fn rust(directory: &Directory) -> Result<Option<Stack>> {
     let manifest: toml::Table = toml::from_str(&text)
         .map_err(|error| Failure::failed(format!("Cargo.toml is invalid: {}", error.message())))?;
     let package = |key: &str| manifest.get("package")?.get(key)?.as_str();
-    let first_bin = || manifest.get("bin")?.get(0)?.get("name")?.as_str();
+    let bins = manifest.get("bin").and_then(toml::Value::as_array);
+    let mut bins = bins.into_iter().flatten();
+    // The program of src/main.rs has the name of the package, unless a `[[bin]]` renames it.
+    let main = match directory.has("src/main.rs") {
+        true => {
+            bins.find(|bin| bin.get("path").and_then(toml::Value::as_str) == Some("src/main.rs"))
+        }
+        false => bins.next(),
+    };
     let program = package("default-run")
-        .or_else(first_bin)
+        .or_else(|| main?.get("name")?.as_str())
         .or(package("name"));
     let program = program.filter(|name| is_plain(name));
     Ok(Some(Stack {

@@ -18,17 +18,25 @@ pub(super) struct Directory {
     path: PathBuf,
     /// The subdirectories with plain names, sorted.
     pub(super) children: Vec<String>,
+    /// The other entries with plain names, sorted.
+    pub(super) files: Vec<String>,
 }
 
 impl Directory {
     pub(super) fn open(path: &Path) -> Result<Self> {
         let entries = fs::read_dir(path).map_err(|error| Failure::unreadable(path, &error))?;
-        let directories = entries.flatten().filter(|entry| entry.path().is_dir());
-        let names = directories.filter_map(|entry| entry.file_name().into_string().ok());
-        let mut children: Vec<_> = names.filter(|name| is_plain(name)).collect();
-        children.sort();
+        let names = entries
+            .flatten()
+            .filter_map(|entry| entry.file_name().into_string().ok());
+        let mut names: Vec<_> = names.filter(|name| is_plain(name)).collect();
+        names.sort();
+        let (children, files) = names.into_iter().partition(|name| path.join(name).is_dir());
         let path = path.to_owned();
-        Ok(Self { path, children })
+        Ok(Self {
+            path,
+            children,
+            files,
+        })
     }
 
     pub(super) fn path(&self) -> &Path {

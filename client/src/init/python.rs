@@ -6,8 +6,11 @@ use super::{
 };
 use crate::failure::Result;
 
+const DEFAULT_MINOR: u32 = 12;
+const PIP: &str = "pip install --no-cache-dir";
+
 pub(super) fn detect(directory: &Directory) -> Result<Option<Stack>> {
-    let Some(file) = directory.first(&["requirements.txt", "pyproject.toml"]) else {
+    let Some(file) = directory.first(&["requirements.txt", "Pipfile", "pyproject.toml"]) else {
         return Ok(None);
     };
     let dependencies = directory.read(file)?.unwrap_or_default().to_lowercase();
@@ -22,15 +25,23 @@ pub(super) fn detect(directory: &Directory) -> Result<Option<Stack>> {
         .read(".python-version")?
         .or(directory.read("runtime.txt")?);
     let wanted = wanted.and_then(|text| version(&text, 2));
-    let python = wanted.as_deref().unwrap_or("3.12");
+    let python = wanted.or_else(|| required_version(&dependencies));
+    let python = python.unwrap_or_else(|| format!("3.{DEFAULT_MINOR}"));
 
     let has_wsgi = |name: &&String| directory.has(&format!("{name}/wsgi.py"));
-    let django = directory.children.iter().find(has_wsgi);
-    let main = directory.first(&["app.py", "main.py", "server.py"]);
-    let module = main.map(|main| main.trim_end_matches(".py"));
+    let wsgi = match (
+        directory.children.iter().find(has_wsgi),
+        directory.read("wsgi.py")?,
+    ) {
+        (Some(django), _) => Some(format!("{django}.wsgi")),
+        (None, Some(text)) if text.contains("application =") => Some("wsgi".to_owned()),
+        (None, text) => text.map(|_| "wsgi:app".to_owned()),
+    };
+    let main = directory.first(&["app.py", "main.py", "server.py", "app/main.py"]);
+    let module = main.map(|main| main.trim_end_matches(".py").replace('/', "."));
     // gunicorn listens on $PORT by itself.
-    let (server, command) = match (django, module) {
-        (Some(project), _) => (Some("gunicorn"), Ok(format!("gunicorn {project}.wsgi"))),
+    let (server, command) = match (wsgi, module) {
+        (Some(wsgi), _) => (Some("gunicorn"), Ok(format!("gunicorn {wsgi}"))),
         (None, Some(module)) if needs("fastapi") => (
             Some("uvicorn"),
             Ok(format!("uvicorn {module}:app --port $PORT")),
@@ -38,16 +49,15 @@ pub(super) fn detect(directory: &Directory) -> Result<Option<Stack>> {
         (None, Some(module)) if needs("flask") => {
             (Some("gunicorn"), Ok(format!("gunicorn {module}:app")))
         }
-        (None, Some(module)) => (None, Ok(format!("python3 {module}.py"))),
-        (None, None) => (None, Err("there is no app.py, main.py or server.py")),
+        (None, Some(module)) => (None, Ok(format!("python3 -m {module}"))),
+        (None, None) => (
+            None,
+            Err("there is no app.py, main.py, server.py or wsgi.py"),
+        ),
     };
-    let mut install = match file {
-        "requirements.txt" => "RUN pip install --no-cache-dir -r requirements.txt".to_owned(),
-        _ => "RUN pip install --no-cache-dir uv && uv pip install --system -r pyproject.toml"
-            .to_owned(),
-    };
+    let mut install = format!("RUN {PIP} {}", install(directory, file));
     if let Some(server) = server.filter(|server| !needs(server)) {
-        install = format!("{install} {server}");
+        install = format!("{install} && {PIP} {server}");
     }
     Ok(Some(Stack {
         finding: format!("{file}: Python {python}"),
@@ -67,4 +77,31 @@ pub(super) fn detect(directory: &Directory) -> Result<Option<Stack>> {
         command: command.map(Some),
         port: 8000,
     }))
+}
+
+/// Returns the rest of the line that begins with [`PIP`] and installs the dependencies in `file`.
+fn install(directory: &Directory, file: &str) -> &'static str {
+    match (file, directory.first(&["uv.lock", "poetry.lock"])) {
+        ("requirements.txt", _) => "-r requirements.txt",
+        ("Pipfile", _) if directory.has("Pipfile.lock") => "pipenv && pipenv sync --system",
+        ("Pipfile", _) => "pipenv && pipenv install --system --skip-lock",
+        (_, Some("uv.lock")) => {
+            "uv && UV_PROJECT_ENVIRONMENT=/usr/local uv sync --frozen --no-dev --inexact"
+        }
+        (_, Some(_)) => {
+            "poetry && POETRY_VIRTUALENVS_CREATE=false poetry install --only main --no-root"
+        }
+        (_, None) => "uv && uv pip install --system -r pyproject.toml",
+    }
+}
+
+/// Returns the lowest version that a `pyproject.toml` or `Pipfile` allows, unless the default fits.
+fn required_version(text: &str) -> Option<String> {
+    let mut pairs = text.lines().filter_map(|line| line.split_once('='));
+    let keys = ["requires-python", "python", "python_version"];
+    let (_, range) = pairs.find(|(key, _)| keys.contains(&key.trim()))?;
+    let lowest = version(range, 2)?;
+    let minor: u32 = lowest.strip_prefix("3.")?.parse().ok()?;
+    let is_open = range.contains(['>', '^']) && !range.replace("<4", "").contains('<');
+    (!is_open || minor > DEFAULT_MINOR).then_some(lowest)
 }

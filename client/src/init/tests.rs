@@ -34,7 +34,7 @@ services:
     scale: 1
 release:
   service: web
-  command: [sh, -c, "migrate && seed"]
+  command: [sh, -c, "migrate && exec seed"]
 "#;
     let files = [("Dockerfile", "FROM a"), ("Procfile", procfile)];
     assert_eq!(init(&files), expected);
@@ -114,6 +114,82 @@ fn versions_ports_and_commands_are_detected() {
         assert!(text.contains(expected), "{files:?}: {text}");
     }
     assert_eq!(init(&[("convox.yml", ""), ("Dockerfile", "")]), "");
+}
+
+#[test]
+fn the_layouts_of_common_frameworks_are_recognised() {
+    let scripts = |json: &str| format!(r#"{{"scripts": {{{json}}}}}"#);
+    for (json, expected) in [
+        (r#""start": "ng serve", "build": "ng build""#, "FROM nginx"),
+        (
+            r#""start": "vite-node a.ts", "build": "tsc""#,
+            "exec vite-node",
+        ),
+        (
+            r#""start": "nest start", "start:prod": "node dist/main""#,
+            "exec node dist/main",
+        ),
+        (
+            r#""build": "nuxt build""#,
+            "exec node .output/server/index.mjs",
+        ),
+        (
+            r#""start": "a", "build": "b", "heroku-postbuild": "c""#,
+            "RUN npm run heroku-postbuild",
+        ),
+    ] {
+        let text = init(&[("package.json", &scripts(json))]);
+        assert!(text.contains(expected), "{json}: {text}");
+    }
+    let (package, pip) = (("package.json", "{}"), ("requirements.txt", "fastapi"));
+    let python = |range| [("pyproject.toml", range), ("uv.lock", ""), ("app.py", "")];
+    let bin = (
+        "Cargo.toml",
+        "[package]\nname = 'shop'\n[[bin]]\nname = 'migrate'",
+    );
+    let go = [
+        ("go.mod", "module shop"),
+        ("serve.go", "package main\r\n"),
+        ("cmd/migrate/main.go", ""),
+    ];
+    let rails = [
+        ("Gemfile", ""),
+        ("bin/rails", ""),
+        ("config/initializers/assets.rb", ""),
+        package,
+    ];
+    let cases: &[(&[(&str, &str)], &str)] = &[
+        (
+            &[package, pip, ("Procfile", "web: A=1 node a.js")],
+            "FROM node",
+        ),
+        (
+            &[package, ("Procfile", "web: a\nconsole: b")],
+            "b\"]\n    scale: 0",
+        ),
+        (&[package, ("index.html", ""), ("app.js", "")], "FROM nginx"),
+        (&[pip, ("app/main.py", "")], "uvicorn app.main:app"),
+        (
+            &[pip, ("app.py", ""), ("wsgi.py", "app = create()")],
+            "gunicorn wsgi:app",
+        ),
+        (
+            &[("Pipfile", "python_version = \"3.11\""), ("app.py", "")],
+            "python:3.11\n",
+        ),
+        (&python(""), "uv sync --frozen"),
+        (&python("requires-python = '>=3.9,<4'"), "python:3.12\n"),
+        (&python("requires-python = '>=3.9,<3.11'"), "python:3.9\n"),
+        (&python("requires-python = '>=3.13'"), "python:3.13\n"),
+        (&[bin, ("src/main.rs", "")], "release/shop"),
+        (&[bin], "release/migrate"),
+        (&go, "exec bin/shop"),
+        (&rails, "RUN npm install\nRUN SECRET_KEY_BASE"),
+    ];
+    for (files, expected) in cases {
+        let text = init(files);
+        assert!(text.contains(expected), "{files:?}: {text}");
+    }
 }
 
 #[test]

@@ -1,0 +1,151 @@
+//! Detects a Node app, or a site that Node builds.
+
+use serde_json::Value;
+
+use super::{
+    directory::Directory,
+    stack::{Stack, generated, version},
+};
+use crate::failure::{Failure, Result};
+
+/// Start scripts that begin like this run a development server for a site of static files.
+const DEVELOPMENT_SERVERS: [&str; 5] = [
+    "ng serve",
+    "parcel",
+    "react-scripts start",
+    "vite",
+    "vue-cli-service serve",
+];
+
+/// Where the common tools write a site.
+const SITE_DIRECTORIES: &str = "dist/*/browser dist build out _site .output/public";
+
+/// A `package.json`.
+pub(super) struct Package {
+    json: Value,
+    major: String,
+    /// The Dockerfile line that installs the dependencies.
+    pub(super) install: &'static str,
+}
+
+impl Package {
+    pub(super) fn read(directory: &Directory) -> Result<Option<Self>> {
+        let Some(text) = directory.read("package.json")? else {
+            return Ok(None);
+        };
+        let json: Value = serde_json::from_str(&text)
+            .map_err(|error| Failure::failed(format!("package.json is invalid: {error}")))?;
+        // A range such as `>=14` names the oldest version that works, which is not the one to run.
+        let wanted = json["engines"]["node"].as_str();
+        let wanted = wanted.filter(|text| !text.starts_with('>'));
+        let major = wanted.and_then(|text| version(text, 1));
+        let install = match directory.first(&["pnpm-lock.yaml", "yarn.lock", "package-lock.json"]) {
+            Some("pnpm-lock.yaml") => "RUN corepack enable && pnpm install --frozen-lockfile",
+            Some("yarn.lock") => "RUN corepack enable && yarn install",
+            Some(_) => "RUN npm ci",
+            None => "RUN npm install",
+        };
+        Ok(Some(Self {
+            json,
+            major: major.unwrap_or_else(|| "22".to_owned()),
+            install,
+        }))
+    }
+
+    pub(super) fn image(&self) -> String {
+        format!("node:{}-slim", self.major)
+    }
+
+    fn script(&self, name: &str) -> Option<&str> {
+        self.json["scripts"][name].as_str()
+    }
+
+    /// Returns the Dockerfile line that builds the app. Heroku prefers its own script.
+    fn build(&self) -> Option<String> {
+        let mut names = ["heroku-postbuild", "build"].into_iter();
+        let name = names.find(|name| self.script(name).is_some())?;
+        Some(format!("RUN npm run {name}"))
+    }
+
+    /// Returns the command of the app's own server, if it has one.
+    fn server(&self, directory: &Directory) -> Option<String> {
+        let is_for_development = |start: &&str| {
+            let mut rests = DEVELOPMENT_SERVERS
+                .iter()
+                .filter_map(|s| start.strip_prefix(s));
+            self.build().is_some() && rests.any(|rest| rest.is_empty() || rest.starts_with(' '))
+        };
+        if let Some(name) = ["start:prod", "start"]
+            .into_iter()
+            .find(|n| self.script(n).is_some())
+        {
+            let start = self
+                .script(name)
+                .filter(|start| !is_for_development(start))?;
+            // Without npm in between, the app gets the stop signal.
+            return Some(match self.script(&format!("pre{name}")) {
+                Some(_) => format!("npm run {name}"),
+                None => start.to_owned(),
+            });
+        }
+        // Next to an index.html, these are scripts for the browser.
+        let is_site = directory.has("index.html") && self.json["dependencies"].is_null();
+        let main = if self.script("build") == Some("nuxt build") {
+            ".output/server/index.mjs"
+        } else if self.json["devDependencies"]["@sveltejs/adapter-node"].is_string() {
+            "build"
+        } else if is_site {
+            directory.first(&["server.js"])?
+        } else {
+            directory.first(&["server.js", "index.js", "app.js"])?
+        };
+        Some(format!("node {main}"))
+    }
+}
+
+pub(super) fn detect(directory: &Directory) -> Result<Option<Stack>> {
+    let Some(package) = Package::read(directory)? else {
+        return Ok(None);
+    };
+    let (server, build) = (package.server(directory), package.build());
+    if let (None, Some(build), false) = (&server, &build, directory.has("Procfile")) {
+        return Ok(Some(built_site(&package, build)));
+    }
+    Ok(Some(Stack {
+        finding: format!("package.json: Node {}", package.major),
+        dockerfile: generated(&[
+            &format!("FROM {}", package.image()),
+            "WORKDIR /app",
+            "COPY . .",
+            package.install,
+            &build.unwrap_or_default(),
+            "ENV NODE_ENV=production PATH=/app/node_modules/.bin:$PATH",
+        ]),
+        command: server.map(Some).ok_or("package.json has no start script"),
+        port: 3000,
+    }))
+}
+
+fn built_site(package: &Package, build: &str) -> Stack {
+    Stack {
+        finding: "package.json: no server, so nginx serves the files that it builds".to_owned(),
+        dockerfile: generated(&[
+            &format!("FROM {} AS build", package.image()),
+            "WORKDIR /app",
+            "COPY . .",
+            package.install,
+            build,
+            &format!("RUN for d in {SITE_DIRECTORIES}; do \\"),
+            r#"        [ ! -f "$d/index.html" ] || exec mv "$d" /site; \"#,
+            "    done; \\",
+            "    echo 'The build wrote no index.html. Add its directory to the Dockerfile, or a start script.'; exit 1",
+            "FROM nginx:stable",
+            "COPY --from=build /site /usr/share/nginx/html",
+            "# Unknown paths get index.html, for routing in the browser.",
+            "RUN echo 'server { listen 80; root /usr/share/nginx/html; absolute_redirect off;' \\",
+            "    'try_files $uri $uri.html $uri/ /index.html; }' >/etc/nginx/conf.d/default.conf",
+        ]),
+        command: Ok(None),
+        port: 80,
+    }
+}

@@ -16,6 +16,8 @@ use crate::net::idle::Idle;
 use crate::observe::PortStats;
 
 const READ_SIZE: usize = 64 << 10;
+/// The time that a receiver has for the last bytes of a connection that was reset.
+const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns when both directions have ended.
 ///
@@ -38,14 +40,8 @@ pub(super) async fn relay(
     }));
     let both = async {
         tokio::select! {
-            result = &mut up => {
-                result?;
-                unless_failed(client, down).await
-            }
-            result = &mut down => {
-                result?;
-                unless_failed(upstream, up).await
-            }
+            result = &mut up => finish(result, client, upstream, down).await,
+            result = &mut down => finish(result, upstream, client, up).await,
         }
     };
     tokio::select! {
@@ -54,17 +50,31 @@ pub(super) async fn relay(
     }
 }
 
-/// Runs the remaining direction. `ended` is no longer read, so only this detects that its peer has
-/// gone, which keepalive probes reveal.
-async fn unless_failed(
-    ended: &TcpStream,
+/// Passes on the `result` of the direction that has ended first, and runs the `remaining` one.
+async fn finish(
+    result: io::Result<()>,
+    from: &TcpStream,
+    to: &TcpStream,
     remaining: impl Future<Output = io::Result<()>>,
 ) -> io::Result<()> {
+    if let Err(error) = result.and_then(|()| close(to)) {
+        // A peer that has reset its connection may have sent the reason before.
+        if to.peer_addr().is_err() {
+            let _ = tokio::time::timeout(LAST_BYTES_TIMEOUT, remaining).await;
+        }
+        return Err(error);
+    }
     tokio::select! {
         biased;
-        result = remaining => result,
-        _ = ended.ready(Interest::ERROR) => Err(io::ErrorKind::ConnectionReset.into()),
+        result = remaining => result.and_then(|()| close(from)),
+        // `from` is no longer read, so only this detects that its peer has gone, which keepalive
+        // probes reveal.
+        _ = from.ready(Interest::ERROR) => Err(io::ErrorKind::ConnectionReset.into()),
     }
+}
+
+fn close(to: &TcpStream) -> io::Result<()> {
+    Ok(rustix::net::shutdown(to, Shutdown::Write)?)
 }
 
 async fn copy(from: &TcpStream, to: &TcpStream, count: impl Fn(usize)) -> io::Result<()> {
@@ -72,7 +82,7 @@ async fn copy(from: &TcpStream, to: &TcpStream, count: impl Fn(usize)) -> io::Re
         // Unlike `readable`, `async_io` yields to other tasks while data keeps arriving.
         let moved = from.async_io(Interest::READABLE, || forward(from, to));
         let Some((written, rest)) = moved.await? else {
-            return Ok(rustix::net::shutdown(to, Shutdown::Write)?);
+            return Ok(());
         };
         count(written);
         let mut rest = rest.as_slice();

@@ -76,6 +76,26 @@ async fn the_client_can_send_after_the_upstream_has_closed_its_side_and_sees_its
     assert_reset(client).await;
 }
 
+// With one thread, the ingress finds the request, the response and the reset at the same time.
+#[tokio::test]
+async fn a_response_arrives_although_the_upstream_resets_while_the_client_sends() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let upstream = backend(1, listener.local_addr().unwrap(), Protocol::Tcp);
+    let balancer = Balancer::new(&[&upstream]).await;
+    let _ingress = balancer.start().await;
+    for _ in 0..30 {
+        let mut client = TcpStream::connect(balancer.address).await.unwrap();
+        let mut server = within(listener.accept()).await.unwrap().0;
+        client.write_u8(1).await.unwrap();
+        within(server.read_u8()).await.unwrap();
+        client.write_u8(2).await.unwrap();
+        server.write_u8(3).await.unwrap();
+        rustix::net::sockopt::set_socket_linger(&server, Some(Duration::ZERO)).unwrap();
+        drop(server);
+        assert_eq!(within(client.read_u8()).await.unwrap(), 3);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_connection_goes_to_another_upstream() {
     let (closed, echo) = (reserve_port(), Echo::tcp(2).await);

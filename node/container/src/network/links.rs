@@ -18,6 +18,8 @@ const NAMED: Ipv4Addr = Ipv4Addr::new(127, 76, 0, 0);
 const LISTENERS: Ipv4Addr = Ipv4Addr::new(127, 77, 0, 0);
 /// The port of TCPMUX, which RFC 7805 has retired.
 const LISTENER_PORT: u16 = 1;
+/// The longest time for which the keeper relays replies to a silent client.
+const UDP_TIMEOUT_SECONDS: &str = "240";
 
 /// Returns the lines for `/etc/hosts`.
 pub(super) fn hosts(links: &[Link]) -> String {
@@ -67,7 +69,17 @@ pub(crate) fn redirect(pid: u32, links: &[Link]) -> Result<(), Error> {
             }}
         }}\n"
     );
-    namespace::run_in(pid, || NFT.run_with_input(&["-f", "-"], &script))
+    let configure = || {
+        let result = NFT.run_with_input(&["-f", "-"], &script);
+        // A reply needs the NAT entry of its flow, which by default expires after 30 s. Older
+        // kernels lack these settings in a user namespace.
+        for name in ["timeout", "timeout_stream"] {
+            let path = format!("/proc/sys/net/netfilter/nf_conntrack_udp_{name}");
+            let _ = std::fs::write(path, UDP_TIMEOUT_SECONDS);
+        }
+        result
+    };
+    namespace::run_in(pid, configure)
         .map_err(Error::io("enter the container's network namespace"))?
         .map(drop)
 }

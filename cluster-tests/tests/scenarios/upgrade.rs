@@ -49,7 +49,13 @@ async fn cluster_upgrade_restarts_one_node_after_the_other_under_load() -> Resul
     File::options().append(true).open(&next)?.write_all(b"2")?;
     installed.replace(&next)?;
     let leader = &cluster.nodes[cluster.leader().await?];
-    let result = cluster.cli.json(&["cluster", "upgrade"]).await?;
+    // Not `json`, whose long timeout would hide that the command gives up during an election.
+    let output = cluster
+        .cli
+        .run(&["cluster", "upgrade", "-o", "json"])
+        .await?;
+    ensure!(output.code == 0, "{output}");
+    let result = output.json()?;
     ensure!(result["upgraded"][2]["name"] == *leader.name, "{result}");
     for node in &cluster.nodes {
         installed.wait_until_running(node, &DAEMONS).await?;

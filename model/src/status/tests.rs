@@ -231,11 +231,13 @@ fn every_kind_is_documented() {
 
 impl Cluster {
     fn upgrade_step(&self, restarted: Option<u64>) -> UpgradeStep {
+        // This problem does not delay an upgrade.
+        let snapshot = Problem::new(NodeId(1), ProblemKind::SnapshotFailed, "no space");
         let view = UpgradeView {
             leader: NodeId(1),
             report: &|id, source| self.reports.get(&(id.0, source)).cloned(),
             has_ingress: &|id| self.view.ingresses.contains(&id),
-            problems: &[],
+            problems: &[snapshot],
         };
         view.next(&self.state, restarted.map(NodeId))
     }

@@ -1,6 +1,6 @@
 //! Decides the next step of a rolling upgrade of the cluster's nodes.
 
-use super::{Problem, Report, Source};
+use super::{Problem, ProblemKind, Report, Source};
 use crate::{
     State,
     ids::NodeId,
@@ -76,7 +76,10 @@ impl UpgradeView<'_> {
         }
         let of_node = |node: &Node| Some(format!("node {}: {}", node.name, self.obstacle(node)?));
         let obstacle = state.nodes.values().find_map(of_node);
-        if let Some(obstacle) = obstacle.or_else(|| Some(self.problems.first()?.message(state))) {
+        // A failed snapshot concerns one app, and can last for a day.
+        let mut problems = self.problems.iter();
+        let problem = problems.find(|problem| problem.kind != ProblemKind::SnapshotFailed);
+        if let Some(obstacle) = obstacle.or_else(|| Some(problem?.message(state))) {
             return UpgradeStep::Wait(obstacle);
         }
         let next = pending.into_iter().min_by_key(|(id, _)| *id == self.leader);

@@ -12,6 +12,7 @@ use fleet_proto::v1::{
 use serde_json::json;
 use tokio::time::Instant;
 
+use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::escape;
 use crate::session::Session;
@@ -85,7 +86,18 @@ async fn wait_for_next(
         restarted_node_id: restarted.map_or(0, |node| node.node_id),
     };
     loop {
-        let reason = match session.read(UpgradesClient::next_step, request).await?.step {
+        let step = match session.read(UpgradesClient::next_step, request).await {
+            Ok(response) => response.step,
+            // The restarted node may be the leader, or the only one that this client knows.
+            Err(failure)
+                if restarted.is_some()
+                    && matches!(failure.exit, Exit::Unreachable | Exit::TimedOut) =>
+            {
+                Some(Step::Wait(failure.message))
+            }
+            Err(failure) => return Err(failure),
+        };
+        let reason = match step {
             None => return Ok(None),
             Some(Step::Restart(node)) => return Ok(Some(node)),
             Some(Step::Wait(condition)) if Instant::now() < deadline => {
@@ -102,7 +114,7 @@ fn way_back(nodes: &[NodeUpgrade]) -> String {
     let node = |node: &NodeUpgrade| format!("{} on {}", node.running_version, node.name);
     format!(
         "to continue, solve that and run this command again. To go back, install the previous \
-         version ({}) and run `fleetd upgrade` there; the data format has not changed",
+         version on every node (it was {}); the data format has not changed",
         Vec::from_iter(nodes.iter().map(node)).join(", ")
     )
 }

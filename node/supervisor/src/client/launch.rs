@@ -88,10 +88,10 @@ impl Launch {
             "--data-dir".into(),
             self.data_dir.clone().into(),
         ];
-        let argv = if in_systemd_unit() {
-            in_own_scope(&supervisor_command, rustix::process::geteuid().is_root())
-        } else {
-            supervisor_command.into()
+        let root = rustix::process::geteuid().is_root();
+        let argv = match systemd_service() {
+            Some(service) => in_own_scope(&supervisor_command, &service, root),
+            None => supervisor_command.into(),
         };
         // Without `kill_on_drop`, tokio still reaps the supervisor if it exits first.
         tokio::process::Command::new(&argv[0])
@@ -105,17 +105,21 @@ impl Launch {
     }
 }
 
-/// Returns whether this process is in a systemd unit, which would kill the supervisor when it
-/// stops.
-fn in_systemd_unit() -> bool {
-    Path::new("/run/systemd/system").is_dir()
-        && std::fs::read_to_string("/proc/self/cgroup")
-            .is_ok_and(|cgroups| cgroups.lines().any(|argv| argv.ends_with(".service")))
+/// Returns the systemd service of this process, which would kill the supervisor when it stops.
+fn systemd_service() -> Option<String> {
+    if !Path::new("/run/systemd/system").is_dir() {
+        return None;
+    }
+    let cgroups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
+    let names = cgroups.lines().filter_map(|line| line.rsplit('/').next());
+    // In cgroup v1, other hierarchies can end at the service manager of a user.
+    let mut services = names.filter(|name| name.ends_with(".service"));
+    services.next_back().map(str::to_owned)
 }
 
 /// Wraps the command to run in its own delegated scope. Frontends inside the agent's unit would
 /// prevent systemd from restarting the agent (status 219/CGROUP).
-fn in_own_scope(command: &[OsString], root: bool) -> Vec<OsString> {
+fn in_own_scope(command: &[OsString], service: &str, root: bool) -> Vec<OsString> {
     let mut argv: Vec<OsString> = vec!["systemd-run".into()];
     if !root {
         argv.push("--user".into());
@@ -130,6 +134,10 @@ fn in_own_scope(command: &[OsString], root: bool) -> Vec<OsString> {
             // Lift systemd's default task limit, often 4,915, which would apply to the threads of
             // all frontends together.
             "--property=TasksMax=infinity",
+            // Units stop in the reverse order. An agent that saw its frontends stop at a shutdown
+            // would not start them again after the boot.
+            &format!("--property=Before={service}"),
+            "--property=After=network.target remote-fs.target",
             "--",
         ]
         .map(Into::into),
@@ -145,11 +153,15 @@ mod tests {
     #[test]
     fn the_scope_is_delegated_and_belongs_to_the_user_unless_root() {
         let supervisor_command = ["/usr/bin/fleetd".into(), "hold".into()];
-        let root = in_own_scope(&supervisor_command, true);
+        let root = in_own_scope(&supervisor_command, "a.service", true);
         assert!(root.contains(&"--property=Delegate=yes".into()));
         assert!(root.contains(&"--property=TasksMax=infinity".into()));
+        assert!(root.contains(&"--property=Before=a.service".into()));
         assert!(!root.contains(&"--user".into()));
         assert!(root.ends_with(&supervisor_command));
-        assert_eq!(in_own_scope(&supervisor_command, false)[1], "--user");
+        assert_eq!(
+            in_own_scope(&supervisor_command, "a.service", false)[1],
+            "--user"
+        );
     }
 }

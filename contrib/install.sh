@@ -43,12 +43,18 @@ echo "Installed $programs in $prefix/bin."
 mkdir -p /etc/fleet
 [ -e /etc/fleet/fleetd.toml ] || install -m 644 fleetd.toml /etc/fleet/
 if [ -d /etc/systemd/system ]; then
+    unit=/etc/systemd/system/fleetd.service
     while IFS= read -r line; do
         case $line in
             ExecStart=/usr/local/*) printf 'ExecStart=%s/%s\n' "$prefix" "${line#*/usr/local/}" ;;
             *) printf '%s\n' "$line" ;;
         esac
-    done <fleetd.service >/etc/systemd/system/fleetd.service
+    done <fleetd.service >$unit.new
+    if [ -s $unit ] && ! cmp -s $unit $unit.new; then
+        cp $unit $unit.old
+        echo "The previous unit is now $unit.old. To make changes that last: systemctl edit fleetd"
+    fi
+    mv $unit.new $unit
     [ ! -d /run/systemd/system ] || systemctl daemon-reload
 fi
 # With "later", `fleet cluster upgrade` restarts the nodes one by one.

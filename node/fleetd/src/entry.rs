@@ -5,7 +5,7 @@ use std::{io::Write as _, os::unix::process::CommandExt as _, process::Command};
 use anyhow::Context as _;
 use fleet_agent::End;
 use fleet_local::{
-    config::{Node, Settings},
+    config::{Node, Paths, Settings},
     version,
 };
 
@@ -29,7 +29,7 @@ pub(crate) fn control(settings: Settings) -> anyhow::Result<()> {
 /// Stops all processes of the node, or of every node that runs this program.
 pub(crate) fn stop(settings: &Settings, all: bool) -> anyhow::Result<()> {
     let nodes = match all {
-        true => fleet_agent::running_nodes()?,
+        true => running_nodes()?,
         false => vec![settings.paths()],
     };
     let mut nodes = nodes.into_iter();
@@ -39,7 +39,7 @@ pub(crate) fn stop(settings: &Settings, all: bool) -> anyhow::Result<()> {
 /// Upgrades the nodes that run this program, one by one.
 pub(crate) fn upgrade() -> anyhow::Result<()> {
     let version = version::get();
-    for paths in fleet_agent::running_nodes()? {
+    for paths in running_nodes()? {
         let node = format!("the node in {}", paths.root().display());
         print(&format!("Upgrading {node} to {version}... "));
         let result = with_runtime(async move { fleet_agent::upgrade(&paths).await });
@@ -51,6 +51,18 @@ pub(crate) fn upgrade() -> anyhow::Result<()> {
         result.with_context(|| format!("failed upgrading {node}"))?;
     }
     Ok(())
+}
+
+fn running_nodes() -> anyhow::Result<Vec<Paths>> {
+    let nodes = fleet_agent::running_nodes()?;
+    if nodes.is_empty() {
+        let exe = std::env::current_exe()?;
+        print(&format!(
+            "No node that this user can see was started from {}.\n",
+            exe.display()
+        ));
+    }
+    Ok(nodes)
 }
 
 /// Reports that the settings have been read. An agent of an earlier version parses this line.

@@ -64,6 +64,13 @@ fn python() -> Result<()> {
 }
 
 #[test]
+fn ruby() -> Result<()> {
+    let gemfile = ("Gemfile", "gem 'rack'\ngem 'puma'\n");
+    let app = ("config.ru", "run ->(_) { [200, {}, ['Hello']] }\n");
+    deploy_each(&["ruby:3"], &[&[gemfile, app]])
+}
+
+#[test]
 fn go() -> Result<()> {
     let files = [("go.mod", "module a.test/shop\ngo 1.19\n"), ("main.go", GO)];
     deploy_each(&["golang:1", "busybox"], &[&files])

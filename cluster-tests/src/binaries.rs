@@ -22,6 +22,11 @@ pub fn binaries() -> Result<Binaries> {
         .map_err(|e| anyhow!(e))
 }
 
+/// Returns the path of a cargo example, after `cargo build --examples`.
+pub fn example(name: &str) -> Result<PathBuf> {
+    Ok(profile_dir()?.join("examples").join(name))
+}
+
 /// Returns the root of the source tree that this process was started from. With a shared target
 /// directory, it can differ from the tree that was compiled. `cargo test` sets
 /// `CARGO_MANIFEST_DIR`, and `./dev` runs in the root.

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 
 use crate::app::APP;
-use crate::binaries::binaries;
+use crate::binaries;
 use crate::cluster::Cluster;
 use crate::process::{self, Process, Role};
 use crate::programs::KillOnDrop;
@@ -71,7 +71,7 @@ async fn fleet(lines: u32) -> Result<Cost> {
 
 async fn json_file(lines: u32) -> Result<Cost> {
     let dir = tempfile::tempdir()?;
-    let mut writer = Command::new(binaries()?.fleetd.with_file_name("examples/json_file"));
+    let mut writer = Command::new(binaries::example("json_file")?);
     writer
         .stdin(Stdio::piped())
         .stdout(File::create(dir.path().join("log"))?);

@@ -117,11 +117,7 @@ async fn logs() -> Result<()> {
 
 /// Prints how the instruction count of a plan grows with the number of frontends.
 fn planning_cost() -> Result<()> {
-    let built_binaries = binaries::binaries()?;
-    let program = built_binaries
-        .fleetd
-        .with_file_name("examples")
-        .join("plan_cost");
+    let program = binaries::example("plan_cost")?;
     println!("planning: instructions of one plan in the middle of a rolling update");
     let mut before = None;
     for frontends in planning::SIZES {

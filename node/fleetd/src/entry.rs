@@ -26,6 +26,14 @@ pub(crate) fn control(settings: Settings) -> anyhow::Result<()> {
     with_runtime(fleet_control::run(Node::load(settings)?))
 }
 
+pub(crate) fn ingress(settings: Settings) -> anyhow::Result<()> {
+    let node = Node::load(settings)?;
+    with_runtime(fleet_ingress::run(
+        node,
+        fleet_supervisor::duplicate_inherited,
+    ))
+}
+
 /// Stops all processes of the node, or of every node that runs this program.
 pub(crate) fn stop(settings: &Settings, all: bool) -> anyhow::Result<()> {
     let nodes = match all {
@@ -83,7 +91,7 @@ fn print(text: &str) {
 ///
 /// The crates of the long-running processes return boxed futures. The code of an `async fn` is generated
 /// in the crate that polls it, which would be this one, with its optimisation level.
-pub(crate) fn with_runtime<T: Send + 'static>(
+fn with_runtime<T: Send + 'static>(
     process: impl Future<Output = anyhow::Result<T>> + Send + 'static,
 ) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_multi_thread()

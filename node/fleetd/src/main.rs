@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _};
-use fleet_local::config::{Node, Process, Run, Settings};
+use fleet_local::config::{Process, Run, Settings};
 use fleet_local::{telemetry, version};
 use fleet_worker::BUILD_IMAGE;
 
@@ -64,7 +64,7 @@ fn dispatch(run: Run) -> anyhow::Result<()> {
         // No tokio runtime: the supervisor must stay single-threaded to clone safely.
         Some(Process::Hold) => Ok(fleet_supervisor::run(&settings.data_dir)?),
         Some(Process::Control) => entry::control(settings),
-        Some(Process::Ingress) => entry::with_runtime(fleet_ingress::run(Node::load(settings)?)),
+        Some(Process::Ingress) => entry::ingress(settings),
         Some(Process::Stop { all }) => entry::stop(&settings, all),
         Some(Process::Upgrade) => entry::upgrade(),
         Some(Process::Check) => {

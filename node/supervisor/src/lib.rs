@@ -62,5 +62,5 @@ pub use self::{
         User,
     },
     status::{EventKind, ExitStatus, Phase, ProcessEvent, ProcessExit, ProcessInfo, Usage},
-    sys::container,
+    sys::{container, duplicate_inherited},
 };

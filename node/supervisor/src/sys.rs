@@ -35,6 +35,22 @@ pub(super) fn signal_fd(signals: &[i32]) -> io::Result<OwnedFd> {
     }
 }
 
+/// Returns a copy of a descriptor that this process has inherited. `pidfd_getfd` would need no
+/// unsafe code, but Docker and systemd-nspawn deny it by default.
+///
+/// # Errors
+/// If the descriptor is not open.
+pub fn duplicate_inherited(number: libc::c_int) -> io::Result<OwnedFd> {
+    // SAFETY: the call takes no pointer, and its result is a new descriptor.
+    unsafe {
+        Ok(OwnedFd::from_raw_fd(check(libc::fcntl(
+            number,
+            libc::F_DUPFD_CLOEXEC,
+            3,
+        ))?))
+    }
+}
+
 /// Returns the pending signals of a descriptor from [`signal_fd`].
 pub(super) fn pending_signals(fd: &OwnedFd) -> Vec<i32> {
     const SIZE: usize = size_of::<libc::signalfd_siginfo>();

@@ -2,16 +2,17 @@
 //! listening sockets and the readiness pipe.
 //!
 //! Their numbers are in `LISTEN_FDS`, `LISTEN_FDNAMES` and `NOTIFY_FD`. Taking ownership of a raw
-//! descriptor is unsafe, and only the supervisor may contain unsafe code. So each descriptor is
-//! duplicated through a pidfd of this process. The original stays open, which is harmless: the
+//! descriptor is unsafe, and only the supervisor may contain unsafe code. So the caller passes a
+//! function that duplicates a descriptor. The original stays open, which is harmless: the
 //! supervisor keeps the socket while any process serves it, and then shuts it down for all of them.
 
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::net::TcpListener;
-use std::os::fd::OwnedFd;
+use std::os::fd::{OwnedFd, RawFd};
 
-use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
+/// Returns a copy of a descriptor of this process.
+pub type Duplicate = fn(RawFd) -> io::Result<OwnedFd>;
 
 /// The first passed descriptor, by the `LISTEN_FDS` convention.
 const FIRST_FD: i32 = 3;
@@ -56,7 +57,15 @@ pub(crate) enum Error {
 
 impl Inherited {
     /// Takes the descriptors that the environment variables name, if any.
-    pub(crate) fn take() -> Result<Self, Error> {
+    pub(crate) fn take(duplicate: Duplicate) -> Result<Self, Error> {
+        let take = |number, name: &str| {
+            let name = name.to_owned();
+            duplicate(number).map_err(|source| Error::Take {
+                number,
+                name,
+                source,
+            })
+        };
         let count = number("LISTEN_FDS")?.unwrap_or(0);
         let names = std::env::var("LISTEN_FDNAMES").unwrap_or_default();
         let mut names = names.split(':');
@@ -96,39 +105,5 @@ fn number(variable: &'static str) -> Result<Option<i32>, Error> {
             Ok(number) => Ok(Some(number)),
             Err(_) => Err(Error::Number { variable, value }),
         },
-    }
-}
-
-fn take(number: i32, name: &str) -> Result<OwnedFd, Error> {
-    let pidfd = pidfd_open(getpid(), PidfdFlags::empty());
-    let taken = pidfd.and_then(|pidfd| pidfd_getfd(pidfd, number, PidfdGetfdFlags::empty()));
-    taken.map_err(|source| Error::Take {
-        number,
-        name: name.to_owned(),
-        source: source.into(),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::fd::AsRawFd as _;
-
-    use super::*;
-
-    #[test]
-    fn a_taken_listener_is_the_same_socket() {
-        let original = TcpListener::bind("127.0.0.1:0").expect("a listener");
-        let taken = TcpListener::from(take(original.as_raw_fd(), "http").expect("taken"));
-        let address = original.local_addr().expect("an address");
-        assert_eq!(taken.local_addr().expect("an address"), address);
-        let _client = std::net::TcpStream::connect(address).expect("connects");
-        taken
-            .accept()
-            .expect("accepts a connection to the original socket");
-        let refused = take(i32::MAX, "http").expect_err("no such descriptor");
-        assert_eq!(
-            refused.to_string(),
-            "failed to take over descriptor 2147483647 (http)"
-        );
     }
 }

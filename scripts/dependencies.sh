@@ -157,8 +157,8 @@ ensure_packaging_tools() {
 }
 
 ensure_package_test_tools() {
-    command -v dh >/dev/null && command -v lowdown >/dev/null && command -v lintian >/dev/null &&
-        command -v debootstrap >/dev/null || install_packages debhelper debootstrap lintian lowdown
+    hash debootstrap dh lintian lowdown systemd-nspawn 2>/dev/null ||
+        install_packages debhelper debootstrap lintian lowdown systemd-container
 }
 
 # install_crate NAME VERSION: without optimisation, because compiling takes longer than any use of it.

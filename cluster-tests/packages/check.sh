@@ -2,12 +2,14 @@
 # usage: check.sh BINARIES [NEXT_BINARIES]
 #
 # Packs the programs, checks the packages with lintian, and uses them in a new Debian root directory with its
-# own network and processes. Without NEXT_BINARIES, the upgrade is to a copy with another version number.
-# Needs root. Run it in the root of the repository.
+# own network and processes, without and with systemd. Without NEXT_BINARIES, the upgrade is to a copy with
+# another version number. Needs root. Run it in the root of the repository.
 set -euo pipefail
 
 work=$(mktemp -d /var/tmp/fleet-packages.XXXXXX)
-trap 'rm -rf --one-file-system -- "$work"' EXIT
+cgroups=()
+trap 'remove_cgroups; rm -rf --one-file-system -- "$work"' EXIT
+remove_cgroups() { [ ${#cgroups[@]} -eq 0 ] || find "${cgroups[@]}" -depth -type d -delete; }
 root=$work/root
 next=${2:-$work/next}
 export DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 # saves minutes
@@ -48,5 +50,38 @@ inside() {
     ' - "$root" "$1"
 }
 
+# boot STEP [OPTION...]: starts systemd in the root, runs a step of inside.sh as a service, and shuts down.
+boot() {
+    local status=0
+    (
+        for cgroup in "${cgroups[@]}"; do echo "$BASHPID" >"$cgroup/cgroup.procs"; done
+        exec timeout 300 systemd-nspawn --quiet --directory "$root" --register=no --keep-unit --private-network \
+            --link-journal=no --console=passive "${@:2}" --boot -- "systemd.wants=check@$1.service"
+    ) >"$work/log" 2>&1 || status=$?
+    cat "$root/srv/$1.log" || tail "$work/log"
+    [ "$status" -eq 0 ] && [ -e "$root/srv/$1.passed" ]
+}
+
+cat >"$root/etc/systemd/system/check@.service" <<'UNIT'
+[Unit]
+After=fleetd.service
+SuccessAction=poweroff
+FailureAction=poweroff
+[Service]
+Type=exec
+User=root
+ExecStart=bash -c 'bash /srv/inside.sh %i >/srv/%i.log 2>&1 && touch /srv/%i.passed'
+UNIT
+# systemd-nspawn creates its cgroups below those that it is started in. They must have the same name.
+for hierarchy in /sys/fs/cgroup{,/systemd,/unified}; do
+    [ -e "$hierarchy/cgroup.procs" ] || continue
+    cgroups+=("$hierarchy/${work##*/}")
+    mkdir "${cgroups[-1]}"
+done
+
 inside install
-inside use --net
+inside try_without_systemd --net
+# Only replacing the supervisor needs this system call.
+boot run_package --system-call-filter=pidfd_getfd
+boot after_reboot
+boot run_archive --system-call-filter=pidfd_getfd

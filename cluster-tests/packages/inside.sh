@@ -2,7 +2,7 @@
 # The steps of check.sh that run in the new root directory.
 set -euo pipefail
 
-readonly URL=http://web.prod.hello.localhost:8080/
+URL=http://web.prod.hello.localhost/
 
 # retry COMMAND...: repeats a command for up to a minute, until it succeeds.
 retry() {
@@ -15,7 +15,7 @@ retry() {
 
 install() {
     # Only the packages and what they recommend, and tools for the checks.
-    apt-get install -y -qq --no-install-recommends man-db procps systemd >/dev/null
+    apt-get install -y -qq --no-install-recommends man-db procps systemd systemd-sysv >/dev/null
     # shellcheck disable=SC2046 # one word per package
     apt-get install -y -qq --no-install-recommends /srv/packages/first/*.deb \
         $(dpkg-deb --field /srv/packages/first/fleetd_*.deb Recommends | tr -d ,) >/dev/null
@@ -26,10 +26,8 @@ install() {
     fleetd --config /etc/fleet/fleetd.toml check
 }
 
-# Each container has a keeper, which ends with it.
-frontends() { pgrep -f 'fleetd keep'; }
-
-use() {
+try_without_systemd() {
+    URL=http://web.prod.hello.localhost:8080/
     ip link set lo up
     fleetd --dev 2>/srv/fleetd.log &
     trap '[ $? -eq 0 ] || tail /srv/fleetd.log; ! command -v fleetd >/dev/null || fleetd stop --all' EXIT
@@ -40,34 +38,84 @@ use() {
     cp /srv/busybox .
     printf '%s\n' 'FROM scratch' 'COPY . /' 'EXPOSE 8000' 'CMD ["/busybox", "httpd", "-f", "-p", "8000"]' >Dockerfile
     fleet init
-    fleet apps create hello
-    fleet deploy
-    curl -fsS "$URL" | grep 'Hello from the package'
-    upgrade_under_load
+    deploy
+    upgrade /usr/bin dpkg -i /srv/packages/next/*.deb
     remove
 }
 
-upgrade_under_load() {
+run_package() {
+    dpkg -i /srv/packages/first/*.deb
+    start_service
+    upgrade /usr/bin dpkg -i /srv/packages/next/*.deb
+    under_load systemctl restart fleetd
+    under_load systemctl kill --signal KILL fleetd
+}
+
+after_reboot() {
+    retry serves
+    remove
+    dpkg --purge fleet
+}
+
+run_archive() {
+    for version in first next; do
+        tar -xf /srv/packages/$version/*.tar.gz -C /srv/packages/$version --strip-components 1
+    done
+    /srv/packages/first/install.sh
+    start_service
+    upgrade /usr/local/bin /srv/packages/next/install.sh
+}
+
+# Deploys a plain process, because systemd-nspawn does not allow containers in it.
+start_service() {
+    systemctl enable --now fleetd
+    retry fleet node status
+    fleet node init --domain localhost >/dev/null
+    cd /srv/hello
+    rm -f Dockerfile
+    # shellcheck disable=SC2016 # the app's shell expands it
+    printf '%s\n' 'services:' '  web:' '    command: exec ./busybox httpd -f -p $PORT' '    port: 8000' >fleet.yml
+    deploy
+}
+
+deploy() {
+    fleet apps create hello
+    fleet deploy
+    serves
+}
+
+serves() { curl -fsS -m 10 "$URL" | grep 'Hello from the package'; }
+
+frontends() { pgrep --oldest --full 'busybox httpd'; }
+
+# upgrade DIRECTORY COMMAND...: the command must replace all processes by the program in the directory.
+upgrade() {
+    under_load "${@:2}"
+    for process in '--(dev|config)' hold control ingress; do
+        retry test "/proc/$(pgrep --newest -f "fleetd $process")/exe" -ef "$1/fleetd"
+    done
+    fleet node list | grep -F "$("$1/fleetd" --version | cut -d ' ' -f 2)"
+}
+
+# under_load COMMAND...: no request may fail and no frontend may restart.
+under_load() {
     local before sent failed
     before=$(frontends)
-    [ -n "$before" ]
-    while [ ! -e /srv/upgraded ]; do
+    rm -f /srv/done
+    while [ ! -e /srv/done ]; do
         curl -s -m 10 -o /dev/null -w '%{http_code}\n' "$URL" || true
     done >/srv/responses &
-    dpkg -i /srv/packages/next/*.deb
+    retry test -s /srv/responses
+    "$@"
     retry fleet cluster status --check
-    touch /srv/upgraded
+    touch /srv/done
     wait $!
     sent=$(wc -l </srv/responses)
     failed=$(grep -cv '^200$' /srv/responses || true)
-    echo "requests during the upgrade: $sent, failed: $failed"
+    echo "requests during ${*:1:2}: $sent, failed: $failed"
     [ "$sent" -gt 0 ] && [ "$failed" -eq 0 ] || exit 1
     [ "$(frontends)" = "$before" ]
     echo "the frontends have the same pids"
-    for process in --dev hold control ingress; do
-        retry test "/proc/$(pgrep --newest -f "fleetd $process")/exe" -ef /usr/bin/fleetd
-    done
-    fleet node list | grep -F "$(fleetd --version | cut -d ' ' -f 2)"
 }
 
 remove() {

@@ -89,7 +89,8 @@ fn install(directory: &Directory, file: &str) -> &'static str {
             "uv && UV_PROJECT_ENVIRONMENT=/usr/local uv sync --frozen --no-dev --inexact"
         }
         (_, Some(_)) => {
-            "poetry && POETRY_VIRTUALENVS_CREATE=false poetry install --only main --no-root"
+            "poetry poetry-plugin-export && poetry export --without-hashes -o /tmp/requirements.txt \
+             && pip install --no-cache-dir -r /tmp/requirements.txt"
         }
         (_, None) => "uv && uv pip install --system -r pyproject.toml",
     }

@@ -6,6 +6,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
+use super::balancer_ports::fixture::until;
 use super::control::MockControl;
 use super::harness::{HOST, Ingress, Setup, TIMEOUT, start_ingress, table, unbuffered};
 use super::mock_upstream::MockUpstream;
@@ -85,6 +86,8 @@ async fn without_space_or_after_a_write_error_the_rest_is_streamed() {
         setup.buffers.disk = disk;
         let ingress = setup.serve(&control, table(1, &[&upstream])).await;
         if !writable {
+            // Saving the table would create the directory again.
+            until(async || ingress.table.exists()).await;
             std::fs::remove_dir_all(ingress.table.parent().unwrap()).unwrap();
         }
         let mut client = ingress.connect().await;

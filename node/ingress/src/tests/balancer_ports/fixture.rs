@@ -145,7 +145,7 @@ pub(super) async fn within<T>(future: impl Future<Output = T>) -> T {
         .expect("timed out")
 }
 
-pub(super) async fn until(mut condition: impl AsyncFnMut() -> bool) {
+pub(crate) async fn until(mut condition: impl AsyncFnMut() -> bool) {
     let mut ticks = tokio::time::interval(Duration::from_millis(10));
     within(async {
         while !condition().await {

@@ -32,6 +32,8 @@ pub(crate) struct MessageWriter<B: Body> {
     suffix: &'static [u8],
     /// The buffers contain the end of the message.
     ended: bool,
+    /// The end of the message has also left the buffer of the stream, which TLS has.
+    flushed: bool,
     /// Returned once the buffers have been written.
     error: Option<WriteError<B::Error>>,
 }
@@ -57,6 +59,7 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
             data: Bytes::new(),
             suffix: b"",
             ended: true,
+            flushed: true,
             error: None,
         }
     }
@@ -71,13 +74,14 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
     ) {
         write(&mut self.prefix);
         self.ended = length == Length::Bytes(0);
+        self.flushed = false;
         (self.remaining, self.trailers) = (length, trailers);
         self.body = Some(body);
     }
 
-    /// Returns whether the whole message has been written.
+    /// Returns whether the whole message has been sent.
     pub(crate) fn is_done(&self) -> bool {
-        self.ended && self.is_written()
+        self.flushed
     }
 
     /// Writes as much as possible. Returns `Ready` when the message is complete.
@@ -104,6 +108,7 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
                 self.body = None;
             }
             ready!(Pin::new(&mut *io).poll_flush(cx)).map_err(WriteError::Io)?;
+            self.flushed = self.ended;
             return match pending {
                 true => Poll::Pending,
                 false => Poll::Ready(Ok(())),
@@ -306,6 +311,21 @@ mod tests {
             let end = if error { "" } else { "0\r\n\r\n" };
             assert_eq!(io.0, [format!("head 3\r\none\r\n3\r\ntwo\r\n{end}")]);
         }
+    }
+
+    #[tokio::test]
+    async fn a_message_is_not_done_until_the_stream_is_flushed() {
+        let (local, mut remote) = tokio::io::duplex(2);
+        let mut io = tokio::io::BufWriter::new(local);
+        let mut writer = MessageWriter::idle();
+        let body = http_body_util::Full::new(Bytes::from("abc"));
+        writer.start(body, Length::Bytes(3), Vec::new(), |_| {});
+        let mut cx = Context::from_waker(std::task::Waker::noop());
+        assert!(writer.poll(&mut io, &mut cx).is_pending());
+        assert!(!writer.is_done());
+        remote.read_u16().await.unwrap();
+        assert!(writer.poll(&mut io, &mut cx).is_ready());
+        assert!(writer.is_done());
     }
 
     #[tokio::test]

@@ -25,6 +25,8 @@ done
 mkdir -p "$prefix/bin" "$prefix/share" 2>/dev/null || true
 [ -w "$prefix/bin" ] || fail "cannot write to $prefix; use sudo, or set PREFIX"
 
+[ -e "$prefix/bin/fleetd" ] && is_upgrade=true || is_upgrade=false
+
 # A rename replaces a program completely or not at all, also while it runs.
 for program in $programs; do
     install -m 755 "bin/$program" "$prefix/bin/.$program.new"
@@ -57,10 +59,13 @@ if [ -d /etc/systemd/system ]; then
     mv $unit.new $unit
     [ ! -d /run/systemd/system ] || systemctl daemon-reload
 fi
-# With "later", `fleet cluster upgrade` restarts the nodes one by one.
-[ "${FLEETD_UPGRADE:-}" = later ] || "$prefix/bin/fleetd" upgrade
 for program in buildah runc ip nft; do
     command -v "$program" >/dev/null || echo "To run containers, also install $program."
 done
-echo "To try fleet on this machine: fleetd --dev"
-echo "To run a node: edit /etc/fleet/fleetd.toml, then systemctl enable --now fleetd"
+if ! $is_upgrade; then
+    echo "To try fleet on this machine: fleetd --dev"
+    echo "To run a node: edit /etc/fleet/fleetd.toml, then systemctl enable --now fleetd"
+elif [ "${FLEETD_UPGRADE:-}" != later ]; then
+    # With "later", `fleet cluster upgrade` restarts the nodes one by one.
+    "$prefix/bin/fleetd" upgrade
+fi

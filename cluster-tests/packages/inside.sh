@@ -86,7 +86,11 @@ deploy() {
 
 serves() { curl -fsS -m 10 "$URL" | grep 'Hello from the package'; }
 
-frontends() { pgrep --oldest --full 'busybox httpd'; }
+# The pids of the servers, without the children that handle their requests.
+frontends() {
+    ps -C busybox -o pid=,ppid= |
+        awk '{ parent[$1] = $2 } END { for (pid in parent) if (!(parent[pid] in parent)) print pid }' | sort
+}
 
 # upgrade DIRECTORY COMMAND...: the command must replace all processes by the program in the directory.
 upgrade() {
@@ -101,6 +105,7 @@ upgrade() {
 under_load() {
     local before sent failed
     before=$(frontends)
+    [ "$(wc -w <<<"$before")" -eq 2 ]
     rm -f /srv/done
     while [ ! -e /srv/done ]; do
         curl -s -m 10 -o /dev/null -w '%{http_code}\n' "$URL" || true

@@ -1,5 +1,6 @@
-//! The clap definitions of all commands. `grammar` has already put the words in canonical order.
-//! clap checks options, converts values and writes the help pages.
+//! The clap definitions of all commands. In `fleet apps list`, `apps` is the noun and `list` is the
+//! verb. `grammar` has already put the words in canonical order. clap checks options, converts
+//! values and writes the help pages.
 
 mod autoscaling;
 mod balancer;
@@ -32,7 +33,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 pub use autoscaling::{AutoscalingVerb, Policy, Target, TargetOptions};
 pub use balancer::BalancerVerb;
 pub use certificate::{CertificateAdd, CertificateVerb, Challenge};
-pub use cluster::{BackupArgs, BackupVerb, CaVerb, ClusterVerb, Every, RecoverFrom};
+pub use cluster::{BackupArgs, BackupInterval, BackupVerb, CaVerb, ClusterVerb, RecoverFrom};
 pub use environment::{
     ChangeOptions, CreateArgs, EnvironmentVerb, MaskVerb, SetArgs, UnloadArgs, VariableVerb,
 };
@@ -341,7 +342,7 @@ pub(crate) static COMMANDS: LazyLock<clap::Command> = LazyLock::new(Cli::command
 /// Returns the command tree, including `env` in the form that users type.
 #[must_use]
 pub fn tree() -> clap::Command {
-    let typed = clap::Command::new("env")
+    let env_command = clap::Command::new("env")
         .about("Environments (env VERB ENV, env ENV VERB) and their variables (env set)")
         .after_help(
             "Without a verb: the variables of the default environment, or of -e ENV.\n\
@@ -352,7 +353,7 @@ pub fn tree() -> clap::Command {
         .get_subcommands()
         .filter(|verb| verb.get_name() != "list")
         .cloned();
-    let typed = EnvironmentVerb::augment_subcommands(typed).subcommands(variables);
+    let env_command = EnvironmentVerb::augment_subcommands(env_command).subcommands(variables);
     let root = COMMANDS.clone();
     // The grammar rewrites `fleet rollback` to `releases rollback`. This copy of the verb only
     // serves help and completion.
@@ -362,7 +363,7 @@ pub fn tree() -> clap::Command {
         let order = releases.map_or(0, clap::Command::get_display_order);
         verb.clone().display_order(order)
     });
-    examples::add(root.subcommand(typed).subcommands(rollback))
+    examples::add(root.subcommand(env_command).subcommands(rollback))
 }
 
 /// Parses canonical words (without the program's name).

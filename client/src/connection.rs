@@ -52,7 +52,7 @@ pub(crate) struct Target {
     pub(crate) ca_fingerprints: Vec<String>,
     /// The default app.
     pub(crate) app: Option<String>,
-    /// The source of these values, for error messages.
+    /// The source of these values, such as `context home`, for error messages.
     pub(crate) origin: String,
 }
 
@@ -139,7 +139,7 @@ impl Connection {
     ) -> Result<A> {
         let start = Instant::now();
         let deadline = start + self.timeout.unwrap_or(CALL_TIMEOUT);
-        let last_round = start + self.timeout.unwrap_or(RETRY_WINDOW);
+        let retry_until = start + self.timeout.unwrap_or(RETRY_WINDOW);
         let mut failed = FailedAttempts::default();
         let mut backoff = MIN_BACKOFF;
         loop {
@@ -153,7 +153,7 @@ impl Connection {
                     return Err(failed.into_failure(kind, &self.addresses));
                 }
             }
-            if Instant::now() + backoff >= last_round.min(deadline) {
+            if Instant::now() + backoff >= retry_until.min(deadline) {
                 return Err(failed.into_failure(kind, &self.addresses));
             }
             tokio::time::sleep(backoff).await;

@@ -7,11 +7,12 @@ mod tests;
 use std::collections::BTreeMap;
 
 /// The maximum number of line numbers in one warning.
-const MAX_LISTED: usize = 5;
+const MAX_LISTED_LINES: usize = 5;
 
+/// Escape sequences, each with the character that it stands for.
 type Escapes = &'static [(&'static str, char)];
 
-const DOUBLE_QUOTED: Escapes = &[
+const DOUBLE_QUOTE_ESCAPES: Escapes = &[
     ("\\n", '\n'),
     ("\\r", '\r'),
     ("\\t", '\t'),
@@ -19,7 +20,7 @@ const DOUBLE_QUOTED: Escapes = &[
     ("\\$", '$'),
     ("\\\\", '\\'),
 ];
-const SINGLE_QUOTED: Escapes = &[("'\\''", '\''), ("\\'", '\'')];
+const SINGLE_QUOTE_ESCAPES: Escapes = &[("'\\''", '\''), ("\\'", '\'')];
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
@@ -62,11 +63,11 @@ impl File {
         self.warnings.iter().map(|(message, lines)| {
             let listed: Vec<_> = lines
                 .iter()
-                .take(MAX_LISTED)
+                .take(MAX_LISTED_LINES)
                 .map(usize::to_string)
                 .collect();
             let plural = if lines.len() > 1 { "s" } else { "" };
-            let more = if lines.len() > MAX_LISTED {
+            let more = if lines.len() > MAX_LISTED_LINES {
                 ", ..."
             } else {
                 ""
@@ -101,10 +102,10 @@ impl File {
         };
         let body = &start[1..];
         let read = match quote {
-            '"' => quoted(body, quote, DOUBLE_QUOTED),
+            '"' => quoted(body, quote, DOUBLE_QUOTE_ESCAPES),
             // Try without escapes first, so that the backslash in 'C:\dir\' does not escape the
             // closing quote.
-            '\'' => quoted(body, quote, &[]).or_else(|| quoted(body, quote, SINGLE_QUOTED)),
+            '\'' => quoted(body, quote, &[]).or_else(|| quoted(body, quote, SINGLE_QUOTE_ESCAPES)),
             _ => quoted(body, quote, &[]),
         };
         let Some((value, rest)) = read else {
@@ -142,6 +143,7 @@ impl File {
         value.to_owned()
     }
 
+    /// Warns about `$NAME`, which other tools would expand.
     fn check_references(&mut self, text: &str, line: usize) {
         let starts_name = |c: char| c.is_ascii_alphabetic() || "_{(".contains(c);
         let mut dollars = text.match_indices('$').map(|(at, _)| text.split_at(at));
@@ -180,7 +182,10 @@ pub(crate) fn line(name: &str, value: &str) -> String {
     }
     let mut line = format!("{name}=\"");
     for c in value.chars() {
-        match DOUBLE_QUOTED.iter().find(|(_, escaped)| *escaped == c) {
+        match DOUBLE_QUOTE_ESCAPES
+            .iter()
+            .find(|(_, escaped)| *escaped == c)
+        {
             Some((escape, _)) => line.push_str(escape),
             None => line.push(c),
         }

@@ -2,14 +2,14 @@
 //!
 //! Every suggestion is parsed before it is shown, so it never leads to another unknown command.
 
-mod fault;
+mod mistake;
 mod table;
 mod translate;
 mod words;
 
 use std::collections::BTreeSet;
 
-use self::fault::Fault;
+use self::mistake::Mistake;
 use self::translate::Match;
 use self::words::Words;
 use crate::args::tree;
@@ -37,16 +37,16 @@ impl Suggestion {
     }
 }
 
-/// Returns the hint for a line, if a command fits.
+/// Returns a hint with the command that the user probably meant, if there is one.
 pub(crate) fn hint(argv: &[String]) -> Option<String> {
     let argv = match argv {
         [first, rest @ ..] if first == "help" => [rest, &["--help".to_owned()]].concat(),
         _ => argv.to_vec(),
     };
-    let fault = Fault::find(&argv)?;
+    let mistake = Mistake::find(&argv)?;
     let suggestion = correct(&argv, MAX_CORRECTIONS)?;
-    let prefix = match fault {
-        Fault::NotYet => "meanwhile",
+    let prefix = match mistake {
+        Mistake::NotAvailable => "meanwhile",
         _ if suggestion.is_guess => "did you mean",
         _ => "use",
     };
@@ -57,9 +57,10 @@ pub(crate) fn hint(argv: &[String]) -> Option<String> {
     })
 }
 
+/// Returns a line that parses, made from `argv` with at most `corrections` corrections.
 fn correct(argv: &[String], corrections: u32) -> Option<Suggestion> {
     let argv = translate::flags(argv);
-    let Some(fault) = Fault::find(&argv) else {
+    let Some(mistake) = Mistake::find(&argv) else {
         return Some(Suggestion::new(argv));
     };
     let corrections_left = corrections.checked_sub(1)?;
@@ -67,17 +68,17 @@ fn correct(argv: &[String], corrections: u32) -> Option<Suggestion> {
     let command_length = command_of(&words.positionals).len();
     let translated = |match_mode| {
         let suggestion = translate::command(&words, command_length, match_mode)?;
-        // If the only fault is an unknown flag, suggest another command only if it accepts that
+        // If the only mistake is an unknown flag, suggest another command only if it accepts that
         // flag.
-        match &fault {
-            Fault::Flag { flag, .. } => suggestion.argv.contains(flag).then_some(suggestion),
+        match &mistake {
+            Mistake::Flag { flag, .. } => suggestion.argv.contains(flag).then_some(suggestion),
             _ => Some(suggestion),
         }
     };
     let without_colon = || correct(&words::split_colon(&argv)?, corrections_left);
-    let misspelt = || match &fault {
-        Fault::Word(word) => replace_word(&argv, word, corrections_left),
-        Fault::Flag { flag, nearest } => {
+    let misspelt = || match &mistake {
+        Mistake::Word(word) => replace_word(&argv, word, corrections_left),
+        Mistake::Flag { flag, nearest } => {
             let suggestion = correct(
                 &words::replace(&argv, flag, nearest.as_ref()?),
                 corrections_left,
@@ -87,18 +88,22 @@ fn correct(argv: &[String], corrections: u32) -> Option<Suggestion> {
                 ..suggestion
             })
         }
-        Fault::NotYet | Fault::Other => None,
+        Mistake::NotAvailable | Mistake::Other => None,
     };
     translated(Match::Exact)
         .or_else(without_colon)
         .or_else(misspelt)
-        .or_else(|| translated(Match::Misspelt).filter(|_| fault != Fault::Other))
+        .or_else(|| translated(Match::Misspelt).filter(|_| mistake != Mistake::Other))
         .or_else(|| translated(Match::FirstWord))
 }
 
 /// Tries the synonyms of an unknown word, then the commands with the most similar spelling.
 fn replace_word(argv: &[String], word: &str, corrections_left: u32) -> Option<Suggestion> {
-    let mut names = BTreeSet::from_iter(table::UNLISTED.iter().map(|name| (*name).to_owned()));
+    let mut names = BTreeSet::from_iter(
+        table::UNLISTED_COMMANDS
+            .iter()
+            .map(|name| (*name).to_owned()),
+    );
     collect_names(&tree(), &mut names);
     let lowercase = word.to_lowercase();
     let synonyms = table::SYNONYMS.iter().filter(|set| set.contains(&word));
@@ -110,16 +115,16 @@ fn replace_word(argv: &[String], word: &str, corrections_left: u32) -> Option<Su
     let mut candidates: Vec<_> = synonyms
         .chain(similar)
         .map(|(distance, name)| (distance, name, words::replace(argv, word, name)))
-        .map(|(distance, name, argv)| (distance, Fault::find(&argv), name, argv))
-        .filter(|(_, fault, name, _)| *fault != Some(Fault::Word((*name).to_owned())))
+        .map(|(distance, name, argv)| (distance, Mistake::find(&argv), name, argv))
+        .filter(|(_, mistake, name, _)| *mistake != Some(Mistake::Word((*name).to_owned())))
         .collect();
-    candidates.sort_by_key(|(distance, fault, ..)| (*distance, fault.is_some()));
+    candidates.sort_by_key(|(distance, mistake, ..)| (*distance, mistake.is_some()));
     candidates
         .into_iter()
-        .find_map(|(distance, fault, _, argv)| {
+        .find_map(|(distance, mistake, _, argv)| {
             let help = || {
                 let mut command = command_of(&Words::new(&argv).positionals);
-                let exists = fault != Some(Fault::NotYet) && !command.is_empty();
+                let exists = mistake != Some(Mistake::NotAvailable) && !command.is_empty();
                 command.push("--help".to_owned());
                 exists.then(|| Suggestion::new(command))
             };
@@ -136,9 +141,10 @@ fn collect_names(command: &clap::Command, names: &mut BTreeSet<String>) {
     }
 }
 
-/// Returns the command that the positionals start with, as its help page names it, or nothing.
+/// Returns the command that the positionals start with, as its help page names it. The result is
+/// empty if they start with no command.
 fn command_of(positionals: &[String]) -> Vec<String> {
-    // The longest is `env NAME autoscaling VERB`.
+    // The longest command has four words: `env NAME autoscaling VERB`.
     let canonical = (1..=positionals.len().min(4)).rev().find_map(|length| {
         grammar::canonical(&[&positionals[..length], &["--help".to_owned()]].concat()).ok()
     });

@@ -1,4 +1,4 @@
-//! Works out the `fleet.yml` and the Dockerfile that a directory needs, for `fleet init`.
+//! Generates the `fleet.yml` and the Dockerfile that a directory needs, for `fleet init`.
 
 mod detect;
 mod directory;
@@ -15,12 +15,14 @@ use std::{fmt::Write as _, path::Path};
 use self::{directory::Directory, procfile::Process, stack::Stack};
 use crate::failure::{Failure, Result};
 
-/// Secrets, and what the build installs or compiles again.
+/// The generated `.dockerignore`. It excludes secrets, and files that the build installs or
+/// compiles again.
 const DOCKERIGNORE: &str =
     "**/.env\n**/.env.*\n**/__pycache__\n**/node_modules\n.venv\ntarget\nvenv\n";
 
-/// Heroku's users define these processes for `heroku run`. They would exit at once.
-const INTERACTIVE: [&str; 2] = ["console", "rake"];
+/// Procfile processes that Heroku's users define for `heroku run`. As services they would exit at
+/// once, so they get `scale: 0`.
+const INTERACTIVE_PROCESSES: [&str; 2] = ["console", "rake"];
 
 /// What was found in a directory, and the files to write into it.
 #[derive(Debug, Default)]
@@ -29,10 +31,11 @@ pub(crate) struct Setup {
     pub(crate) files: Vec<(&'static str, String)>,
 }
 
-/// `port` overrides the detected port. A directory that has a manifest gets no files.
+/// Detects the app in `path` and returns the files to write. `port` overrides the detected port. A
+/// directory that has a manifest gets no files.
 pub(crate) fn plan(path: &Path, port: Option<u16>) -> Result<Setup> {
     let directory = Directory::open(path)?;
-    if let Some(name) = directory.first(&["fleet.yml", "convox.yml"]) {
+    if let Some(name) = directory.first_existing(&["fleet.yml", "convox.yml"]) {
         return Ok(Setup {
             findings: vec![format!("{name}: the directory is ready")],
             files: Vec::new(),
@@ -45,11 +48,13 @@ pub(crate) fn plan(path: &Path, port: Option<u16>) -> Result<Setup> {
     let mut findings = vec![stack.finding.clone()];
     if !processes.is_empty() {
         let names = processes.iter().map(|process| match process.name.as_str() {
-            name if INTERACTIVE.contains(&name) => format!("{name} (not started)"),
+            name if INTERACTIVE_PROCESSES.contains(&name) => format!("{name} (not started)"),
             name => name.to_owned(),
         });
         findings.push(format!("Procfile: {}", Vec::from_iter(names).join(", ")));
     }
+    // The process `release` is not a service: it becomes the command that runs once for each
+    // deploy.
     let is_release = |process: &&Process| process.name == "release";
     let release = processes.iter().find(is_release);
     let mut services: Vec<_> = processes
@@ -70,7 +75,7 @@ pub(crate) fn plan(path: &Path, port: Option<u16>) -> Result<Setup> {
     let mut files = Vec::from_iter(stack.dockerfile.clone().map(|text| ("Dockerfile", text)));
     if !files.is_empty() && !directory.has(".dockerignore") {
         files.push((".dockerignore", DOCKERIGNORE.to_owned()));
-        if let Some(name) = directory.first(&[".env.production", ".env"]) {
+        if let Some(name) = directory.first_existing(&[".env.production", ".env"]) {
             findings.push(format!(
                 "{name}: not uploaded; use fleet env set, or edit .dockerignore if the build needs it"
             ));
@@ -90,6 +95,8 @@ fn web_command(stack: &Stack) -> Result<Option<&str>> {
     }
 }
 
+/// Returns the text of `fleet.yml`. Each service is a name and its command, or `None` for the
+/// image's command.
 fn manifest(services: &[(&str, Option<&str>)], release: Option<&Process>, port: u16) -> String {
     let mut text = "# `man fleet.yml` lists all keys.\nservices:\n".to_owned();
     for (name, command) in services {
@@ -100,7 +107,7 @@ fn manifest(services: &[(&str, Option<&str>)], release: Option<&Process>, port: 
         // As on Heroku, only `web` gets requests. Other processes may not be safe to run twice.
         let _ = match *name {
             "web" => writeln!(text, "    port: {port}"),
-            name if INTERACTIVE.contains(&name) => writeln!(text, "    scale: 0"),
+            name if INTERACTIVE_PROCESSES.contains(&name) => writeln!(text, "    scale: 0"),
             _ => writeln!(text, "    scale: 1"),
         };
     }

@@ -56,12 +56,13 @@ pub async fn run(argv: &[String], mut invocation: Invocation) -> Exit {
             return Exit::Usage;
         }
     };
-    // A line has no command if `status` completes it.
+    // A line without a command, such as `fleet -a shop`, is detected by appending `status` and
+    // parsing it. Such a line prints the status and, as text, suggests the next step.
     let with_status = args::parse(&[&words[..], &["status".to_owned()]].concat());
     let without_command = with_status
         .ok()
         .filter(|cli| matches!(cli.noun, Noun::Status));
-    let suggests = without_command
+    let suggest_next_step = without_command
         .as_ref()
         .is_some_and(|cli| cli.globals.output != Format::Json);
     let cli = match without_command.map_or_else(|| args::parse(&words), Ok) {
@@ -70,7 +71,7 @@ pub async fn run(argv: &[String], mut invocation: Invocation) -> Exit {
     };
     let console = Console::new(&mut invocation, cli.globals.output);
     let mut session = session::Session::new(cli.globals, console, invocation);
-    let result = match suggests {
+    let result = match suggest_next_step {
         true => Box::pin(commands::status_and_next_step(&mut session)).await,
         false => commands::run(&mut session, cli.noun).await,
     };

@@ -33,11 +33,11 @@ pub(crate) async fn wait(session: &mut Session, target: WaitTarget) -> Result<Pr
 ///
 /// # Errors
 /// As for [`wait`]. Ctrl-C, a lost connection and `--timeout` end the wait with exit code 6, and
-/// the hint shows `reattach`, the command that resumes waiting. The rollout continues.
+/// the hint shows `reattach_command`, the command that resumes waiting. The rollout continues.
 pub(crate) async fn rollout(
     session: &mut Session,
     target: WaitTarget,
-    reattach: &str,
+    reattach_command: &str,
     verbose: bool,
 ) -> Result<ProgressLine> {
     let style = if verbose {
@@ -55,7 +55,7 @@ pub(crate) async fn rollout(
     };
     result.map_err(|mut failure| {
         if failure.exit == Exit::TimedOut {
-            failure.hint = Some(format!("to follow it: {reattach}"));
+            failure.hint = Some(format!("to follow it: {reattach_command}"));
         }
         failure
     })
@@ -86,6 +86,7 @@ enum Style {
     Log,
     /// The last line of a build, below the current task.
     LastLine,
+    /// A few lines about the whole promotion.
     Summary,
 }
 
@@ -130,21 +131,22 @@ struct Printer<'a> {
     /// The last printed text, to suppress repetitions.
     last_text: String,
     /// The source and text of the steps printed so far, to skip duplicates after a reconnect.
-    steps: BTreeSet<(String, String)>,
+    printed_steps: BTreeSet<(String, String)>,
     summary: Summary,
 }
 
 impl<'a> Printer<'a> {
     fn new(session: &'a mut Session, style: Style, target: &WaitTarget) -> Self {
         let console = &session.console;
-        let in_task = matches!(style, Style::LastLine | Style::Summary);
-        let bar = (console.stderr_is_terminal && !console.is_json() && !in_task).then(spinner);
+        let is_below_task = matches!(style, Style::LastLine | Style::Summary);
+        let bar =
+            (console.stderr_is_terminal && !console.is_json() && !is_below_task).then(spinner);
         Self {
             session,
             style,
             bar,
             last_text: String::new(),
-            steps: BTreeSet::new(),
+            printed_steps: BTreeSet::new(),
             summary: Summary::new(target),
         }
     }
@@ -153,7 +155,7 @@ impl<'a> Printer<'a> {
     fn set_resume_position(&self, target: &mut WaitTarget, line: &ProgressLine) {
         let index = match self.style {
             // One Raft log entry can produce several steps, of which only some may have arrived. So
-            // the entry is requested again, and `steps` suppresses the repeated ones.
+            // the entry is requested again, and `printed_steps` suppresses the repeated ones.
             Style::Steps => line.log_index.saturating_sub(1),
             _ => line.log_index,
         };
@@ -170,7 +172,7 @@ impl<'a> Printer<'a> {
             Style::LastLine => {
                 let console = &self.session.console;
                 console.task_details(&[format!("  {:.76}", line.text)]);
-                console.task_waits_for(Some(format!("{:.76}", line.text)));
+                console.set_task_wait_reason(Some(format!("{:.76}", line.text)));
                 Ok(())
             }
             Style::Steps | Style::Log => self.print_step(line),
@@ -181,7 +183,8 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Prints one step. Only a terminal shows the pending conditions between steps.
+    /// Prints one step, which is a line with a `source`. Only a terminal shows the pending
+    /// conditions between steps.
     fn print_step(&mut self, line: &ProgressLine) -> Result {
         if let Some(bar) = &self.bar {
             bar.set_message(escape(&pending(line)));
@@ -190,7 +193,7 @@ impl<'a> Printer<'a> {
             return Ok(());
         }
         let step = (line.source.clone(), line.text.clone());
-        if self.style == Style::Steps && !self.steps.insert(step) {
+        if self.style == Style::Steps && !self.printed_steps.insert(step) {
             return Ok(());
         }
         let text = match self.style {

@@ -19,6 +19,7 @@ pub(crate) struct Session {
     pub(crate) globals: Globals,
     pub(crate) console: Console,
     pub(crate) invocation: Invocation,
+    /// The connection, and the addresses and credentials from which it was created.
     connected: Option<(Arc<Connection>, Target)>,
 }
 

@@ -16,7 +16,7 @@ use futures::future::LocalBoxFuture;
 use crate::connection::{Connection, Method};
 use crate::failure::Result;
 
-/// In the order of the help page and of `env describe`.
+/// All settings, in the order of the help page and of `env describe`.
 pub(crate) static SETTINGS: &[Setting] = &[
     Setting {
         verb: "whitelist",
@@ -180,14 +180,14 @@ pub(crate) struct Setting {
     /// `ENV` and the name of the value, for usage lines.
     pub(crate) arguments: &'static str,
     pub(crate) about: &'static str,
-    /// The words after `fleet env`.
+    /// Two examples for the help page, without the leading `fleet env`.
     pub(crate) examples: [&'static str; 2],
     pub(crate) parser: Parser,
     /// Returns the value for the JSON of `env describe`. Its key is the verb, with `_` for `-`.
     /// `None` if the description has no such value, or has it under another key.
     pub(crate) json: fn(&EnvironmentDescription) -> Option<serde_json::Value>,
-    /// Returns the label and text of an extra row in `env describe`, if the value is not the default.
-    /// Settings that have a fixed row return `None`.
+    /// Returns the label and text of an extra row in `env describe`, if the value is not the
+    /// default. Settings that have a fixed row return `None`.
     pub(crate) row: fn(&EnvironmentDescription) -> Option<(&'static str, String)>,
 }
 

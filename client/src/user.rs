@@ -3,7 +3,7 @@
 use crate::invocation::Invocation;
 
 /// The maximum length of the user name and of the host name. The server accepts 128 bytes in total.
-const MAX_PART: usize = 63;
+const MAX_PART_LENGTH: usize = 63;
 
 /// Returns `user@host` in visible ASCII.
 pub(crate) fn name(invocation: &Invocation) -> String {
@@ -20,7 +20,12 @@ pub(crate) fn name(invocation: &Invocation) -> String {
 fn join(user: &str, host: &str) -> String {
     let (user, host) = user.split_once('@').unwrap_or((user, host));
     let visible = |c: char| if c.is_ascii_graphic() { c } else { '_' };
-    let clean = |part: &str| part.chars().map(visible).take(MAX_PART).collect::<String>();
+    let clean = |part: &str| {
+        part.chars()
+            .map(visible)
+            .take(MAX_PART_LENGTH)
+            .collect::<String>()
+    };
     format!("{}@{}", clean(user), clean(host))
 }
 

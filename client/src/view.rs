@@ -27,8 +27,8 @@ mod release;
 mod resource;
 mod service;
 mod snapshot;
+mod snapshot_summary;
 mod sql_script;
-mod summary;
 mod timer;
 mod token;
 mod variables;
@@ -42,7 +42,7 @@ pub(crate) use app::{AppList, AppView};
 pub(crate) use autoscaling::AutoscalingView;
 pub(crate) use backup::{BackupList, BackupView, RecoveredView, RestoredView};
 pub(crate) use balancer::BalancerList;
-pub(crate) use build::{BuildList, BuildLogView, BuildView, BuiltView};
+pub(crate) use build::{BuildList, BuildLogView, BuildView, CreatedBuildView};
 pub(crate) use certificate::{CertificateList, CertificateView};
 pub(crate) use cluster::ClusterView;
 pub(crate) use config::ConfigView;
@@ -102,7 +102,7 @@ fn role_names(roles: &[i32]) -> Vec<String> {
 }
 
 /// Returns the id and commit name of a release, as in `RBCDEFGHIJK (8ef9d2f)`. Either may be empty.
-pub(crate) fn label(id: &str, name: &str) -> String {
+pub(crate) fn release_label(id: &str, name: &str) -> String {
     match (id, name) {
         ("", only) | (only, "") => only.to_owned(),
         _ if id == name => id.to_owned(),
@@ -114,7 +114,7 @@ pub(crate) fn label(id: &str, name: &str) -> String {
 /// one value that scripts expect.
 fn release_cell(id: &str, name: &str, wide: bool, narrow: &str) -> String {
     if wide {
-        label(id, name)
+        release_label(id, name)
     } else {
         narrow.to_owned()
     }

@@ -86,8 +86,8 @@ pub enum BackupVerb {
     /// Show or set the interval of automatic backups
     Schedule {
         /// 60s to 8784h (a year), as 12h or 1d; or off
-        #[arg(value_parser = parse_every)]
-        every: Option<Every>,
+        #[arg(value_parser = parse_interval)]
+        every: Option<BackupInterval>,
         /// How many files each node keeps
         #[arg(long, value_name = "N", default_value_t = 7)]
         keep: u32,
@@ -101,14 +101,14 @@ pub enum BackupVerb {
 
 /// The interval of automatic backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Every {
+pub enum BackupInterval {
     Off,
-    Time(Duration),
+    Every(Duration),
 }
 
-fn parse_every(text: &str) -> Result<Every, String> {
+fn parse_interval(text: &str) -> Result<BackupInterval, String> {
     if text == "off" {
-        return Ok(Every::Off);
+        return Ok(BackupInterval::Off);
     }
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let number: u64 = digits
@@ -123,6 +123,6 @@ fn parse_every(text: &str) -> Result<Every, String> {
     };
     number
         .checked_mul(seconds)
-        .map(|seconds| Every::Time(Duration::from_secs(seconds)))
+        .map(|seconds| BackupInterval::Every(Duration::from_secs(seconds)))
         .ok_or_else(|| "too long".to_owned())
 }

@@ -150,7 +150,8 @@ impl CloneOptions {
 }
 
 impl CreateArgs {
-    /// Returns the first option of Anchor Fleet that this version does not support.
+    /// Returns the first given option that this version does not support. These options come from
+    /// Anchor Fleet, a platform whose commands fleet accepts.
     #[must_use]
     pub fn unsupported(&self) -> Option<&'static str> {
         [(self.ha, "--ha"), (self.size.is_some(), "--size")]

@@ -20,12 +20,14 @@ pub(super) fn add(root: Command) -> Command {
             _ => entries.push((line, Vec::new())),
         }
     }
-    add_below(root, "fleet", &entries)
+    add_recursively(root, "fleet", &entries)
 }
 
-fn add_below(command: Command, path: &str, entries: &[(&str, Vec<&str>)]) -> Command {
-    let own = entries.iter().find(|(name, _)| *name == path);
-    let examples = own
+/// Adds the examples to `command` and its subcommands. `path` is the words that name `command`, and
+/// each entry is such a path with its examples.
+fn add_recursively(command: Command, path: &str, entries: &[(&str, Vec<&str>)]) -> Command {
+    let own_entry = entries.iter().find(|(name, _)| *name == path);
+    let examples = own_entry
         .map(|(_, examples)| examples.clone())
         .unwrap_or_else(|| {
             // A group without an entry shows examples of its first verbs.
@@ -33,10 +35,10 @@ fn add_below(command: Command, path: &str, entries: &[(&str, Vec<&str>)]) -> Com
             let verbs = entries.iter().filter(|(name, _)| name.starts_with(&prefix));
             let mut examples: Vec<_> = verbs.map(|(_, examples)| examples).collect();
             examples.truncate(2);
-            let each = if examples.len() == 1 { 2 } else { 1 };
+            let examples_per_verb = if examples.len() == 1 { 2 } else { 1 };
             examples
                 .into_iter()
-                .flat_map(|all| all.iter().copied().take(each))
+                .flat_map(|all| all.iter().copied().take(examples_per_verb))
                 .collect()
         });
     let notes = command.get_after_help().map(|notes| format!("{notes}\n\n"));
@@ -51,10 +53,11 @@ fn add_below(command: Command, path: &str, entries: &[(&str, Vec<&str>)]) -> Com
             name => name,
         };
         let path = match (path, name) {
-            // `vars list`, which has flags, is typed as a bare `env`.
+            // Both `envs list` and `vars list` would get the path `fleet env list`. Only `vars
+            // list` has flags; its examples are under `fleet vars`.
             ("fleet env", "list") if verb.get_arguments().next().is_some() => "fleet vars".into(),
             _ => format!("{path} {name}"),
         };
-        add_below(verb, &path, entries)
+        add_recursively(verb, &path, entries)
     })
 }

@@ -1,4 +1,5 @@
-//! `key`.
+//! `key`. Hidden arguments exist for scripts written for Anchor Fleet, a platform whose commands
+//! fleet accepts.
 
 use clap::{Args, Subcommand};
 

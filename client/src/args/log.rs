@@ -70,7 +70,8 @@ pub struct LogsArgs {
     /// Only this release
     #[arg(long)]
     pub release: Option<String>,
-    // Accepted for Convox scripts. Both select the default behaviour of fleet.
+    // The next two options are accepted for scripts written for Convox, a platform whose commands
+    // fleet accepts. Both select the default behaviour of fleet.
     #[arg(long, hide = true, conflicts_with = "follow")]
     pub no_follow: bool,
     #[arg(long, hide = true)]
@@ -144,7 +145,7 @@ fn size(text: &str) -> Result<u64, &'static str> {
     super::whitelist::size(text).map_err(|_| "expected a size such as 500M or 1G")
 }
 
-/// Parses a time in Anchor Fleet's format (`+0000`) or in RFC 3339.
+/// Parses a time with an offset such as `+0000`, or in RFC 3339.
 fn timestamp(text: &str) -> Result<Timestamp, String> {
     strtime::parse("%Y-%m-%dT%H:%M:%S%z", text)
         .and_then(|parsed| parsed.to_timestamp())

@@ -1,4 +1,5 @@
-//! `registries`.
+//! `registries`. Hidden arguments exist for scripts written for Convox, a platform whose commands
+//! fleet accepts.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! `resources` and `database`.
+//! `resources` and `database`. Hidden arguments exist for scripts written for Convox, a platform
+//! whose commands fleet accepts.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

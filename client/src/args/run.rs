@@ -1,4 +1,5 @@
-//! Options of `run`.
+//! Options of `run`. Hidden arguments exist for scripts written for Convox, a platform whose
+//! commands fleet accepts.
 
 use std::collections::BTreeMap;
 

@@ -73,15 +73,15 @@ impl ScaleArgs {
         }
     }
 
-    /// Returns whether any value is given.
+    /// Returns whether the command changes anything. Otherwise it only prints the counts.
     #[must_use]
-    pub fn changes(&self) -> bool {
+    pub fn has_changes(&self) -> bool {
         self.count.is_some()
             || self
                 .service
                 .iter()
                 .chain(&self.others)
-                .any(|one| one.count.is_some())
+                .any(|target| target.count.is_some())
             || self.min.is_some()
             || self.max.is_some()
             || self.cpu.is_some()

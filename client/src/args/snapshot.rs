@@ -1,4 +1,5 @@
-//! `snapshot`.
+//! `snapshot`. Hidden arguments exist for scripts written for Anchor Fleet, a platform whose
+//! commands fleet accepts.
 
 use clap::{Args, Subcommand, ValueEnum};
 

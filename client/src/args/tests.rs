@@ -9,8 +9,8 @@ fn the_tree_is_consistent() {
 }
 
 fn parsed(line: &str) -> Result<Cli, clap::Error> {
-    let typed: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-    parse(&grammar::canonical(&typed).unwrap())
+    let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+    parse(&grammar::canonical(&words).unwrap())
 }
 
 #[test]
@@ -108,8 +108,8 @@ fn canonical_words_parse() {
         "context add home --address 127.0.0.1:7400 --ca-fingerprint mfrgg",
         "env list --timeout 10m -o json",
     ] {
-        let got = parsed(line);
-        assert!(got.is_ok(), "{line}: {}", got.unwrap_err());
+        let result = parsed(line);
+        assert!(result.is_ok(), "{line}: {}", result.unwrap_err());
     }
 }
 
@@ -156,11 +156,11 @@ fn aliases_have_help_pages() {
         "help switch",
         "help nodes",
     ] {
-        let got = parsed(line).unwrap_err();
+        let result = parsed(line).unwrap_err();
         assert_eq!(
-            got.kind(),
+            result.kind(),
             clap::error::ErrorKind::DisplayHelp,
-            "{line}: {got}"
+            "{line}: {result}"
         );
     }
 }

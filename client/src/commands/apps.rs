@@ -25,8 +25,8 @@ pub(super) async fn run(session: &mut Session, verb: AppVerb) -> Result {
         } => delete(session, name, no_confirm, no_snapshot).await,
         AppVerb::Info { name } => info(session, name).await,
         AppVerb::Cancel { name } => cancel(session, name).await,
-        AppVerb::Lock { name } => lock(session, name, true).await,
-        AppVerb::Unlock { name } => lock(session, name, false).await,
+        AppVerb::Lock { name } => set_locked(session, name, true).await,
+        AppVerb::Unlock { name } => set_locked(session, name, false).await,
     }
 }
 
@@ -106,14 +106,14 @@ async fn cancel(session: &mut Session, name: Option<String>) -> Result {
     receipt::report_with(session, response.receipt, message).await
 }
 
-async fn lock(session: &mut Session, name: Option<String>, on: bool) -> Result {
+async fn set_locked(session: &mut Session, name: Option<String>, locked: bool) -> Result {
     let request = SetLockedRequest {
         request_id: request_id(),
         app: name_or_default(session, name).await?,
-        on,
+        on: locked,
     };
     let response = session.write(AppsClient::set_locked, request).await?;
-    let verb = if on { "Locking" } else { "Unlocking" };
+    let verb = if locked { "Locking" } else { "Unlocking" };
     let message = |r: &Receipt| format!("{verb} {}... OK", r.app);
     receipt::report_with(session, response.receipt, message).await
 }

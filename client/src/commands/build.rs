@@ -14,7 +14,7 @@ use crate::args::{BuildArgs, DeployArgs};
 use crate::failure::{Failure, Result};
 use crate::progress;
 use crate::session::Session;
-use crate::view::BuiltView;
+use crate::view::CreatedBuildView;
 
 pub(super) async fn build(session: &mut Session, options: BuildArgs) -> Result {
     let view = create(session, options, Purpose::Build).await?;
@@ -24,7 +24,7 @@ pub(super) async fn build(session: &mut Session, options: BuildArgs) -> Result {
 pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result {
     let verbose = options.verbose;
     let view = create(session, options.build, Purpose::Deploy { verbose }).await;
-    let mut view = promotion::with_live_release(session, view).await?;
+    let mut view = promotion::with_live_release_hint(session, view).await?;
     let release = view.release_id.clone();
     let promoted = promotion::promote(session, release, options.promote, verbose);
     view.promotion = Some(promoted.await?);
@@ -41,7 +41,11 @@ enum Purpose {
 }
 
 /// Packs and uploads the directory, builds it, and prints the ids of the build and the release.
-async fn create(session: &mut Session, options: BuildArgs, purpose: Purpose) -> Result<BuiltView> {
+async fn create(
+    session: &mut Session,
+    options: BuildArgs,
+    purpose: Purpose,
+) -> Result<CreatedBuildView> {
     session.console.id_only = options.id;
     let directory = session.invocation.directory.join(&options.dir);
     if !directory.is_dir() {
@@ -81,7 +85,7 @@ async fn create(session: &mut Session, options: BuildArgs, purpose: Purpose) -> 
         progress::log(session, target, verbose).await?;
     }
     session.console.end_task("OK");
-    let view = BuiltView::from(&response);
+    let view = CreatedBuildView::from(&response);
     let console = &mut session.console;
     console.line(&format!("Build: {}", view.build_id))?;
     console.release_id(&view.release_id)?;

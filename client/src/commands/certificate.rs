@@ -11,7 +11,7 @@ use fleet_proto::v1::{
     OrderedCertificate, RemoveCertificateRequest,
 };
 
-use self::blocks::Blocks;
+use self::blocks::PemParts;
 use super::receipt::always_print_notices;
 use crate::args::{CertificateAdd, CertificateVerb, Challenge};
 use crate::connection::request_id;
@@ -34,22 +34,22 @@ async fn list(session: &mut Session) -> Result {
         stale: session.globals.stale,
     };
     let response = session.read(CertificatesClient::list, request).await?;
-    let list = CertificateList::at(&response.certificates, session.invocation.now_ms);
+    let list = CertificateList::as_of(&response.certificates, session.invocation.now_ms);
     session.console.print(&list, CertificateList::text)
 }
 
 async fn add(session: &mut Session, options: CertificateAdd) -> Result {
-    let (blocks, acme) = match options.acme {
-        true => (Blocks::default(), Some(acme_order(session, &options)?)),
+    let (pem, acme) = match options.acme {
+        true => (PemParts::default(), Some(acme_order(session, &options)?)),
         false => (blocks::read(session, &options)?, None),
     };
     let name = options.name;
     let request = AddCertificateRequest {
         request_id: request_id(),
         name: name.clone(),
-        certificate: blocks.certificate.into(),
-        chain: blocks.chain.into(),
-        private_key: blocks.key.into(),
+        certificate: pem.certificate.into(),
+        chain: pem.chain.into(),
+        private_key: pem.key.into(),
         replace: options.replace,
         force: options.force,
         acme,

@@ -1,4 +1,5 @@
-//! `configs` and `config get|set|unset`: the files of `configMounts`.
+//! `configs` and `config get|set|unset`: the files that the manifest key `configMounts` mounts into
+//! frontends.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -14,7 +15,7 @@ use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::ConfigFileList;
 
-/// The limit of the cluster. A larger input is not read to its end.
+/// The cluster's size limit for a config file. A larger input is not read to its end.
 const MAX_BYTES: usize = 256 * 1024;
 
 pub(super) async fn run(session: &mut Session, verb: ConfigFileVerb) -> Result {

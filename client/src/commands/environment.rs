@@ -64,7 +64,7 @@ async fn mutate<C, Q: Clone>(
 }
 
 /// Returns the fields that every mutation of an environment has.
-async fn target(session: &mut Session, environment: String) -> Result<EnvironmentRequest> {
+async fn base_request(session: &mut Session, environment: String) -> Result<EnvironmentRequest> {
     Ok(EnvironmentRequest {
         request_id: request_id(),
         app: session.app().await?,
@@ -115,25 +115,25 @@ async fn destroy(
     let message = format!("Environment {environment} is now being destroyed");
     let request = EnvironmentRequest {
         no_snapshot,
-        ..target(session, environment).await?
+        ..base_request(session, environment).await?
     };
     mutate(session, EnvironmentsClient::destroy, request, |_| message).await
 }
 
 async fn deactivate(session: &mut Session, environment: String) -> Result {
-    let request = target(session, environment).await?;
+    let request = base_request(session, environment).await?;
     let message = |receipt: &_| release::message(receipt, "deactivated in");
     mutate(session, EnvironmentsClient::deactivate, request, message).await
 }
 
 async fn cancel(session: &mut Session, environment: String) -> Result {
     let message = format!("The rollout in environment {environment} is now being reversed");
-    let request = target(session, environment).await?;
+    let request = base_request(session, environment).await?;
     mutate(session, EnvironmentsClient::cancel, request, |_| message).await
 }
 
 async fn set(session: &mut Session, options: SettingArgs) -> Result {
-    let update = options.update(target(session, options.environment.clone()).await?);
+    let update = options.update(base_request(session, options.environment.clone()).await?);
     let response = (update.send)(session.connection().await?).await?;
     receipt::report(session, response.receipt, &update.message).await
 }

@@ -1,4 +1,5 @@
-//! `exec`, and the session handling that `attach`, `cp` and `proxy` share with it.
+//! `exec`, and the handling of exec sessions that `attach`, `cp` and `proxy` share with it. An exec
+//! session is a remote command with its streams; [`Session`] is the state of this `fleet` command.
 
 pub(super) mod copy;
 mod pipe;
@@ -23,7 +24,7 @@ use crate::session::Session;
 /// How long to retry opening a session. It covers an election or the restart of a node's agent.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long to wait for the node to confirm a hang-up.
+/// How long to wait for the node to confirm that the exec session is closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for the `close` message after the command has exited. The message only has to
@@ -120,6 +121,7 @@ async fn close(client: Client<ExecTransport>, has_exited: bool) {
     client.close(timeout).await;
 }
 
+/// Returns a timeout error when `limit` has passed. Without a limit it never returns.
 async fn time_limit(limit: Option<Duration>) -> Failure {
     tokio::time::sleep(limit.unwrap_or(Duration::MAX)).await;
     Failure::timed_out("the command did not end within --timeout")

@@ -36,7 +36,7 @@ pub(super) fn init(session: &mut Session, directory: Option<PathBuf>, port: Opti
     })
 }
 
-/// Writes all files or none, and replaces nothing.
+/// Writes all files or none, and never overwrites an existing file.
 fn write_all(directory: &Path, files: &[(&str, String)]) -> Result {
     let mut created = Vec::new();
     for (name, text) in files {

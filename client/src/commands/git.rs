@@ -40,7 +40,7 @@ pub(super) async fn track(session: &mut Session, args: TrackArgs) -> Result {
     let view = json!({
         "environment": environment,
         "branch": tracking.map(|tracking| &tracking.branch),
-        "action": tracking.map(verb),
+        "action": tracking.map(action_name),
     });
     show(
         session,
@@ -49,7 +49,7 @@ pub(super) async fn track(session: &mut Session, args: TrackArgs) -> Result {
     )
 }
 
-fn verb(tracking: &GitTracking) -> &'static str {
+fn action_name(tracking: &GitTracking) -> &'static str {
     match tracking.action() {
         TrackAction::Unspecified | TrackAction::Build => "build",
         TrackAction::Load => "load",
@@ -61,7 +61,7 @@ fn describe(tracking: &GitTracking) -> String {
     let (environment, branch) = (&tracking.environment, &tracking.branch);
     format!(
         "Environment {environment} {}s new commits of branch {branch}",
-        verb(tracking)
+        action_name(tracking)
     )
 }
 

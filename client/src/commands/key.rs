@@ -42,6 +42,8 @@ pub(super) async fn run(session: &mut Session, verb: KeyVerb) -> Result {
 }
 
 async fn add(session: &mut Session, options: KeyAdd) -> Result {
+    // `--ssh-allow-environments` takes all following words, so the name of the key may be the last
+    // of them.
     let mut environments = options.ssh_allow_environments;
     let name = options
         .name

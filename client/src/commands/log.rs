@@ -1,4 +1,5 @@
-//! `log list` and `log view`: log groups by environment and release.
+//! `log list` and `log view`: log groups by environment and release. A log group is one named log
+//! of a release, such as the output of a service or its autoscaling decisions.
 
 mod read;
 mod settings;

@@ -141,6 +141,7 @@ async fn set_labels(session: &mut Session, verb: LabelsVerb) -> Result {
     receipt::report(session, response.receipt, &message).await
 }
 
+/// Limits how many frontends rebalancing moves between nodes per minute.
 async fn set_moves(session: &mut Session, per_minute: u32) -> Result {
     let request = SetMovesRequest {
         request_id: request_id(),

@@ -1,5 +1,5 @@
-//! Starts a rollout and prints its progress, for `releases promote`, `releases rollback`, `deploy`
-//! and `env set --promote`.
+//! Starts a promotion (the gradual rollout of a release) and prints its progress, for `releases
+//! promote`, `releases rollback`, `deploy` and `env set --promote`.
 
 use fleet_proto::v1::releases_client::ReleasesClient;
 use fleet_proto::v1::{Environment, PromoteRequest, Receipt};
@@ -12,7 +12,7 @@ use crate::exit::Exit;
 use crate::failure::Result;
 use crate::progress;
 use crate::session::Session;
-use crate::view::{PromotionView, label};
+use crate::view::{PromotionView, release_label};
 
 /// Promotes a release and waits for the result. An empty `release` promotes the pending changes of
 /// the environment. `verbose` prints every step.
@@ -54,7 +54,10 @@ fn should_wait(session: &Session, options: PromoteOptions) -> bool {
 }
 
 /// Adds a hint that names the live release to the error of a failed build or rollout.
-pub(super) async fn with_live_release<T>(session: &mut Session, result: Result<T>) -> Result<T> {
+pub(super) async fn with_live_release_hint<T>(
+    session: &mut Session,
+    result: Result<T>,
+) -> Result<T> {
     let failure = match result {
         Err(failure) if failure.exit == Exit::Failed && failure.hint.is_none() => failure,
         other => return other,
@@ -72,7 +75,7 @@ pub(super) async fn with_live_release<T>(session: &mut Session, result: Result<T
         "" => format!("no release is live in {name}"),
         release => format!(
             "release {} is live in {name}",
-            label(&active_release_id, release)
+            release_label(&active_release_id, release)
         ),
     }))
 }
@@ -101,12 +104,12 @@ pub(super) async fn follow(
     print_notices(session, &receipt);
     let wait = should_wait(session, options);
     if let Some(target) = receipt.wait.clone().filter(|_| wait) {
-        let reattach = format!(
+        let reattach_command = format!(
             "fleet releases promote {} --wait -e {} -a {}",
             receipt.release_id, receipt.environment, receipt.app
         );
-        let last = progress::rollout(session, target, &reattach, verbose).await;
-        view.outcome = Some(with_live_release(session, last).await?.text);
+        let last = progress::rollout(session, target, &reattach_command, verbose).await;
+        view.outcome = Some(with_live_release_hint(session, last).await?.text);
     }
     session.console.line("OK")?;
     Ok(view)

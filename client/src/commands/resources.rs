@@ -96,9 +96,9 @@ async fn get(
     Ok((response.resource.unwrap_or_default(), response.credentials))
 }
 
-/// Returns the name of the server's process. An unhealthy server may still answer, and its client
-/// helps to find the cause.
-fn process(resource: &Resource) -> Result<&str> {
+/// Returns the name of the server's process. An unhealthy server is accepted, because it may still
+/// respond and its console helps to find the cause.
+fn server_process(resource: &Resource) -> Result<&str> {
     match resource.status() {
         ResourceStatus::Running | ResourceStatus::Unhealthy => Ok(&resource.process),
         ResourceStatus::External => Err(Failure::failed(format!(
@@ -131,7 +131,7 @@ async fn proxy(session: &mut Session, options: ResourceProxyArgs) -> Result {
     let (service, host, standard_port) = match (resource.status(), credentials) {
         (ResourceStatus::External, Some(credentials)) => (None, credentials.host, credentials.port),
         _ => {
-            process(&resource)?;
+            server_process(&resource)?;
             // Unlike the name of the process, this name stays valid after a restart.
             let service = format!("resource-{}", resource.name);
             (Some(service), "localhost".to_owned(), resource.port)
@@ -142,11 +142,11 @@ async fn proxy(session: &mut Session, options: ResourceProxyArgs) -> Result {
         return Err(Failure::failed(message).hint("fleet proxy HOST:PORT"));
     };
     // Without a container, the server listens on its port of the node.
-    let on_node = resource
+    let node_address = resource
         .address
         .rsplit_once(':')
         .filter(|_| resource.image.is_empty());
-    let port = on_node
+    let port = node_address
         .and_then(|(_, port)| port.parse().ok())
         .unwrap_or(standard_port);
     let local_port = options.port.unwrap_or(standard_port);

@@ -22,7 +22,7 @@ pub(super) async fn run(session: &mut Session, verb: ServiceVerb) -> Result {
         ServiceVerb::List => {
             let response = list(session).await?;
             let view = ServiceList::from(&response);
-            session.console.print(&view, ServiceList::hosts)
+            session.console.print(&view, ServiceList::hosts_table)
         }
         ServiceVerb::Restart { service } => restart(session, Some(service)).await,
     }
@@ -30,7 +30,7 @@ pub(super) async fn run(session: &mut Session, verb: ServiceVerb) -> Result {
 
 /// Applies the given values, or prints the table if there are none.
 pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result {
-    if !options.changes() {
+    if !options.has_changes() {
         return print_table(session, options.service.map(|service| service.name)).await;
     }
     let targets: Vec<_> = options.service.iter().chain(&options.others).collect();
@@ -150,7 +150,7 @@ async fn print_table(session: &mut Session, service: Option<String>) -> Result {
         response.services = vec![find(&response, &name)?.clone()];
     }
     let view = ServiceList::from(&response);
-    session.console.print(&view, ServiceList::counts)
+    session.console.print(&view, ServiceList::scale_table)
 }
 
 fn find<'a>(response: &'a ListServicesResponse, name: &str) -> Result<&'a Service> {

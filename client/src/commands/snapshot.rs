@@ -110,12 +110,13 @@ async fn restore(session: &mut Session, options: SnapshotRestore) -> Result {
         session.console.status(&text)?;
         let prompt = "Type the name of the environment to replace this data";
         session.confirm(&request.environment, prompt)?;
-        // Nothing but the confirmed data is replaced, even if another node has been lost since.
+        // Replace only the data that the user has confirmed, even if another node has been lost
+        // since the dry run.
         request.only = plan.parts.into_iter().map(|part| part.name).collect();
     }
     let mut response = session.write(SnapshotsClient::restore, request).await?;
     if let Some(receipt) = response.receipt.as_mut().filter(|_| !options.no_confirm) {
-        // They were printed before the prompt.
+        // The notices were printed before the prompt.
         receipt.notices.clear();
     }
     session.globals.wait |= !options.no_wait;
@@ -146,7 +147,7 @@ async fn schedule(session: &mut Session, when: Option<String>, keep: Option<u32>
             .await?
             .snapshot_schedule
     } else {
-        let is = |word| {
+        let when_is = |word| {
             when.as_ref()
                 .is_some_and(|when| when.eq_ignore_ascii_case(word))
         };
@@ -154,8 +155,8 @@ async fn schedule(session: &mut Session, when: Option<String>, keep: Option<u32>
             request_id: request_id(),
             app: session.app().await?,
             environment: name.clone(),
-            enabled: when.as_ref().map(|_| !is("off")),
-            time: when.clone().filter(|_| !is("on") && !is("off")),
+            enabled: when.as_ref().map(|_| !when_is("off")),
+            time: when.clone().filter(|_| !when_is("on") && !when_is("off")),
             keep,
         };
         session

@@ -1,4 +1,4 @@
-//! `config sql`: the scripts that run in new clones.
+//! `config sql`: the SQL scripts that run in the database of a newly cloned environment.
 
 mod input;
 

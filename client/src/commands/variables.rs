@@ -1,5 +1,5 @@
-//! `env` and `env get|set|unset|edit|mask`: variables. Only commands that read them print their
-//! values.
+//! `env` and `env get|set|unset|edit|mask`: the variables of an environment. Commands that change
+//! variables never print their values.
 
 mod edit;
 mod mask;
@@ -96,13 +96,13 @@ async fn set(session: &mut Session, options: SetArgs) -> Result {
         replace,
         change,
     } = options;
-    let from_arguments = text::pairs(&pairs)?;
+    let from_arguments = text::parse_pairs(&pairs)?;
     // `--replace` needs the complete set, which may come from standard input and arguments
     // together.
     let from_input = (replace || from_arguments.is_empty()) && !session.console.stdin_is_terminal;
     let mut variables = if from_input {
         let input = session.console.read_all()?;
-        text::lines(&mut session.console, &input)?
+        text::parse_dotenv(&mut session.console, &input)?
     } else {
         BTreeMap::new()
     };

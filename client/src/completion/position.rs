@@ -61,7 +61,7 @@ impl Position {
             return position;
         }
         if let Some(option) = cursor.option {
-            position.offer(&cursor.path, option, 0);
+            position.add_candidates(&cursor.path, option, 0);
         } else if prefix.starts_with('-') {
             let flags = cursor.command.get_arguments().filter(|a| !a.is_hide_set());
             let flags = flags.filter_map(Arg::get_long);
@@ -75,14 +75,14 @@ impl Position {
             if cursor.path == ["env"] && !cursor.has_environment {
                 position.names = Some(Kind::Environment);
             } else if let Some((argument, index)) = cursor.positional() {
-                position.offer(&cursor.path, argument, index);
+                position.add_candidates(&cursor.path, argument, index);
             }
         }
         position
     }
 
     /// Adds the candidates for the `index`th value of an argument.
-    fn offer(&mut self, path: &[&str], argument: &Arg, index: usize) {
+    fn add_candidates(&mut self, path: &[&str], argument: &Arg, index: usize) {
         let values = argument.get_possible_values();
         self.words
             .extend(values.iter().map(|value| value.get_name().to_owned()));
@@ -145,13 +145,13 @@ impl<'a> Cursor<'a> {
         } else if self.path.is_empty() {
             self.noun(word);
         } else if !self.descend(word) {
-            let is_first = self.path == ["env"];
+            let directly_follows_env = self.path == ["env"];
             let next = self.positional();
             let is_environment_argument =
                 next.is_some_and(|(argument, at)| value_name(argument, at) == "ENV");
-            let repeats_flag =
+            let repeats_env_flag =
                 self.skips_environment() && self.globals.env.as_deref() == Some(word);
-            if is_first || is_environment_argument || repeats_flag {
+            if directly_follows_env || is_environment_argument || repeats_env_flag {
                 self.globals.env = Some(word.to_owned());
                 self.has_environment = true;
             } else {

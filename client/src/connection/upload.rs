@@ -33,13 +33,13 @@ pub(crate) struct Artefact {
 }
 
 impl Connection {
-    /// Uploads `file` unless the cluster has it, and returns whether it was new. `sent` counts the
+    /// Uploads `file` unless the cluster has it, and returns whether it was new. `sent_bytes` counts the
     /// bytes that were sent or that the node already had.
     pub(crate) async fn upload(
         &self,
         artefact: &Artefact,
         file: &Path,
-        sent: Arc<AtomicU64>,
+        sent_bytes: Arc<AtomicU64>,
     ) -> Result<bool> {
         let request = HasBlobRequest {
             sha256: artefact.sha256.clone(),
@@ -53,7 +53,10 @@ impl Connection {
         let mut previous_offset: Option<u64> = None;
         while attempts_without_progress < MAX_ROUNDS * self.addresses.len() {
             let mut offset = None;
-            let error = match self.upload_once(artefact, file, &sent, &mut offset).await {
+            let error = match self
+                .upload_once(artefact, file, &sent_bytes, &mut offset)
+                .await
+            {
                 Ok(is_new) => return Ok(is_new),
                 Err(error) => error,
             };
@@ -87,7 +90,7 @@ impl Connection {
         &self,
         artefact: &Artefact,
         file: &Path,
-        sent: &Arc<AtomicU64>,
+        sent_bytes: &Arc<AtomicU64>,
         offset: &mut Option<u64>,
     ) -> Result<bool, AttemptError> {
         let deadline = Instant::now() + CALL_TIMEOUT;
@@ -104,8 +107,8 @@ impl Connection {
         let start = *offset.insert(stored.received.min(artefact.size));
         let unreadable = |error| AttemptError::Final(Box::new(Failure::unreadable(file, &error)));
         let reader = open(file, start).await.map_err(unreadable)?;
-        sent.store(start, Ordering::Relaxed);
-        let request = self.request(messages(artefact, start, reader, sent.clone()));
+        sent_bytes.store(start, Ordering::Relaxed);
+        let request = self.request(messages(artefact, start, reader, sent_bytes.clone()));
         let response = BlobsClient::upload.invoke(channel, request).await?;
         Ok(!response.already_there)
     }
@@ -125,7 +128,7 @@ fn messages(
     artefact: &Artefact,
     offset: u64,
     file: tokio::fs::File,
-    sent: Arc<AtomicU64>,
+    sent_bytes: Arc<AtomicU64>,
 ) -> Messages {
     let header = UploadBlobHeader {
         sha256: artefact.sha256.clone(),
@@ -135,7 +138,7 @@ fn messages(
     let header = UploadBlobRequest {
         part: Some(upload_blob_request::Part::Header(header)),
     };
-    let chunks = futures::stream::unfold((file, sent), |(mut file, sent)| async move {
+    let chunks = futures::stream::unfold((file, sent_bytes), |(mut file, sent_bytes)| async move {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         let mut limited = (&mut file).take(CHUNK_BYTES as u64);
         limited
@@ -143,9 +146,9 @@ fn messages(
             .await
             .ok()
             .filter(|&read| read > 0)?;
-        sent.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+        sent_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
         let part = upload_blob_request::Part::Chunk(chunk.into());
-        Some((UploadBlobRequest { part: Some(part) }, (file, sent)))
+        Some((UploadBlobRequest { part: Some(part) }, (file, sent_bytes)))
     });
     let header = futures::stream::once(async move { header });
     Box::pin(futures::StreamExt::chain(header, chunks))

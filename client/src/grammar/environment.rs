@@ -33,8 +33,8 @@ pub(super) fn dispatch(line: Line, flags: &mut GlobalFlags) -> Result<Vec<String
 /// Returns whether `verb` is meant as the name of an environment. A verb that is also a valid name
 /// is read as a name if it stands alone or before another verb.
 fn is_used_as_name(verb: &str, line: &Line, flags: &GlobalFlags) -> bool {
-    let alone = || line.clone().into_tokens().len() == 1 && flags.environment().is_none();
-    !is_reserved_verb(verb) && line.positional(1).map_or_else(alone, is_reserved_verb)
+    let is_alone = || line.clone().into_tokens().len() == 1 && flags.environment().is_none();
+    !is_reserved_verb(verb) && line.positional(1).map_or_else(is_alone, is_reserved_verb)
 }
 
 /// Handles `VERB ENV ...` after `env` or `envs`.
@@ -105,23 +105,25 @@ fn environments(
     let mut verb = verb;
     if !verb.subverbs.is_empty() {
         let Some(word) = line.first().map(str::to_owned) else {
-            return incomplete(verb, words, line);
+            return missing_subverb(verb, words, line);
         };
-        let typed = format!("env {}", verb.word);
-        verb = find(verb.subverbs, &word).ok_or_else(|| unknown(&typed, &word))?;
+        let command_name = format!("env {}", verb.word);
+        verb = find(verb.subverbs, &word).ok_or_else(|| unknown(&command_name, &word))?;
         words.push(verb.canonical);
         line = line.without_first();
     }
-    let typed = format!("env {}", words[1..].join(" "));
+    let command_name = format!("env {}", words[1..].join(" "));
     if !verb.available {
-        return Err(SyntaxError::NotYet { command: typed });
+        return Err(SyntaxError::NotAvailable {
+            command: command_name,
+        });
     }
     if let Some(name) = name {
         check_same_environment(&name, flags)?;
         if verb.max == 0 {
             return Err(SyntaxError::TooMany {
-                usage: verb.usage(&typed),
-                verb: typed,
+                usage: verb.usage(&command_name),
+                verb: command_name,
                 extra: name,
             });
         }
@@ -129,34 +131,36 @@ fn environments(
     } else if let Some(flag) = flags.environment()
         && verb.min > 0
     {
-        line = from_flag(verb, line, flag)?;
+        line = insert_environment_flag(verb, line, flag)?;
     }
     if line.asks_help() {
         return Ok(prefixed(&words, line));
     }
-    let line = line.with_repeated("--sql-scripts");
-    check_order(verb, &typed, &line)?;
-    check_count(verb, typed, &line)?;
+    let line = line.with_repeated_option("--sql-scripts");
+    check_order(verb, &command_name, &line)?;
+    check_count(verb, command_name, &line)?;
     Ok(prefixed(&words, line))
 }
 
-fn incomplete(verb: &Verb, words: Vec<&str>, line: Line) -> Result<Vec<String>, SyntaxError> {
+fn missing_subverb(verb: &Verb, words: Vec<&str>, line: Line) -> Result<Vec<String>, SyntaxError> {
     if line.asks_help() {
         return Ok(prefixed(&words, line));
     }
-    let typed = format!("env {}", verb.word);
+    let command_name = format!("env {}", verb.word);
     if verb.available {
         Err(SyntaxError::TooFew {
-            usage: verb.usage(&typed),
-            verb: typed,
+            usage: verb.usage(&command_name),
+            verb: command_name,
         })
     } else {
-        Err(SyntaxError::NotYet { command: typed })
+        Err(SyntaxError::NotAvailable {
+            command: command_name,
+        })
     }
 }
 
 /// Inserts the environment of `-e` after the verb, unless it is already there.
-fn from_flag(verb: &Verb, line: Line, flag: &str) -> Result<Line, SyntaxError> {
+fn insert_environment_flag(verb: &Verb, line: Line, flag: &str) -> Result<Line, SyntaxError> {
     match line.first() {
         Some(first) if first == flag => Ok(line),
         Some(first) if line.count() == verb.max || !is_other_argument(first) => {
@@ -186,20 +190,26 @@ fn check_same_environment(name: &str, flags: &GlobalFlags) -> Result<(), SyntaxE
 
 /// Checks that the first word after a verb is an environment name. A common mistake is to put the
 /// release there.
-fn check_order(verb: &Verb, typed: &str, line: &Line) -> Result<(), SyntaxError> {
+fn check_order(verb: &Verb, command_name: &str, line: &Line) -> Result<(), SyntaxError> {
     let Some(first) = line.first().filter(|_| verb.min > 0) else {
         return Ok(());
     };
-    if typed == "env create" {
+    if command_name == "env create" {
         return check_name(first);
     }
     if has_name_syntax(first) && !is_release_reference(first) {
         return Ok(());
     }
     let hint = if line.count() < verb.min {
-        format!("which environment? usage: fleet {}", verb.usage(typed))
+        format!(
+            "which environment? usage: fleet {}",
+            verb.usage(command_name)
+        )
     } else {
-        format!("the environment comes first: fleet {}", verb.usage(typed))
+        format!(
+            "the environment comes first: fleet {}",
+            verb.usage(command_name)
+        )
     };
     Err(SyntaxError::NotAName {
         word: first.to_owned(),
@@ -227,23 +237,25 @@ fn check_name(word: &str) -> Result<(), SyntaxError> {
     })
 }
 
-fn check_count(verb: &Verb, typed: String, line: &Line) -> Result<(), SyntaxError> {
+fn check_count(verb: &Verb, command_name: String, line: &Line) -> Result<(), SyntaxError> {
     if !verb.available {
-        return Err(SyntaxError::NotYet { command: typed });
+        return Err(SyntaxError::NotAvailable {
+            command: command_name,
+        });
     }
     if line.asks_help() {
         return Ok(());
     }
     if line.count() < verb.min {
         return Err(SyntaxError::TooFew {
-            usage: verb.usage(&typed),
-            verb: typed,
+            usage: verb.usage(&command_name),
+            verb: command_name,
         });
     }
     if let Some(extra) = line.positional(verb.max) {
         return Err(SyntaxError::TooMany {
-            usage: verb.usage(&typed),
-            verb: typed,
+            usage: verb.usage(&command_name),
+            verb: command_name,
             extra: extra.to_owned(),
         });
     }
@@ -276,6 +288,7 @@ fn all_verbs() -> impl Iterator<Item = &'static str> {
         .map(|verb| verb.word)
 }
 
+/// Returns `words` followed by the words of `line`.
 pub(super) fn prefixed(words: &[&str], line: Line) -> Vec<String> {
     words
         .iter()

@@ -10,7 +10,7 @@ pub enum SyntaxError {
     #[error("\"{noun}\" has no verb \"{}\"", redact_value(.word))]
     UnknownVerb { noun: String, word: String },
     #[error("fleet {command} is not available yet")]
-    NotYet { command: String },
+    NotAvailable { command: String },
     #[error("too few arguments for \"fleet {verb}\"")]
     TooFew { verb: String, usage: String },
     #[error("too many arguments for \"fleet {verb}\": \"{}\"", redact_value(.extra))]
@@ -50,7 +50,7 @@ impl SyntaxError {
             }
             Self::NotAName { hint, .. } => Some(hint.clone()),
             Self::NotAConfig { .. } => Some("to set a variable: fleet env set NAME=VALUE".into()),
-            Self::NotYet { .. }
+            Self::NotAvailable { .. }
             | Self::TwoEnvironments { .. }
             | Self::FlagWithoutValue { .. }
             | Self::FlagTwice { .. } => None,

@@ -4,7 +4,7 @@ use super::error::SyntaxError;
 use super::positionals::takes_value;
 
 /// The short and long forms of global flags that take a value.
-const WITH_VALUE: &[(&str, &str)] = &[
+const VALUE_FLAGS: &[(&str, &str)] = &[
     ("-a", "--app"),
     ("-r", "--rack"),
     ("-e", "--env"),
@@ -13,14 +13,14 @@ const WITH_VALUE: &[(&str, &str)] = &[
 ];
 
 /// The short and long forms of global flags without a value.
-const BARE: &[(&str, &str)] = &[("-w", "--wait"), ("", "--stale")];
+const SWITCHES: &[(&str, &str)] = &[("-w", "--wait"), ("", "--stale")];
 
 /// The global flags of one line.
 #[derive(Debug, Default, Clone)]
 pub(super) struct GlobalFlags {
     /// Long flag and value, in order of appearance, each flag once.
     values: Vec<(&'static str, String)>,
-    bare: Vec<&'static str>,
+    switches: Vec<&'static str>,
 }
 
 impl GlobalFlags {
@@ -33,11 +33,11 @@ impl GlobalFlags {
             if token == "--" {
                 rest.push(token.clone());
                 rest.extend(tokens.by_ref().cloned());
-            } else if let Some(flag) = bare(token) {
-                if !flags.bare.contains(&flag) {
-                    flags.bare.push(flag);
+            } else if let Some(flag) = parse_switch(token) {
+                if !flags.switches.contains(&flag) {
+                    flags.switches.push(flag);
                 }
-            } else if let Some((flag, inline)) = with_value(token) {
+            } else if let Some((flag, inline)) = parse_value_flag(token) {
                 let value = match inline {
                     Some(value) => value.to_owned(),
                     None => tokens
@@ -82,7 +82,7 @@ impl GlobalFlags {
             .into_iter()
             .map(|(flag, value)| format!("{flag}={value}"));
         values
-            .chain(self.bare.into_iter().map(str::to_owned))
+            .chain(self.switches.into_iter().map(str::to_owned))
             .collect()
     }
 
@@ -104,18 +104,20 @@ impl GlobalFlags {
 
 /// Returns whether the next word is the value of this option, global or not.
 pub(crate) fn needs_next_word(token: &str) -> bool {
-    takes_value(token) || matches!(with_value(token), Some((_, None)))
+    takes_value(token) || matches!(parse_value_flag(token), Some((_, None)))
 }
 
-fn bare(token: &str) -> Option<&'static str> {
-    BARE.iter()
+fn parse_switch(token: &str) -> Option<&'static str> {
+    SWITCHES
+        .iter()
         .find(|(short, long)| token == *long || (!short.is_empty() && token == *short))
         .map(|(_, long)| *long)
 }
 
-/// Recognises `--flag value`, `--flag=value`, `-f value`, `-fvalue` and `-f=value`.
-fn with_value(token: &str) -> Option<(&'static str, Option<&str>)> {
-    for (short, long) in WITH_VALUE {
+/// Recognises `--flag value`, `--flag=value`, `-f value`, `-fvalue` and `-f=value`. Returns the
+/// long form of the flag, and its value if that is part of `token`.
+fn parse_value_flag(token: &str) -> Option<(&'static str, Option<&str>)> {
+    for (short, long) in VALUE_FLAGS {
         if let Some(after) = token.strip_prefix(long) {
             if after.is_empty() {
                 return Some((long, None));

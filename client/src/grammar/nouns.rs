@@ -62,7 +62,7 @@ pub(super) fn dispatch(line: Line) -> Result<Vec<String>, SyntaxError> {
         .try_fold(&*COMMANDS, |parent, word| parent.find_subcommand(word));
     let Some(command) = command else {
         return Err(match UNAVAILABLE_NOUNS.contains(&noun.as_str()) {
-            true => SyntaxError::NotYet { command: noun },
+            true => SyntaxError::NotAvailable { command: noun },
             false => SyntaxError::UnknownNoun { word: noun },
         });
     };
@@ -72,7 +72,7 @@ pub(super) fn dispatch(line: Line) -> Result<Vec<String>, SyntaxError> {
             if lookup(UNAVAILABLE_VERBS, &noun).is_some_and(|verbs| verbs.contains(&verb)) =>
         {
             let command = format!("{noun} {verb}");
-            return Err(SyntaxError::NotYet { command });
+            return Err(SyntaxError::NotAvailable { command });
         }
         Some(verb) if command.has_subcommands() && !has_verb(&verb) => {
             let word = verb.to_owned();

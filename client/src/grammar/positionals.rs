@@ -44,10 +44,10 @@ pub(super) struct Line {
 impl Line {
     pub(super) fn new(tokens: Vec<String>) -> Self {
         let mut positionals = Vec::new();
-        let mut skip = false;
+        let mut next_is_value = false;
         let mut only_positionals = false;
         for (index, token) in tokens.iter().enumerate() {
-            if std::mem::take(&mut skip) {
+            if std::mem::take(&mut next_is_value) {
                 continue;
             }
             if only_positionals || token == "-" || !token.starts_with('-') {
@@ -55,7 +55,7 @@ impl Line {
             } else if token == "--" {
                 only_positionals = true;
             } else {
-                skip = takes_value(token);
+                next_is_value = takes_value(token);
             }
         }
         Self {
@@ -104,8 +104,9 @@ impl Line {
         Self::new(tokens)
     }
 
-    /// Rewrites `option a b` to `option a option b`, in a line that needs one positional.
-    pub(super) fn with_repeated(self, option: &str) -> Self {
+    /// Rewrites `option a b` to `option a option b`, and leaves at least one positional in the
+    /// line, for the name of the environment.
+    pub(super) fn with_repeated_option(self, option: &str) -> Self {
         let Some(at) = self.tokens.iter().position(|token| token == option) else {
             return self;
         };

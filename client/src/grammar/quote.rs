@@ -1,7 +1,8 @@
 //! Writes a word so that it can be pasted into a shell.
 
 pub(crate) fn quoted(word: &str) -> String {
-    // shlex also quotes `=` and `,`, which only matter in the first word or in braces.
+    // shlex would also quote `=` and `,`, but a shell treats them as special only in the first word
+    // or within braces.
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@+".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();

@@ -190,7 +190,7 @@ fn unavailable_commands_are_reported_as_such() {
     for line in unavailable.iter().filter(|line| **line != "release create") {
         let actual = canonical(&words(line));
         assert!(
-            matches!(actual, Err(SyntaxError::NotYet { .. })),
+            matches!(actual, Err(SyntaxError::NotAvailable { .. })),
             "{line}: {actual:?}"
         );
     }

@@ -6,18 +6,18 @@ use std::sync::LazyLock;
 
 use crate::settings::SETTINGS;
 
-const ANY: usize = usize::MAX;
+const UNLIMITED: usize = usize::MAX;
 
-/// `env VERB` means `vars VERB` for these.
+/// The verbs for variables. The grammar rewrites `env VERB` to `vars VERB` for them.
 pub(super) const VARIABLE_VERBS: &[Verb] = &[
     Verb::new("get", 1..=1, "NAME"),
-    Verb::new("set", 0..=ANY, "NAME=VALUE..."),
-    Verb::new("unset", 1..=ANY, "NAME..."),
+    Verb::new("set", 0..=UNLIMITED, "NAME=VALUE..."),
+    Verb::new("unset", 1..=UNLIMITED, "NAME..."),
     Verb::new("edit", 0..=0, ""),
-    Verb::new("mask", 0..=ANY, "[set|unset NAME...]"),
+    Verb::new("mask", 0..=UNLIMITED, "[set|unset NAME...]"),
 ];
 
-/// `env VERB` means `envs VERB` for these.
+/// The verbs for environments. The grammar rewrites `env VERB` to `envs VERB` for them.
 pub(super) static ENVIRONMENT_VERBS: LazyLock<Vec<Verb>> = LazyLock::new(|| {
     let settings = SETTINGS
         .iter()
@@ -40,7 +40,7 @@ const OPERATIONS: &[Verb] = &[
     Verb::new("healthcheck", 2..=2, "ENV ON|OFF").alias_of("recycling"),
     Verb::new(
         "autoscaling",
-        0..=ANY,
+        0..=UNLIMITED,
         "limits|desired|thresholds|rates|grace-period|policy|targets|cooldown|describe ENV ...",
     )
     .with_subverbs(AUTOSCALING_VERBS),
@@ -91,8 +91,8 @@ pub(super) const DESCRIBE: Verb = Verb::new("describe", 1..=1, "ENV");
 /// Words other than verbs that cannot be the name of an environment.
 const RESERVED_NAMES: &[&str] = &["active", "previous", "none", "all", "help"];
 
-/// The verbs for settings that version 0.1.0 had or reserved. They cannot be names of environments. Do not add
-/// newer verbs: an environment may already have that name.
+/// The verbs for settings that version 0.1.0 had or reserved. They cannot be names of environments.
+/// Do not add newer verbs: an environment may already have that name.
 const RESERVED_SETTINGS: &[&str] = &[
     "cert",
     "guard",
@@ -112,6 +112,7 @@ pub(super) struct Verb {
     /// The minimum and maximum number of positional arguments.
     pub(super) min: usize,
     pub(super) max: usize,
+    /// The arguments as the usage line shows them.
     arguments: &'static str,
     /// Whether this version implements the verb.
     pub(super) available: bool,
@@ -139,7 +140,7 @@ impl Verb {
     const fn unavailable(word: &'static str) -> Self {
         Self {
             available: false,
-            ..Self::new(word, 0..=ANY, "")
+            ..Self::new(word, 0..=UNLIMITED, "")
         }
     }
 
@@ -180,16 +181,16 @@ pub(super) fn is_reserved_verb(word: &str) -> bool {
 /// Checks only the syntax of a name. Reserved words pass, because a name that an older version
 /// allowed may now be a verb.
 pub(super) fn has_name_syntax(word: &str) -> bool {
-    is_label(word) && word.len() <= 31 && !is_git_name(word)
+    has_dns_label_characters(word) && word.len() <= 31 && !is_git_name(word)
 }
 
 /// Returns whether `word` is a valid app name. Unlike the name of an environment, it may look like
 /// a verb or a commit hash.
 pub(crate) fn is_app_name(word: &str) -> bool {
-    is_label(word) && word.len() <= 63 && !word.ends_with('-')
+    has_dns_label_characters(word) && word.len() <= 63 && !word.ends_with('-')
 }
 
-fn is_label(word: &str) -> bool {
+fn has_dns_label_characters(word: &str) -> bool {
     let mut bytes = word.bytes();
     bytes.next().is_some_and(|first| first.is_ascii_lowercase())
         && bytes.all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')

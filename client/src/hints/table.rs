@@ -1,9 +1,9 @@
 //! Commands of Kamal, Heroku, Fly, Convox, Docker and Nomad, and their equivalents in fleet.
 
 /// Each row has a pattern that matches the typed words, and a template for the fleet command. In a
-/// pattern, `a|b` is either word. In a template, `{NAME}` is the user's next argument or else the
-/// placeholder, `[NAME]` is that argument or nothing, `...` takes all remaining arguments, and `#`
-/// starts a note. The first row that parses is used.
+/// pattern, `a|b` matches either word. In a template, `{NAME}` is the user's next argument or else
+/// the placeholder, `[NAME]` is that argument or nothing, `...` takes all remaining arguments, and
+/// `#` starts a note. The first matching row whose filled template parses is used.
 pub(super) const COMMANDS: &[(&str, &str)] = &[
     // Variables
     (
@@ -209,4 +209,4 @@ pub(super) const SYNONYMS: &[&[&str]] = &[
 ];
 
 /// Commands that the help does not list.
-pub(super) const UNLISTED: &[&str] = &["healthcheck", "racks", "switch"];
+pub(super) const UNLISTED_COMMANDS: &[&str] = &["healthcheck", "racks", "switch"];

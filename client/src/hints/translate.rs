@@ -1,14 +1,14 @@
 //! Translates commands and flags of other tools into those of fleet, using the tables in `table`.
 
 use super::Suggestion;
-use super::fault::Fault;
+use super::mistake::Mistake;
 use super::table::{COMMANDS, FLAGS};
 use super::words::{self, Words};
 use crate::nearest::nearest;
 
 /// Short flags that have the same meaning in other tools. A suggestion keeps these and all long
 /// flags.
-const PORTABLE: &[&str] = &["-a", "-e", "-f", "-o", "-r", "-w"];
+const PORTABLE_FLAGS: &[&str] = &["-a", "-e", "-f", "-o", "-r", "-w"];
 
 /// Sample values that replace placeholders when a suggestion is checked by parsing it.
 const SAMPLES: &[(&str, &str)] = &[
@@ -18,6 +18,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("SERVICE=N", "web=1"),
 ];
 
+/// How a line is compared with the patterns of `COMMANDS`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Match {
     /// The line matches all words of the pattern. A one-word pattern matches only a line without
@@ -102,11 +103,14 @@ pub(super) fn command(
         .chain(rows_without_arguments)
         .map(|(template, arguments)| fill(template, arguments))
         .find(|found| parses(&found.argv))?;
+    // Add each of the user's options if it is portable or has a translation, and the suggestion
+    // still parses with it.
     for option in &words.options {
         let end = found.argv.iter().position(|word| word == "--");
         let (front, back) = found.argv.split_at(end.unwrap_or(found.argv.len()));
         let with_option = flags(&[front, option, back].concat());
-        let is_portable = option[0].starts_with("--") || PORTABLE.contains(&option[0].as_str());
+        let is_portable =
+            option[0].starts_with("--") || PORTABLE_FLAGS.contains(&option[0].as_str());
         if (is_portable || with_option.get(front.len()) != option.first()) && parses(&with_option) {
             found.argv = with_option;
         }
@@ -115,6 +119,7 @@ pub(super) fn command(
     Some(found)
 }
 
+/// Fills the placeholders of a template from `COMMANDS` with the arguments that the user typed.
 fn fill(template: &'static str, arguments: &[String]) -> Suggestion {
     let (template, note) = template.split_once(" # ").unwrap_or((template, ""));
     let mut arguments = arguments.iter().cloned();
@@ -144,7 +149,7 @@ fn parses(argv: &[String]) -> bool {
         let found = SAMPLES.iter().find(|(name, _)| name == word);
         found.map_or(word.as_str(), |(_, value)| value).to_owned()
     };
-    Fault::find(&argv.iter().map(sample).collect::<Vec<_>>()).is_none()
+    Mistake::find(&argv.iter().map(sample).collect::<Vec<_>>()).is_none()
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ pub(super) fn printable(argv: &[String]) -> String {
         ["env", name, "set", _, ..] if name != "mask" => &names[4..],
         _ => &[],
     };
-    let has_public_pairs = matches!(names[..], ["scale", ..] | ["node", "labels", ..]);
+    let pairs_are_not_secret = matches!(names[..], ["scale", ..] | ["node", "labels", ..]);
     let redact = |(index, word): (usize, &String)| {
         let (flag, value) = match word.split_once('=') {
             Some((flag, _)) if flag.starts_with("--") => word.split_at(flag.len() + 1),
@@ -87,7 +87,7 @@ pub(super) fn printable(argv: &[String]) -> String {
         match value.split_once('=') {
             _ if is_token => format!("{flag}..."),
             Some((_, "VALUE")) => quoted(word),
-            Some((name, _)) if !has_public_pairs && !name.contains("://") => {
+            Some((name, _)) if !pairs_are_not_secret && !name.contains("://") => {
                 quoted(&format!("{flag}{name}=..."))
             }
             _ if has_login || secrets.contains(&value) => format!("{flag}..."),

@@ -1,15 +1,16 @@
 //! Detects the language of an app, and writes a Dockerfile for it.
 
 use super::{
-    directory::{Directory, is_plain},
+    directory::{Directory, is_shell_safe},
     node, python,
-    stack::{Stack, generated, version},
+    stack::{Stack, generate_dockerfile, parse_version},
 };
 use crate::failure::{Failure, Result};
 
 type Detector = fn(&Directory) -> Result<Option<Stack>>;
 
-/// Node comes after the other languages, because their apps often have a `package.json` for assets.
+/// The detectors in the order in which they are tried. Node comes after the other languages,
+/// because their apps often have a `package.json` for assets.
 const DETECTORS: [Detector; 7] = [
     dockerfile,
     python::detect,
@@ -20,21 +21,23 @@ const DETECTORS: [Detector; 7] = [
     static_files,
 ];
 
-/// `web` is the command of the Procfile. It shows the language if there are files of several.
-pub(super) fn detect(directory: &Directory, web: Option<&str>) -> Result<Stack> {
-    let mut words = web.unwrap_or_default().split_whitespace();
-    let named = words.find_map(|word| match word {
+/// `web_command` is the command of the process `web` in the Procfile. It decides the language if
+/// the directory has files of several languages.
+pub(super) fn detect(directory: &Directory, web_command: Option<&str>) -> Result<Stack> {
+    let mut words = web_command.unwrap_or_default().split_whitespace();
+    let detector_for_command = words.find_map(|word| match word {
         "node" | "npm" | "npx" | "pnpm" | "yarn" => Some(node::detect as Detector),
         "bundle" | "bin/rails" | "puma" | "rails" | "ruby" => Some(ruby),
         "gunicorn" | "python" | "python3" | "uvicorn" => Some(python::detect),
         _ => None,
     });
-    let named = named.filter(|_| !directory.has("Dockerfile"));
+    let detector_for_command = detector_for_command.filter(|_| !directory.has("Dockerfile"));
     let mut without_command = None;
-    for detector in named.into_iter().chain(DETECTORS) {
+    for detector in detector_for_command.into_iter().chain(DETECTORS) {
         match detector(directory)? {
             Some(stack) if stack.command.is_ok() || directory.has("Procfile") => return Ok(stack),
-            // Its file may only configure tools.
+            // No start command was found. The language's file may exist only to configure tools, so
+            // try the other languages first.
             stack => without_command = without_command.or(stack),
         }
     }
@@ -83,16 +86,16 @@ fn ruby(directory: &Directory) -> Result<Option<Stack>> {
         return Ok(None);
     };
     let line = gemfile.lines().find(|line| line.starts_with("ruby "));
-    let wanted = directory.read(".ruby-version")?.or(line.map(str::to_owned));
-    let wanted = wanted.and_then(|text| version(&text, 3));
-    let ruby = wanted.as_deref().unwrap_or("3");
-    let command = match directory.first(&["bin/rails", "config.ru"]) {
+    let requested_version = directory.read(".ruby-version")?.or(line.map(str::to_owned));
+    let requested_version = requested_version.and_then(|text| parse_version(&text, 3));
+    let ruby = requested_version.as_deref().unwrap_or("3");
+    let command = match directory.first_existing(&["bin/rails", "config.ru"]) {
         Some("bin/rails") => Ok("bundle exec rails server --port $PORT"),
         Some(_) => Ok("bundle exec rackup --port $PORT"),
         None => Err("there is no config.ru"),
     };
     let has_assets = directory.has("config/initializers/assets.rb");
-    // Rails then calls Node to compile the assets.
+    // A Rails app with assets and a `package.json` needs Node to compile the assets.
     let node = node::Package::read(directory)?.filter(|_| has_assets);
     let node = node.map(|package| {
         let (image, install) = (package.image(), package.install);
@@ -102,7 +105,7 @@ fn ruby(directory: &Directory) -> Result<Option<Stack>> {
     });
     Ok(Some(Stack {
         finding: format!("Gemfile: Ruby {ruby}"),
-        dockerfile: generated(&[
+        dockerfile: generate_dockerfile(&[
             &format!("FROM ruby:{ruby}"),
             "ENV RACK_ENV=production RAILS_ENV=production RAILS_LOG_TO_STDOUT=1 BUNDLE_WITHOUT=development:test",
             "WORKDIR /app",
@@ -124,7 +127,7 @@ fn go(directory: &Directory) -> Result<Option<Stack>> {
         return Ok(None);
     };
     let commands = Directory::open(&directory.path().join("cmd"));
-    let commands = commands.map(|cmd| cmd.children).unwrap_or_default();
+    let commands = commands.map(|cmd| cmd.subdirectories).unwrap_or_default();
     let module = text
         .lines()
         .find_map(|line| line.trim().strip_prefix("module "));
@@ -140,7 +143,8 @@ fn go(directory: &Directory) -> Result<Option<Stack>> {
         .rsplit('/');
     let mut has_main = directory.has("main.go");
     for name in directory.files.iter().filter(|name| name.ends_with(".go")) {
-        // Generated files can exceed the limit, and do not decide this.
+        // Ignore read errors: a generated file can exceed the size limit, and is not needed to find
+        // the main package.
         let source = directory.read(name).ok().flatten().unwrap_or_default();
         has_main |= source.lines().any(|line| line.trim() == "package main");
     }
@@ -149,11 +153,11 @@ fn go(directory: &Directory) -> Result<Option<Stack>> {
         [_, _, ..] if !has_main => None,
         _ => parts
             .find(|part| !is_major(part))
-            .filter(|name| is_plain(name)),
+            .filter(|name| is_shell_safe(name)),
     };
     Ok(Some(Stack {
         finding: "go.mod: Go".to_owned(),
-        dockerfile: generated(&[
+        dockerfile: generate_dockerfile(&[
             "FROM golang:1 AS build",
             "WORKDIR /app",
             "COPY . .",
@@ -190,10 +194,10 @@ fn rust(directory: &Directory) -> Result<Option<Stack>> {
     let program = package("default-run")
         .or_else(|| main?.get("name")?.as_str())
         .or(package("name"));
-    let program = program.filter(|name| is_plain(name));
+    let program = program.filter(|name| is_shell_safe(name));
     Ok(Some(Stack {
         finding: "Cargo.toml: Rust".to_owned(),
-        dockerfile: generated(&[
+        dockerfile: generate_dockerfile(&[
             "FROM rust:1-bookworm AS build",
             "WORKDIR /app",
             "COPY . .",
@@ -215,7 +219,7 @@ fn static_files(directory: &Directory) -> Result<Option<Stack>> {
     let has_index = |root: &&str| directory.has(&format!("{root}/index.html"));
     Ok(roots.into_iter().find(has_index).map(|root| Stack {
         finding: format!("{root}/index.html: static files, served by nginx"),
-        dockerfile: generated(&[
+        dockerfile: generate_dockerfile(&[
             "FROM nginx:stable",
             "WORKDIR /usr/share/nginx/html",
             &format!("COPY {root} ."),

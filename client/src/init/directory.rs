@@ -11,14 +11,14 @@ use crate::{
     output::decode,
 };
 
-/// Far more than any of these files has.
+/// The size limit of a file that is read. Such files are normally far smaller.
 const MAX_BYTES: u64 = 1 << 20;
 
 pub(super) struct Directory {
     path: PathBuf,
-    /// The subdirectories with plain names, sorted.
-    pub(super) children: Vec<String>,
-    /// The other entries with plain names, sorted.
+    /// The subdirectories with shell-safe names, sorted.
+    pub(super) subdirectories: Vec<String>,
+    /// The other entries with shell-safe names, sorted.
     pub(super) files: Vec<String>,
 }
 
@@ -28,13 +28,13 @@ impl Directory {
         let names = entries
             .flatten()
             .filter_map(|entry| entry.file_name().into_string().ok());
-        let mut names: Vec<_> = names.filter(|name| is_plain(name)).collect();
+        let mut names: Vec<_> = names.filter(|name| is_shell_safe(name)).collect();
         names.sort();
-        let (children, files) = names.into_iter().partition(|name| path.join(name).is_dir());
+        let (subdirectories, files) = names.into_iter().partition(|name| path.join(name).is_dir());
         let path = path.to_owned();
         Ok(Self {
             path,
-            children,
+            subdirectories,
             files,
         })
     }
@@ -47,7 +47,7 @@ impl Directory {
         self.path.join(name).is_file()
     }
 
-    pub(super) fn first(&self, names: &[&'static str]) -> Option<&'static str> {
+    pub(super) fn first_existing(&self, names: &[&'static str]) -> Option<&'static str> {
         names.iter().copied().find(|name| self.has(name))
     }
 
@@ -70,7 +70,7 @@ impl Directory {
 }
 
 /// Whether a name can be written into a command or a Dockerfile without quotes.
-pub(super) fn is_plain(name: &str) -> bool {
+pub(super) fn is_shell_safe(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name
             .chars()

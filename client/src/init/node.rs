@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{
     directory::Directory,
-    stack::{Stack, generated, version},
+    stack::{Stack, generate_dockerfile, parse_version},
 };
 use crate::failure::{Failure, Result};
 
@@ -17,13 +17,13 @@ const DEVELOPMENT_SERVERS: [&str; 5] = [
     "vue-cli-service serve",
 ];
 
-/// Where the common tools write a site.
+/// The directories to which common build tools write a static site.
 const SITE_DIRECTORIES: &str = "dist/*/browser dist build out _site .output/public";
 
 /// A `package.json`.
 pub(super) struct Package {
     json: Value,
-    major: String,
+    node_major_version: String,
     /// The Dockerfile line that installs the dependencies.
     pub(super) install: &'static str,
 }
@@ -36,31 +36,33 @@ impl Package {
         let json: Value = serde_json::from_str(&text)
             .map_err(|error| Failure::failed(format!("package.json is invalid: {error}")))?;
         // A range such as `>=14` names the oldest version that works, which is not the one to run.
-        let wanted = json["engines"]["node"].as_str();
-        let wanted = wanted.filter(|text| !text.starts_with('>'));
-        let major = wanted.and_then(|text| version(text, 1));
-        let install = match directory.first(&["pnpm-lock.yaml", "yarn.lock", "package-lock.json"]) {
-            Some("pnpm-lock.yaml") => "RUN corepack enable && pnpm install --frozen-lockfile",
-            Some("yarn.lock") => "RUN corepack enable && yarn install",
-            Some(_) => "RUN npm ci",
-            None => "RUN npm install",
-        };
+        let requested_version = json["engines"]["node"].as_str();
+        let requested_version = requested_version.filter(|text| !text.starts_with('>'));
+        let node_major_version = requested_version.and_then(|text| parse_version(text, 1));
+        let install =
+            match directory.first_existing(&["pnpm-lock.yaml", "yarn.lock", "package-lock.json"]) {
+                Some("pnpm-lock.yaml") => "RUN corepack enable && pnpm install --frozen-lockfile",
+                Some("yarn.lock") => "RUN corepack enable && yarn install",
+                Some(_) => "RUN npm ci",
+                None => "RUN npm install",
+            };
         Ok(Some(Self {
             json,
-            major: major.unwrap_or_else(|| "22".to_owned()),
+            node_major_version: node_major_version.unwrap_or_else(|| "22".to_owned()),
             install,
         }))
     }
 
     pub(super) fn image(&self) -> String {
-        format!("node:{}-slim", self.major)
+        format!("node:{}-slim", self.node_major_version)
     }
 
     fn script(&self, name: &str) -> Option<&str> {
         self.json["scripts"][name].as_str()
     }
 
-    /// Returns the Dockerfile line that builds the app. Heroku prefers its own script.
+    /// Returns the Dockerfile line that builds the app. As on Heroku, the script `heroku-postbuild`
+    /// takes precedence over `build`.
     fn build(&self) -> Option<String> {
         let mut names = ["heroku-postbuild", "build"].into_iter();
         let name = names.find(|name| self.script(name).is_some())?;
@@ -70,10 +72,10 @@ impl Package {
     /// Returns the command of the app's own server, if it has one.
     fn server(&self, directory: &Directory) -> Option<String> {
         let is_for_development = |start: &&str| {
-            let mut rests = DEVELOPMENT_SERVERS
+            let mut suffixes = DEVELOPMENT_SERVERS
                 .iter()
                 .filter_map(|s| start.strip_prefix(s));
-            self.build().is_some() && rests.any(|rest| rest.is_empty() || rest.starts_with(' '))
+            self.build().is_some() && suffixes.any(|rest| rest.is_empty() || rest.starts_with(' '))
         };
         if let Some(name) = ["start:prod", "start"]
             .into_iter()
@@ -82,22 +84,24 @@ impl Package {
             let start = self
                 .script(name)
                 .filter(|start| !is_for_development(start))?;
-            // Without npm in between, the app gets the stop signal.
+            // Run the script without npm, so that the app receives the stop signal. Only a `pre`
+            // script needs npm.
             return Some(match self.script(&format!("pre{name}")) {
                 Some(_) => format!("npm run {name}"),
                 None => start.to_owned(),
             });
         }
-        // Next to an index.html, these are scripts for the browser.
+        // Next to an index.html and without dependencies, index.js and app.js are scripts for the
+        // browser.
         let is_site = directory.has("index.html") && self.json["dependencies"].is_null();
         let main = if self.script("build") == Some("nuxt build") {
             ".output/server/index.mjs"
         } else if self.json["devDependencies"]["@sveltejs/adapter-node"].is_string() {
             "build"
         } else if is_site {
-            directory.first(&["server.js"])?
+            directory.first_existing(&["server.js"])?
         } else {
-            directory.first(&["server.js", "index.js", "app.js"])?
+            directory.first_existing(&["server.js", "index.js", "app.js"])?
         };
         Some(format!("node {main}"))
     }
@@ -109,11 +113,11 @@ pub(super) fn detect(directory: &Directory) -> Result<Option<Stack>> {
     };
     let (server, build) = (package.server(directory), package.build());
     if let (None, Some(build), false) = (&server, &build, directory.has("Procfile")) {
-        return Ok(Some(built_site(&package, build)));
+        return Ok(Some(static_site(&package, build)));
     }
     Ok(Some(Stack {
-        finding: format!("package.json: Node {}", package.major),
-        dockerfile: generated(&[
+        finding: format!("package.json: Node {}", package.node_major_version),
+        dockerfile: generate_dockerfile(&[
             &format!("FROM {}", package.image()),
             "WORKDIR /app",
             "COPY . .",
@@ -126,10 +130,10 @@ pub(super) fn detect(directory: &Directory) -> Result<Option<Stack>> {
     }))
 }
 
-fn built_site(package: &Package, build: &str) -> Stack {
+fn static_site(package: &Package, build: &str) -> Stack {
     Stack {
         finding: "package.json: no server, so nginx serves the files that it builds".to_owned(),
-        dockerfile: generated(&[
+        dockerfile: generate_dockerfile(&[
             &format!("FROM {} AS build", package.image()),
             "WORKDIR /app",
             "COPY . .",

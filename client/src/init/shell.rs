@@ -1,6 +1,6 @@
 //! Turns a shell line into the `command` of a manifest.
 
-/// These cannot follow `exec`.
+/// Shell keywords and builtins, which cannot follow `exec`, and the empty command.
 const SHELL_WORDS: [&str; 12] = [
     "", "!", ".", "}", "cd", "done", "esac", "eval", "exec", "exit", "fi", "source",
 ];
@@ -8,7 +8,7 @@ const SHELL_WORDS: [&str; 12] = [
 /// Returns the YAML list that runs a line in a shell.
 pub(super) fn command(line: &str) -> String {
     // fleet would insert the value of `${NAME}` into the line, and the shell would then run it as
-    // code. It leaves `${NAME-}`, which means the same, to the shell.
+    // code. So write `${NAME-}`, which has the same value but which only the shell expands.
     let line = match regex::Regex::new(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}") {
         Ok(variable) => variable.replace_all(line, "$${${1}-}"),
         Err(_) => line.into(),
@@ -16,7 +16,8 @@ pub(super) fn command(line: &str) -> String {
     format!("[sh, -c, {}]", serde_json::Value::from(with_exec(&line)))
 }
 
-/// Debian's shell would stay the parent of the last command, and not pass SIGTERM on to it.
+/// Inserts `exec` before the last command. Otherwise Debian's shell would stay the parent of the
+/// last command, and not pass SIGTERM on to it.
 fn with_exec(line: &str) -> String {
     let Some(start) = last_command(line) else {
         return line.to_owned();

@@ -193,7 +193,7 @@ fn the_layouts_of_common_frameworks_are_recognised() {
 }
 
 #[test]
-fn what_cannot_be_detected_is_named() {
+fn errors_name_the_missing_or_invalid_file() {
     let docker = ("Dockerfile", "FROM a");
     let cases: [(&[(&str, &str)], &str); 7] = [
         (&[("notes.txt", "")], "has no Dockerfile, package.json"),

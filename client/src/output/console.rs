@@ -28,9 +28,9 @@ pub(crate) struct Console {
     pub(crate) stderr_is_terminal: bool,
     /// Set by `--id`: standard output gets only the id, and status lines go to standard error.
     pub(crate) id_only: bool,
-    colour: bool,
+    stderr_has_colour: bool,
     /// Whether the terminal supports cursor movement.
-    animated: bool,
+    can_move_cursor: bool,
     tasks: Option<Tasks>,
 }
 
@@ -49,8 +49,9 @@ impl Console {
             stdout_has_colour: invocation.stdout_is_terminal && !no_colour,
             stderr_is_terminal: invocation.stderr_is_terminal,
             id_only: false,
-            colour: invocation.stderr_is_terminal && !no_colour,
-            animated: invocation.stderr_is_terminal && invocation.variable("TERM") != Some("dumb"),
+            stderr_has_colour: invocation.stderr_is_terminal && !no_colour,
+            can_move_cursor: invocation.stderr_is_terminal
+                && invocation.variable("TERM") != Some("dumb"),
             tasks: None,
         }
     }
@@ -71,25 +72,25 @@ impl Console {
         if self.is_json() {
             return;
         }
-        let terminal = self.animated && (self.stdout_is_terminal || self.id_only);
-        let (lines, other) = match self.id_only {
+        let terminal = self.can_move_cursor && (self.stdout_is_terminal || self.id_only);
+        let (status_stream, other_stream) = match self.id_only {
             true => (&mut self.stderr, &mut self.stdout),
             false => (&mut self.stdout, &mut self.stderr),
         };
-        let attach = || Tasks::attach(lines, other, terminal);
+        let attach = || Tasks::attach(status_stream, other_stream, terminal);
         self.tasks.get_or_insert_with(attach).begin(text);
     }
 
     /// Shows lines below the current task, on a terminal only.
     pub(crate) fn task_details(&self, lines: &[String]) {
-        self.tasks.iter().for_each(|tasks| tasks.detail(lines));
+        self.tasks.iter().for_each(|tasks| tasks.set_details(lines));
     }
 
     /// Sets the explanation that is printed if the current task takes long and the output is not a
     /// terminal.
-    pub(crate) fn task_waits_for(&self, reason: Option<String>) {
+    pub(crate) fn set_task_wait_reason(&self, reason: Option<String>) {
         if let Some(tasks) = &self.tasks {
-            tasks.waiting_for(reason);
+            tasks.set_wait_reason(reason);
         }
     }
 
@@ -221,7 +222,7 @@ impl Console {
                 .write_all(to_json(&json_failure(failure)).as_bytes());
             return;
         }
-        let (red, dim, end) = if self.colour {
+        let (red, dim, end) = if self.stderr_has_colour {
             ("\x1b[1;31m", "\x1b[2m", "\x1b[0m")
         } else {
             ("", "", "")

@@ -1,4 +1,5 @@
-//! A file that gets its name only when it is complete and synced.
+//! A file that is written under a temporary name, and gets its final name only when it is complete
+//! and synced.
 
 use std::fs::{self, File};
 use std::io;
@@ -7,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 use crate::failure::{Failure, Result};
 
-/// Dropping it removes what was written, and leaves an older file of that name unchanged.
+/// Dropping it before [`PartialFile::publish`] removes the temporary file, and leaves an existing
+/// file with the final name unchanged.
 pub(crate) struct PartialFile {
     file: File,
     path: PathBuf,
@@ -46,12 +48,12 @@ impl PartialFile {
         })
     }
 
-    /// Returns a handle that appends to it.
+    /// Returns a handle that appends to the file.
     pub(crate) fn writer(&self) -> Result<File> {
         self.file.try_clone().map_err(|error| self.error(&error))
     }
 
-    /// Syncs the file and gives it its name.
+    /// Syncs the file and renames it to its final name.
     pub(crate) fn publish(self) -> Result {
         let Some(temporary) = &self.temporary else {
             return Ok(());

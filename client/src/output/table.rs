@@ -10,6 +10,7 @@ use super::escape::escape;
 /// A table with one line for each of `rows`, defined column by column.
 pub(crate) struct Table<'a, R> {
     rows: &'a [R],
+    /// Whether a line of dashes follows the header.
     ruled: bool,
     columns: Vec<Column>,
 }

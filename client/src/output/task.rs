@@ -1,4 +1,4 @@
-//! Shows the progress of a slow step, such as a build, in one line.
+//! Shows the progress of a task (a slow step, such as a build) in one line.
 //!
 //! On a terminal it is a spinner with details below it, replaced by the line when the step ends. In
 //! a pipe the line is written at once and grows by a dot every few seconds, so that output never
@@ -35,8 +35,8 @@ struct Task {
     spinner: Option<ProgressBar>,
     /// Whether the text was written and still lacks its newline.
     line_is_open: bool,
-    waiting_for: Option<String>,
-    explained: bool,
+    wait_reason: Option<String>,
+    wait_reason_printed: bool,
 }
 
 /// A writer for other output on the same screen. It suspends the current step while it writes.
@@ -47,12 +47,16 @@ struct SharedWriter {
 }
 
 impl Tasks {
-    /// Shows steps on the stream `lines`. Replaces `lines` and `other` with writers that suspend
-    /// the current step while they write, so that the two outputs do not mix.
-    pub(super) fn attach(lines: &mut Stream, other: &mut Stream, terminal: bool) -> Self {
+    /// Shows steps on `status_stream`. Replaces both streams with writers that suspend the current
+    /// step while they write, so that the two outputs do not mix.
+    pub(super) fn attach(
+        status_stream: &mut Stream,
+        other_stream: &mut Stream,
+        terminal: bool,
+    ) -> Self {
         let take = |stream: &mut Stream| std::mem::replace(stream, Box::new(io::sink()));
         let tasks = Self(Arc::new(Mutex::new(Screen {
-            stream: take(lines),
+            stream: take(status_stream),
             terminal,
             task: None,
         })));
@@ -60,8 +64,8 @@ impl Tasks {
             let tasks = tasks.clone();
             Box::new(LineWriter::new(SharedWriter { tasks, stream }))
         };
-        *other = shared(Some(take(other)));
-        *lines = shared(None);
+        *other_stream = shared(Some(take(other_stream)));
+        *status_stream = shared(None);
         if !terminal {
             tokio::spawn(tick(Arc::downgrade(&tasks.0)));
         }
@@ -76,8 +80,8 @@ impl Tasks {
             text,
             started: Instant::now(),
             line_is_open: false,
-            waiting_for: None,
-            explained: false,
+            wait_reason: None,
+            wait_reason_printed: false,
         });
         if !screen.terminal {
             screen.append("");
@@ -85,16 +89,16 @@ impl Tasks {
     }
 
     /// Replaces the lines below the spinner.
-    pub(super) fn detail(&self, lines: &[String]) {
+    pub(super) fn set_details(&self, lines: &[String]) {
         if let Some(spinner) = self.lock().task.as_ref().and_then(|t| t.spinner.as_ref()) {
             let lines = lines.iter().map(|line| format!("\n{}", escape(line)));
             spinner.set_message(lines.collect::<String>());
         }
     }
 
-    pub(super) fn waiting_for(&self, reason: Option<String>) {
+    pub(super) fn set_wait_reason(&self, reason: Option<String>) {
         if let Some(task) = &mut self.lock().task {
-            task.waiting_for = reason;
+            task.wait_reason = reason;
         }
     }
 
@@ -125,6 +129,7 @@ impl Screen {
     }
 }
 
+/// Appends a dot, or once the reason for the delay, to the line of the current task.
 async fn tick(screen: Weak<Mutex<Screen>>) {
     loop {
         tokio::time::sleep(DOT_INTERVAL).await;
@@ -133,11 +138,11 @@ async fn tick(screen: Weak<Mutex<Screen>>) {
         };
         let mut screen = tasks.lock();
         let slow_task = screen.task.as_mut();
-        let slow_task =
-            slow_task.filter(|task| !task.explained && task.started.elapsed() >= EXPLAIN_AFTER);
+        let slow_task = slow_task
+            .filter(|task| !task.wait_reason_printed && task.started.elapsed() >= EXPLAIN_AFTER);
         let reason = slow_task.and_then(|task| {
-            let reason = task.waiting_for.take()?;
-            task.explained = true;
+            let reason = task.wait_reason.take()?;
+            task.wait_reason_printed = true;
             Some(format!(" ({}) ", escape(&reason)))
         });
         screen.append(reason.as_deref().unwrap_or("."));

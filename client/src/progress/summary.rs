@@ -16,16 +16,18 @@ const MAX_SERVICE_LINES: usize = 3;
 const MAX_NAMES: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Waiting,
+enum Phase {
+    NotStarted,
     Rolling,
+    /// The guard period.
     Checking,
-    Reverting,
+    RollingBack,
 }
 
 pub(super) struct Summary {
+    /// `APP/ENVIRONMENT`.
     target_name: String,
-    stage: Stage,
+    phase: Phase,
     /// The last progress from the cluster. Version 0.1.0 sends none, so only the release id is set
     /// then.
     rollout: RolloutProgress,
@@ -35,7 +37,7 @@ impl Summary {
     pub(super) fn new(target: &WaitTarget) -> Self {
         Self {
             target_name: format!("{}/{}", target.app, target.environment),
-            stage: Stage::Waiting,
+            phase: Phase::NotStarted,
             rollout: RolloutProgress {
                 release: target.release.clone(),
                 ..RolloutProgress::default()
@@ -44,43 +46,46 @@ impl Summary {
     }
 
     pub(super) fn show(&mut self, console: &mut Console, line: &ProgressLine) -> Result {
+        // A line with a `source` is a single step, which the summary omits.
         if !line.source.is_empty() || console.is_json() {
             return Ok(());
         }
         if let Some(rollout) = &line.rollout {
             self.rollout.clone_from(rollout);
         }
-        if self.stage == Stage::Waiting {
+        if self.phase == Phase::NotStarted {
             console.begin_task(&self.title());
-            self.stage = Stage::Rolling;
+            self.phase = Phase::Rolling;
         }
-        match (self.stage, line.phase.as_str()) {
+        // The cluster calls the guard period "watching" and a rollback "going back". `outgoing` is
+        // the release that is being replaced.
+        match (self.phase, line.phase.as_str()) {
             _ if line.r#final => return self.end(console, line.outcome()),
-            (Stage::Rolling, "watching") if self.rollout.guard_ms > 0 => {
+            (Phase::Rolling, "watching") if self.rollout.guard_ms > 0 => {
                 self.end_rolling(console)?;
                 let seconds = self.rollout.guard_ms / 1000;
                 console.begin_task(&format!("Checking the new release for {seconds} s"));
-                self.stage = Stage::Checking;
+                self.phase = Phase::Checking;
             }
-            (Stage::Rolling | Stage::Checking, "going back")
+            (Phase::Rolling | Phase::Checking, "going back")
                 if !self.rollout.outgoing.is_empty() =>
             {
                 console.end_task("failed");
                 console.begin_task(&format!("Rolling back to {}", self.rollout.outgoing));
-                self.stage = Stage::Reverting;
+                self.phase = Phase::RollingBack;
             }
             _ => {}
         }
         // Show only the last pending condition. It is the most specific, and the earlier ones
         // repeat the counts.
         let reason = line.waiting_for.last().filter(|_| line.phase != "watching");
-        let mut details = match self.stage {
-            Stage::Rolling => services(&self.rollout.services),
+        let mut details = match self.phase {
+            Phase::Rolling => services(&self.rollout.services),
             _ => Vec::new(),
         };
         details.extend(reason.map(|reason| format!("  {reason}")));
         console.task_details(&details);
-        console.task_waits_for(reason.cloned());
+        console.set_task_wait_reason(reason.cloned());
         Ok(())
     }
 
@@ -110,9 +115,9 @@ impl Summary {
     }
 
     fn end(&self, console: &mut Console, outcome: ProgressOutcome) -> Result {
-        match (outcome, self.stage) {
-            (ProgressOutcome::Ok, Stage::Rolling) => self.end_rolling(console)?,
-            (ProgressOutcome::Ok, _) | (_, Stage::Reverting) => console.end_task("OK"),
+        match (outcome, self.phase) {
+            (ProgressOutcome::Ok, Phase::Rolling) => self.end_rolling(console)?,
+            (ProgressOutcome::Ok, _) | (_, Phase::RollingBack) => console.end_task("OK"),
             _ => console.end_task("failed"),
         }
         let urls = self

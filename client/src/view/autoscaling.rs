@@ -42,7 +42,7 @@ impl AutoscalingView {
         self.settings.rows(&mut block);
         let mut out = format!("\n{}", block.render());
         for release in &self.releases {
-            let mut name = super::label(&release.release_id, &release.name);
+            let mut name = super::release_label(&release.release_id, &release.name);
             if release.active {
                 name += " * ACTIVE *";
             }

@@ -203,9 +203,12 @@ pub(crate) struct RecoveredView {
     name: String,
     /// The number of restores and recoveries, each of which has started a new Raft log.
     generation: u64,
+    /// The last entry of this node's old Raft log.
     last_index: u64,
+    /// The last command in the recovered state.
     index: u64,
     state_hash: String,
+    /// The removed voters.
     removed: Vec<String>,
     /// The directories to which the old Raft log was moved.
     set_aside: Vec<String>,

@@ -167,7 +167,7 @@ impl BuildView {
 
 /// `build` and `deploy`.
 #[derive(Debug, Serialize)]
-pub(crate) struct BuiltView {
+pub(crate) struct CreatedBuildView {
     app: String,
     environment: String,
     pub(crate) build_id: String,
@@ -178,7 +178,7 @@ pub(crate) struct BuiltView {
     pub(crate) promotion: Option<PromotionView>,
 }
 
-impl From<&CreateBuildResponse> for BuiltView {
+impl From<&CreateBuildResponse> for CreatedBuildView {
     fn from(response: &CreateBuildResponse) -> Self {
         let receipt = response.receipt.clone().unwrap_or_default();
         let build = response.build.clone().unwrap_or_default();

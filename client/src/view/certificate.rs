@@ -89,7 +89,7 @@ impl CertificateView {
 pub(crate) type CertificateList = List<CertificateView>;
 
 impl CertificateList {
-    pub(crate) fn at(certificates: &[Certificate], now_ms: u64) -> Self {
+    pub(crate) fn as_of(certificates: &[Certificate], now_ms: u64) -> Self {
         let certificates = certificates.iter();
         Self(
             certificates

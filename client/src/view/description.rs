@@ -13,12 +13,14 @@ use super::autoscaling::SettingsView;
 use super::environment::EnvironmentView;
 use super::resource::ResourceList;
 use super::snapshot::ScheduleView;
-use super::summary::Subject;
+use super::snapshot_summary::DataStore;
 use super::volume::VolumeList;
 use super::whitelist::LimitView;
-use super::{enum_name, label, on_off, paragraph, release_cell};
+use super::{enum_name, on_off, paragraph, release_cell, release_label};
 use crate::output::{Block, Table, Time, escape};
 use crate::settings::SETTINGS;
+
+const DEFAULT_SSH_PORT: u32 = 22;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct DescriptionView {
@@ -56,7 +58,7 @@ pub(crate) struct DescriptionView {
     snapshot_schedule: Option<ScheduleView>,
     /// Why the last automated or final snapshot failed.
     snapshot_failure: String,
-    /// Why it could not be cloned.
+    /// Why the environment could not be cloned.
     failure: String,
     waiting: Vec<WaitingView>,
 }
@@ -92,6 +94,7 @@ struct ServiceView {
     name: String,
     healthy: u32,
     desired: u32,
+    /// Whether the service has a fixed count and is not autoscaled.
     pinned: bool,
 }
 
@@ -115,6 +118,7 @@ struct WaitingView {
 struct RolloutView {
     id: u64,
     phase: String,
+    /// The rollout replaces the release `outgoing` with `incoming`.
     incoming: String,
     outgoing: String,
     incoming_id: String,
@@ -132,7 +136,7 @@ impl DescriptionView {
             out.push_str(&format!("\nReleases:\n{}", self.releases_table(wide)));
         }
         for release in self.releases.iter().filter(|r| !r.reason.is_empty()) {
-            let name = label(&release.release_id, &release.name);
+            let name = release_label(&release.release_id, &release.name);
             out.push_str(&paragraph(
                 &format!("{name} {}", release.status),
                 &release.reason,
@@ -141,7 +145,7 @@ impl DescriptionView {
         let mut endpoints = Block::default();
         for EndpointView { name, host, port } in &self.endpoints {
             match port {
-                None | Some(22) => endpoints.row(name, host),
+                None | Some(DEFAULT_SSH_PORT) => endpoints.row(name, host),
                 Some(port) => endpoints.row(name, format!("{host} (port {port})")),
             }
         }
@@ -156,13 +160,16 @@ impl DescriptionView {
         out
     }
 
-    fn subjects(&self) -> impl Iterator<Item = Subject<'_>> {
-        self.resources.subjects().chain(self.volumes.subjects())
+    fn data_stores(&self) -> impl Iterator<Item = DataStore<'_>> {
+        self.resources
+            .data_stores()
+            .chain(self.volumes.data_stores())
     }
 
-    /// Whether a snapshot of it would contain anything.
+    /// Returns whether a snapshot of the environment would contain any data.
     pub(crate) fn has_data(&self) -> bool {
-        self.subjects().any(|subject| subject.snapshots.is_some())
+        self.data_stores()
+            .any(|data_store| data_store.snapshots.is_some())
     }
 
     fn data_sections(&self) -> String {
@@ -172,10 +179,13 @@ impl DescriptionView {
             &self.snapshot_failure,
         ));
         let (name, app) = (&self.environment.name, &self.environment.app);
-        let command = |subject: Subject<'_>| {
-            Some(format!("fleet {} -e {name} -a {app}\n", subject.remedy()?))
+        let command = |data_store: DataStore<'_>| {
+            Some(format!(
+                "fleet {} -e {name} -a {app}\n",
+                data_store.recovery_command()?
+            ))
         };
-        let commands: BTreeSet<_> = self.subjects().filter_map(command).collect();
+        let commands: BTreeSet<_> = self.data_stores().filter_map(command).collect();
         out + &paragraph(
             "If the node does not come back",
             &String::from_iter(commands),
@@ -264,8 +274,8 @@ impl WaitingView {
 
 impl RolloutView {
     fn line(&self) -> String {
-        let outgoing = label(&self.outgoing_id, &self.outgoing);
-        let incoming = label(&self.incoming_id, &self.incoming);
+        let outgoing = release_label(&self.outgoing_id, &self.outgoing);
+        let incoming = release_label(&self.incoming_id, &self.incoming);
         match (outgoing.as_str(), incoming.as_str()) {
             ("", incoming) => format!("{}: {incoming}", self.phase),
             (outgoing, "") => format!("{}: deactivating {outgoing}", self.phase),

@@ -18,7 +18,7 @@ fn at(text: &str) -> Option<Instant> {
     })
 }
 
-fn loaded(name: &str, status: LoadedStatus, loaded: &str, updated: &str) -> LoadedRelease {
+fn loaded_release(name: &str, status: LoadedStatus, loaded: &str, updated: &str) -> LoadedRelease {
     LoadedRelease {
         name: name.to_owned(),
         release_id: "RABCDEFGHIJ".to_owned(),
@@ -56,13 +56,13 @@ fn prod() -> EnvironmentDescription {
         autoscaling_min: 2,
         autoscaling_max: 10,
         releases: vec![
-            loaded(
+            loaded_release(
                 "8ef9d2f",
                 LoadedStatus::Active,
                 "2015-06-09 01:50:25Z",
                 "2015-06-09 01:57:00Z",
             ),
-            loaded(
+            loaded_release(
                 "037205f",
                 LoadedStatus::Running,
                 "2015-03-26 07:28:21Z",

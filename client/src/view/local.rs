@@ -90,6 +90,7 @@ pub(crate) struct LocalView {
     addresses: Vec<String>,
     ca_fingerprints: Vec<String>,
     certificate_expires: Time,
+    /// If the cluster rejects this node: the reason and the remedy.
     #[serde(skip_serializing_if = "String::is_empty")]
     refused: String,
     problems: Vec<String>,

@@ -78,7 +78,7 @@ pub(crate) struct NodeDescriptionView {
     kernel: String,
     advertise_host: String,
     cpu_millicores: u32,
-    /// The `_placed` fields are the sums of what the frontends on this node request.
+    /// The `_placed` fields are the total CPU and memory requests of the frontends on this node.
     cpu_millicores_placed: u32,
     memory_bytes: u64,
     memory_bytes_placed: u64,
@@ -172,7 +172,7 @@ impl NodeDescriptionView {
             out.push_str("\nRemaining frontends:\n");
             self.left
                 .iter()
-                .for_each(|left| out.push_str(&format!(" - {}\n", escape(left))));
+                .for_each(|frontend| out.push_str(&format!(" - {}\n", escape(frontend))));
         }
         out + &problem::section(&self.node.problem_details, &self.problems)
     }

@@ -9,7 +9,7 @@ use crate::output::{Table, Time};
 /// The maximum number of problems that the text shows for one environment.
 const MAX_PROBLEMS: usize = 3;
 
-const STALE: &str = "\nThe leader has not confirmed this. It may be outdated or incomplete.\n";
+const STALE_NOTE: &str = "\nThe leader has not confirmed this. It may be outdated or incomplete.\n";
 
 #[derive(Debug, Serialize)]
 pub(crate) struct OverviewView {
@@ -57,7 +57,7 @@ impl EnvironmentRow {
     fn release(&self) -> String {
         match self.release_id.as_str() {
             "" => String::new(),
-            id => super::label(id, &self.release),
+            id => super::release_label(id, &self.release),
         }
     }
 
@@ -107,7 +107,9 @@ impl OverviewView {
             true => "No apps. Create one with: fleet apps create NAME\n".to_owned(),
             false => table.render(),
         };
-        table + &problem::section(&self.problems, &problems) + if self.stale { STALE } else { "" }
+        table
+            + &problem::section(&self.problems, &problems)
+            + if self.stale { STALE_NOTE } else { "" }
     }
 }
 
@@ -120,6 +122,7 @@ pub(crate) struct ExplanationList {
 #[derive(Debug, Serialize)]
 struct ExplanationRow {
     at: Time,
+    /// Whether the condition has held since `at` and still does.
     current: bool,
     app: String,
     environment: String,
@@ -155,7 +158,7 @@ impl ExplanationList {
             })
             .column("BY", |row| or_dash(&row.user))
             .column("REASON", |row| &row.text);
-        table.render() + if self.stale { STALE } else { "" }
+        table.render() + if self.stale { STALE_NOTE } else { "" }
     }
 }
 

@@ -20,7 +20,9 @@ pub(crate) struct ProcessView {
     command: String,
     node_id: u64,
     node: String,
+    /// The number of this frontend among those of its service. A replacement gets the same slot.
     slot: u32,
+    /// Counts the frontends that have filled the slot.
     incarnation: u32,
     address: String,
     reason: String,

@@ -1,7 +1,7 @@
 use fleet_proto::v1::Receipt;
 use serde::Serialize;
 
-/// A promotion, and its outcome if the command waited for it.
+/// A promotion (the gradual rollout of a release), and its outcome if the command waited for it.
 #[derive(Debug, Serialize)]
 pub(crate) struct PromotionView {
     app: String,

@@ -59,7 +59,7 @@ impl From<&Release> for ReleaseRow {
 
 impl ReleaseRow {
     /// Formats when the release was active: `since 5 minutes ago`, or `2 hours ago for 1h3m`.
-    fn active(&self, format: impl Fn(Time) -> String) -> String {
+    fn active_period(&self, format: impl Fn(Time) -> String) -> String {
         let (start, end) = (self.activated, self.deactivated);
         match (start.0, end.0) {
             (None, _) => String::new(),
@@ -83,7 +83,9 @@ impl ReleaseList {
             .only_if(wide)
             .column("USER", |release| &release.user)
             .only_if(wide)
-            .column("ACTIVE", |release| release.active(|at| at.ago(now_ms)))
+            .column("ACTIVE", |release| {
+                release.active_period(|at| at.ago(now_ms))
+            })
             .only_if(wide)
             .render()
     }
@@ -119,7 +121,7 @@ impl ReleaseView {
             block.optional_row("Name", &row.name);
             block.optional_row("Status", row.status);
             block.optional_row("User", &row.user);
-            block.optional_row("Active", row.active(Time::to_the_second));
+            block.optional_row("Active", row.active_period(Time::to_the_second));
         }
         let mut pairs = self.variables.iter().map(|(k, v)| masking.pair(k, v));
         block.row("Env", pairs.next().unwrap_or_default());

@@ -1,10 +1,10 @@
-//! Resources. No view has a password.
+//! Resources: the databases and caches of an environment. No view contains a password.
 
 use fleet_proto::v1::{Resource, ResourceStatus};
 use indicatif::HumanBytes;
 use serde::Serialize;
 
-use super::summary::{Subject, SummaryView, section};
+use super::snapshot_summary::{DataStore, SnapshotSummaryView, section};
 use super::{List, enum_name};
 use crate::output::{Block, Table, Time};
 
@@ -21,7 +21,7 @@ pub(crate) struct ResourceView {
     reason: String,
     version: String,
     image: String,
-    /// Whether it runs the packages of its node.
+    /// Whether the server runs from the packages installed on its node instead of an image.
     packages: bool,
     storage_bytes: u64,
     node: String,
@@ -30,7 +30,7 @@ pub(crate) struct ResourceView {
     process: String,
     address: String,
     services: Vec<String>,
-    snapshots: Option<SummaryView>,
+    snapshots: Option<SnapshotSummaryView>,
     created: Time,
 }
 
@@ -54,7 +54,7 @@ impl From<&Resource> for ResourceView {
             process: resource.process,
             address: resource.address,
             services: resource.services,
-            snapshots: resource.snapshots.as_ref().map(SummaryView::from),
+            snapshots: resource.snapshots.as_ref().map(SnapshotSummaryView::from),
             created: Time(resource.created),
         }
     }
@@ -81,7 +81,10 @@ impl ResourceView {
         if self.copies > 0 {
             block.row("Storage", HumanBytes(self.storage_bytes));
             block.row("Copies", self.copies);
-            block.optional_row("Last snapshot", SummaryView::cell(self.snapshots.as_ref()));
+            block.optional_row(
+                "Last snapshot",
+                SnapshotSummaryView::cell(self.snapshots.as_ref()),
+            );
         }
         block.optional_row("Process", &self.process);
         block.optional_row("Services", self.services.join(", "));
@@ -100,7 +103,7 @@ impl ResourceView {
 impl ResourceList {
     /// Returns the section of `env describe`, which is empty without resources.
     pub(super) fn section(&self) -> String {
-        let copy = |resource: &ResourceView| match resource.copies {
+        let copy_location = |resource: &ResourceView| match resource.copies {
             0 if resource.status == "external" => String::new(),
             0 => "(keeps no data)".to_owned(),
             _ => resource.node.clone(),
@@ -109,18 +112,18 @@ impl ResourceList {
             .column("name", |resource| &resource.name)
             .column("type", |resource| &resource.r#type)
             .column("status", |resource| resource.status.to_uppercase())
-            .column("only copy on", copy)
+            .column("only copy on", copy_location)
             .column("last snapshot", |resource| {
-                SummaryView::cell(resource.snapshots.as_ref())
+                SnapshotSummaryView::cell(resource.snapshots.as_ref())
             });
-        section("Resources", table.render(), self.subjects())
+        section("Resources", table.render(), self.data_stores())
     }
 
-    pub(super) fn subjects(&self) -> impl Iterator<Item = Subject<'_>> {
-        self.0.iter().map(|resource| Subject {
+    pub(super) fn data_stores(&self) -> impl Iterator<Item = DataStore<'_>> {
+        self.0.iter().map(|resource| DataStore {
             name: format!("resource {}", resource.name),
             reason: &resource.reason,
-            destroy: format!("resources destroy {} --force", resource.name),
+            destroy_command: format!("resources destroy {} --force", resource.name),
             is_lost: resource.node_lost,
             snapshots: resource.snapshots.as_ref(),
         })

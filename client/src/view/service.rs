@@ -30,8 +30,9 @@ struct ServiceView {
 
 #[derive(Debug, Serialize)]
 struct PortView {
-    /// Absent for an internal port.
+    /// The port of the ingress. Absent for an internal port.
     outside: Option<u32>,
+    /// The port on which the service listens.
     inside: u32,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     udp: bool,
@@ -80,7 +81,7 @@ impl From<&ListServicesResponse> for ServiceList {
 impl ServiceList {
     /// Returns the table of `fleet scale`. Scripts select columns by position, so none may be
     /// omitted.
-    pub(crate) fn counts(&self) -> String {
+    pub(crate) fn scale_table(&self) -> String {
         Table::plain(&self.services)
             .column("SERVICE", |service| &service.name)
             .column("DESIRED", |service| service.desired)
@@ -96,7 +97,7 @@ impl ServiceList {
 
     /// Returns the table of `fleet services`. A port is shown as `443:3000`, or as `3000` if it is
     /// internal.
-    pub(crate) fn hosts(&self) -> String {
+    pub(crate) fn hosts_table(&self) -> String {
         let port = |port: &PortView| match port.outside {
             Some(outside) => format!("{outside}:{}", port.inside),
             None if port.udp => format!("{}/udp", port.inside),

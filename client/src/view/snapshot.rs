@@ -16,7 +16,7 @@ pub(crate) struct SnapshotView {
     app: String,
     environment: String,
     status: String,
-    /// `None` unless it is available.
+    /// The result of verifying the snapshot. `None` unless the snapshot is available.
     verification: Option<String>,
     reason: String,
     size_bytes: u64,
@@ -28,6 +28,7 @@ pub(crate) struct SnapshotView {
     parts: Vec<PartView>,
 }
 
+/// One resource or volume in a snapshot.
 #[derive(Debug, Serialize)]
 struct PartView {
     name: String,
@@ -46,7 +47,8 @@ pub(crate) struct ScheduleView {
 }
 
 impl SnapshotList {
-    /// The narrow table has the columns of Anchor Fleet.
+    /// Without `wide`, the table has the columns of Anchor Fleet, a platform whose commands fleet
+    /// accepts.
     pub(crate) fn text(&self, wide: bool) -> String {
         let contents = |snapshot: &SnapshotView| {
             let names: Vec<_> = snapshot.parts.iter().map(|part| &*part.name).collect();

@@ -29,7 +29,7 @@ impl From<&SqlScript> for SqlScriptView {
 }
 
 impl SqlScriptList {
-    /// One name per line, as in Anchor Fleet.
+    /// One name per line, as in Anchor Fleet, a platform whose commands fleet accepts.
     pub(crate) fn text(&self, wide: bool) -> String {
         let line = |script: &SqlScriptView| match &script.resource {
             Some(resource) if wide => escape(&format!("{} (in {resource})", script.name)) + "\n",

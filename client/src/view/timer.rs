@@ -31,6 +31,7 @@ pub(crate) struct RunView {
     manual: bool,
     user: String,
     job: String,
+    /// The number of this job among the parallel jobs of the run (`TIMER_INDEX`).
     index: u32,
     release_id: String,
     node: String,

@@ -34,6 +34,7 @@ impl CreatedTokenView {
 pub(crate) struct TokenView {
     id: String,
     roles: Vec<String>,
+    /// The number of remaining uses.
     uses: u32,
     expires: Time,
     made: Time,

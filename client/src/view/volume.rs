@@ -1,10 +1,10 @@
-//! Volumes, and the files of `configMounts`.
+//! Volumes, and the files that the manifest key `configMounts` mounts into frontends.
 
 use fleet_proto::v1::{ConfigFile, Volume};
 use indicatif::HumanBytes;
 use serde::Serialize;
 
-use super::summary::{Subject, SummaryView, section};
+use super::snapshot_summary::{DataStore, SnapshotSummaryView, section};
 use super::{List, enum_name, or_empty};
 use crate::output::{Table, Time, escape};
 
@@ -21,7 +21,7 @@ pub(crate) struct VolumeView {
     reason: String,
     services: Vec<String>,
     used_bytes: Option<u64>,
-    snapshots: Option<SummaryView>,
+    snapshots: Option<SnapshotSummaryView>,
     created: Time,
 }
 
@@ -36,7 +36,7 @@ impl From<&Volume> for VolumeView {
             reason: volume.reason.clone(),
             services: volume.services.clone(),
             used_bytes: volume.used_bytes,
-            snapshots: volume.snapshots.as_ref().map(SummaryView::from),
+            snapshots: volume.snapshots.as_ref().map(SnapshotSummaryView::from),
             created: Time(volume.created),
         }
     }
@@ -62,25 +62,26 @@ impl VolumeList {
             .column("status", |volume| &volume.status)
             .column("only copy on", |volume| &volume.node)
             .column("last snapshot", |volume| {
-                SummaryView::cell(volume.snapshots.as_ref())
+                SnapshotSummaryView::cell(volume.snapshots.as_ref())
             })
             .column("services", |volume| volume.services.join(", "));
-        section("Volumes", table.render(), self.subjects())
+        section("Volumes", table.render(), self.data_stores())
     }
 
-    pub(super) fn subjects(&self) -> impl Iterator<Item = Subject<'_>> {
-        self.0.iter().map(|volume| Subject {
+    pub(super) fn data_stores(&self) -> impl Iterator<Item = DataStore<'_>> {
+        self.0.iter().map(|volume| DataStore {
             name: format!("volume {}", volume.name),
             reason: &volume.reason,
-            destroy: format!("volumes destroy {}", crate::grammar::quoted(&volume.name)),
+            destroy_command: format!("volumes destroy {}", crate::grammar::quoted(&volume.name)),
             is_lost: volume.status == "LOST",
             snapshots: volume.snapshots.as_ref(),
         })
     }
 
     fn reasons(&self) -> String {
-        let lost = self.0.iter().filter(|volume| !volume.reason.is_empty());
-        lost.map(|v| format!("volume {} {}\n", escape(&v.name), escape(&v.reason)))
+        let with_reason = self.0.iter().filter(|volume| !volume.reason.is_empty());
+        with_reason
+            .map(|v| format!("volume {} {}\n", escape(&v.name), escape(&v.reason)))
             .collect()
     }
 }

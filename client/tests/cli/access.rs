@@ -110,7 +110,7 @@ async fn the_whitelist_and_limits_of_an_environment_are_set() {
         outcome.output,
         "Changed the request limits of environment prod\n"
     );
-    let sent = fake.script.lock().unwrap().limits.remove(0);
+    let sent = fake.script.lock().unwrap().limit_requests.remove(0);
     let rate = |per_second, burst| Some(RequestRate { per_second, burst });
     assert_eq!(
         sent.requests,
@@ -128,7 +128,7 @@ async fn the_whitelist_and_limits_of_an_environment_are_set() {
     );
     assert_eq!(sent.body_bytes, Some(10 << 20));
     let calls = fake.calls();
-    assert!(calls[..2].iter().all(|call| call.release == "office"));
+    assert!(calls[..2].iter().all(|call| call.argument == "office"));
     assert_eq!(calls[2].method, "SetRequestLimits");
     let outcome = fleet("env limits prod -a shop", &[&address]).run().await;
     assert_eq!(outcome.exit, Exit::Usage, "{}", outcome.errors);

@@ -61,7 +61,7 @@ async fn autoscaling_settings_are_sent_and_printed() {
         let outcome = fleet(words, &[&address]).run().await;
         let expected = format!("Autoscaling of environment prod: {text}\n");
         assert_eq!(outcome.output, expected, "{words}: {}", outcome.errors);
-        let sent = fake.script.lock().unwrap().changes.pop();
+        let sent = fake.script.lock().unwrap().autoscaling_changes.pop();
         assert_eq!(sent, Some(change), "{words}");
     }
     fake.fail_next(status(
@@ -99,7 +99,7 @@ async fn describe_filters_by_release_and_service() {
         (
             &*calls[0].method,
             &*calls[0].environment,
-            &*calls[0].release
+            &*calls[0].argument
         ),
         ("DescribeAutoscaling", "prod", "active")
     );
@@ -132,7 +132,7 @@ fn log_line(second: u64, text: &str) -> LogLine {
 async fn log_view_reads_all_pages_of_the_last_day() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    fake.script.lock().unwrap().pages = [
+    fake.script.lock().unwrap().view_log_pages = [
         vec![log_line(0, "2 -> 3"), log_line(1, "3 -> 4\x1b[2J")],
         vec![log_line(2, "holds")],
     ]
@@ -148,7 +148,7 @@ async fn log_view_reads_all_pages_of_the_last_day() {
         "{}",
         outcome.errors
     );
-    let views = fake.script.lock().unwrap().views.clone();
+    let views = fake.script.lock().unwrap().view_log_requests.clone();
     let request = &views[0];
     assert_eq!(
         [&request.environment, &request.release, &request.group],
@@ -168,7 +168,7 @@ async fn log_view_takes_a_time_range_and_needs_an_environment() {
                  --start-time 2015-06-09T01:00:00+0000 --end-time 2015-06-09T02:00:00Z";
     let outcome = fleet(words, &[&address]).run().await;
     assert_eq!((outcome.exit, &*outcome.output), (Exit::Done, ""));
-    let request = fake.script.lock().unwrap().views[0].clone();
+    let request = fake.script.lock().unwrap().view_log_requests[0].clone();
     assert_eq!(request.environment, "prod");
     let bounds = [request.start, request.end].map(|at| at.map(|at| at.unix_ms));
     assert_eq!(bounds, [Some(1_433_811_600_000), Some(1_433_815_200_000)]);
@@ -190,7 +190,7 @@ async fn log_view_takes_a_time_range_and_needs_an_environment() {
 async fn log_view_follows_until_the_release_is_unloaded() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    fake.script.lock().unwrap().pages = [
+    fake.script.lock().unwrap().view_log_pages = [
         vec![log_line(0, "2 -> 3")],
         vec![],
         vec![log_line(9, "3 -> 2")],
@@ -222,5 +222,5 @@ async fn log_groups_are_listed() {
     let outcome = fleet("log list prod active", &[&address]).run().await;
     let last = outcome.output.lines().last().unwrap();
     assert_eq!(last, "prod           8ef9d2f    autoscaling-logs");
-    assert_eq!(&*fake.calls()[0].release, "active");
+    assert_eq!(&*fake.calls()[0].argument, "active");
 }

@@ -8,21 +8,21 @@ use crate::run::fleet;
 
 #[tokio::test]
 async fn a_backup_is_complete_after_a_broken_stream() {
-    let here = tempfile::tempdir().unwrap();
+    let work_dir = tempfile::tempdir().unwrap();
     let fake = Fake::default();
     fake.script.lock().unwrap().backup_failures_after_chunks = [1].into();
     let address = fake.serve().await;
     let outcome = fleet("cluster backup state.backup --with-artefacts", &[&address])
-        .directory(here.path())
+        .directory(work_dir.path())
         .run()
         .await;
     assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
-    let backup_file = std::fs::read(here.path().join("state.backup")).unwrap();
+    let backup_file = std::fs::read(work_dir.path().join("state.backup")).unwrap();
     assert_eq!(backup_file, CHUNKS.concat());
-    assert_eq!(std::fs::read_dir(here.path()).unwrap().count(), 1);
+    assert_eq!(std::fs::read_dir(work_dir.path()).unwrap().count(), 1);
     let output = outcome
         .output
-        .replace(here.path().to_str().unwrap(), "HERE");
+        .replace(work_dir.path().to_str().unwrap(), "HERE");
     // Drop the lines of dashes, whose length depends on the temporary path.
     let rows = output.lines().filter(|line| !line.starts_with("---"));
     let output = rows.collect::<Vec<_>>().join("\n");
@@ -38,10 +38,10 @@ async fn a_backup_is_complete_after_a_broken_stream() {
 
 #[tokio::test]
 async fn a_backup_that_cannot_be_written_leaves_nothing() {
-    let here = tempfile::tempdir().unwrap();
+    let work_dir = tempfile::tempdir().unwrap();
     let address = Fake::default().serve().await;
     let outcome = fleet("cluster backup missing/state.backup", &[&address])
-        .directory(here.path())
+        .directory(work_dir.path())
         .run()
         .await;
     assert_eq!(outcome.exit, Exit::Failed, "{}", outcome.output);
@@ -50,25 +50,25 @@ async fn a_backup_that_cannot_be_written_leaves_nothing() {
         "{}",
         outcome.errors
     );
-    assert_eq!(std::fs::read_dir(here.path()).unwrap().count(), 0);
+    assert_eq!(std::fs::read_dir(work_dir.path()).unwrap().count(), 0);
 }
 
 #[tokio::test]
 async fn a_backup_that_is_interrupted_leaves_nothing() {
-    let here = tempfile::tempdir().unwrap();
+    let work_dir = tempfile::tempdir().unwrap();
     let fake = Fake::default();
     let (started_tx, started) = tokio::sync::oneshot::channel();
     fake.script.lock().unwrap().backup_stalls = Some(started_tx);
     let address = fake.serve().await;
     let backup = fleet("cluster backup state.backup", &[&address]);
-    let backup = backup.directory(here.path()).process().spawn().unwrap();
+    let backup = backup.directory(work_dir.path()).process().spawn().unwrap();
     started.await.unwrap();
-    assert_eq!(std::fs::read_dir(here.path()).unwrap().count(), 1);
+    assert_eq!(std::fs::read_dir(work_dir.path()).unwrap().count(), 1);
     let pid = i32::try_from(backup.id().unwrap()).unwrap();
     kill_process(Pid::from_raw(pid).unwrap(), Signal::INT).unwrap();
     let outcome = backup.wait_with_output().await.unwrap();
     assert_eq!(outcome.status.code(), Some(6), "{outcome:?}");
-    assert_eq!(std::fs::read_dir(here.path()).unwrap().count(), 0);
+    assert_eq!(std::fs::read_dir(work_dir.path()).unwrap().count(), 0);
 }
 
 #[tokio::test]
@@ -96,7 +96,7 @@ async fn schedules_are_set_shown_and_disabled() {
     -------------------------  -------  -------  -------  -------------------------------------
     2015-06-09 01:55:25+00:00       42     1234  1 (one)  /var/lib/fleet/backups/fleet-1.backup
     ");
-    let sent = fake.script.lock().unwrap().schedule.clone().unwrap();
+    let sent = fake.script.lock().unwrap().backup_schedule.clone().unwrap();
     assert_eq!((sent.every_ms, sent.keep), (43_200_000, 3));
     let off = fleet("cluster backup schedule off -o json", &[&address])
         .run()
@@ -112,16 +112,16 @@ async fn schedules_are_set_shown_and_disabled() {
 
 #[tokio::test]
 async fn the_daemon_restores_and_recovers() {
-    let here = tempfile::tempdir().unwrap();
-    let socket = here.path().join("agent.sock");
+    let work_dir = tempfile::tempdir().unwrap();
+    let socket = work_dir.path().join("agent.sock");
     Fake::default().serve_unix(&socket).await;
     let on_this_machine = |words: &str| {
         fleet(words, &[])
             .variable("FLEET_SOCKET", socket.to_str().unwrap())
-            .directory(here.path())
+            .directory(work_dir.path())
     };
-    std::fs::write(here.path().join("good"), CHUNKS.concat()).unwrap();
-    std::fs::write(here.path().join("bad"), "something else").unwrap();
+    std::fs::write(work_dir.path().join("good"), CHUNKS.concat()).unwrap();
+    std::fs::write(work_dir.path().join("bad"), "something else").unwrap();
     let restored = on_this_machine("cluster restore good --name first")
         .run()
         .await;

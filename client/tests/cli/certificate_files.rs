@@ -24,11 +24,11 @@ fn section(label: &str) -> String {
 }
 
 fn files() -> tempfile::TempDir {
-    let here = tempfile::tempdir().unwrap();
-    fs::create_dir(here.path().join("live")).unwrap();
+    let work_dir = tempfile::tempdir().unwrap();
+    fs::create_dir(work_dir.path().join("live")).unwrap();
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cli/certificate_files");
     for entry in fs::read_dir(fixtures).unwrap().map(Result::unwrap) {
-        fs::copy(entry.path(), here.path().join(entry.file_name())).unwrap();
+        fs::copy(entry.path(), work_dir.path().join(entry.file_name())).unwrap();
     }
     let (intermediate, root) = CHAIN.split_at(CHAIN.rfind("-----BEGIN").unwrap());
     let all = format!("{CERT}{CHAIN}{KEY}");
@@ -61,14 +61,14 @@ fn files() -> tempfile::TempDir {
     ];
     let texts = texts.map(|(name, text)| (name, text.into_bytes()));
     for (name, bytes) in texts.into_iter().chain(binaries) {
-        fs::write(here.path().join(name), bytes).unwrap();
+        fs::write(work_dir.path().join(name), bytes).unwrap();
     }
-    here
+    work_dir
 }
 
 #[tokio::test]
 async fn every_format_is_sent_as_the_same_pem() {
-    let (here, fake) = (files(), Fake::default());
+    let (work_dir, fake) = (files(), Fake::default());
     let address = fake.serve().await;
     let piped = format!("{KEY}{CHAIN}{CERT}");
     for (flags, input) in [
@@ -95,7 +95,7 @@ async fn every_format_is_sent_as_the_same_pem() {
         ("", &piped),
     ] {
         let add = fleet(&format!("cert add shop {flags}"), &[&address]);
-        let outcome = add.directory(here.path()).input(input).run().await;
+        let outcome = add.directory(work_dir.path()).input(input).run().await;
         assert_eq!(outcome.exit, Exit::Done, "{flags}: {}", outcome.errors);
         let sent = fake.script.lock().unwrap().certificates.pop().unwrap();
         let sent = [sent.certificate, sent.chain, sent.private_key];
@@ -105,7 +105,7 @@ async fn every_format_is_sent_as_the_same_pem() {
 
 #[tokio::test]
 async fn every_error_has_a_hint() {
-    let here = files();
+    let work_dir = files();
     let mut transcript = String::new();
     for flags in [
         "--cert aes.pfx",
@@ -120,7 +120,7 @@ async fn every_error_has_a_hint() {
         "--cert .",
     ] {
         let add = fleet(&format!("cert add shop {flags}"), &[]);
-        let errors = add.directory(here.path()).run().await.errors;
+        let errors = add.directory(work_dir.path()).run().await.errors;
         assert!(errors.contains("\nhint: "), "{flags}: {errors}");
         transcript += &format!("$ fleet cert add shop {flags}\n{errors}\n");
     }

@@ -12,7 +12,7 @@ const KEY: &str = "-----BEGIN PRIVATE KEY-----\nBB\n-----END PRIVATE KEY-----\n"
 
 #[tokio::test]
 async fn certificate_chain_and_key_come_from_standard_input_or_from_files() {
-    let here = tempfile::tempdir().unwrap();
+    let work_dir = tempfile::tempdir().unwrap();
     let fake = Fake::default();
     let address = fake.serve().await;
     let typed = format!("{CERTIFICATE}\u{4}{CERTIFICATE}{CERTIFICATE}\u{4}{KEY}\u{4}");
@@ -34,10 +34,13 @@ async fn certificate_chain_and_key_come_from_standard_input_or_from_files() {
         ("i.pem", &*CERTIFICATE.repeat(2)),
         ("k.pem", KEY),
     ] {
-        std::fs::write(here.path().join(name), text).unwrap();
+        std::fs::write(work_dir.path().join(name), text).unwrap();
     }
     let words = "cert add shop --cert c.pem --chain i.pem --key k.pem --replace --force";
-    let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+    let outcome = fleet(words, &[&address])
+        .directory(work_dir.path())
+        .run()
+        .await;
     assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     let sent = fake.script.lock().unwrap().certificates.clone();
     assert_eq!(sent.len(), 3);
@@ -59,11 +62,17 @@ async fn certificate_chain_and_key_come_from_standard_input_or_from_files() {
         "cert add shop --chain i.pem",
         "cert add",
     ] {
-        let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+        let outcome = fleet(words, &[&address])
+            .directory(work_dir.path())
+            .run()
+            .await;
         assert_eq!(outcome.exit, Exit::Usage, "{words}");
     }
-    std::fs::write(here.path().join("k.pem"), [0x30, 0x82, 0xff]).unwrap();
-    let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+    std::fs::write(work_dir.path().join("k.pem"), [0x30, 0x82, 0xff]).unwrap();
+    let outcome = fleet(words, &[&address])
+        .directory(work_dir.path())
+        .run()
+        .await;
     assert_eq!(outcome.exit, Exit::Failed);
     assert!(
         outcome
@@ -175,20 +184,23 @@ async fn the_certificate_and_redirect_of_an_environment_are_set() {
     assert!(
         calls[..3]
             .iter()
-            .all(|call| call.release == "shop" && call.environment == "prod")
+            .all(|call| call.argument == "shop" && call.environment == "prod")
     );
 }
 
 #[tokio::test]
 async fn an_acme_order_is_sent_and_its_state_is_shown() {
-    let here = tempfile::tempdir().unwrap();
+    let work_dir = tempfile::tempdir().unwrap();
     let fake = Fake::default();
     let address = fake.serve().await;
-    std::fs::write(here.path().join("ca.pem"), CERTIFICATE).unwrap();
+    std::fs::write(work_dir.path().join("ca.pem"), CERTIFICATE).unwrap();
     let words = "cert add shop --acme --directory https://ca.test/dir --directory-ca ca.pem \
                  --email ops@shop.test --domain a.test --domain b.test --challenge tls-alpn-01";
     for words in [words, "cert add shop --acme"] {
-        let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+        let outcome = fleet(words, &[&address])
+            .directory(work_dir.path())
+            .run()
+            .await;
         assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
         assert_eq!(
             outcome.output,
@@ -221,7 +233,10 @@ async fn an_acme_order_is_sent_and_its_state_is_shown() {
         "cert add shop --directory https://ca.test",
         "cert add shop --acme --challenge dns-01",
     ] {
-        let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+        let outcome = fleet(words, &[&address])
+            .directory(work_dir.path())
+            .run()
+            .await;
         assert_eq!(outcome.exit, Exit::Usage, "{words}");
     }
 
@@ -231,6 +246,8 @@ async fn an_acme_order_is_sent_and_its_state_is_shown() {
         "standard output has only PEM"
     );
     assert_eq!(shown.errors, "next order 2015-06-18 04:00:00+00:00\n");
+    // The fake names this certificate after its ACME state: in `looked`, the CA is validating the
+    // challenge.
     let not_issued = fleet("cert show looked", &[&address]).run().await;
     assert_eq!(not_issued.exit, Exit::Failed);
     assert_eq!(

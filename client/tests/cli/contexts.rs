@@ -77,8 +77,8 @@ async fn contexts_are_kept_private_and_used() {
 
 #[tokio::test]
 async fn the_local_daemon_is_the_fallback() {
-    let here = tempfile::tempdir().unwrap();
-    let socket = here.path().join("agent.sock");
+    let work_dir = tempfile::tempdir().unwrap();
+    let socket = work_dir.path().join("agent.sock");
     let cluster = Fake::default();
     let address = cluster.serve().await;
     let daemon = Fake::default();
@@ -88,7 +88,7 @@ async fn the_local_daemon_is_the_fallback() {
             .without("FLEET_TOKEN")
             .without("FLEET_CA_FINGERPRINT")
             .variable("FLEET_SOCKET", socket.to_str().unwrap())
-            .variable("HOME", here.path().to_str().unwrap())
+            .variable("HOME", work_dir.path().to_str().unwrap())
     };
     let uninitialised = local(LIST).run().await;
     assert_eq!(uninitialised.exit, Exit::Refused);
@@ -98,11 +98,12 @@ async fn the_local_daemon_is_the_fallback() {
         uninitialised.errors
     );
 
+    // The fake daemon returns `apps` as the addresses of its cluster.
     daemon.script.lock().unwrap().apps = vec![address.clone()];
     assert_eq!(local(LIST).run().await.exit, Exit::Done);
     assert_eq!(cluster.calls()[0].authorization, "Bearer from the daemon");
     // A daemon that was started with `--dev` has its socket in the user's home directory.
-    let dev = here.path().join(".local/state/fleet-dev/run");
+    let dev = work_dir.path().join(".local/state/fleet-dev/run");
     std::fs::create_dir_all(&dev).unwrap();
     daemon.serve_unix(&dev.join("agent.sock")).await;
     let found = local(LIST).without("FLEET_SOCKET").run().await;
@@ -151,8 +152,8 @@ async fn the_error_for_an_invalid_contexts_file_names_the_file() {
 
 #[tokio::test]
 async fn init_and_join_use_the_local_socket() {
-    let here = tempfile::tempdir().unwrap();
-    let socket = here.path().join("agent.sock");
+    let work_dir = tempfile::tempdir().unwrap();
+    let socket = work_dir.path().join("agent.sock");
     Fake::default().serve_unix(&socket).await;
     let local = |words: &str| fleet(words, &[]).variable("FLEET_SOCKET", socket.to_str().unwrap());
     let init = local("node init --name a").run().await;
@@ -256,11 +257,11 @@ async fn version_help_and_completion_need_no_cluster() {
         let script = fleet(&format!("completion {shell}"), &[]).run().await;
         assert!(script.output.contains(expected), "{shell}");
     }
-    let situation = fleet("", &[]).run().await;
-    assert_eq!(situation.exit, Exit::Done);
+    let without_command = fleet("", &[]).run().await;
+    assert_eq!(without_command.exit, Exit::Done);
     assert!(
-        situation.output.contains("fleetd --dev"),
+        without_command.output.contains("fleetd --dev"),
         "{}",
-        situation.output
+        without_command.output
     );
 }

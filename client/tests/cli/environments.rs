@@ -67,7 +67,7 @@ async fn setting_a_variable_prints_its_release() {
     );
     let call = &fake.calls()[0];
     assert_eq!(
-        (call.app.as_str(), call.release.as_str()),
+        (call.app.as_str(), call.argument.as_str()),
         ("shop", "FOO=bar")
     );
 
@@ -76,10 +76,10 @@ async fn setting_a_variable_prints_its_release() {
         .run()
         .await;
     assert_eq!(piped.output, "Setting A, B... OK\nRelease: RCDEFGHIJK\n");
-    assert_eq!(fake.calls()[1].release, "A=1 B=x=y");
+    assert_eq!(fake.calls()[1].argument, "A=1 B=x=y");
     let both = fleet("env set --replace B=2 C=3 -a shop", &[&address]);
     both.input("A=1\nB=1\n").run().await;
-    assert_eq!(fake.calls()[2].release, "A=1 B=2 C=3");
+    assert_eq!(fake.calls()[2].argument, "A=1 B=2 C=3");
 
     fake.fail_next(status(
         Code::InvalidArgument,
@@ -252,8 +252,9 @@ async fn settings_are_sent_and_printed() {
         .iter()
         .rev()
         .take(2)
-        .map(|call| call.release.clone())
+        .map(|call| call.argument.clone())
         .collect();
+    // The fake records `RELEASE*COUNT`.
     assert_eq!(counts, ["*4", "037205f*4"]);
 }
 
@@ -262,12 +263,12 @@ async fn the_app_comes_from_the_flag_the_variable_or_the_directory() {
     let fake = Fake::default();
     fake.script.lock().unwrap().apps = vec!["shop".to_owned()];
     let address = fake.serve().await;
-    let here = tempfile::tempdir().unwrap();
-    let directory = here.path().join("shop");
+    let work_dir = tempfile::tempdir().unwrap();
+    let directory = work_dir.path().join("shop");
     std::fs::create_dir(&directory).unwrap();
     let load = || fleet("env load prod 8ef9d2f", &[&address]);
     load().directory(&directory).run().await;
-    load().directory(here.path()).run().await;
+    load().directory(work_dir.path()).run().await;
     load()
         .directory(&directory)
         .variable("FLEET_APP", "other")
@@ -285,12 +286,12 @@ async fn the_app_comes_from_the_flag_the_variable_or_the_directory() {
 async fn an_app_directory_may_be_named_like_a_verb_or_a_commit() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let here = tempfile::tempdir().unwrap();
+    let work_dir = tempfile::tempdir().unwrap();
     let long = "shop-".repeat(12) + "one";
     let names = ["cache", "cafe1234", long.as_str()];
     for name in names {
         fake.script.lock().unwrap().apps.push(name.to_owned());
-        let directory = here.path().join(name);
+        let directory = work_dir.path().join(name);
         std::fs::create_dir(&directory).unwrap();
         let load = fleet("env load prod 8ef9d2f", &[&address]);
         load.directory(&directory).run().await;

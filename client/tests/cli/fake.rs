@@ -52,8 +52,8 @@ pub(crate) struct Call {
     pub(crate) request_id: String,
     pub(crate) app: String,
     pub(crate) environment: String,
-    /// The release or another main argument of the request.
-    pub(crate) release: String,
+    /// The main argument of the request, such as a release or a service.
+    pub(crate) argument: String,
     pub(crate) authorization: String,
 }
 
@@ -63,25 +63,26 @@ pub(crate) struct Script {
     /// The next calls fail with these errors, except for reads of apps.
     pub(crate) errors: VecDeque<Status>,
     pub(crate) calls: Vec<Call>,
-    /// Apps that exist.
+    /// The apps that Apps.Get finds. A fake daemon returns these strings as the cluster's addresses
+    /// instead, and is not in a cluster if there are none.
     pub(crate) apps: Vec<String>,
     /// The response to Apps.List.
     pub(crate) listed_apps: Vec<String>,
     /// The progress lines for each `Progress.Wait` call. A stream without a final line ends early.
-    pub(crate) streams: VecDeque<Vec<ProgressLine>>,
-    pub(crate) waits: Vec<WaitRequest>,
+    pub(crate) progress_streams: VecDeque<Vec<ProgressLine>>,
+    pub(crate) wait_requests: Vec<WaitRequest>,
     /// The stored blobs, by digest.
     pub(crate) blobs: Vec<(String, Vec<u8>)>,
     /// Partially uploaded blobs, by digest.
-    pub(crate) partial: Vec<(String, Vec<u8>)>,
+    pub(crate) partial_blobs: Vec<(String, Vec<u8>)>,
     /// Offset at which each upload began.
-    pub(crate) offsets: Vec<u64>,
+    pub(crate) upload_offsets: Vec<u64>,
     /// The next uploads fail after this many bytes.
     pub(crate) upload_failures_after_bytes: VecDeque<usize>,
     pub(crate) builds: Vec<fleet_proto::v1::CreateBuildRequest>,
     /// The response to Builds.Check. `None` simulates a cluster without this call.
-    pub(crate) check: Option<fleet_proto::v1::CheckBuildResponse>,
-    pub(crate) checks: Vec<fleet_proto::v1::CheckBuildRequest>,
+    pub(crate) check_response: Option<fleet_proto::v1::CheckBuildResponse>,
+    pub(crate) check_requests: Vec<fleet_proto::v1::CheckBuildRequest>,
     /// The images of every build.
     pub(crate) images: Vec<fleet_proto::v1::BuildImage>,
     pub(crate) registries: Vec<fleet_proto::v1::AddRegistryRequest>,
@@ -95,20 +96,20 @@ pub(crate) struct Script {
     /// If set, the next backup stalls after its first chunk. The sender is notified when it starts.
     pub(crate) backup_stalls: Option<tokio::sync::oneshot::Sender<()>>,
     /// The last backup schedule that was set.
-    pub(crate) schedule: Option<fleet_proto::v1::BackupSchedule>,
+    pub(crate) backup_schedule: Option<fleet_proto::v1::BackupSchedule>,
     /// The received changes of autoscaling settings.
-    pub(crate) changes: Vec<fleet_proto::v1::set_autoscaling_request::Change>,
+    pub(crate) autoscaling_changes: Vec<fleet_proto::v1::set_autoscaling_request::Change>,
     /// The received ViewLog requests.
-    pub(crate) views: Vec<fleet_proto::v1::ViewLogRequest>,
+    pub(crate) view_log_requests: Vec<fleet_proto::v1::ViewLogRequest>,
     /// The remaining pages that ViewLog returns.
-    pub(crate) pages: VecDeque<Vec<fleet_proto::v1::LogLine>>,
+    pub(crate) view_log_pages: VecDeque<Vec<fleet_proto::v1::LogLine>>,
     pub(crate) log_reads: Vec<fleet_proto::v1::ReadLogsRequest>,
     /// The responses to ReadLogs. Each call returns one of them and then ends its stream.
     pub(crate) log_responses: VecDeque<fleet_proto::v1::ReadLogsResponse>,
     /// The received Certificates.Add requests.
     pub(crate) certificates: Vec<fleet_proto::v1::AddCertificateRequest>,
     /// The received SetRequestLimits requests.
-    pub(crate) limits: Vec<fleet_proto::v1::SetRequestLimitsRequest>,
+    pub(crate) limit_requests: Vec<fleet_proto::v1::SetRequestLimitsRequest>,
     /// Whether Promote reports that the rollout is already running.
     pub(crate) rollout_running: bool,
     /// The commit name of the active release of every environment.

@@ -1,7 +1,7 @@
 //! Files that Git ignores are not uploaded.
 
 use crate::fake::Fake;
-use crate::releases::names;
+use crate::releases::archive_paths;
 use crate::repository::Repository;
 use crate::run::fleet;
 
@@ -28,7 +28,7 @@ fn monorepo() -> Repository {
 
 const UPLOADED_FILES: [&str; 4] = [".gitignore", "fleet.yml", "kept.log", "new/page"];
 
-async fn uploaded(repository: &Repository, variables: &[(&str, &str)]) -> Vec<String> {
+async fn uploaded_paths(repository: &Repository, variables: &[(&str, &str)]) -> Vec<String> {
     let fake = Fake::default();
     let address = fake.serve().await;
     let mut command = fleet("release create ./shop --no-wait -a shop", &[&address])
@@ -42,18 +42,21 @@ async fn uploaded(repository: &Repository, variables: &[(&str, &str)]) -> Vec<St
         .envs(variables.iter().copied());
     let output = command.output().await.unwrap();
     assert!(output.status.success(), "{output:?}");
-    names(&fake.script.lock().unwrap().blobs[0].1)
+    archive_paths(&fake.script.lock().unwrap().blobs[0].1)
 }
 
 #[tokio::test]
 async fn rules_outside_the_directory_apply_with_and_without_git() {
     let repository = monorepo();
-    assert_eq!(uploaded(&repository, &[]).await, UPLOADED_FILES);
+    assert_eq!(uploaded_paths(&repository, &[]).await, UPLOADED_FILES);
     for variable in [
         ("PATH", "/nonexistent"),
         ("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1"),
     ] {
-        assert_eq!(uploaded(&repository, &[variable]).await, UPLOADED_FILES);
+        assert_eq!(
+            uploaded_paths(&repository, &[variable]).await,
+            UPLOADED_FILES
+        );
     }
 }
 
@@ -62,7 +65,10 @@ async fn rules_apply_in_a_git_hook() {
     let repository = monorepo();
     let git_dir = repository.path().join(".git");
     let variable = ("GIT_DIR", git_dir.to_str().unwrap());
-    assert_eq!(uploaded(&repository, &[variable]).await, UPLOADED_FILES);
+    assert_eq!(
+        uploaded_paths(&repository, &[variable]).await,
+        UPLOADED_FILES
+    );
 }
 
 #[tokio::test]
@@ -71,7 +77,7 @@ async fn tracked_files_are_uploaded_despite_ignore_rules() {
     repository.write(&[("shop/vendor/patched", "")]);
     repository.git(&["add", "-f", "shop/vendor/patched"]);
     let expected = [&UPLOADED_FILES[..], &["vendor/patched"]].concat();
-    assert_eq!(uploaded(&repository, &[]).await, expected);
+    assert_eq!(uploaded_paths(&repository, &[]).await, expected);
 }
 
 #[tokio::test]
@@ -84,7 +90,7 @@ async fn a_nested_repository_has_its_own_rules() {
         ("shop/theme/a.log", ""),
     ]);
     let expected = [&UPLOADED_FILES[..], &["theme/a.log"]].concat();
-    assert_eq!(uploaded(&repository, &[]).await, expected);
+    assert_eq!(uploaded_paths(&repository, &[]).await, expected);
 }
 
 #[tokio::test]
@@ -97,7 +103,7 @@ async fn an_ignored_directory_can_be_released_by_name() {
         ("shop/app", ""),
         ("shop/fleet.yml", "services: {}"),
     ]);
-    assert_eq!(uploaded(&repository, &[]).await, ["app", "fleet.yml"]);
+    assert_eq!(uploaded_paths(&repository, &[]).await, ["app", "fleet.yml"]);
 }
 
 #[tokio::test]
@@ -115,7 +121,7 @@ async fn other_rules_apply_inside_an_ignored_directory() {
         ]);
         let expected = [".gitignore", "fleet.yml", "new/page", "new/shop/page"];
         assert_eq!(
-            uploaded(&repository, &[]).await,
+            uploaded_paths(&repository, &[]).await,
             expected,
             "{directory_rule}"
         );
@@ -126,5 +132,5 @@ async fn other_rules_apply_inside_an_ignored_directory() {
 async fn a_list_of_allowed_files_applies() {
     let repository = monorepo();
     repository.write(&[(".gitignore", "*\n!*/\n!page")]);
-    assert_eq!(uploaded(&repository, &[]).await, UPLOADED_FILES[1..]);
+    assert_eq!(uploaded_paths(&repository, &[]).await, UPLOADED_FILES[1..]);
 }

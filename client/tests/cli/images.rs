@@ -53,7 +53,12 @@ async fn only_the_manifest_and_missing_layers_are_uploaded() {
             docker_archive(&top),
         )
         .unwrap();
-        project.script().check.as_mut().unwrap().missing_layers = vec![digest(&top)];
+        project
+            .script()
+            .check_response
+            .as_mut()
+            .unwrap()
+            .missing_layers = vec![digest(&top)];
         project.script().blobs.clear();
         project
             .create_release("--image i.tar")
@@ -79,7 +84,7 @@ async fn an_image_reference_is_sent_without_layers() {
     let project = Project::new(&FILES).await;
     project.repository.git(&["archive", "-o", "a.tar", "HEAD"]);
     assert_eq!(project.packed_paths("--image web a.tar").await, "fleet.yml");
-    project.script().streams = [vec![final_line(ProgressOutcome::Ok, "")]].into();
+    project.script().progress_streams = [vec![final_line(ProgressOutcome::Ok, "")]].into();
     project
         .command("build --image web")
         .run()
@@ -112,12 +117,12 @@ async fn bad_options_upload_nothing() {
     ] {
         project.create_release(words).await.expect(exit, &[text]);
     }
-    project.script().check = None;
+    project.script().check_response = None;
     project
         .create_release("--image a")
         .await
         .expect(Exit::Failed, &["upgrade fleetd"]);
-    assert!(project.script().offsets.is_empty());
+    assert!(project.script().upload_offsets.is_empty());
 
     let empty = Project::new(&[]).await;
     let example = "  services:\n    web:\n      port: 3000\n";
@@ -130,7 +135,7 @@ async fn bad_options_upload_nothing() {
 #[tokio::test]
 async fn build_options_reach_check_and_create() {
     let project = Project::new(&FILES).await;
-    project.script().streams = [vec![final_line(ProgressOutcome::Ok, "")]].into();
+    project.script().progress_streams = [vec![final_line(ProgressOutcome::Ok, "")]].into();
     let line = project
         .command("build --build-args A=0 --build-arg A=1,b=2 --build-arg C --no-cache -e qa");
     line.variable("C", "3").run().await.expect(Exit::Done, &[]);
@@ -138,8 +143,8 @@ async fn build_options_reach_check_and_create() {
     let options = script.builds[0].options.as_ref().unwrap();
     assert_eq!(json!(options.args), json!({"A": "1,b=2", "C": "3"}));
     assert!(options.no_cache);
-    assert_eq!(script.checks[0].options.as_ref(), Some(options));
-    assert_eq!(script.checks[0].environment, "qa");
+    assert_eq!(script.check_requests[0].options.as_ref(), Some(options));
+    assert_eq!(script.check_requests[0].environment, "qa");
 }
 
 #[tokio::test]

@@ -69,8 +69,8 @@ async fn each_context_has_its_own_ignore_file() {
         .create_release("a.tgz")
         .await
         .expect(Exit::Done, &[]);
-    assert_eq!(project.script().checks.len(), 3);
-    for check in &project.script().checks {
+    assert_eq!(project.script().check_requests.len(), 3);
+    for check in &project.script().check_requests {
         assert_eq!(
             (&*check.manifest_path, &*check.manifest),
             ("convox.yml", manifest)
@@ -97,6 +97,8 @@ async fn a_context_without_an_ignore_file_has_the_root_rules() {
     }
 }
 
+/// Such an app must be packed to the same bytes as in earlier versions, because a restore needs an
+/// upload with the same digest.
 #[tokio::test]
 async fn an_app_without_a_dockerfile_keeps_its_digest() {
     let project = Project::new(&[
@@ -117,7 +119,10 @@ async fn an_app_without_a_dockerfile_keeps_its_digest() {
     project.packed_paths("HEAD").await;
     let archive = repository.git(&["archive", "HEAD"]);
     assert_eq!(project.script().blobs[1].1, archive.as_bytes());
-    assert_eq!(project.script().checks[1].directories, ["link", "web"]);
+    assert_eq!(
+        project.script().check_requests[1].directories,
+        ["link", "web"]
+    );
 }
 
 #[tokio::test]
@@ -196,7 +201,7 @@ async fn all_problems_are_reported_before_the_upload() {
         project.repository.link(path, target);
     }
     project.repository.commit();
-    project.script().check.as_mut().unwrap().problems = vec![BuildProblem {
+    project.script().check_response.as_mut().unwrap().problems = vec![BuildProblem {
         message: "no builder".to_owned(),
         hint: "install one".to_owned(),
         ..BuildProblem::default()
@@ -221,7 +226,7 @@ async fn all_problems_are_reported_before_the_upload() {
         .create_release(".")
         .await
         .expect(Exit::Usage, &["the largest part is dump", "64 levels"]);
-    assert!(project.script().offsets.is_empty());
+    assert!(project.script().upload_offsets.is_empty());
 }
 
 #[tokio::test]
@@ -240,7 +245,7 @@ async fn a_missing_manifest_has_a_hint() {
                 .await
                 .expect(Exit::Usage, &[hint]);
         }
-        assert!(project.script().offsets.is_empty());
+        assert!(project.script().upload_offsets.is_empty());
     }
 }
 
@@ -375,7 +380,7 @@ async fn equal_content_is_one_artefact_and_keeps_the_executable_bit() {
 #[tokio::test]
 async fn only_deploy_requests_the_checks_of_a_promotion() {
     let project = Project::new(&[("fleet.yml", "services: {}")]).await;
-    project.script().check.as_mut().unwrap().problems = vec![BuildProblem {
+    project.script().check_response.as_mut().unwrap().problems = vec![BuildProblem {
         message: "SECRET is not set".to_owned(),
         refusal: "MISSING_VARIABLES".to_owned(),
         ..BuildProblem::default()
@@ -387,7 +392,10 @@ async fn only_deploy_requests_the_checks_of_a_promotion() {
     ] {
         let outcome = project.command(words).run().await;
         outcome.expect(Exit::Refused, &["SECRET is not set"]);
-        assert_eq!(project.script().checks.pop().unwrap().deploy, deploy);
+        assert_eq!(
+            project.script().check_requests.pop().unwrap().deploy,
+            deploy
+        );
     }
-    assert!(project.script().offsets.is_empty());
+    assert!(project.script().upload_offsets.is_empty());
 }

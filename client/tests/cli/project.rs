@@ -24,7 +24,7 @@ impl Project {
         repository.write(files);
         repository.commit();
         let fake = Fake::default();
-        fake.script.lock().unwrap().check = Some(Default::default());
+        fake.script.lock().unwrap().check_response = Some(Default::default());
         let address = fake.serve().await;
         Self {
             repository,

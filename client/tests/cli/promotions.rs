@@ -15,7 +15,7 @@ const PROMOTE: &str = "releases promote RCDEFGHIJK -a myapp";
 async fn a_rollback_fails_with_its_cause_and_the_last_output() {
     let fake = Fake::default();
     let cause = "web-f-7 exited with status 3\nlistening\npanic: no database";
-    fake.script.lock().unwrap().streams.push_back(vec![
+    fake.script.lock().unwrap().progress_streams.push_back(vec![
         step_line(1, "system/myapp", "Status: Running => Pending"),
         step_line(9, "system/myapp", "Status: Updating => Rollback"),
         final_line(ProgressOutcome::Failed, cause),
@@ -40,7 +40,7 @@ async fn a_rollback_fails_with_its_cause_and_the_last_output() {
 async fn a_failed_rollout_names_the_live_release() {
     let fake = Fake::default();
     fake.script.lock().unwrap().active_release = "8ef9d2f".to_owned();
-    fake.script.lock().unwrap().streams =
+    fake.script.lock().unwrap().progress_streams =
         [vec![final_line(ProgressOutcome::Failed, "crashed")]].into();
     let outcome = fleet(PROMOTE, &[&fake.serve().await]).run().await;
     outcome.expect(Exit::Failed, &["hint: release 8ef9d2f is live in prod\n"]);
@@ -57,7 +57,7 @@ async fn a_broken_stream_resumes_at_the_last_index() {
             step_line(5, "system/myapp", "Status: Pending => Updating"),
             final_line(ProgressOutcome::Ok, "done"),
         ];
-        script.streams = [first, rest].into();
+        script.progress_streams = [first, rest].into();
     }
     let address = fake.serve().await;
     let outcome = fleet(PROMOTE, &[&address]).run().await;
@@ -69,7 +69,7 @@ async fn a_broken_stream_resumes_at_the_last_index() {
          2019-01-01T00:00:05Z system/myapp Status: Pending => Updating\n\
          OK\n"
     );
-    let waits = fake.script.lock().unwrap().waits.clone();
+    let waits = fake.script.lock().unwrap().wait_requests.clone();
     let since: Vec<u64> = waits
         .iter()
         .map(|wait| wait.target.as_ref().unwrap().since_index)
@@ -89,7 +89,7 @@ async fn promote_attaches_to_a_running_rollout() {
             step_line(30, "system/web-f-9", "Healthy"),
             final_line(ProgressOutcome::Ok, "done"),
         ];
-        script.streams = [rest].into();
+        script.progress_streams = [rest].into();
     }
     let address = fake.serve().await;
     let outcome = fleet(&format!("{PROMOTE} --wait -o json"), &[&address])
@@ -148,7 +148,7 @@ async fn deploy_is_build_and_promote() {
     {
         let mut script = fake.script.lock().unwrap();
         let built = vec![final_line(ProgressOutcome::Ok, "")];
-        script.streams = [built.clone(), built].into();
+        script.progress_streams = [built.clone(), built].into();
     }
     let address = fake.serve().await;
     let repository = Repository::new("x");
@@ -168,7 +168,7 @@ async fn deploy_is_build_and_promote() {
 #[tokio::test]
 async fn a_build_that_fails_promotes_nothing() {
     let fake = Fake::default();
-    fake.script.lock().unwrap().streams = [vec![
+    fake.script.lock().unwrap().progress_streams = [vec![
         step_line(1, "build", "cc: not found"),
         final_line(ProgressOutcome::Failed, "the build ended with status 127"),
     ]]
@@ -193,7 +193,7 @@ async fn a_build_that_fails_promotes_nothing() {
 async fn setting_a_variable_can_promote_the_new_release() {
     let fake = Fake::default();
     let done = vec![final_line(ProgressOutcome::Ok, "")];
-    fake.script.lock().unwrap().streams = [done.clone(), done].into();
+    fake.script.lock().unwrap().progress_streams = [done.clone(), done].into();
     let address = fake.serve().await;
     let outcome = fleet("env set FOO=bar -p -v -a myapp", &[&address])
         .run()
@@ -217,7 +217,7 @@ async fn setting_a_variable_can_promote_the_new_release() {
 async fn a_mutation_continues_after_the_output_pipe_closes() {
     let fake = Fake::default();
     let failed = vec![final_line(ProgressOutcome::Failed, "no database")];
-    fake.script.lock().unwrap().streams = vec![failed; 3].into();
+    fake.script.lock().unwrap().progress_streams = vec![failed; 3].into();
     let address = fake.serve().await;
     let run_with_closed_stdout = |words: &str| fleet(words, &[&address]).closed_stdout().run();
     for words in [
@@ -240,7 +240,8 @@ async fn a_mutation_continues_after_the_output_pipe_closes() {
 #[tokio::test]
 async fn a_release_is_created_from_two_others() {
     let fake = Fake::default();
-    fake.script.lock().unwrap().streams = [vec![final_line(ProgressOutcome::Ok, "")]].into();
+    fake.script.lock().unwrap().progress_streams =
+        [vec![final_line(ProgressOutcome::Ok, "")]].into();
     let address = fake.serve().await;
     let words = "releases create-from --build-from RBCDEFGHIJ --use-active-release-env --promote";
     let outcome = fleet(&format!("{words} -a myapp"), &[&address]).run().await;
@@ -250,7 +251,7 @@ async fn a_release_is_created_from_two_others() {
         "{}",
         outcome.errors
     );
-    assert_eq!(fake.calls()[0].release, "RBCDEFGHIJ+active");
+    assert_eq!(fake.calls()[0].argument, "RBCDEFGHIJ+active");
     let plain = fleet("releases rollback --no-wait -a myapp", &[&address])
         .run()
         .await;

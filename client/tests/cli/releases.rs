@@ -11,7 +11,7 @@ use crate::run::fleet;
 use crate::transcript::final_line;
 
 /// Returns the paths in an archive.
-pub(crate) fn names(tar: &[u8]) -> Vec<String> {
+pub(crate) fn archive_paths(tar: &[u8]) -> Vec<String> {
     let mut archive = tar::Archive::new(tar);
     let entries = archive.entries().unwrap().map(Result::unwrap);
     entries
@@ -58,7 +58,7 @@ async fn a_git_object_is_uploaded_only_once() {
         .map(|byte| format!("{byte:02x}"))
         .collect();
     assert_eq!(*sha256, digest);
-    assert_eq!(names(bytes), ["pax_global_header", "fleet.yml"]);
+    assert_eq!(archive_paths(bytes), ["pax_global_header", "fleet.yml"]);
     let build = &script.builds[0];
     assert_eq!(
         (build.name.as_str(), build.commit.as_str()),
@@ -72,8 +72,8 @@ async fn a_git_object_is_uploaded_only_once() {
 
 #[tokio::test]
 async fn a_directory_and_an_archive_become_releases() {
-    let here = tempfile::tempdir().unwrap();
-    let directory = here.path().join("src");
+    let work_dir = tempfile::tempdir().unwrap();
+    let directory = work_dir.path().join("src");
     std::fs::create_dir(&directory).unwrap();
     // More than one chunk, and not a whole number of them.
     let content: Vec<u8> = (0..700_001_u32).map(|i| (i % 251) as u8).collect();
@@ -82,18 +82,24 @@ async fn a_directory_and_an_archive_become_releases() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let words = "release create ./src -m first --no-wait -a shop";
-    let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+    let outcome = fleet(words, &[&address])
+        .directory(work_dir.path())
+        .run()
+        .await;
     assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     let (sha256, bytes) = fake.script.lock().unwrap().blobs[0].clone();
     assert_eq!(
         outcome.output,
         format!("Release {} is now being created\n", &sha256[..7])
     );
-    assert_eq!(names(&bytes), ["data", "fleet.yml"]);
+    assert_eq!(archive_paths(&bytes), ["data", "fleet.yml"]);
 
-    std::fs::write(here.path().join("app.tar"), &bytes).unwrap();
+    std::fs::write(work_dir.path().join("app.tar"), &bytes).unwrap();
     let words = "release create app.tar --name 0a1b2c3 --no-wait -a shop";
-    let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+    let outcome = fleet(words, &[&address])
+        .directory(work_dir.path())
+        .run()
+        .await;
     assert_eq!(
         outcome.output, "Release 0a1b2c3 is now being created\n",
         "{}",
@@ -121,7 +127,7 @@ async fn waits_until_available() {
     fake.script
         .lock()
         .unwrap()
-        .streams
+        .progress_streams
         .push_back(vec![ProgressLine {
             text: "the archive has an entry ../x".to_owned(),
             r#final: true,
@@ -197,7 +203,8 @@ async fn missing_and_ambiguous_sources_are_errors() {
 async fn errors_of_git_are_passed_on() {
     let repository = Repository::new("Sell things");
     let fake = Fake::default();
-    fake.script.lock().unwrap().streams = [vec![final_line(ProgressOutcome::Ok, "")]].into();
+    fake.script.lock().unwrap().progress_streams =
+        [vec![final_line(ProgressOutcome::Ok, "")]].into();
     let address = fake.serve().await;
     let as_other_user = |words: &str| {
         fleet(words, &[&address])

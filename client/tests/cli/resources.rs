@@ -1,4 +1,5 @@
-//! `resources` and `database`. The scenarios test the commands that need a running server.
+//! `resources` and `database`. The commands that need a running server are tested in
+//! `cluster-tests`.
 
 use std::fmt::Write as _;
 
@@ -42,7 +43,7 @@ async fn output_and_errors() {
 
 #[tokio::test]
 async fn a_failed_export_leaves_the_earlier_file() {
-    // The fake node has no service Exec.
+    // The fake node does not implement the gRPC service Exec, so the export fails.
     let address = Fake::default().serve().await;
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("main.sql");
@@ -69,7 +70,7 @@ async fn destroy_needs_the_name_and_reboot_selects_the_sql_resource() {
         .await
         .expect(Exit::Done, &[]);
     let calls = fake.calls().into_iter();
-    let calls = calls.map(|call| format!("{} {} {}", call.method, call.environment, call.release));
+    let calls = calls.map(|call| format!("{} {} {}", call.method, call.environment, call.argument));
     assert_eq!(
         Vec::from_iter(calls),
         ["Destroy qa cache", "Restart prod main"]

@@ -63,7 +63,7 @@ async fn release_commands_print_the_output_of_convox() {
             step_line(1, "build", "..."),
             final_line(ProgressOutcome::Ok, "release is AVAILABLE"),
         ];
-        script.streams = [
+        script.progress_streams = [
             build_lines,
             promotion_lines("RCDEFGHIJK", "web-f-7"),
             promotion_lines("RDEFGHIJKL", "web-f-9"),
@@ -110,7 +110,11 @@ async fn a_dirty_work_tree_is_not_described_by_its_commit() {
     std::fs::write(repository.path().join("new"), "x").unwrap();
     let build = |words: &str| {
         let stream = vec![final_line(ProgressOutcome::Ok, "")];
-        fake.script.lock().unwrap().streams.push_back(stream);
+        fake.script
+            .lock()
+            .unwrap()
+            .progress_streams
+            .push_back(stream);
         fleet(words, &[&address]).directory(repository.path()).run()
     };
     build("build -a myapp").await;

@@ -33,7 +33,7 @@ async fn counts_are_shown_and_changed() {
     assert_eq!(changed.output, "Scaling web... OK\n");
     let sent = fake.calls().last().unwrap().clone();
     assert_eq!(
-        (sent.method.as_str(), sent.release.as_str()),
+        (sent.method.as_str(), sent.argument.as_str()),
         ("scale", "web Some(4) None Some(8) None Some(268435456)")
     );
     let without_service = fleet("scale --count 4 -a myapp", &[&address]).run().await;
@@ -61,7 +61,7 @@ async fn services_are_listed_and_restarted() {
     let services: Vec<_> = fake
         .calls()
         .iter()
-        .map(|call| call.release.clone())
+        .map(|call| call.argument.clone())
         .collect();
     assert_eq!(services, ["", "web", ""]);
 }
@@ -83,7 +83,7 @@ async fn apps_are_locked_and_their_rollouts_cancelled() {
     }
     let calls = fake.calls();
     assert_eq!(
-        (calls[0].release.as_str(), calls[1].release.as_str()),
+        (calls[0].argument.as_str(), calls[1].argument.as_str()),
         ("true", "false")
     );
     assert_eq!(calls[2].environment, "qa");
@@ -153,7 +153,7 @@ async fn masked_values_are_hidden_only_on_terminals() {
         .iter()
         .rev()
         .take(2)
-        .map(|c| c.release.clone())
+        .map(|c| c.argument.clone())
         .collect();
     assert_eq!(sent, ["+ -KEY", "+KEY,OTHER -"]);
     let listed = fleet("env mask -a shop", &[&address]).run().await;
@@ -165,9 +165,9 @@ async fn variables_are_edited_in_a_private_file() {
     use std::os::unix::fs::PermissionsExt as _;
     let fake = Fake::default();
     let address = fake.serve().await;
-    let here = tempfile::tempdir().unwrap();
-    let editor = here.path().join("editor");
-    let record = here.path().join("record");
+    let work_dir = tempfile::tempdir().unwrap();
+    let editor = work_dir.path().join("editor");
+    let record = work_dir.path().join("record");
     let edit_with = |change: &str| {
         let text = format!(
             "#!/bin/sh\n{{ stat -c %a \"$2\"; cat \"$2\"; }} > {}\n{change}\n",
@@ -197,7 +197,7 @@ async fn variables_are_edited_in_a_private_file() {
         "{}",
         changed.errors
     );
-    assert_eq!(fake.calls().last().unwrap().release, "BAR=$(id) `x` -FOO");
+    assert_eq!(fake.calls().last().unwrap().argument, "BAR=$(id) `x` -FOO");
 
     let failed = edit_with("exit 1").await;
     assert_eq!(failed.exit, Exit::Failed);
@@ -225,16 +225,16 @@ async fn the_default_editor_is_vi() {
     use std::os::unix::fs::PermissionsExt as _;
     let fake = Fake::default();
     let address = fake.serve().await;
-    let here = tempfile::tempdir().unwrap();
-    let vi = here.path().join("vi");
+    let work_dir = tempfile::tempdir().unwrap();
+    let vi = work_dir.path().join("vi");
     std::fs::write(&vi, "#!/bin/sh\necho FOO=new > \"$1\"\n").unwrap();
     std::fs::set_permissions(&vi, std::fs::Permissions::from_mode(0o700)).unwrap();
     let edit = fleet("env edit -a shop", &[&address])
         .variable("EDITOR", "")
-        .variable("PATH", here.path().to_str().unwrap());
+        .variable("PATH", work_dir.path().to_str().unwrap());
     let edited = edit.process().output().await.unwrap();
     assert!(edited.status.success(), "{edited:?}");
-    assert_eq!(fake.calls().last().unwrap().release, "FOO=new");
+    assert_eq!(fake.calls().last().unwrap().argument, "FOO=new");
 }
 
 #[tokio::test]
@@ -260,7 +260,7 @@ async fn several_counts_are_validated_before_the_first_change() {
             .calls()
             .into_iter()
             .filter(|call| call.method == "scale");
-        calls.map(|call| call.release).collect()
+        calls.map(|call| call.argument).collect()
     };
     for (words, exit, text) in [
         ("scale web=3 qeue=2", Exit::NotFound, "did you mean: queue"),
@@ -303,6 +303,6 @@ async fn short_forms_send_the_requests_of_the_long_ones() {
         let outcome = fleet(&format!("{words} -a myapp"), &[&address]).run().await;
         outcome.expect(Exit::Done, &[]);
         let sent = fake.calls().into_iter().find(|call| call.method == method);
-        assert_eq!(sent.unwrap().release, subject);
+        assert_eq!(sent.unwrap().argument, subject);
     }
 }

@@ -17,7 +17,7 @@ fn progress(index: u64, text: &str) -> ProgressLine {
     }
 }
 
-fn last(index: u64, text: &str, outcome: ProgressOutcome) -> ProgressLine {
+fn final_line(index: u64, text: &str, outcome: ProgressOutcome) -> ProgressLine {
     ProgressLine {
         r#final: true,
         outcome: outcome.into(),
@@ -36,11 +36,11 @@ async fn prints_progress_until_the_final_line() {
         waiting_for: vec!["frontend 12 on node 2".to_owned()],
         ..progress(43, "")
     };
-    fake.script.lock().unwrap().streams.push_back(vec![
+    fake.script.lock().unwrap().progress_streams.push_back(vec![
         progress(42, "frontend 11 is healthy"),
         waiting.clone(),
         waiting,
-        last(44, "release 8ef9d2f is loaded", ProgressOutcome::Ok),
+        final_line(44, "release 8ef9d2f is loaded", ProgressOutcome::Ok),
     ]);
     let address = fake.serve().await;
     let outcome = fleet("env load prod 8ef9d2f -a shop --wait", &[&address])
@@ -63,12 +63,12 @@ async fn prints_progress_until_the_final_line() {
 async fn resumes_where_a_stream_broke() {
     let fake = Fake::default();
     let script = fake.script.clone();
-    script.lock().unwrap().streams.extend([
+    script.lock().unwrap().progress_streams.extend([
         vec![progress(50, "warming")],
         vec![],
         vec![
             progress(52, "draining"),
-            last(53, "done", ProgressOutcome::Ok),
+            final_line(53, "done", ProgressOutcome::Ok),
         ],
     ]);
     let address = fake.serve().await;
@@ -79,7 +79,7 @@ async fn resumes_where_a_stream_broke() {
     let script = script.lock().unwrap();
     let since = |wait: &fleet_proto::v1::WaitRequest| wait.target.clone().unwrap().since_index;
     assert_eq!(
-        script.waits.iter().map(since).collect::<Vec<_>>(),
+        script.wait_requests.iter().map(since).collect::<Vec<_>>(),
         [41, 50, 50]
     );
 }
@@ -104,8 +104,8 @@ async fn the_outcome_sets_the_exit_code() {
         fake.script
             .lock()
             .unwrap()
-            .streams
-            .push_back(vec![last(60, text, outcome)]);
+            .progress_streams
+            .push_back(vec![final_line(60, text, outcome)]);
         let outcome = fleet("env activate prod 8ef9d2f -a shop -w", &[&address])
             .run()
             .await;
@@ -118,11 +118,11 @@ async fn the_outcome_sets_the_exit_code() {
 #[tokio::test]
 async fn json_is_one_document_after_the_wait() {
     let fake = Fake::default();
-    let end = last(44, "release 8ef9d2f is active", ProgressOutcome::Ok);
+    let end = final_line(44, "release 8ef9d2f is active", ProgressOutcome::Ok);
     fake.script
         .lock()
         .unwrap()
-        .streams
+        .progress_streams
         .push_back(vec![progress(43, "warming"), end]);
     let address = fake.serve().await;
     let outcome = fleet("env activate prod 8ef9d2f -a shop -w -o json", &[&address])

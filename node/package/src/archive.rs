@@ -1,4 +1,5 @@
-//! Existing archives. They are uploaded unchanged, and are read only to check the build first.
+//! Existing archives. They are uploaded unchanged, and are read only so that the cluster can check
+//! the build before the upload.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -8,30 +9,33 @@ use std::path::{Path, PathBuf};
 use super::checks::{MAX_BYTES, MAX_ENTRIES};
 use super::manifest::{self, Inputs, Manifest};
 use super::tree::{check_text_size, normalize};
-use super::{Location, Options, Packed, Report, pack_manifest, writer};
+use super::{Location, Options, PackOutput, Report, pack_manifest, writer};
 use crate::error::Error;
 
-pub(super) fn pack(path: &Path, options: &Options) -> Result<Packed, Error> {
+pub(super) fn pack(path: &Path, options: &Options) -> Result<PackOutput, Error> {
     let unreadable = |error| Error::unreadable(path, &error);
     let file = File::open(path).map_err(unreadable)?;
-    let wanted = manifest::candidates(options.manifest.as_deref());
-    let listing = Listing::read(&file, &wanted);
+    let manifest_paths = manifest::candidates(options.manifest.as_deref());
+    let listing = Listing::read(&file, &manifest_paths);
     if options.manifest_only {
-        let found = listing.map_err(unreadable)?.manifest(&wanted)?;
+        let found = listing.map_err(unreadable)?.manifest(&manifest_paths)?;
         let missing = || manifest::missing(&path.display().to_string(), options, None);
         return pack_manifest(found.ok_or_else(missing)?);
     }
     // Ignore errors here: the cluster reports a damaged archive or a missing manifest more
     // precisely.
-    let inputs = listing.ok().and_then(|listing| listing.inputs(&wanted));
+    let inputs = listing
+        .ok()
+        .and_then(|listing| listing.inputs(&manifest_paths));
     let package = writer::package(&file, Location::Existing(path.to_owned()));
-    Ok(Packed {
+    Ok(PackOutput {
         package: Some(package.map_err(unreadable)?),
         inputs,
         report: Report::default(),
     })
 }
 
+/// The paths in an archive, and the content of its manifests.
 #[derive(Default)]
 struct Listing {
     files: BTreeSet<PathBuf>,
@@ -42,6 +46,7 @@ struct Listing {
 impl Listing {
     fn read(file: &File, manifests: &[&str]) -> io::Result<Self> {
         let mut file = BufReader::new(file);
+        // The magic numbers of gzip and zstd.
         let tar: Box<dyn Read> = match file.fill_buf()? {
             [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(file)),
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd::Decoder::with_buffer(file)?),
@@ -78,16 +83,16 @@ impl Listing {
         Ok(listing)
     }
 
-    fn manifest(&self, wanted: &[&str]) -> Result<Option<Manifest>, Error> {
-        let found = wanted.iter().find_map(|name| {
+    fn manifest(&self, manifest_paths: &[&str]) -> Result<Option<Manifest>, Error> {
+        let found = manifest_paths.iter().find_map(|name| {
             let bytes = self.manifests.get(Path::new(name))?;
             Some(Manifest::new(name, bytes.clone()))
         });
         found.transpose()
     }
 
-    fn inputs(&self, wanted: &[&str]) -> Option<Inputs> {
-        Some(self.manifest(wanted).ok()??.into_inputs(
+    fn inputs(&self, manifest_paths: &[&str]) -> Option<Inputs> {
+        Some(self.manifest(manifest_paths).ok()??.into_inputs(
             |path| self.files.contains(path),
             |path| self.directories.iter().any(|known| known.starts_with(path)),
         ))

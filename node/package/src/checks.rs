@@ -1,4 +1,5 @@
-//! Finds entries that the cluster would refuse or that lack their content.
+//! Checks the entries of a source before the upload. Finds those that the cluster would refuse, and
+//! Git LFS pointers, which lack their content.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -6,7 +7,7 @@ use std::path::{Component, Path};
 
 use indicatif::HumanBytes;
 
-use super::report::{Report, names};
+use super::report::{Report, join_paths};
 use super::tree::{Content, Entries, Entry, normalize};
 use crate::error::Error;
 
@@ -16,7 +17,7 @@ const MAX_DEPTH: usize = 64;
 const TAR_BLOCK: u64 = 512;
 
 const LFS_POINTER: &[u8] = b"version https://git-lfs.github.com/spec/v1";
-const MAX_LFS_POINTER: u64 = 1024;
+const MAX_LFS_POINTER_BYTES: u64 = 1024;
 
 pub(super) fn check(entries: &Entries, report: &mut Report) {
     let mut pointers = Vec::new();
@@ -31,7 +32,7 @@ pub(super) fn check(entries: &Entries, report: &mut Report) {
             Entry::Directory => {}
         }
     }
-    if let Some(names) = names(pointers) {
+    if let Some(names) = join_paths(pointers) {
         report.warnings.push(format!(
             "Git LFS pointers are uploaded instead of their content: {names}; \
              run: git lfs install && git lfs pull"
@@ -40,6 +41,7 @@ pub(super) fn check(entries: &Entries, report: &mut Report) {
     report.problems.extend(limit_problems(entries));
 }
 
+/// Returns the problem if the cluster would refuse this symbolic link.
 pub(super) fn link_problem(path: &Path, target: &Path) -> Option<Error> {
     let mut after_name = target
         .components()
@@ -62,7 +64,7 @@ fn is_lfs_pointer(content: &Content) -> io::Result<bool> {
     // Large files are opened too, to find those that cannot be read.
     let mut reader = content.open()?;
     let mut bytes = Vec::new();
-    if content.size() < MAX_LFS_POINTER {
+    if content.size() < MAX_LFS_POINTER_BYTES {
         reader.read_to_end(&mut bytes)?;
     }
     Ok(bytes.starts_with(LFS_POINTER))

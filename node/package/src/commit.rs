@@ -10,7 +10,7 @@ use tar::EntryType;
 use super::Scratch;
 use super::checks::MAX_BYTES;
 use super::git::Commit;
-use super::report::{Report, names};
+use super::report::{Report, join_paths};
 use super::selection::{ListSelected, Selection};
 use super::tree::{Content, Entries, Entry, Tree, check_text_size};
 use crate::error::Error;
@@ -18,7 +18,8 @@ use crate::error::Error;
 pub(super) struct CommitTree<'a> {
     commit: &'a Commit,
     time: u64,
-    /// The exports that listed entries refer to.
+    /// The outputs of `git archive`, which hold the content of the listed entries. The first is the
+    /// commit, and the others are the targets of followed links.
     archives: Vec<Scratch>,
 }
 
@@ -54,7 +55,7 @@ impl<'a> CommitTree<'a> {
         }
         let (scratch, file) = Scratch::create()?;
         self.commit.archive(tree, file)?;
-        let exported = index(scratch.path()).map_err(|error| {
+        let exported = index_tar(scratch.path()).map_err(|error| {
             Error::failed(format!("cannot read the output of git archive: {error}"))
         })?;
         self.archives.push(scratch);
@@ -62,7 +63,7 @@ impl<'a> CommitTree<'a> {
         for (path, entry) in exported {
             let path = prefix.join(path);
             if matches!(entry, Entry::Link(_))
-                && selection.leads_to_build(&path)
+                && selection.contains_build_path(&path)
                 && let Some(target) = self.commit.object(&path)?
             {
                 entries.extend(self.export(&path, Some(&target.id), selection)?);
@@ -75,7 +76,7 @@ impl<'a> CommitTree<'a> {
 }
 
 impl Tree for CommitTree<'_> {
-    const ALWAYS_FILTERED: bool = false;
+    const ALWAYS_APPLIES_DOCKERIGNORE: bool = false;
 
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
         let Some(object) = self.commit.object(path)?.filter(|object| !object.is_tree) else {
@@ -109,7 +110,11 @@ impl Tree for CommitTree<'_> {
 impl ListSelected for CommitTree<'_> {
     fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Error> {
         let submodules = self.commit.submodules()?;
-        if let Some(names) = names(submodules.iter().filter(|path| selection.enters(path))) {
+        if let Some(names) = join_paths(
+            submodules
+                .iter()
+                .filter(|path| selection.may_include_below(path)),
+        ) {
             report.warnings.push(format!(
                 "a commit does not contain the files of its submodules: {names}; \
                  to include them, release the directory: fleet release create ."
@@ -120,7 +125,7 @@ impl ListSelected for CommitTree<'_> {
 }
 
 /// The entries of an uncompressed tar. Their content stays in the file.
-fn index(archive: &Path) -> io::Result<Entries> {
+fn index_tar(archive: &Path) -> io::Result<Entries> {
     let mut file = File::open(archive)?;
     // On some systems a file in /dev/fd shares its position with the writer.
     file.rewind()?;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::checks::{MAX_ENTRIES, link_problem};
 use super::gitignore::GitRules;
-use super::report::{Report, names};
+use super::report::{Report, join_paths};
 use super::selection::{ListSelected, Selection};
 use super::tree::{Content, Entries, Entry, Tree, check_text_size};
 use super::{Scratch, git};
@@ -29,7 +29,7 @@ impl DirectoryTree {
 }
 
 impl Tree for DirectoryTree {
-    const ALWAYS_FILTERED: bool = true;
+    const ALWAYS_APPLIES_DOCKERIGNORE: bool = true;
 
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
         let file = self.root.join(path);
@@ -73,11 +73,11 @@ impl ListSelected for DirectoryTree {
             selection,
             report,
             entries: Entries::new(),
-            special: Vec::new(),
+            skipped_special_files: Vec::new(),
         };
         walk.start(Path::new(""), &self.root)
             .map_err(|error| Error::unreadable(&self.root, &error))?;
-        if let Some(names) = names(walk.special) {
+        if let Some(names) = join_paths(walk.skipped_special_files) {
             walk.report
                 .notes
                 .push(format!("skipped sockets, pipes and devices: {names}"));
@@ -90,37 +90,40 @@ impl ListSelected for DirectoryTree {
     }
 }
 
-/// In its methods `path` is a name in the artefact and `real` the canonical path on disk.
+/// A recursive walk over a directory. In its methods, `path` is the name in the artefact (the tar
+/// that is uploaded) and `real_path` is the canonical path on disk.
 struct Walk<'a> {
     root: &'a Path,
     selection: &'a Selection,
     report: &'a mut Report,
     entries: Entries,
-    special: Vec<PathBuf>,
+    skipped_special_files: Vec<PathBuf>,
 }
 
 impl Walk<'_> {
     /// Walks the root, or the target of a link that is followed.
-    fn start(&mut self, path: &Path, real: &Path) -> io::Result<()> {
-        if git::is_ignored(real) {
+    fn start(&mut self, path: &Path, real_path: &Path) -> io::Result<()> {
+        if git::is_ignored(real_path) {
             self.report.warnings.push(format!(
                 "Git ignores all of {}; only the rules for particular files in it apply",
-                real.display()
+                real_path.display()
             ));
         }
-        let missing = git::missing_submodules(real)
+        let missing = git::missing_submodules(real_path)
             .into_iter()
             .map(|name| path.join(name));
-        if let Some(names) = names(missing.filter(|path| self.selection.enters(path))) {
+        if let Some(names) =
+            join_paths(missing.filter(|path| self.selection.may_include_below(path)))
+        {
             self.report.warnings.push(format!(
                 "submodules are not checked out: {names}; run: git submodule update --init --recursive"
             ));
         }
-        self.directory(path, real, &GitRules::at(real)?)
+        self.directory(path, real_path, &GitRules::at(real_path)?)
     }
 
-    fn directory(&mut self, path: &Path, real: &Path, rules: &GitRules) -> io::Result<()> {
-        for entry in fs::read_dir(real)? {
+    fn directory(&mut self, path: &Path, real_path: &Path, rules: &GitRules) -> io::Result<()> {
+        for entry in fs::read_dir(real_path)? {
             // Stop early: the source has too many entries anyway, and it may be a whole home
             // directory.
             if self.entries.len() > MAX_ENTRIES {
@@ -144,9 +147,9 @@ impl Walk<'_> {
     }
 
     fn entry(&mut self, path: &Path, entry: &DirEntry, rules: &GitRules) -> io::Result<()> {
-        let (real, kind) = (entry.path(), entry.file_type()?);
-        if rules.ignores(&real, kind.is_dir()) {
-            if self.selection.is_copied(path) || self.selection.leads_to_build(path) {
+        let (real_path, kind) = (entry.path(), entry.file_type()?);
+        if rules.ignores(&real_path, kind.is_dir()) {
+            if self.selection.is_copied(path) || self.selection.contains_build_path(path) {
                 self.report.warnings.push(format!(
                     "the build uses {}, which is not uploaded because Git ignores it; \
                      create it in the build, or track it with git add -f",
@@ -155,11 +158,11 @@ impl Walk<'_> {
             }
             return Ok(());
         }
-        if kind.is_symlink() && self.selection.leads_to_build(path) {
-            return self.start(path, &real.canonicalize()?);
+        if kind.is_symlink() && self.selection.contains_build_path(path) {
+            return self.start(path, &real_path.canonicalize()?);
         }
-        if kind.is_dir() && self.selection.enters(path) {
-            self.directory(path, &real, &rules.enter(&real)?)?;
+        if kind.is_dir() && self.selection.may_include_below(path) {
+            self.directory(path, &real_path, &rules.enter(&real_path)?)?;
         }
         if !self.selection.includes(path) {
             return Ok(());
@@ -167,33 +170,33 @@ impl Walk<'_> {
         let packed = if kind.is_dir() {
             Entry::Directory
         } else if kind.is_symlink() {
-            Entry::Link(self.link_target(path, &real)?)
+            Entry::Link(self.link_target(path, &real_path)?)
         } else if kind.is_file() {
             let metadata = entry.metadata()?;
             Entry::File(Content::Disk {
-                file: real,
+                file: real_path,
                 offset: 0,
                 size: metadata.len(),
                 executable: metadata.permissions().mode() & 0o111 != 0,
             })
         } else {
-            self.special.push(path.to_owned());
+            self.skipped_special_files.push(path.to_owned());
             return Ok(());
         };
         self.entries.insert(path.to_owned(), packed);
         Ok(())
     }
 
-    /// Rewrites a target that ends inside the root but has a form that the cluster refuses, such
-    /// as an absolute path.
-    fn link_target(&self, path: &Path, real: &Path) -> io::Result<PathBuf> {
-        let target = fs::read_link(real)?;
+    /// Returns the target of a link. A target that resolves to a path inside the root but has a
+    /// form that the cluster refuses, such as an absolute path, is rewritten as a relative path.
+    fn link_target(&self, path: &Path, real_path: &Path) -> io::Result<PathBuf> {
+        let target = fs::read_link(real_path)?;
         if link_problem(path, &target).is_some()
-            && let Ok(resolved) = real.canonicalize()
+            && let Ok(resolved) = real_path.canonicalize()
             && let Ok(inside) = resolved.strip_prefix(self.root)
         {
-            // Use the shortest relative path, so that a link within a build context does not leave
-            // it.
+            // Use the shortest relative path, so that a link within a build context does not pass
+            // through a directory outside that context.
             let parent = path.parent().unwrap_or(path);
             let shared = parent
                 .iter()

@@ -1,4 +1,4 @@
-//! `.dockerignore` with Docker's semantics. Unlike in Git, every pattern is anchored at the
+//! `.dockerignore` with Docker's semantics. Unlike in Git, every pattern is anchored at the build
 //! context, a trailing slash means nothing, and `!` can bring back a file of an excluded directory.
 
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use regex::Regex;
 use crate::error::Error;
 
 /// The characters that are not literal in a pattern.
-const SPECIAL: [char; 5] = ['*', '?', '[', ']', '\\'];
+const SPECIAL_CHARACTERS: [char; 5] = ['*', '?', '[', ']', '\\'];
 
 #[derive(Clone, Default)]
 pub(super) struct DockerIgnore {
@@ -18,7 +18,7 @@ pub(super) struct DockerIgnore {
 
 #[derive(Clone)]
 struct Pattern {
-    /// The line starts with `!`.
+    /// Whether the line starts with `!`, which includes the matching paths again.
     exception: bool,
     /// The text before the first special character.
     prefix: String,
@@ -66,7 +66,7 @@ impl DockerIgnore {
             && !exceptions.any(|p| p.prefix.starts_with(&below) || below.starts_with(&p.prefix))
     }
 
-    /// `None` unless the path is below the context.
+    /// Returns the path relative to the context, or `None` unless it is below the context.
     fn relative(&self, path: &Path) -> Option<String> {
         let relative = path.strip_prefix(&self.context).ok()?.to_string_lossy();
         (!relative.is_empty()).then(|| relative.into_owned())
@@ -82,7 +82,7 @@ impl Pattern {
         let text = clean(text);
         Some(Self {
             exception: line.starts_with('!'),
-            prefix: text.split(SPECIAL).next()?.to_owned(),
+            prefix: text.split(SPECIAL_CHARACTERS).next()?.to_owned(),
             regex: Regex::new(&format!("(?s)^{}(?:/|$)", translate(&text)?)).ok()?,
         })
     }
@@ -108,7 +108,7 @@ fn translate(pattern: &str) -> Option<String> {
     // Docker matches `**.log` as a suffix. Elsewhere `**` stands for whole directories.
     if let Some(suffix) = pattern.strip_prefix("**")
         && !suffix.starts_with('/')
-        && !suffix.contains(SPECIAL)
+        && !suffix.contains(SPECIAL_CHARACTERS)
     {
         return Some(format!(".*{}", regex::escape(suffix)));
     }

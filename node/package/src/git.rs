@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::subprocess::output_with_input;
 
 /// The mode of a submodule in Git's listings.
-const SUBMODULE: &[u8] = b"160000";
+const SUBMODULE_MODE: &[u8] = b"160000";
 
 /// An improbable file name. If Git ignores it, a pattern such as `*` ignores the whole directory.
 pub(super) const IGNORE_PROBE_NAME: &str = "0z0z0z0z";
@@ -127,7 +127,7 @@ impl Commit {
         })
     }
 
-    /// Seconds since the epoch.
+    /// Returns the commit time in seconds since the epoch.
     pub(super) fn time(&self) -> Result<u64, Error> {
         Ok(self.log("--format=%ct")?.parse().unwrap_or(0))
     }
@@ -157,7 +157,7 @@ impl Commit {
         ];
         let arguments = ["cat-file", "--batch-check", "--follow-symlinks"];
         let output = output_with_input(&mut git(&self.directory, arguments), &query.concat());
-        let line = first_line(&checked("cat-file", output)?);
+        let line = first_line(&stdout_or_error("cat-file", output)?);
         let [id, kind @ ("blob" | "tree"), size] = line.split(' ').collect::<Vec<_>>()[..] else {
             return Ok(None);
         };
@@ -172,13 +172,16 @@ impl Commit {
         self.run(["cat-file", "blob", &file.id])
     }
 
-    /// The names in the directory itself.
+    /// Returns the names of the entries at the top of the directory.
     pub(super) fn names(&self) -> Result<Vec<PathBuf>, Error> {
         Ok(paths(&self.run(["ls-tree", "-z", &self.hash])?, b""))
     }
 
     pub(super) fn submodules(&self) -> Result<Vec<PathBuf>, Error> {
-        Ok(paths(&self.run(["ls-tree", "-rz", &self.hash])?, SUBMODULE))
+        Ok(paths(
+            &self.run(["ls-tree", "-rz", &self.hash])?,
+            SUBMODULE_MODE,
+        ))
     }
 
     /// Writes a tar of the directory, or of the tree object with this id.
@@ -188,7 +191,7 @@ impl Commit {
         let top = tree.and_then(|_| top_level(&self.directory));
         let directory = top.as_ref().unwrap_or(&self.directory);
         let arguments = ["archive", "--format=tar", tree.unwrap_or(&self.hash)];
-        checked("archive", git(directory, arguments).stdout(to).output()).map(drop)
+        stdout_or_error("archive", git(directory, arguments).stdout(to).output()).map(drop)
     }
 
     fn log(&self, format: &str) -> Result<String, Error> {
@@ -197,7 +200,7 @@ impl Commit {
     }
 
     fn run<const N: usize>(&self, arguments: [&str; N]) -> Result<Vec<u8>, Error> {
-        checked(arguments[0], git(&self.directory, arguments).output())
+        stdout_or_error(arguments[0], git(&self.directory, arguments).output())
     }
 }
 
@@ -205,7 +208,7 @@ impl Commit {
 pub(super) fn missing_submodules(directory: &Path) -> Vec<PathBuf> {
     let listed = stdout(&mut in_work_tree(directory, ["ls-files", "--stage", "-z"]));
     let mut missing = Vec::new();
-    for path in paths(&listed.unwrap_or_default(), SUBMODULE) {
+    for path in paths(&listed.unwrap_or_default(), SUBMODULE_MODE) {
         let submodule = directory.join(&path);
         if !submodule
             .read_dir()
@@ -245,7 +248,8 @@ pub(super) fn is_ignored(directory: &Path) -> bool {
         && (ignored(directory) || (ignored(&directory.join(IGNORE_PROBE_NAME)) && keeps_nothing()))
 }
 
-/// The global excludes and `info/exclude` of a work tree; without Git, their usual places.
+/// Returns the paths of the global excludes file and of `info/exclude` for the work tree at `top`.
+/// If Git cannot be run, returns their default paths.
 pub(super) fn exclude_files(top: &Path) -> impl Iterator<Item = PathBuf> {
     let global = printed_path(top, ["config", "--path", "core.excludesFile"])
         .or_else(ignore::gitignore::gitconfig_excludes_path);
@@ -281,13 +285,14 @@ fn top_level(directory: &Path) -> Option<PathBuf> {
         .ok()
 }
 
+/// Runs a Git command that prints one path, and resolves that path against `directory`.
 fn printed_path<const N: usize>(directory: &Path, arguments: [&str; N]) -> Option<PathBuf> {
     let line = stdout(&mut in_work_tree(directory, arguments))?;
     Some(directory.join(OsStr::from_bytes(line.strip_suffix(b"\n")?)))
 }
 
 /// Runs Git on the repository that contains the directory. Hooks set `GIT_DIR`, with which Git
-/// would take the directory for the top level and miss the ignore files above it.
+/// would treat the directory as the top level and miss the ignore files above it.
 fn in_work_tree<const N: usize>(directory: &Path, arguments: [&str; N]) -> Command {
     let mut command = git(directory, arguments);
     for variable in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE"] {
@@ -306,14 +311,14 @@ fn not_started(error: std::io::Error) -> Error {
     Error::failed(format!("cannot run git: {error}"))
 }
 
-fn checked(what: &str, output: std::io::Result<Output>) -> Result<Vec<u8>, Error> {
+fn stdout_or_error(subcommand: &str, output: std::io::Result<Output>) -> Result<Vec<u8>, Error> {
     let output = output.map_err(not_started)?;
     if output.status.success() {
         return Ok(output.stdout);
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
     Err(Error::failed(format!(
-        "git {what} failed: {}",
+        "git {subcommand} failed: {}",
         stderr.trim()
     )))
 }

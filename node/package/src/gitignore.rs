@@ -1,7 +1,7 @@
 //! Which files Git ignores.
 //!
 //! Inside a repository `git status` decides, because only Git knows all its settings and which
-//! files are tracked. Where Git cannot answer, the ignore files are read directly.
+//! files are tracked. Where Git cannot list the ignored files, the ignore files are read directly.
 
 use std::collections::HashSet;
 use std::io;
@@ -64,7 +64,8 @@ impl GitRules {
         }
     }
 
-    /// Skips the patterns that ignore all of `exempt`.
+    /// Adds the ignore file `name` in `directory`, without the patterns that ignore all of the
+    /// directory `exempt`.
     fn with_file(
         mut self,
         directory: &Path,

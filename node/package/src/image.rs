@@ -1,4 +1,4 @@
-//! The value of `--image`.
+//! Resolves the value of `--image`: an existing image that services run instead of a built one.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use fleet_images::archive::Archive;
 use sha2::{Digest as _, Sha256};
 
 use super::Package;
-use super::source::ARCHIVES;
+use super::source::ARCHIVE_EXTENSIONS;
 use crate::error::Error;
 
 pub enum Image {
-    /// The cluster pulls it.
+    /// An image in a registry, which the cluster pulls.
     Reference(String),
-    /// The client uploads its layers.
+    /// A `docker save` archive or an OCI layout, whose layers the client uploads.
     Local { name: String, archive: Arc<Archive> },
 }
 
@@ -22,9 +22,11 @@ impl Image {
         let path = directory.join(word);
         let is_path = word.starts_with(['.', '/'])
             || word.ends_with('/')
-            || ARCHIVES.iter().any(|ending| word.ends_with(ending));
-        // A source directory often has the name of its image, so a directory counts only if it is
-        // an OCI layout.
+            || ARCHIVE_EXTENSIONS
+                .iter()
+                .any(|ending| word.ends_with(ending));
+        // A source directory often has the name of its image, so a directory is read as an image
+        // only if it is an OCI layout.
         if !is_path && !path.is_file() && !path.join("oci-layout").is_file() {
             fleet_images::check_reference(word).map_err(|error| {
                 Error::usage(format!("--image: {error}"))
@@ -58,12 +60,13 @@ impl Image {
         }
     }
 
-    /// Hex digits that differ between images, even with the same manifest.
+    /// Returns a hash in hex that names the build. It covers `manifest`, the packed `fleet.yml`,
+    /// and the image, so different images give different names.
     pub fn fingerprint(&self, manifest: &Package) -> String {
         let mut hash = Sha256::new_with_prefix(&manifest.sha256);
         match self {
             Self::Local { archive, .. } => hash.update(archive.raw_config()),
-            Self::Reference(pinned) if pinned.contains('@') => hash.update(pinned),
+            Self::Reference(reference) if reference.contains('@') => hash.update(reference),
             // A tag may name a different image each time, so the fingerprint is random.
             Self::Reference(_) => hash.update(rand::random::<[u8; 16]>()),
         }

@@ -1,7 +1,8 @@
-//! Turns a commit, a directory or an archive into the artefact to upload (docs/deploying.md).
+//! Turns a commit, a directory or an archive into the artefact: the tar of the source that is
+//! uploaded to the cluster (docs/deploying.md).
 //!
-//! The same content gives the same bytes, so it is uploaded once. The checks here only fail early:
-//! the cluster checks every archive again.
+//! The same content gives the same bytes, so it is uploaded once. The checks here only report
+//! problems earlier: the cluster checks every archive again.
 
 mod archive;
 mod checks;
@@ -65,11 +66,11 @@ impl Package {
 pub struct Options {
     /// The manifest to use instead of the default ones, relative to the source.
     pub manifest: Option<String>,
-    /// The services run an existing image and need no source files.
+    /// Pack only the manifest, because the services run an existing image and need no source files.
     pub manifest_only: bool,
 }
 
-pub struct Packed {
+pub struct PackOutput {
     /// `None` if the report has problems.
     pub package: Option<Package>,
     /// `None` if no manifest could be read.
@@ -77,9 +78,9 @@ pub struct Packed {
     pub report: Report,
 }
 
-/// Makes the artefact of a source. Fails only if the source cannot be examined; what is wrong
-/// with its content is in the report.
-pub fn pack(source: &Source, options: &Options) -> Result<Packed, Error> {
+/// Makes the artefact of a source. Fails only if the source cannot be examined; problems with its
+/// content are in the report.
+pub fn pack(source: &Source, options: &Options) -> Result<PackOutput, Error> {
     match source {
         Source::Commit(commit) => pack_tree(CommitTree::new(commit)?, options),
         Source::Directory(path) => pack_tree(DirectoryTree::new(path)?, options),
@@ -87,7 +88,7 @@ pub fn pack(source: &Source, options: &Options) -> Result<Packed, Error> {
     }
 }
 
-fn pack_tree(mut tree: impl ListSelected, options: &Options) -> Result<Packed, Error> {
+fn pack_tree(mut tree: impl ListSelected, options: &Options) -> Result<PackOutput, Error> {
     let manifest = Manifest::find(&tree, options);
     if options.manifest_only {
         return pack_manifest(manifest?);
@@ -98,7 +99,7 @@ fn pack_tree(mut tree: impl ListSelected, options: &Options) -> Result<Packed, E
     let selection = Selection::new(&tree, &builds, &mut report);
     let mut entries = tree.list(&selection, &mut report)?;
     selection.add_required(&mut entries);
-    let rewritten = manifest.as_ref().is_some_and(|m| m.add_to(&mut entries));
+    let manifest_changed_entries = manifest.as_ref().is_some_and(|m| m.add_to(&mut entries));
     checks::check(&entries, &mut report);
     let inputs = manifest.map(|manifest| {
         manifest.into_inputs(
@@ -111,24 +112,24 @@ fn pack_tree(mut tree: impl ListSelected, options: &Options) -> Result<Packed, E
         // Without a Dockerfile, produce the same bytes as earlier versions did, because a restore
         // needs an upload with the same digest.
         if !selection.has_dockerfile() {
-            if !rewritten && let Some(archive) = tree.into_archive() {
+            if !manifest_changed_entries && let Some(archive) = tree.into_archive() {
                 return writer::unchanged(archive);
             }
             entries.retain(|_, entry| !matches!(entry, Entry::Directory));
         }
         writer::write(&entries, modified)
     };
-    Ok(Packed {
+    Ok(PackOutput {
         package: report.problems.is_empty().then(write).transpose()?,
         inputs,
         report,
     })
 }
 
-fn pack_manifest(manifest: Manifest) -> Result<Packed, Error> {
+fn pack_manifest(manifest: Manifest) -> Result<PackOutput, Error> {
     let mut entries = Entries::new();
     manifest.add_to(&mut entries);
-    Ok(Packed {
+    Ok(PackOutput {
         package: Some(writer::write(&entries, 0)?),
         inputs: Some(manifest.into_inputs(|_| false, |_| false)),
         report: Report::default(),

@@ -1,4 +1,5 @@
-//! Finds the manifest, and in it the build contexts and Dockerfiles. Only the cluster validates it.
+//! Finds the manifest, and in it the build contexts and Dockerfiles. Only the cluster validates the
+//! manifest.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -6,12 +7,12 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::Options;
-use super::report::names;
+use super::report::join_paths;
 use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
 use crate::error::Error;
 
 /// The cluster uses the first of these that an archive has.
-const NAMES: [&str; 2] = ["fleet.yml", "convox.yml"];
+const DEFAULT_NAMES: [&str; 2] = ["fleet.yml", "convox.yml"];
 
 /// How many parent directories are searched for a manifest to suggest when the source has none.
 const MAX_PARENTS: usize = 8;
@@ -21,7 +22,7 @@ const MAX_CHILDREN: usize = 200;
 pub(super) struct Manifest {
     /// Relative to the source.
     path: String,
-    /// Its name in the artefact.
+    /// The name of the manifest in the artefact (the tar that is uploaded).
     packed_as: &'static str,
     text: String,
 }
@@ -41,9 +42,11 @@ pub struct Inputs {
     pub contexts: Vec<String>,
 }
 
-/// The paths to try, in order.
-pub(super) fn candidates(wanted: Option<&str>) -> Vec<&str> {
-    wanted.map_or(NAMES.to_vec(), |path| vec![path.trim_start_matches("./")])
+/// Returns the manifest paths to try, in order.
+pub(super) fn candidates(explicit_path: Option<&str>) -> Vec<&str> {
+    explicit_path.map_or(DEFAULT_NAMES.to_vec(), |path| {
+        vec![path.trim_start_matches("./")]
+    })
 }
 
 impl Manifest {
@@ -53,10 +56,10 @@ impl Manifest {
         })?;
         Ok(Self {
             path: path.to_owned(),
-            packed_as: NAMES
+            packed_as: DEFAULT_NAMES
                 .into_iter()
                 .find(|name| *name == path)
-                .unwrap_or(NAMES[0]),
+                .unwrap_or(DEFAULT_NAMES[0]),
             text,
         })
     }
@@ -67,20 +70,22 @@ impl Manifest {
                 return Self::new(path, bytes);
             }
         }
-        Err(missing(&tree.name(), options, nearby(tree)))
+        Err(missing(&tree.name(), options, nearby_manifest_hint(tree)))
     }
 
     /// Adds the manifest under the name that the cluster expects. Returns whether that changed the
     /// entries.
     pub(super) fn add_to(&self, entries: &mut Entries) -> bool {
-        let removed = self.path != NAMES[0] && entries.remove(Path::new(NAMES[0])).is_some();
+        let removed =
+            self.path != DEFAULT_NAMES[0] && entries.remove(Path::new(DEFAULT_NAMES[0])).is_some();
         let path = Path::new(self.packed_as);
         let listed = matches!(entries.get(path), Some(Entry::File(_)));
         ensure_file(entries, path, self.text.as_bytes());
         removed || !listed
     }
 
-    /// Skips whatever is malformed or leaves the source.
+    /// Returns the build contexts and Dockerfiles of the services. Skips a service whose context is
+    /// outside the source, and returns nothing if the YAML is malformed.
     pub(super) fn builds(&self) -> BTreeSet<Build> {
         let options = serde_saphyr::options! {
             strict_booleans: true,
@@ -89,7 +94,7 @@ impl Manifest {
         };
         let mut root: Value =
             serde_saphyr::from_str_with_options(&self.text, options).unwrap_or_default();
-        merge(&mut root);
+        expand_merge_keys(&mut root);
         let services = root["services"].as_object().into_iter().flatten();
         services.filter_map(|(_, service)| build(service)).collect()
     }
@@ -115,12 +120,12 @@ impl Manifest {
     }
 }
 
-/// Expands quoted `"<<"` keys as the cluster does. The parser expands only plain ones.
-fn merge(value: &mut Value) {
+/// Expands quoted `"<<"` keys as the cluster does. The YAML parser expands only unquoted ones.
+fn expand_merge_keys(value: &mut Value) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(merge),
+        Value::Array(items) => items.iter_mut().for_each(expand_merge_keys),
         Value::Object(entries) => {
-            entries.values_mut().for_each(merge);
+            entries.values_mut().for_each(expand_merge_keys);
             let sources = match entries.remove("<<") {
                 Some(Value::Array(sources)) => sources,
                 source => source.into_iter().collect(),
@@ -153,10 +158,11 @@ fn build(service: &Value) -> Option<Build> {
     })
 }
 
-/// The error for a source without a manifest. Without a better hint it shows a minimal one.
+/// The error for a source without a manifest. Without a better hint, the message shows a minimal
+/// manifest.
 pub(super) fn missing(source: &str, options: &Options, hint: Option<String>) -> Error {
-    let wanted = candidates(options.manifest.as_deref()).join(" or ");
-    let what = format!("no {wanted} in {source}");
+    let expected_names = candidates(options.manifest.as_deref()).join(" or ");
+    let what = format!("no {expected_names} in {source}");
     match hint {
         _ if options.manifest.is_some() => {
             Error::invalid(what).hint("give --manifest a path relative to the source")
@@ -170,9 +176,12 @@ pub(super) fn missing(source: &str, options: &Options, hint: Option<String>) -> 
 }
 
 /// A hint about manifests with a similar name or in a directory nearby.
-fn nearby(tree: &impl Tree) -> Option<String> {
+fn nearby_manifest_hint(tree: &impl Tree) -> Option<String> {
     let top_level = tree.top_level();
-    if let Some(name) = NAMES.iter().find(|name| top_level.contains(&name.into())) {
+    if let Some(name) = DEFAULT_NAMES
+        .iter()
+        .find(|name| top_level.contains(&name.into()))
+    {
         return Some(format!(
             "{name} is a broken link or not a regular file: replace it"
         ));
@@ -182,7 +191,7 @@ fn nearby(tree: &impl Tree) -> Option<String> {
         (name.contains("fleet") || name.contains("convox"))
             && (name.contains(".yml") || name.contains(".yaml"))
     });
-    if let Some(names) = names(similar) {
+    if let Some(names) = join_paths(similar) {
         return Some(format!(
             "found {names}: rename it to fleet.yml, or use --manifest"
         ));
@@ -190,7 +199,7 @@ fn nearby(tree: &impl Tree) -> Option<String> {
     let parents = (1..=MAX_PARENTS).map(|levels| PathBuf::from("../".repeat(levels)));
     let elsewhere = parents
         .chain(top_level.into_iter().take(MAX_CHILDREN))
-        .flat_map(|directory| NAMES.map(|name| directory.join(name)))
+        .flat_map(|directory| DEFAULT_NAMES.map(|name| directory.join(name)))
         .filter(|path| matches!(tree.read(path), Ok(Some(_))));
-    names(elsewhere).map(|names| format!("found {names}: run the command in that directory"))
+    join_paths(elsewhere).map(|names| format!("found {names}: run the command in that directory"))
 }

@@ -9,14 +9,14 @@ const MAX_NAMES: usize = 20;
 
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Each of them prevents the upload.
+    /// Errors, each of which prevents the upload.
     pub problems: Vec<Error>,
     pub warnings: Vec<String>,
     pub notes: Vec<String>,
 }
 
 impl Report {
-    /// Records a failure as a problem, so that packing continues and finds the others.
+    /// Records a failure as a problem, so that packing continues and finds further problems.
     pub(crate) fn record<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         match result {
             Ok(value) => return Some(value),
@@ -33,8 +33,9 @@ impl Report {
     }
 }
 
-/// Sorted and comma-separated; `None` if there are no paths.
-pub(super) fn names(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Option<String> {
+/// Returns the paths for a message, sorted and comma-separated. Returns `None` if there are no
+/// paths.
+pub(super) fn join_paths(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Option<String> {
     let paths = paths.into_iter();
     let mut names: Vec<_> = paths.map(|p| p.as_ref().display().to_string()).collect();
     names.sort();

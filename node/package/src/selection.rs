@@ -9,7 +9,8 @@ use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
 use super::{Error, Report};
 
 const IGNORE_FILE: &str = ".dockerignore";
-/// These files define timers, so they are uploaded even if an ignore rule excludes them.
+/// These files define timers (scheduled commands), so they are uploaded even if an ignore rule
+/// excludes them.
 const CRONTABS: [&str; 2] = [".crontab-admin", ".crontab-fe"];
 
 /// A tree that can list the entries of a [`Selection`].
@@ -20,13 +21,14 @@ pub(super) trait ListSelected: Tree {
 #[derive(Default)]
 pub(super) struct Selection {
     contexts: Vec<Context>,
-    /// Applies wherever no Dockerfile has an ignore file.
+    /// The `.dockerignore` at the root. It applies outside the build contexts, and in contexts that
+    /// have no ignore file.
     root_rules: DockerIgnore,
     /// Dockerfiles and their ignore files, with content. The ignore files are uploaded because the
     /// artefact can contain several build contexts, so the builder must apply them again.
-    required: BTreeMap<PathBuf, Vec<u8>>,
+    required_files: BTreeMap<PathBuf, Vec<u8>>,
     /// The sources of COPY and ADD instructions.
-    copied: Vec<PathBuf>,
+    copy_source_paths: Vec<PathBuf>,
 }
 
 struct Context {
@@ -43,10 +45,10 @@ impl Selection {
         }
         if !selection.has_dockerfile() {
             // Without a Dockerfile, forget the contexts so that links to them are not followed.
-            // That would change the digest of a source that an earlier version packed.
+            // Following them would change the digest of a source that an earlier version packed.
             selection.contexts.clear();
         }
-        if selection.has_dockerfile() || T::ALWAYS_FILTERED {
+        if selection.has_dockerfile() || T::ALWAYS_APPLIES_DOCKERIGNORE {
             let file = read(tree, IGNORE_FILE.into(), report);
             selection.root_rules = parse(Path::new(""), file.as_ref(), report).unwrap_or_default();
         }
@@ -60,15 +62,16 @@ impl Selection {
             let ignore_file = read(tree, path.with_added_extension("dockerignore"), report)
                 .or_else(|| read(tree, directory.join(IGNORE_FILE), report));
             rules = parse(&directory, ignore_file.as_ref(), report);
-            self.copied.extend(copy_sources(&directory, &bytes));
-            self.required.insert(path, bytes);
-            self.required.extend(ignore_file);
+            self.copy_source_paths
+                .extend(copy_sources(&directory, &bytes));
+            self.required_files.insert(path, bytes);
+            self.required_files.extend(ignore_file);
         }
         self.contexts.push(Context { directory, rules });
     }
 
     pub(super) fn has_dockerfile(&self) -> bool {
-        !self.required.is_empty()
+        !self.required_files.is_empty()
     }
 
     pub(super) fn includes(&self, path: &Path) -> bool {
@@ -77,8 +80,8 @@ impl Selection {
     }
 
     /// Whether anything below a directory may be included.
-    pub(super) fn enters(&self, directory: &Path) -> bool {
-        self.leads_to_build(directory)
+    pub(super) fn may_include_below(&self, directory: &Path) -> bool {
+        self.contains_build_path(directory)
             || !self.excluded_everywhere(directory, |rules| rules.excludes_all(directory))
     }
 
@@ -95,29 +98,32 @@ impl Selection {
 
     /// Whether a context or a Dockerfile is in this directory or below. A link to such a directory
     /// is followed, as `docker build` follows it.
-    pub(super) fn leads_to_build(&self, path: &Path) -> bool {
+    pub(super) fn contains_build_path(&self, path: &Path) -> bool {
         self.directories().any(|needed| needed.starts_with(path))
     }
 
     /// Whether a Dockerfile copies this path, or something below it, by name.
     pub(super) fn is_copied(&self, path: &Path) -> bool {
-        !self.required.contains_key(path)
-            && self.copied.iter().any(|source| source.starts_with(path))
+        !self.required_files.contains_key(path)
+            && self
+                .copy_source_paths
+                .iter()
+                .any(|source| source.starts_with(path))
     }
 
-    /// Adds what no ignore rule may remove.
+    /// Adds the build contexts, Dockerfiles and ignore files, which no ignore rule may remove.
     pub(super) fn add_required(&self, entries: &mut Entries) {
         for directory in self.directories().filter(|path| *path != Path::new("")) {
             entries.insert(directory.to_owned(), Entry::Directory);
         }
-        for (path, bytes) in &self.required {
+        for (path, bytes) in &self.required_files {
             ensure_file(entries, path, bytes);
         }
     }
 
     fn directories(&self) -> impl Iterator<Item = &Path> {
         let contexts = self.contexts.iter().map(|c| c.directory.as_path());
-        contexts.chain(self.required.keys().filter_map(|path| path.parent()))
+        contexts.chain(self.required_files.keys().filter_map(|path| path.parent()))
     }
 }
 
@@ -134,7 +140,8 @@ fn parse(
     file.and_then(|(path, bytes)| report.record(DockerIgnore::parse(context, path, bytes)))
 }
 
-/// Understands only instructions on one line, which is enough for a warning.
+/// Returns the source paths of the COPY and ADD instructions. Parses only instructions on one line,
+/// which is enough for a warning.
 fn copy_sources(context: &Path, dockerfile: &[u8]) -> Vec<PathBuf> {
     let mut paths = Vec::new();
     for line in String::from_utf8_lossy(dockerfile).lines() {

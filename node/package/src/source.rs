@@ -6,7 +6,7 @@ use super::git::{self, Commit};
 use crate::error::Error;
 
 /// The file extensions of archives.
-pub(super) const ARCHIVES: &[&str] = &[".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst"];
+pub(super) const ARCHIVE_EXTENSIONS: &[&str] = &[".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst"];
 
 /// Where an artefact comes from.
 #[derive(Debug)]
@@ -46,12 +46,12 @@ impl Source {
             (Ok(Some(commit)), false, _) => Ok(Self::Commit(commit)),
             // Directories and archives also work if Git refuses to read the repository.
             (_, true, _) => Ok(Self::Directory(path)),
-            (_, _, true) if ARCHIVES.iter().any(|end| word.ends_with(end)) => {
+            (_, _, true) if ARCHIVE_EXTENSIONS.iter().any(|end| word.ends_with(end)) => {
                 Ok(Self::Archive(path))
             }
             (Err(refusal), ..) => Err(refusal),
             (Ok(None), _, true) => Err(Error::usage(format!("{word} is not an archive"))
-                .hint(format!("archives end in {}", ARCHIVES.join(", ")))),
+                .hint(format!("archives end in {}", ARCHIVE_EXTENSIONS.join(", ")))),
             (Ok(None), false, false) => {
                 let what = format!("{word} is not a git object, directory or archive");
                 let unknown = Error::not_found(what);

@@ -8,13 +8,13 @@ use std::path::{Component, Path, PathBuf};
 use super::Scratch;
 use crate::error::Error;
 
-/// The largest manifest, Dockerfile or ignore file.
-const MAX_TEXT: u64 = 1 << 20;
+/// The size limit of a manifest, Dockerfile or ignore file.
+const MAX_TEXT_BYTES: u64 = 1 << 20;
 
 /// Paths are relative to the root of the tree, which is the empty path.
 pub(super) trait Tree {
     /// Whether `.dockerignore` applies even if no service has a Dockerfile.
-    const ALWAYS_FILTERED: bool;
+    const ALWAYS_APPLIES_DOCKERIGNORE: bool;
 
     /// Reads a small file, following links. `None` if there is no such file.
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Error>;
@@ -79,7 +79,7 @@ impl Content {
     }
 }
 
-/// Makes `path` a regular file. One that is listed already keeps its mode and content.
+/// Makes `path` a regular file. A regular file that is already listed keeps its mode and content.
 pub(super) fn ensure_file(entries: &mut Entries, path: &Path, bytes: &[u8]) {
     if !matches!(entries.get(path), Some(Entry::File(_))) {
         entries.insert(path.into(), Entry::File(Content::Memory(bytes.into())));
@@ -96,8 +96,8 @@ pub(super) fn contains(entries: &Entries, path: &Path) -> bool {
 
 /// Refuses a file that is too large for [`Tree::read`].
 pub(super) fn check_text_size(path: &Path, size: u64) -> Result<(), Error> {
-    if size > MAX_TEXT {
-        let what = format!("{} is larger than {MAX_TEXT} bytes", path.display());
+    if size > MAX_TEXT_BYTES {
+        let what = format!("{} is larger than {MAX_TEXT_BYTES} bytes", path.display());
         return Err(Error::invalid(what).hint("shorten it"));
     }
     Ok(())

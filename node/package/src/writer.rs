@@ -33,6 +33,7 @@ pub(super) fn write(entries: &Entries, modified: u64) -> Result<Package, Error> 
         .map_err(|error| Error::failed(format!("cannot write the archive: {error}")))
 }
 
+/// Returns an existing tar as a package, without repacking it.
 pub(super) fn unchanged(archive: Scratch) -> Result<Package, Error> {
     File::open(archive.path())
         .and_then(|file| package(&file, Location::Temporary(archive)))

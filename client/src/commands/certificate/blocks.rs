@@ -13,13 +13,13 @@ use crate::session::Session;
 
 /// The certificate, chain and key in PEM format. The cluster validates their content.
 #[derive(Default)]
-pub(super) struct Blocks {
+pub(super) struct PemParts {
     pub(super) certificate: String,
     pub(super) chain: String,
     pub(super) key: String,
 }
 
-pub(super) fn read(session: &mut Session, options: &CertificateAdd) -> Result<Blocks> {
+pub(super) fn read(session: &mut Session, options: &CertificateAdd) -> Result<PemParts> {
     let password_file = options.password_file.as_deref();
     let bundle = match &options.cert {
         Some(certificate) => read_files(session, certificate, options)?,
@@ -38,6 +38,8 @@ pub(super) fn read(session: &mut Session, options: &CertificateAdd) -> Result<Bl
             .hint("add the file that contains BEGIN PRIVATE KEY: --cert FILE --key FILE"));
     }
     let key = bundle.keys.concat();
+    // Sort the certificates, starting with the one that matches the key. If that fails, keep the
+    // order of the input.
     let (certificate, chain) = match ordered_chain(&bundle.certificates.concat(), &key) {
         Some(all) => (
             certificates_to_pem(all.first()),
@@ -45,7 +47,7 @@ pub(super) fn read(session: &mut Session, options: &CertificateAdd) -> Result<Bl
         ),
         None => (first.clone(), chain.concat()),
     };
-    Ok(Blocks {
+    Ok(PemParts {
         certificate,
         chain,
         key,

@@ -79,6 +79,9 @@ pub(super) fn parse(
         });
     }
     let mut bundle = Bundle::default();
+    // Recognise DER by the elements of the outer ASN.1 sequence. The arms match, in order: a
+    // certificate, PKCS #12 (version 3) that did not parse above, a private key, an encrypted
+    // private key and PKCS #7. Anything else is read as PEM.
     let elements = Vec::<Any>::from_der(&bytes).unwrap_or_default();
     match elements.iter().map(Any::tag).collect::<Vec<_>>()[..] {
         [Tag::Sequence, Tag::Sequence, Tag::BitString] => bundle.add_der_certificate(&bytes),

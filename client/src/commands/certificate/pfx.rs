@@ -1,7 +1,7 @@
 //! Extracts certificates and keys from a PKCS #12 file (RFC 7292).
 //!
-//! The MAC is not verified. A wrong password fails at the padding or the encoding, and the cluster
-//! checks that key, certificate and chain match.
+//! The MAC is not verified. A wrong password is detected because the decrypted data has invalid
+//! padding or is not valid BER, and the cluster checks that key, certificate and chain match.
 
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt as _, KeyInit, KeyIvInit as _};

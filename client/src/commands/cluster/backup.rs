@@ -1,4 +1,5 @@
-//! `cluster backup`. The file gets its final name only when it is complete and synced.
+//! `cluster backup`. The cluster streams a head (metadata), the chunks of the file and a tail (size
+//! and checksum). The file gets its final name only when it is complete and synced.
 
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
@@ -12,7 +13,7 @@ use fleet_proto::v1::{
 };
 use sha2::{Digest as _, Sha256};
 
-use crate::args::{BackupArgs, BackupVerb, Every};
+use crate::args::{BackupArgs, BackupInterval, BackupVerb};
 use crate::commands::upload::progress_bar;
 use crate::connection::{Next, request_id};
 use crate::exit::Exit;
@@ -130,14 +131,14 @@ impl Download {
 
 async fn schedule(
     session: &mut Session,
-    every: Option<Every>,
+    every: Option<BackupInterval>,
     keep: u32,
     dir: Option<String>,
 ) -> Result {
     let schedule = match every {
         None => return list(session).await,
-        Some(Every::Off) => None,
-        Some(Every::Time(every)) => Some(BackupSchedule {
+        Some(BackupInterval::Off) => None,
+        Some(BackupInterval::Every(every)) => Some(BackupSchedule {
             every_ms: u64::try_from(every.as_millis()).unwrap_or(u64::MAX),
             keep,
             directory: dir.unwrap_or_default(),

@@ -13,7 +13,7 @@ use crate::session::Session;
 use crate::view::{RecoveredView, RestoredView};
 
 /// The size of the chunks in which a backup is sent.
-const CHUNK: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 
 pub(super) async fn restore(session: &mut Session, file: &Path, name: Option<String>) -> Result {
     let path = session.invocation.directory.join(file);
@@ -34,8 +34,8 @@ pub(super) async fn restore(session: &mut Session, file: &Path, name: Option<Str
     let chunks = futures::stream::unfold(file, move |mut file| {
         let progress = progress.clone();
         async move {
-            let mut chunk = Vec::with_capacity(CHUNK);
-            let mut limited = (&mut file).take(CHUNK as u64);
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+            let mut limited = (&mut file).take(CHUNK_BYTES as u64);
             let read = limited.read_to_end(&mut chunk).await.ok()?;
             if let Some(progress) = progress {
                 progress.inc(read as u64);

@@ -1,4 +1,4 @@
-//! `cluster upgrade`: restarts the nodes that have a new program, one by one.
+//! `cluster upgrade`: restarts the nodes that have a new `fleetd` binary installed, one by one.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(super) async fn run(session: &mut Session) -> Result {
     if let Err(failure) = restart_nodes(session, &mut nodes).await {
         return Err(match nodes.is_empty() {
             true => failure,
-            false => failure.hint(way_back(&nodes)),
+            false => failure.hint(recovery_hint(&nodes)),
         });
     }
     let status = session.read(ClusterClient::status, ClusterStatusRequest {});
@@ -75,7 +75,8 @@ async fn restart_nodes(session: &mut Session, nodes: &mut Vec<NodeUpgrade>) -> R
     }
 }
 
-/// Waits until all nodes work, and returns the next one to restart.
+/// Waits until all nodes are healthy, and returns the next one to restart, or `None` if all are
+/// upgraded.
 async fn wait_for_next(
     session: &mut Session,
     restarted: Option<&NodeUpgrade>,
@@ -101,7 +102,7 @@ async fn wait_for_next(
             None => return Ok(None),
             Some(Step::Restart(node)) => return Ok(Some(node)),
             Some(Step::Wait(condition)) if Instant::now() < deadline => {
-                session.console.task_waits_for(Some(condition));
+                session.console.set_task_wait_reason(Some(condition));
                 continue;
             }
             Some(Step::Wait(reason) | Step::Stop(reason)) => reason,
@@ -110,7 +111,8 @@ async fn wait_for_next(
     }
 }
 
-fn way_back(nodes: &[NodeUpgrade]) -> String {
+/// Returns the hint on how to continue or undo an upgrade that failed after it had reached `nodes`.
+fn recovery_hint(nodes: &[NodeUpgrade]) -> String {
     let node = |node: &NodeUpgrade| format!("{} on {}", node.running_version, node.name);
     format!(
         "to continue, solve that and run this command again. To go back, install the previous \

@@ -140,7 +140,7 @@ async fn describe(
         .read(EnvironmentsClient::describe_autoscaling, request)
         .await?;
     if let Some(service) = service {
-        keep_service(&mut response, &service)?;
+        retain_service(&mut response, &service)?;
     }
     let show_charts = session.console.stdout_is_terminal;
     let view = AutoscalingView::from(&response);
@@ -148,7 +148,7 @@ async fn describe(
 }
 
 /// Removes all other services from the response. Fails if `service` is not in it.
-fn keep_service(response: &mut DescribeAutoscalingResponse, service: &str) -> Result {
+fn retain_service(response: &mut DescribeAutoscalingResponse, service: &str) -> Result {
     let services = response
         .releases
         .iter()

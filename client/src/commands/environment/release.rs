@@ -1,4 +1,5 @@
-//! `env load`, `env activate` and `env unload`.
+//! `env load`, `env activate` and `env unload`. Loading starts the frontends of a release without
+//! sending them traffic, and activating switches the traffic to them.
 
 use fleet_proto::v1::environments_client::EnvironmentsClient;
 use fleet_proto::v1::{

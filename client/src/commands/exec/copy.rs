@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use rustix::process::Signal;
 use tokio::sync::mpsc;
 
-use super::pipe::{self, Messages, QUEUE_LENGTH, RemoteInput};
+use super::pipe::{self, QUEUE_LENGTH, RemoteInput, StderrTail};
 use super::{close, open, signals, time_limit, transport};
 use crate::args::CopyArgs;
 use crate::failure::{Failure, Result};
@@ -32,7 +32,7 @@ pub(crate) async fn run(session: &mut Session, options: CopyArgs) -> Result {
             let (name, source) = (base_name(&options.source), directory.join(&options.source));
             let unreadable = |error| Failure::unreadable(Path::new(&options.source), &error);
             source.metadata().map_err(unreadable)?;
-            let pack = move |_, to: &mut RemoteInput, warnings: &mut Messages| {
+            let pack = move |_, to: &mut RemoteInput, warnings: &mut StderrTail| {
                 tools::pack(&source, to, &mut |text| {
                     warnings.push(format!("{text}\n").as_bytes())
                 })
@@ -50,12 +50,13 @@ pub(crate) async fn run(session: &mut Session, options: CopyArgs) -> Result {
         .print_json(&serde_json::json!({ "files": files, "bytes": bytes }))
 }
 
-/// Runs `tool` in the frontend, and connects its output and input to the function `local`.
+/// Runs `tool`, the remote half of the copy, in the frontend, and connects its output and input to
+/// the function `local`.
 async fn transfer(
     session: &mut Session,
     target: &str,
     tool: Tool,
-    local: impl FnOnce(io::PipeReader, &mut RemoteInput, &mut Messages) -> io::Result<Totals>
+    local: impl FnOnce(io::PipeReader, &mut RemoteInput, &mut StderrTail) -> io::Result<Totals>
     + Send
     + 'static,
 ) -> Result<Totals> {
@@ -67,13 +68,13 @@ async fn transfer(
     let (output, from_output) = mpsc::channel(QUEUE_LENGTH);
     let mut to_tool = RemoteInput(to_input.clone());
     let mut local = pipe::spawn(move || {
-        let mut warnings = Messages::default();
+        let mut warnings = StderrTail::default();
         let totals = local(from_tool, &mut to_tool, &mut warnings);
         to_tool.end();
         (totals, warnings)
     });
     let messages = pipe::spawn(move || {
-        let mut messages = Messages::default();
+        let mut messages = StderrTail::default();
         // The error is ignored: a write fails only if `local` has failed, which is reported below.
         drop(pipe::write_output(from_output, stdout, &mut messages));
         messages

@@ -64,9 +64,9 @@ pub(super) fn write_output(
 
 /// The last 16 KiB that the remote side of `cp` or `proxy` wrote to standard error.
 #[derive(Default)]
-pub(super) struct Messages(Vec<u8>);
+pub(super) struct StderrTail(Vec<u8>);
 
-impl Messages {
+impl StderrTail {
     pub(super) fn push(&mut self, data: &[u8]) {
         self.0.extend(data);
         self.0.drain(..self.0.len().saturating_sub(16 << 10));
@@ -85,7 +85,7 @@ impl Messages {
     }
 }
 
-impl Write for Messages {
+impl Write for StderrTail {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         self.push(data);
         Ok(data.len())

@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::TcpListenerStream;
 
-use super::pipe::{Messages, QUEUE_LENGTH};
+use super::pipe::{QUEUE_LENGTH, StderrTail};
 use super::{CLOSE_TIMEOUT, OPEN_TIMEOUT, signals, transport};
 use crate::args::{Forward, ProxyArgs};
 use crate::connection::ExecTransport;
@@ -38,11 +38,11 @@ pub(crate) async fn run(session: &mut Session, options: ProxyArgs) -> Result {
             ..SessionOpen::default()
         };
         let request = transport.first_message(open);
-        let via = session.read(ExecClient::resolve, request).await?.name;
+        let frontend = session.read(ExecClient::resolve, request).await?.name;
         let (listener, local) = listen((options.address, forward.local_port).into()).await?;
-        text += &format!("Forwarding {local} to {forward} through {via}\n");
+        text += &format!("Forwarding {local} to {forward} through {frontend}\n");
         rows.push(serde_json::json!({
-            "local": local, "host": forward.host, "port": forward.port, "frontend": via,
+            "local": local, "host": forward.host, "port": forward.port, "frontend": frontend,
         }));
         listeners.push(TcpListenerStream::new(listener).map(move |socket| (socket, forward)));
     }
@@ -136,8 +136,8 @@ async fn upload(mut socket: ReadHalf<'_>, session: &mpsc::Sender<Input>) -> io::
 async fn download(
     mut session: mpsc::Receiver<Output>,
     mut socket: WriteHalf<'_>,
-) -> io::Result<Messages> {
-    let mut messages = Messages::default();
+) -> io::Result<StderrTail> {
+    let mut messages = StderrTail::default();
     while let Some(output) = session.recv().await {
         match output {
             Output::Stdout(data) => socket.write_all(&data).await?,

@@ -9,7 +9,7 @@ use crate::failure::{Failure, Result};
 
 /// Catches the signals from now on, except those that are ignored, as under `nohup`.
 pub(crate) fn catch(signals: &[Signal]) -> Result<BoxStream<'static, Signal>> {
-    let ignored = ignored().unwrap_or(0);
+    let ignored = ignored_signals().unwrap_or(0);
     let mut streams = vec![stream::pending().boxed()];
     for &kind in signals {
         if ignored & (1 << (kind.as_raw() - 1)) != 0 {
@@ -23,7 +23,8 @@ pub(crate) fn catch(signals: &[Signal]) -> Result<BoxStream<'static, Signal>> {
     Ok(stream::select_all(streams).boxed())
 }
 
-fn ignored() -> Option<u64> {
+/// Returns a mask in which bit N - 1 is set if this process ignores signal N.
+fn ignored_signals() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let mask = status
         .lines()

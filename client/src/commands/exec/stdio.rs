@@ -34,9 +34,9 @@ pub(super) async fn run(
     mut client: Client<ExecTransport>,
     limit: Option<Duration>,
 ) -> Result {
-    let terminal = client.has_terminal();
+    let has_terminal = client.has_terminal();
     let mut signals = signals::catch(&SIGNALS)?;
-    let raw_mode = (terminal && console.stdin_is_terminal)
+    let raw_mode = (has_terminal && console.stdin_is_terminal)
         .then(RawMode::enter)
         .flatten();
     let escape = raw_mode.as_ref().map(|_| Escape::LineStart);
@@ -53,7 +53,7 @@ pub(super) async fn run(
     let result = tokio::select! {
         exit = client.run(Streams { input, urgent, output }) => exit.map_err(Failure::from),
         Ok(Err(failure)) = reader => Err(failure),
-        Some(signal) = forward(&mut signals, &to_urgent, terminal) => Err(signals::ended_by(signal)),
+        Some(signal) = forward(&mut signals, &to_urgent, has_terminal) => Err(signals::ended_by(signal)),
         failure = time_limit(limit) => Err(failure),
     };
     close(client, result.is_ok()).await;
@@ -90,19 +90,21 @@ pub(super) fn write_failure(error: &io::Error) -> Failure {
 async fn forward(
     signals: &mut BoxStream<'static, Signal>,
     session: &mpsc::Sender<Input>,
-    terminal: bool,
+    has_terminal: bool,
 ) -> Option<Signal> {
     // With a terminal, Ctrl-C is sent as a key, so a signal is meant for the client. Without a
-    // terminal, the first signal is passed on and the second ends the client.
-    let mut pass_on = !terminal;
+    // terminal, the first SIGINT or SIGTERM is forwarded and the second ends the client.
+    let mut forward_next_interrupt = !has_terminal;
     // Start with a resize, because the terminal size may have changed since the command started.
     let mut signal = Signal::WINCH;
     loop {
         match signal {
-            Signal::WINCH if terminal => drop(session.try_send(tty::resize())),
+            Signal::WINCH if has_terminal => drop(session.try_send(tty::resize())),
             Signal::WINCH => {}
             Signal::HUP => return Some(signal),
-            Signal::INT | Signal::TERM if !std::mem::take(&mut pass_on) => return Some(signal),
+            Signal::INT | Signal::TERM if !std::mem::take(&mut forward_next_interrupt) => {
+                return Some(signal);
+            }
             _ => drop(session.try_send(Input::Signal(signal.as_raw()))),
         }
         signal = signals.next().await?;

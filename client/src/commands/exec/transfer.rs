@@ -13,7 +13,7 @@ use indicatif::HumanBytes;
 use rustix::process::Signal;
 use tokio::sync::mpsc;
 
-use super::pipe::{self, Messages, QUEUE_LENGTH, RemoteInput};
+use super::pipe::{self, QUEUE_LENGTH, RemoteInput, StderrTail};
 use super::{close, open, signals, stdio, time_limit, transport};
 use crate::failure::{Failure, Result};
 use crate::output::Console;
@@ -22,7 +22,8 @@ use crate::session::Session;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs `argv` in the process `target`, and returns the number of bytes that it read and wrote. If
-/// it fails, its standard error is the message; otherwise that is printed as warnings.
+/// the command fails, its standard error becomes the error message. Otherwise its standard error is
+/// printed as warnings.
 pub(crate) async fn run(
     session: &mut Session,
     target: &str,
@@ -46,15 +47,15 @@ pub(crate) async fn run(
 
     let bytes = Arc::new(AtomicU64::new(0));
     let (source, destination) = (
-        Counted(source, bytes.clone()),
-        Counted(destination, bytes.clone()),
+        CountingStream(source, bytes.clone()),
+        CountingStream(destination, bytes.clone()),
     );
     let (to_input, input) = mpsc::channel(QUEUE_LENGTH);
     let (output, from_output) = mpsc::channel(QUEUE_LENGTH);
     let remote = RemoteInput(to_input.clone());
     let reader = pipe::spawn(move || stdio::read_input(source, remote, None));
     let writer = pipe::spawn(move || {
-        let mut messages = Messages::default();
+        let mut messages = StderrTail::default();
         pipe::write_output(from_output, destination, &mut messages).map(|()| messages)
     });
 
@@ -94,22 +95,22 @@ async fn show_progress(console: &Console, bytes: &AtomicU64) -> std::convert::In
 }
 
 /// A stream that adds its bytes to a counter.
-struct Counted<T>(T, Arc<AtomicU64>);
+struct CountingStream<T>(T, Arc<AtomicU64>);
 
-impl<T> Counted<T> {
+impl<T> CountingStream<T> {
     fn count(&self, length: usize) -> usize {
         self.1.fetch_add(length as u64, Ordering::Relaxed);
         length
     }
 }
 
-impl<T: Read> Read for Counted<T> {
+impl<T: Read> Read for CountingStream<T> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read(buffer).map(|length| self.count(length))
     }
 }
 
-impl<T: Write> Write for Counted<T> {
+impl<T: Write> Write for CountingStream<T> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         self.0.write(data).map(|length| self.count(length))
     }

@@ -45,7 +45,8 @@ impl Drop for RawMode {
     }
 }
 
-/// Recognises `~.` at the start of a line, which disconnects as in OpenSSH.
+/// The state of the parser that recognises `~.` at the start of a line, which disconnects as in
+/// OpenSSH.
 #[derive(Clone, Copy)]
 pub(super) enum Escape {
     LineStart,

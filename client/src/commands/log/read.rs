@@ -64,7 +64,7 @@ pub(super) async fn print(
     session.read(AppsClient::get, app).await?;
 
     let connection = session.connection().await?;
-    let mut missing = Vec::new();
+    let mut reported_missing = Vec::new();
 
     let receive = |request: &mut ReadLogsRequest, response: ReadLogsResponse| {
         let text: String = response.lines.iter().map(&mut format).collect();
@@ -72,10 +72,14 @@ pub(super) async fn print(
         // Without --follow, a warning is printed after the last line, where it does not scroll
         // away.
         if request.follow || response.complete {
-            for source in response.missing.iter().filter(|s| !missing.contains(*s)) {
+            for source in response
+                .missing
+                .iter()
+                .filter(|s| !reported_missing.contains(*s))
+            {
                 warn_missing(&mut session.console, source);
             }
-            missing = response.missing;
+            reported_missing = response.missing;
         }
         request.resume_token = response.resume_token;
         Ok(Next::stop_if(response.complete))

@@ -1,5 +1,6 @@
 //! `resources console`, `export` and `import`. Each runs a command beside the resource's server, so
-//! the user needs no client program, and its version always matches the server's.
+//! the user needs no client program, and the version of the client program always matches the
+//! server's.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -7,7 +8,7 @@ use std::path::PathBuf;
 
 use fleet_proto::v1::{Resource, ResourceCommands};
 
-use super::process;
+use super::server_process;
 use crate::args::ExecArgs;
 use crate::commands::exec::{self, transfer};
 use crate::failure::{Failure, Result};
@@ -19,7 +20,7 @@ pub(super) async fn console(
     resource: &Resource,
     database: Option<String>,
 ) -> Result {
-    let target = process(resource)?.to_owned();
+    let target = server_process(resource)?.to_owned();
     let mut command = command(resource, "console", |commands| &commands.console)?;
     command.extend(database);
     let options = ExecArgs {
@@ -38,7 +39,7 @@ pub(super) async fn export(
     database: Option<String>,
     file: Option<PathBuf>,
 ) -> Result {
-    let target = process(resource)?;
+    let target = server_process(resource)?;
     let mut argv = command(resource, "export", |commands| &commands.export)?;
     argv.extend(database);
     let path = local_path(session, file);
@@ -70,7 +71,7 @@ pub(super) async fn import(
     file: Option<PathBuf>,
     replace: bool,
 ) -> Result {
-    let target = process(resource)?;
+    let target = server_process(resource)?;
     let mut argv = command(resource, "import", |commands| &commands.import)?;
     if replace {
         argv.push("--replace".to_owned());
@@ -127,7 +128,8 @@ fn command(
         })
 }
 
-/// Returns `None` for a standard stream.
+/// Resolves `--file`. Returns `None` if it is absent or `-`, which selects standard input or
+/// output.
 fn local_path(session: &Session, file: Option<PathBuf>) -> Option<PathBuf> {
     let file = file.filter(|file| file.as_os_str() != "-")?;
     Some(session.invocation.directory.join(file))

@@ -1,4 +1,5 @@
-//! `database`: the commands of Anchor Fleet, in which an environment has one SQL server.
+//! `database`: commands for an environment's SQL resource. They come from Anchor Fleet, a platform
+//! whose commands fleet accepts, in which an environment has one SQL server.
 
 use fleet_proto::v1::Resource;
 

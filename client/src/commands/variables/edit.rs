@@ -52,7 +52,7 @@ async fn send_changes(
 ) -> Result<Option<ChangeVariablesResponse>> {
     let edited = std::fs::read_to_string(file)
         .map_err(|error| Failure::failed(format!("cannot read the edited file: {error}")))?;
-    let mut after = text::lines(&mut session.console, &edited)?;
+    let mut after = text::parse_dotenv(&mut session.console, &edited)?;
     for (name, value) in multi_line {
         after.entry(name).or_insert(value);
     }

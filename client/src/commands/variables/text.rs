@@ -8,15 +8,15 @@ use crate::grammar::is_environment_name;
 use crate::output::Console;
 
 /// Parses arguments. If a name is repeated, the last value is used.
-pub(super) fn pairs(words: &[String]) -> Result<BTreeMap<String, String>> {
+pub(super) fn parse_pairs(words: &[String]) -> Result<BTreeMap<String, String>> {
     let numbered = words.iter().enumerate();
     numbered
-        .map(|(index, word)| pair(word).ok_or_else(|| invalid_pair(index, word)))
+        .map(|(index, word)| parse_pair(word).ok_or_else(|| invalid_pair(index, word)))
         .collect()
 }
 
 /// Reads a `.env` file and prints its warnings.
-pub(super) fn lines(console: &mut Console, text: &str) -> Result<BTreeMap<String, String>> {
+pub(super) fn parse_dotenv(console: &mut Console, text: &str) -> Result<BTreeMap<String, String>> {
     let file = dotenv::File::parse(text).map_err(|error| {
         Failure::usage(error.to_string())
             .hint("names have letters, digits, _, . and -; a value of several lines needs quotes")
@@ -27,7 +27,7 @@ pub(super) fn lines(console: &mut Console, text: &str) -> Result<BTreeMap<String
     Ok(file.variables)
 }
 
-fn pair(text: &str) -> Option<(String, String)> {
+fn parse_pair(text: &str) -> Option<(String, String)> {
     let (name, value) = text.split_once('=')?;
     dotenv::is_name(name).then(|| (name.to_owned(), value.to_owned()))
 }
@@ -57,13 +57,13 @@ mod tests {
     #[test]
     fn an_invalid_pair_is_reported_only_by_position() {
         let words = ["PASSWORD=correct", "horse"].map(str::to_owned);
-        let error = pairs(&words).unwrap_err();
+        let error = parse_pairs(&words).unwrap_err();
         assert_eq!(error.message, "pair 2 is not NAME=VALUE");
         assert_eq!(
-            pairs(&["s3/cret=".to_owned()]).unwrap_err().message,
+            parse_pairs(&["s3/cret=".to_owned()]).unwrap_err().message,
             "pair 1 is not NAME=VALUE"
         );
-        let name = pairs(&["prod".to_owned()]).unwrap_err();
+        let name = parse_pairs(&["prod".to_owned()]).unwrap_err();
         assert!(name.hint.unwrap().contains("env ENV set"));
     }
 }

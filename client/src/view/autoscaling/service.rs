@@ -10,7 +10,7 @@ use super::settings::SettingsView;
 use crate::output::{Table, Time, escape, sparkline};
 
 /// The number of bars that fit in 80 columns together with the legend.
-const BARS: usize = 48;
+const MAX_BARS: usize = 48;
 
 #[derive(Debug, Serialize)]
 pub(super) struct ServiceView {
@@ -29,6 +29,7 @@ pub(super) struct ServiceView {
     signals: Vec<SignalView>,
     /// Newest first.
     decisions: Vec<DecisionView>,
+    /// The next expected action, as a sentence.
     next: String,
     /// Oldest first.
     history: Vec<PointView>,
@@ -44,7 +45,9 @@ struct SignalView {
     /// a higher value scales up. `below`: a lower value scales down. Absent for a signal that does
     /// not affect scaling.
     aim: Option<&'static str>,
+    /// The number of seconds over which `value` is measured.
     window: u32,
+    /// The age of the newest measurement.
     age_ms: Option<u64>,
     /// The number of sources that have reported recently, out of `expected`.
     heard: u32,
@@ -172,10 +175,10 @@ fn history_lines(history: &[PointView], bars: bool) -> String {
     rows.map(line).concat()
 }
 
-/// Reduces the points to at most [`BARS`] columns, each with the maximum load and count of its
+/// Reduces the points to at most [`MAX_BARS`] columns, each with the maximum load and count of its
 /// points.
 fn downsample(points: &[PointView]) -> Vec<(Option<f64>, Option<f64>)> {
-    let points_per_column = points.len().div_ceil(BARS).max(1);
+    let points_per_column = points.len().div_ceil(MAX_BARS).max(1);
     let max = |values: &mut dyn Iterator<Item = f64>| values.reduce(f64::max);
     points
         .chunks(points_per_column)

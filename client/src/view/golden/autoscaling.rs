@@ -17,11 +17,11 @@ fn describe_shows_changed_autoscaling_settings() {
             .collect();
         rows.join("\n")
     };
-    assert_eq!(rows(step()), "", "default settings add no rows");
+    assert_eq!(rows(step_settings()), "", "default settings add no rows");
     let changed = AutoscalingSettings {
         grace_seconds: 600,
         as_created: false,
-        ..step()
+        ..step_settings()
     };
     assert_eq!(
         rows(changed),
@@ -33,7 +33,7 @@ fn describe_shows_changed_autoscaling_settings() {
          grace period          600 s"
     );
     assert_eq!(
-        rows(target()),
+        rows(target_settings()),
         "autoscaling policy   target\n\
          autoscaling targets  cpu 70 %, rps 50\n\
          cooldown             300 s"
@@ -83,7 +83,7 @@ fn logs_have_groups_and_lines() {
     );
 }
 
-fn step() -> AutoscalingSettings {
+fn step_settings() -> AutoscalingSettings {
     AutoscalingSettings {
         policy: AutoscalingPolicy::Step.into(),
         thresholds: Some(AutoscalingThresholds {
@@ -97,11 +97,12 @@ fn step() -> AutoscalingSettings {
         grace_seconds: 300,
         targets: None,
         cooldown_seconds: 300,
+        // All settings have their default values.
         as_created: true,
     }
 }
 
-fn target() -> AutoscalingSettings {
+fn target_settings() -> AutoscalingSettings {
     AutoscalingSettings {
         policy: AutoscalingPolicy::Target.into(),
         targets: Some(AutoscalingTargets {
@@ -110,7 +111,7 @@ fn target() -> AutoscalingSettings {
             ..Default::default()
         }),
         as_created: false,
-        ..step()
+        ..step_settings()
     }
 }
 
@@ -123,6 +124,7 @@ fn describe_response() -> DescribeAutoscalingResponse {
         aim: SignalAim::Above.into(),
         window_seconds: 120,
         age_ms: Some(430),
+        // Three of four sources have reported recently.
         heard: 3,
         expected: 4,
     };
@@ -159,7 +161,7 @@ fn describe_response() -> DescribeAutoscalingResponse {
     });
     let web = ScaledService {
         name: "web".to_owned(),
-        settings: Some(target()),
+        settings: Some(target_settings()),
         from_manifest: true,
         min: 2,
         max: 10,
@@ -180,6 +182,7 @@ fn describe_response() -> DescribeAutoscalingResponse {
     };
     let admin = ScaledService {
         name: "admin".to_owned(),
+        // The service has a fixed count.
         pinned: true,
         min: 1,
         max: 1,
@@ -191,7 +194,7 @@ fn describe_response() -> DescribeAutoscalingResponse {
         at: at("2015-06-09 01:55:27Z"),
         app: "shop".to_owned(),
         environment: "prod".to_owned(),
-        settings: Some(step()),
+        settings: Some(step_settings()),
         min: 2,
         max: 10,
         releases: vec![ScaledRelease {

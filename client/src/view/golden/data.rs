@@ -76,7 +76,7 @@ fn describe_shows_the_only_copy_and_the_last_snapshot() {
 }
 
 #[test]
-fn describe_shows_what_a_lost_node_had() {
+fn describe_shows_the_data_of_a_lost_node() {
     let mut description = with_data();
     for resource in description.resources.iter_mut().filter(|r| r.copies > 0) {
         (resource.status, resource.node_lost) = (ResourceStatus::Lost.into(), true);

@@ -65,6 +65,7 @@ impl OutputLine<'_> {
         let code = 32 + self.frontend.bytes().map(u32::from).sum::<u32>() % 5;
         let label = paint(code, escape(&format!("{service} {}", self.frontend)));
         let mut line = format!("{label} {} ", self.at);
+        // ANSI code 2 is dim and 31 is red.
         for (tag, default_tag, code) in [
             (self.group, service, 2),
             (self.step, "", 2),

@@ -80,7 +80,7 @@ impl cluster_server::Cluster for Fake {
         &self,
         request: Request<SetBackupScheduleRequest>,
     ) -> RpcResult<SetBackupScheduleResponse> {
-        self.script.lock().unwrap().schedule = request.into_inner().schedule;
+        self.script.lock().unwrap().backup_schedule = request.into_inner().schedule;
         Ok(Response::new(SetBackupScheduleResponse {}))
     }
 
@@ -92,7 +92,7 @@ impl cluster_server::Cluster for Fake {
     }
 
     async fn list_backups(&self, _: Request<ListBackupsRequest>) -> RpcResult<ListBackupsResponse> {
-        let schedule = self.script.lock().unwrap().schedule.clone();
+        let schedule = self.script.lock().unwrap().backup_schedule.clone();
         let at = |unix_ms| Some(Instant { unix_ms });
         let next = schedule.as_ref().and(at(1_433_818_525_000));
         Ok(Response::new(ListBackupsResponse {

@@ -32,7 +32,7 @@ impl blobs_server::Blobs for Fake {
             bytes.extend_from_slice(&chunk);
             if limit.is_some_and(|limit| bytes.len() >= limit) {
                 let mut script = self.script.lock().unwrap();
-                script.partial.push((header.sha256, bytes));
+                script.partial_blobs.push((header.sha256, bytes));
                 return Err(Status::cancelled("the connection broke"));
             }
         }
@@ -56,7 +56,10 @@ impl blobs_server::Blobs for Fake {
         let digest = request.into_inner().sha256;
         let script = self.script.lock().unwrap();
         let present = script.blobs.iter().any(|(sha256, _)| *sha256 == digest);
-        let partial = script.partial.iter().find(|(sha256, _)| *sha256 == digest);
+        let partial = script
+            .partial_blobs
+            .iter()
+            .find(|(sha256, _)| *sha256 == digest);
         Ok(Response::new(HasBlobResponse {
             present,
             size: 0,
@@ -70,12 +73,12 @@ impl Fake {
     /// the bytes received earlier.
     fn begin_upload(&self, header: &UploadBlobHeader) -> (Option<Status>, Option<usize>, Vec<u8>) {
         let mut script = self.script.lock().unwrap();
-        script.offsets.push(header.offset);
+        script.upload_offsets.push(header.offset);
         let index = script
-            .partial
+            .partial_blobs
             .iter()
             .position(|(digest, _)| *digest == header.sha256);
-        let bytes = index.map(|at| script.partial.remove(at).1);
+        let bytes = index.map(|at| script.partial_blobs.remove(at).1);
         (
             script.errors.pop_front(),
             script.upload_failures_after_bytes.pop_front(),
@@ -122,8 +125,8 @@ impl builds_server::Builds for Fake {
 
     async fn check(&self, request: Request<CheckBuildRequest>) -> RpcResult<CheckBuildResponse> {
         let mut script = self.script.lock().unwrap();
-        script.checks.push(request.into_inner());
-        let response = script.check.clone().map(Response::new);
+        script.check_requests.push(request.into_inner());
+        let response = script.check_response.clone().map(Response::new);
         response.ok_or_else(|| Status::unimplemented(""))
     }
 

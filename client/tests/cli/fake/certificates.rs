@@ -1,4 +1,6 @@
-//! Certificates of the fake node, which validates nothing.
+//! Certificates of the fake node, which validates nothing. In the ACME state `Unasked` there is no
+//! domain to order for yet, in `Due` the next order is scheduled, and in `Looked` the CA is
+//! validating the challenge.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response, Status};

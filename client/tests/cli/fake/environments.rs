@@ -57,11 +57,15 @@ impl tower::Service<http::Request<Body>> for EnvironmentsService {
                 format!("{}*{}", request.release, request.count)
             }),
             "SetAutoscaling" => rpc.mutation(|fake, request: SetAutoscalingRequest| {
-                fake.script.lock().unwrap().changes.extend(request.change);
+                fake.script
+                    .lock()
+                    .unwrap()
+                    .autoscaling_changes
+                    .extend(request.change);
                 String::new()
             }),
             "SetRequestLimits" => rpc.mutation(|fake, request: SetRequestLimitsRequest| {
-                fake.script.lock().unwrap().limits.push(request);
+                fake.script.lock().unwrap().limit_requests.push(request);
                 String::new()
             }),
             _ => rpc.mutation(|_, _: EnvironmentRequest| String::new()),
@@ -96,7 +100,7 @@ impl Rpc {
     }
 
     /// Records a mutation and returns a `Receipt`, the API's response to every mutation.
-    /// `main_argument` returns the value for `Call::release`.
+    /// `main_argument` returns the value for `Call::argument`.
     fn mutation<Q: prost::Message + Default + 'static>(
         self,
         main_argument: fn(&Fake, Q) -> String,
@@ -107,7 +111,7 @@ impl Rpc {
             let bytes = request.get_ref().encode_to_vec();
             let target: EnvironmentRequest = prost::Message::decode(&*bytes).unwrap();
             let call = Call {
-                release: main_argument(fake, Q::decode(&*bytes).unwrap()),
+                argument: main_argument(fake, Q::decode(&*bytes).unwrap()),
                 ..new_call(
                     &method,
                     &target.request_id,
@@ -173,7 +177,7 @@ fn describe_autoscaling(
 ) -> Result<DescribeAutoscalingResponse, Status> {
     let message = request.get_ref();
     let call = Call {
-        release: message.release.clone(),
+        argument: message.release.clone(),
         ..new_call(
             "DescribeAutoscaling",
             "",

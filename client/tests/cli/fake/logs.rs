@@ -38,7 +38,7 @@ impl logs_server::Logs for Fake {
     async fn list_logs(&self, request: Request<ListLogsRequest>) -> RpcResult<ListLogsResponse> {
         let message = request.get_ref();
         let mut call = new_call("list_logs", "", &message.app, &message.environment);
-        call.release = message.release.clone();
+        call.argument = message.release.clone();
         self.record(&request, call)?;
         Ok(Response::new(ListLogsResponse {
             groups: vec![LogGroup {
@@ -55,8 +55,11 @@ impl logs_server::Logs for Fake {
         let message = request.get_ref().clone();
         let (page, token) = {
             let mut script = self.script.lock().unwrap();
-            script.views.push(message.clone());
-            (script.pages.pop_front(), script.views.len().to_string())
+            script.view_log_requests.push(message.clone());
+            (
+                script.view_log_pages.pop_front(),
+                script.view_log_requests.len().to_string(),
+            )
         };
         let lines = match page {
             Some(lines) => lines,

@@ -73,7 +73,7 @@ impl releases_server::Releases for Fake {
             &message.app,
             &message.environment,
         );
-        call.release.clone_from(&message.release);
+        call.argument.clone_from(&message.release);
         self.record(&request, call.clone())?;
         let release_id = Some(message.release.clone()).filter(|release_id| !release_id.is_empty());
         let receipt = self.rollout_receipt(&call, release_id.as_deref().unwrap_or("RCDEFGHIJK"));
@@ -91,7 +91,7 @@ impl releases_server::Releases for Fake {
             &message.app,
             &message.environment,
         );
-        call.release.clone_from(&message.release);
+        call.argument.clone_from(&message.release);
         self.record(&request, call.clone())?;
         Ok(Response::new(RollbackResponse {
             receipt: Some(self.rollout_receipt(&call, "RDEFGHIJKL")),
@@ -110,7 +110,7 @@ impl releases_server::Releases for Fake {
             &message.app,
             &message.environment,
         );
-        call.release = format!("{}+{}", message.build_from, message.variables_from);
+        call.argument = format!("{}+{}", message.build_from, message.variables_from);
         self.record(&request, call.clone())?;
         Ok(Response::new(CreateFromResponse {
             receipt: Some(self.receipt(&call, WaitGoal::Unspecified)),
@@ -176,7 +176,7 @@ impl services_server::Services for Fake {
             &message.app,
             &message.environment,
         );
-        call.release = format!(
+        call.argument = format!(
             "{} {:?} {:?} {:?} {:?} {:?}",
             message.service,
             message.count,
@@ -199,7 +199,7 @@ impl services_server::Services for Fake {
             &message.app,
             &message.environment,
         );
-        call.release.clone_from(&message.service);
+        call.argument.clone_from(&message.service);
         self.record(&request, call.clone())?;
         Ok(Response::new(ServicesResponse {
             receipt: Some(self.receipt(&call, WaitGoal::Promoted)),

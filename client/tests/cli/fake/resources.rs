@@ -62,7 +62,7 @@ fn call(method: &str, environment: &str, name: &str) -> Call {
         request_id: String::new(),
         app: String::new(),
         environment: environment.into(),
-        release: name.into(),
+        argument: name.into(),
         authorization: String::new(),
     }
 }

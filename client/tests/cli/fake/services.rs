@@ -30,13 +30,13 @@ impl Fake {
             log_index: 40 + self.script.lock().unwrap().calls.len() as u64,
             app: "shop".to_owned(),
             environment: environment.clone(),
-            release: call.release.clone(),
+            release: call.argument.clone(),
             release_id: "RCDEFGHIJK".to_owned(),
             wait: Some(WaitTarget {
                 goal: goal.into(),
                 app: "shop".to_owned(),
                 environment,
-                release: call.release.clone(),
+                release: call.argument.clone(),
                 since_index: 41,
                 ..WaitTarget::default()
             }),
@@ -78,7 +78,7 @@ impl apps_server::Apps for Fake {
     async fn set_locked(&self, request: Request<SetLockedRequest>) -> RpcResult<SetLockedResponse> {
         let message = request.get_ref();
         let mut call = new_call("set_locked", &message.request_id, &message.app, "");
-        call.release = message.on.to_string();
+        call.argument = message.on.to_string();
         self.record(&request, call.clone())?;
         let mut receipt = self.receipt(&call, WaitGoal::Unspecified);
         receipt.wait = None;
@@ -110,8 +110,8 @@ impl progress_server::Progress for Fake {
 
     async fn wait(&self, request: Request<WaitRequest>) -> RpcResult<Self::WaitStream> {
         let mut script = self.script.lock().unwrap();
-        script.waits.push(request.into_inner());
-        let lines = script.streams.pop_front().unwrap_or_default();
+        script.wait_requests.push(request.into_inner());
+        let lines = script.progress_streams.pop_front().unwrap_or_default();
         Ok(Response::new(Box::pin(
             futures::stream::iter(lines).map(Ok),
         )))
@@ -198,7 +198,7 @@ pub(super) fn new_call(method: &str, request_id: &str, app: &str, environment: &
         request_id: request_id.to_owned(),
         app: app.to_owned(),
         environment: environment.to_owned(),
-        release: String::new(),
+        argument: String::new(),
         authorization: String::new(),
     }
 }

@@ -46,7 +46,7 @@ impl variables_server::Variables for Fake {
             &message.app,
             &message.environment,
         );
-        call.release = pairs.join(" ");
+        call.argument = pairs.join(" ");
         self.record(&request, call.clone())?;
         let mut receipt = self.receipt(&call, WaitGoal::Unspecified);
         receipt.notices = vec!["the newest release was never active".to_owned()];
@@ -84,7 +84,7 @@ impl variables_server::Variables for Fake {
             &message.app,
             &message.environment,
         );
-        call.release = format!("+{} -{}", message.mask.join(","), message.unmask.join(","));
+        call.argument = format!("+{} -{}", message.mask.join(","), message.unmask.join(","));
         self.record(&request, call)?;
         Ok(Response::new(MaskVariablesResponse::default()))
     }

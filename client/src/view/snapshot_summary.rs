@@ -1,4 +1,5 @@
-//! What the snapshots of a resource or volume guarantee, in `env describe`.
+//! The last snapshot of a resource or volume, and the data that is missing after a node loss or a
+//! restore, for `env describe`.
 
 use fleet_proto::v1::SnapshotSummary;
 use serde::Serialize;
@@ -7,7 +8,7 @@ use super::paragraph;
 use crate::output::Time;
 
 #[derive(Debug, Serialize)]
-pub(super) struct SummaryView {
+pub(super) struct SnapshotSummaryView {
     /// The snapshot that a restore would load.
     last: Option<String>,
     last_taken: Time,
@@ -19,23 +20,23 @@ pub(super) struct SummaryView {
 }
 
 /// A resource or volume, for the notes below its table.
-pub(super) struct Subject<'a> {
+pub(super) struct DataStore<'a> {
     /// Such as `resource main`.
     pub(super) name: String,
-    /// Why it is not available; may be empty.
+    /// Why the store is not available; may be empty.
     pub(super) reason: &'a str,
-    /// Its only copy is on a lost node.
+    /// Whether the only copy of the data is on a lost node.
     pub(super) is_lost: bool,
-    /// The command, after `fleet`, that replaces it with an empty one.
-    pub(super) destroy: String,
-    pub(super) snapshots: Option<&'a SummaryView>,
+    /// The command, after `fleet`, that replaces the store with an empty one.
+    pub(super) destroy_command: String,
+    pub(super) snapshots: Option<&'a SnapshotSummaryView>,
 }
 
 /// Returns a table with the notes about its rows, or nothing if it has none.
 pub(super) fn section<'a>(
     title: &str,
     table: String,
-    rows: impl Iterator<Item = Subject<'a>>,
+    rows: impl Iterator<Item = DataStore<'a>>,
 ) -> String {
     let notes: Vec<_> = rows.map(|row| row.notes()).collect();
     match notes.is_empty() {
@@ -44,7 +45,7 @@ pub(super) fn section<'a>(
     }
 }
 
-impl SummaryView {
+impl SnapshotSummaryView {
     /// Returns the cell of the column `last snapshot`.
     pub(super) fn cell(summary: Option<&Self>) -> String {
         match summary {
@@ -56,17 +57,17 @@ impl SummaryView {
     }
 }
 
-impl Subject<'_> {
-    /// Returns the command, after `fleet`, that brings it back if its data is lost.
-    pub(super) fn remedy(&self) -> Option<&str> {
+impl DataStore<'_> {
+    /// Returns the command, after `fleet`, that recovers the store if its data is lost.
+    pub(super) fn recovery_command(&self) -> Option<&str> {
         let summary = self.snapshots.filter(|_| self.is_lost)?;
         Some(match summary.last {
             Some(_) => "snapshot restore --lost",
-            None => &self.destroy,
+            None => &self.destroy_command,
         })
     }
 
-    /// Returns what is wrong with it and which data is missing, or nothing.
+    /// Returns what is wrong with the store and which data is missing, or nothing.
     fn notes(&self) -> String {
         let mut lines: Vec<_> = self.reason.lines().map(str::to_owned).collect();
         if let Some(summary) = self.snapshots {
@@ -86,7 +87,7 @@ impl Subject<'_> {
     }
 }
 
-impl From<&SnapshotSummary> for SummaryView {
+impl From<&SnapshotSummary> for SnapshotSummaryView {
     fn from(summary: &SnapshotSummary) -> Self {
         let last = summary.last.as_ref();
         Self {

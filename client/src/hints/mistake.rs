@@ -6,32 +6,33 @@ use crate::args;
 use crate::grammar::{self, SyntaxError};
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum Mistake {
     /// An unknown noun or verb.
     Word(String),
     /// An unknown flag.
     Flag {
         flag: String,
+        /// The most similar known flag.
         nearest: Option<String>,
     },
-    /// A command of a later version.
-    NotYet,
+    /// A command that this version does not implement.
+    NotAvailable,
     Other,
 }
 
-impl Fault {
-    /// Returns the fault of a line, or `None` if the line parses or asks for a help page.
+impl Mistake {
+    /// Returns the mistake in a line, or `None` if the line parses or asks for a help page.
     pub(super) fn find(argv: &[String]) -> Option<Self> {
         let error = match grammar::canonical(argv) {
             Ok(words) => args::parse(&words).err().filter(clap::Error::use_stderr)?,
             Err(SyntaxError::UnknownNoun { word } | SyntaxError::UnknownVerb { word, .. }) => {
                 return Some(Self::Word(word));
             }
-            Err(SyntaxError::NotYet { .. }) => return Some(Self::NotYet),
+            Err(SyntaxError::NotAvailable { .. }) => return Some(Self::NotAvailable),
             Err(_) => return Some(Self::Other),
         };
         let context = |kind| error.get(kind).map(ToString::to_string);
-        let fault = match error.kind() {
+        let mistake = match error.kind() {
             ErrorKind::InvalidSubcommand => context(ContextKind::InvalidSubcommand).map(Self::Word),
             ErrorKind::UnknownArgument => context(ContextKind::InvalidArg)
                 .filter(|flag| flag.starts_with('-'))
@@ -41,6 +42,6 @@ impl Fault {
                 }),
             _ => None,
         };
-        Some(fault.unwrap_or(Self::Other))
+        Some(mistake.unwrap_or(Self::Other))
     }
 }

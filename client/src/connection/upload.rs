@@ -33,8 +33,8 @@ pub(crate) struct Artefact {
 }
 
 impl Connection {
-    /// Uploads `file` unless the cluster has it, and returns whether it was new. `sent_bytes` counts the
-    /// bytes that were sent or that the node already had.
+    /// Uploads `file` unless the cluster has it, and returns whether it was new. `sent_bytes`
+    /// counts the bytes that were sent or that the node already had.
     pub(crate) async fn upload(
         &self,
         artefact: &Artefact,

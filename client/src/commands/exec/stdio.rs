@@ -53,7 +53,9 @@ pub(super) async fn run(
     let result = tokio::select! {
         exit = client.run(Streams { input, urgent, output }) => exit.map_err(Failure::from),
         Ok(Err(failure)) = reader => Err(failure),
-        Some(signal) = forward(&mut signals, &to_urgent, has_terminal) => Err(signals::ended_by(signal)),
+        Some(signal) = forward(&mut signals, &to_urgent, has_terminal) => {
+            Err(signals::ended_by(signal))
+        }
         failure = time_limit(limit) => Err(failure),
     };
     close(client, result.is_ok()).await;

@@ -5,8 +5,9 @@
 //! fail.
 //!
 //! Invariants:
-//! - A plan never requests what is already in progress, and each item carries the revision that it
-//!   assumes. Planning twice before the first plan is applied is therefore harmless.
+//! - A plan never requests what is already in progress, and each command names the revision (change
+//!   counter) of the object that it modifies. `apply` rejects a command whose revision is out of
+//!   date. Planning twice before the first plan is applied is therefore harmless.
 //! - Observations that a new leader still lacks can delay an action, but never cause one.
 
 mod acme;
@@ -77,7 +78,7 @@ pub struct Observations {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IngressObservation {
     pub last_seen: Time,
-    /// The route version that it uses.
+    /// The version of the route table that the process uses.
     pub applied_route_version: u64,
     /// The frontends to which it has requests in flight.
     pub busy_frontends: BTreeSet<FrontendId>,
@@ -94,9 +95,9 @@ pub struct Plan {
     pub next_wake: Option<Time>,
 }
 
-/// The maximum number of items in one command, which keeps it far below the proposal limit of 512
-/// KiB.
-const BATCH: usize = 256;
+/// The maximum number of items in one command. This keeps a command far below the proposal limit of
+/// 512 KiB.
+const BATCH_SIZE: usize = 256;
 
 /// Decides what should happen next.
 #[must_use]
@@ -107,7 +108,7 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
     };
     let ingresses = ingress::Ingresses::of(state, observations, now);
     lease::plan(state, observations, &mut draft);
-    let leases = draft.commands.len();
+    let liveness_changes = draft.commands.len();
     resources::plan(state, &observations.full_disks, &mut draft);
     slots::plan(state, &observations.full_disks, &mut draft);
     jobs::plan(state, &observations.full_disks, &mut draft);
@@ -133,10 +134,10 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
     }
     scaling::plan(state, observations, &ingresses, &mut draft);
     disks::report(state, &observations.full_disks, &mut draft);
-    if leases > 0 {
+    if liveness_changes > 0 {
         // A worker's liveness status has changed, which invalidates the other decisions. Keep only
         // the status changes, and leave the rest to the next plan.
-        draft.commands.truncate(leases);
+        draft.commands.truncate(liveness_changes);
         draft.steps.clear();
         draft.placements.clear();
     }
@@ -168,7 +169,8 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Adds a shutdown step (withdraw, stop or forget). Only the first for each frontend is kept.
+    /// Adds a shutdown step for a frontend: withdraw it from the route table, stop it, or remove it
+    /// from the state. Only the first step for each frontend is kept.
     pub(crate) fn step(&mut self, step: Step) {
         self.steps.entry(step.frontend).or_insert(step);
     }
@@ -186,12 +188,12 @@ impl Draft {
         // replacement is placed.
         commands.extend(
             steps
-                .chunks(BATCH)
+                .chunks(BATCH_SIZE)
                 .map(|chunk| Command::Step(chunk.to_vec())),
         );
         commands.extend(
             self.placements
-                .chunks(BATCH)
+                .chunks(BATCH_SIZE)
                 .map(|chunk| Command::Place(chunk.to_vec())),
         );
         Plan {

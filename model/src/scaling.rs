@@ -12,18 +12,18 @@
 //! count; starting frontends count as capacity when scaling up. All arithmetic uses integers, so
 //! there is no NaN and all machines get the same result. docs/autoscaling.md has the formulas.
 
+mod autoscaled_service;
 mod decide;
 mod decision;
+mod display;
 mod explain;
 mod external;
 mod external_samples;
-mod line;
 mod policy;
 mod signals;
-mod subject;
 mod window;
 
-pub(crate) use self::subject::{Subject, policy_of};
+pub(crate) use self::autoscaled_service::{AutoscaledService, policy_of};
 pub use self::{
     decide::{Coverage, DecisionInput, Gate, Gates, decide},
     decision::{Cause, Decision, Hold, KEPT_DECISIONS, Reading, ScalingHistory, Signal},

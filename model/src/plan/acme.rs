@@ -1,7 +1,7 @@
 //! Begins ACME orders, allows their validation, and enforces their timeout.
 //!
 //! Orders are in the state, so a new leader continues them and orders nothing twice. The
-//! certificates that have been due longest come first.
+//! certificates whose order has been due longest are ordered first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,11 +29,11 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
                 advance(certificate, managed, order, ingresses, draft);
             }
             None => {
-                let environments_by_certificate = environments_by_certificate
+                let environments = environments_by_certificate
                     .get(&*certificate.name)
                     .into_iter()
                     .flatten();
-                let at = state.order_due_for(certificate, environments_by_certificate.copied());
+                let at = state.order_due_for(certificate, environments.copied());
                 due.extend(at.map(|at| (at, certificate)));
             }
         }
@@ -67,6 +67,8 @@ fn environments_by_certificate(state: &State) -> BTreeMap<&str, Vec<&Environment
     environments_by_certificate
 }
 
+/// Fails an order at its deadline. Before that, allows its validation once every live ingress has
+/// the challenge responses.
 fn advance(
     certificate: &Certificate,
     managed: &Managed,
@@ -75,8 +77,8 @@ fn advance(
     draft: &mut Draft,
 ) {
     let name = certificate.name.clone();
-    let ends = order.began.plus(ORDER_TIMEOUT);
-    if draft.now >= ends {
+    let deadline = order.began.plus(ORDER_TIMEOUT);
+    if draft.now >= deadline {
         let problem = format!("{} did not end the order in an hour", managed.directory);
         draft.commands.push(command(AcmeChange::Fail(AcmeFailed {
             name,
@@ -88,7 +90,7 @@ fn advance(
         })));
         return;
     }
-    draft.wake(ends);
+    draft.wake(deadline);
     let Some(placed) = order.placed.as_ref().filter(|placed| !placed.ready) else {
         return;
     };

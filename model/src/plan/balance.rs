@@ -33,8 +33,8 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     {
         return;
     }
-    let busy = !draft.commands.is_empty() || !draft.steps.is_empty();
-    if busy || !draft.placements.is_empty() {
+    let has_other_work = !draft.commands.is_empty() || !draft.steps.is_empty();
+    if has_other_work || !draft.placements.is_empty() {
         return;
     }
     if balance.not_before > draft.now {
@@ -60,7 +60,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
 /// Returns the frontend to move next, regardless of the rate limit.
 #[must_use]
 pub fn next(state: &State) -> Option<&Frontend> {
-    let spread = Spread::of(state);
+    let counts = FrontendCounts::of(state);
     state.loaded.iter().find_map(|(key, loaded)| {
         if !loaded.status.wants_frontends() || state.is_rolling(&key.environment) {
             return None;
@@ -68,38 +68,40 @@ pub fn next(state: &State) -> Option<&Frontend> {
         let services = loaded.manifest.services.iter();
         let movable = services.filter(|(_, service)| !service.singleton && !service.agent);
         movable
-            .filter(|(name, _)| is_settled(state, key, name))
-            .find_map(|(name, service)| spread.find_movable(key, name, service))
+            .filter(|(name, _)| is_at_desired_count(state, key, name))
+            .find_map(|(name, service)| counts.find_movable(key, name, service))
     })
 }
 
 /// Whether a service has exactly its desired count of healthy frontends.
-fn is_settled(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
-    let wanted = state
+fn is_at_desired_count(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
+    let desired = state
         .loaded
         .get(key)
         .and_then(|loaded| loaded.desired.get(service))
         .copied()
         .unwrap_or(0);
     state.group(key, service).is_some_and(|group| {
-        (group.live(), group.kept(), group.healthy()) == (wanted, wanted, wanted)
+        (group.live(), group.kept(), group.healthy()) == (desired, desired, desired)
     })
 }
 
 /// The number of frontends on each node.
-struct Spread<'a> {
+struct FrontendCounts<'a> {
     state: &'a State,
     total: BTreeMap<NodeId, u32>,
 }
 
-/// The score of a node for a frontend; lower is better. The criteria are those of placement.
+/// The score of a node for a frontend; lower is better. The criteria are those of placement:
+/// affinity, frontends of the service in the zone, frontends of the service on the node, and all
+/// frontends on the node.
 type Score = (std::cmp::Reverse<u32>, u32, u32, u32);
 
-impl<'a> Spread<'a> {
+impl<'a> FrontendCounts<'a> {
     fn of(state: &'a State) -> Self {
         let mut total: BTreeMap<NodeId, u32> = BTreeMap::new();
-        let wanted = state.frontends.values();
-        for frontend in wanted.filter(|f| f.desired != Desired::Stop) {
+        let frontends = state.frontends.values();
+        for frontend in frontends.filter(|f| f.desired != Desired::Stop) {
             *total.entry(frontend.node).or_default() += 1;
         }
         Self { state, total }
@@ -128,16 +130,16 @@ impl<'a> Spread<'a> {
         }
         // Scores `node` without counting the frontend itself, which is on `from`.
         let score = |node: &Node, from: &Node| -> Score {
-            let same = u32::from(node.id == from.id);
-            let on_node = per_node.get(&node.id).copied().unwrap_or(0) - same;
+            let own_count = u32::from(node.id == from.id);
+            let on_node = per_node.get(&node.id).copied().unwrap_or(0) - own_count;
             let in_zone = match node.zone() {
                 None => on_node,
                 Some(zone) => {
-                    let same = u32::from(from.zone() == Some(zone));
-                    zones.get(zone).copied().unwrap_or(0) - same
+                    let own_count_in_zone = u32::from(from.zone() == Some(zone));
+                    zones.get(zone).copied().unwrap_or(0) - own_count_in_zone
                 }
             };
-            let total = self.total.get(&node.id).copied().unwrap_or(0) - same;
+            let total = self.total.get(&node.id).copied().unwrap_or(0) - own_count;
             (
                 placement::affinity(Some(service), node),
                 in_zone,

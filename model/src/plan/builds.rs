@@ -18,18 +18,18 @@ use crate::{
 };
 
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
-    let mut due: Vec<(&Build, &BuildStep)> = state
+    let mut pending: Vec<(&Build, &BuildStep)> = state
         .builds
         .values()
         .filter_map(|build| Some((build, build.pending_step()?)))
         .collect();
     // Oldest first.
-    due.sort_by_key(|(build, _)| (build.created, &build.id));
+    pending.sort_by_key(|(build, _)| (build.created, &build.id));
     let mut running: BTreeMap<NodeId, usize> = BTreeMap::new();
-    for node in due.iter().filter_map(|(_, step)| step.node) {
+    for node in pending.iter().filter_map(|(_, step)| step.node) {
         *running.entry(node).or_default() += 1;
     }
-    for (build, step) in due {
+    for (build, step) in pending {
         let deadline = build.created.plus(STEP_DEADLINE);
         if deadline <= draft.now {
             let why = timeout_reason(state, step);
@@ -37,15 +37,15 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             continue;
         }
         draft.wake(deadline);
-        match step.node.map(|node| (node, unless_lost(state, node))) {
-            Some((_, Some(node))) => wait(build, step, building(node), draft),
+        match step.node.map(|node| (node, node_unless_lost(state, node))) {
+            Some((_, Some(node))) => report_wait(build, step, building_reason(node), draft),
             Some((lost, None)) if step.attempt >= STEP_ATTEMPTS => {
-                let lost = name(state, lost);
+                let lost = node_name(state, lost);
                 let why =
                     format!("{STEP_ATTEMPTS} workers were lost during its step, {lost} the last");
                 fail(build, why, draft);
             }
-            Some((_, None)) | None => match choose(state, build, &running, full_disks) {
+            Some((_, None)) | None => match choose_worker(state, build, &running, full_disks) {
                 Ok(node) => {
                     *running.entry(node).or_default() += 1;
                     draft.commands.push(Command::AssignBuild {
@@ -54,14 +54,15 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
                         node,
                     });
                 }
-                Err(refusals) => wait(build, step, Reason::NoBuilder { refusals }, draft),
+                Err(refusals) => report_wait(build, step, Reason::NoBuilder { refusals }, draft),
             },
         }
     }
 }
 
-/// Returns the worker unless it is lost. A suspect worker may return at any moment.
-fn unless_lost(state: &State, node: NodeId) -> Option<&Node> {
+/// Returns the worker unless it is lost. A suspect worker, which has only missed a few heartbeats,
+/// keeps its step because it may return at any moment.
+fn node_unless_lost(state: &State, node: NodeId) -> Option<&Node> {
     state
         .nodes
         .get(&node)
@@ -79,7 +80,7 @@ struct Score {
 }
 
 /// Returns the best worker for a step, or the reasons why none is eligible.
-fn choose(
+fn choose_worker(
     state: &State,
     build: &Build,
     running: &BTreeMap<NodeId, usize>,
@@ -88,7 +89,7 @@ fn choose(
     let mut refusal_counts: BTreeMap<&'static str, u32> = BTreeMap::new();
     let mut best: Option<Score> = None;
     let earlier = state.builds_newest_first(&build.app);
-    let cache = earlier.iter().find_map(|earlier| earlier.builder);
+    let node_with_cache = earlier.iter().find_map(|earlier| earlier.builder);
     for node in state.nodes_with(Role::Worker) {
         if let Some(why) = refusal_reason(node, build, running) {
             *refusal_counts.entry(why).or_default() += 1;
@@ -96,7 +97,7 @@ fn choose(
         }
         let score = Score {
             disk_full: full_disks.contains(&node.id),
-            without_cache: build.needs(BUILDER_CAPABILITY) && cache != Some(node.id),
+            without_cache: build.needs(BUILDER_CAPABILITY) && node_with_cache != Some(node.id),
             frontends: state.frontends_on(node.id).count(),
             node: node.id,
         };
@@ -134,7 +135,7 @@ fn refusal_reason(
     }
 }
 
-fn building(node: &Node) -> Reason {
+fn building_reason(node: &Node) -> Reason {
     Reason::Building {
         node: NodeName {
             id: node.id,
@@ -147,13 +148,13 @@ fn timeout_reason(state: &State, step: &BuildStep) -> String {
     match step.node {
         Some(node) => format!(
             "its step had not ended on {} after {STEP_DEADLINE}",
-            name(state, node)
+            node_name(state, node)
         ),
         None => format!("no worker could take its step for {STEP_DEADLINE}"),
     }
 }
 
-fn name(state: &State, node: NodeId) -> String {
+fn node_name(state: &State, node: NodeId) -> String {
     let known = state.nodes.get(&node);
     known.map_or_else(|| node.to_string(), |node| node.name.clone())
 }
@@ -166,7 +167,7 @@ fn fail(build: &Build, reason: String, draft: &mut Draft) {
     });
 }
 
-fn wait(build: &Build, step: &BuildStep, reason: Reason, draft: &mut Draft) {
+fn report_wait(build: &Build, step: &BuildStep, reason: Reason, draft: &mut Draft) {
     draft.waiting.push(Waiting {
         environment: None,
         release: None,

@@ -15,7 +15,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
         .filter(|certificate| *certificate.name != *SELF_SIGNED);
     for certificate in uploaded {
         if let Some(days) = certificate.warning(draft.now)
-            && !renews(state, certificate)
+            && !will_be_renewed(state, certificate)
         {
             let warn = CertificateChange::Warn {
                 name: certificate.name.clone(),
@@ -31,7 +31,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
 }
 
 /// Whether ACME will renew the certificate and has not failed, so that no warning is needed.
-fn renews(state: &State, certificate: &Certificate) -> bool {
+fn will_be_renewed(state: &State, certificate: &Certificate) -> bool {
     let managed = certificate.managed.as_deref();
     managed.is_some_and(|managed| {
         let ordered = managed.order.is_some() || state.order_due(certificate).is_some();

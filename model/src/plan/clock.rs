@@ -1,7 +1,7 @@
 //! How cluster time follows the leader's wall clock (docs/operating.md).
 //!
-//! Cluster time is the time of log entries and plans. It advances with the monotonic clock, and is
-//! stepped only as decided here.
+//! Cluster time is the time of log entries and plans. It advances with the monotonic clock, and
+//! jumps (is "stepped") only when [`adjustment`] requires it.
 //!
 //! Format level 1 is the stored format of fleet 0.1.0, which has no command to step the time.
 
@@ -29,21 +29,22 @@ pub enum Adjustment {
 #[must_use]
 pub fn adjustment(state: &State, now: Time, wall: Option<Time>) -> Option<Adjustment> {
     if now < state.now {
-        // The log is ahead of this leader. Without catching up, every timer would be late by the
-        // difference.
+        // The time in the log is ahead of this leader's cluster time. Without catching up, every
+        // timer would be late by the difference.
         return Some(Adjustment::Advance(state.now));
     }
     let wall = wall.filter(|wall| wall.distance(now) > TOLERANCE)?;
     if state.format_level() >= FormatLevel::V2 {
         return Some(Adjustment::Step(wall));
     }
-    // At level 1 the time cannot go back, and deadlines cannot be shifted, so advance only if none
-    // is pending.
+    // At level 1 the time cannot go back, and deadlines cannot be shifted, so advance only if no
+    // deadline is pending.
     (wall > now && !has_deadline(state)).then_some(Adjustment::Advance(wall))
 }
 
 /// Whether cluster time is so far ahead that setting it back justifies raising the format level,
-/// which rules out a downgrade. Version 0.1.0 would stall for as long as the log is ahead.
+/// which rules out a downgrade. Version 0.1.0 would stall for as long as the time in the log is
+/// ahead of the wall clock.
 #[must_use]
 pub fn needs_level_2(state: &State, now: Time, wall: Time) -> bool {
     state.format_level() < FormatLevel::V2 && now.since(wall) > Millis::seconds(60)
@@ -61,8 +62,9 @@ fn has_deadline(state: &State) -> bool {
         || state.builds.values().any(|b| b.pending_step().is_some())
 }
 
-/// The cluster time of a follower that has just applied an entry with the time `stamp`. A wall
-/// clock that agrees is preferred, so that replication delays do not add up from leader to leader.
+/// The cluster time of a follower that has just applied an entry with the time `stamp`. The
+/// follower uses its wall clock if that is within [`TOLERANCE`] of `stamp`, so that replication
+/// delays do not add up from leader to leader.
 #[must_use]
 pub fn follower_time(stamp: Time, wall: Option<Time>) -> Time {
     let agrees = |wall: &Time| wall.distance(stamp) <= TOLERANCE;
@@ -76,8 +78,8 @@ impl Observations {
         self.since = now;
         self.workers.clear();
         self.signals = Signals::new(now);
-        for facts in self.ingresses.values_mut().flat_map(|all| all.values_mut()) {
-            facts.last_seen = now;
+        for ingress in self.ingresses.values_mut().flat_map(|all| all.values_mut()) {
+            ingress.last_seen = now;
         }
     }
 }

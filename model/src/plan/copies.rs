@@ -21,7 +21,7 @@ pub const FETCH_TIMEOUT: Millis = Millis::seconds(30);
 
 /// A slow rate of copying, in bytes per millisecond. It extends [`FETCH_TIMEOUT`] for snapshots, so
 /// that a large one does not end up on every node.
-const SLOW_RATE: u64 = 10_000;
+const SLOW_BYTES_PER_MS: u64 = 10_000;
 
 /// Reports the builds that are finished on their worker as waiting for replication.
 pub(super) fn plan(state: &State, draft: &mut Draft) {
@@ -52,14 +52,14 @@ pub fn required_replicas(state: &State) -> usize {
 /// compute the same order: by node id, starting at an offset derived from the digest.
 #[must_use]
 pub fn to_fetch(state: &State, node: NodeId) -> BTreeSet<Digest> {
-    let wanted = required_replicas(state);
-    let is_next = |(digest, replicas): &(&Digest, &OrdSet<NodeId>)| {
-        let shortfall = wanted.saturating_sub(replicas.len());
+    let required = required_replicas(state);
+    let is_preferred = |(digest, replicas): &(&Digest, &OrdSet<NodeId>)| {
+        let shortfall = required.saturating_sub(replicas.len());
         let mut next = preferred_replicas(state, digest, replicas).take(shortfall);
         next.any(|next| next == node)
     };
-    let due = missing_on(state, node).filter(is_next);
-    due.map(|(digest, _)| digest.clone()).collect()
+    let selected = missing_on(state, node).filter(is_preferred);
+    selected.map(|(digest, _)| digest.clone()).collect()
 }
 
 /// The under-replicated blobs that a control node lacks, with the time at which it noticed each.
@@ -82,11 +82,14 @@ impl MissingCopies {
             .flat_map(|full| to_fetch(state, *full))
             .collect();
         let before = std::mem::take(&mut self.0);
-        let snapshots: BTreeMap<_, _> = of_snapshots(state).map(|b| (&b.digest, b.size)).collect();
+        let snapshot_sizes: BTreeMap<_, _> =
+            of_snapshots(state).map(|b| (&b.digest, b.size)).collect();
         for (digest, _) in missing_on(state, node) {
-            let transfer = snapshots.get(digest).map_or(0, |size| size / SLOW_RATE);
+            let transfer_ms = snapshot_sizes
+                .get(digest)
+                .map_or(0, |size| size / SLOW_BYTES_PER_MS);
             let since = before.get(digest).map_or(now, |since| now.min(*since));
-            let is_late = now.since(since.plus(Millis(transfer))) >= FETCH_TIMEOUT;
+            let is_late = now.since(since.plus(Millis(transfer_ms))) >= FETCH_TIMEOUT;
             if is_late || assigned_to_full_nodes.contains(digest) {
                 due.insert(digest.clone());
             }
@@ -102,10 +105,10 @@ impl MissingCopies {
     }
 }
 
-/// Returns the blobs that the state lists for `node`. Its disk may have lost some.
+/// Returns the blobs that `node` stores according to the state. Some may be missing from its disk.
 #[must_use]
 pub fn stored_on(state: &State, node: NodeId) -> BTreeSet<Digest> {
-    let stored = needed(state).filter(|(_, replicas)| replicas.contains(&node));
+    let stored = needed_blobs(state).filter(|(_, replicas)| replicas.contains(&node));
     stored.map(|(digest, _)| digest.clone()).collect()
 }
 
@@ -128,7 +131,7 @@ pub fn of_snapshots(state: &State) -> impl Iterator<Item = &Blob> {
 }
 
 /// Returns every blob of a build or snapshot, with its size and replicas.
-fn all(state: &State) -> impl Iterator<Item = (&Digest, u64, &OrdSet<NodeId>)> {
+fn all_blobs(state: &State) -> impl Iterator<Item = (&Digest, u64, &OrdSet<NodeId>)> {
     let snapshots = state.snapshots.values().flat_map(Snapshot::blobs);
     let builds = state.builds.values().flat_map(Build::blobs);
     builds.chain(snapshots.map(Blob::parts))
@@ -136,12 +139,13 @@ fn all(state: &State) -> impl Iterator<Item = (&Digest, u64, &OrdSet<NodeId>)> {
 
 /// Returns the under-replicated blobs that `node` lacks, with their replicas.
 fn missing_on(state: &State, node: NodeId) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
-    let wanted = required_replicas(state);
-    needed(state).filter(move |(_, replicas)| replicas.len() < wanted && !replicas.contains(&node))
+    let required = required_replicas(state);
+    needed_blobs(state)
+        .filter(move |(_, replicas)| replicas.len() < required && !replicas.contains(&node))
 }
 
 /// Returns the blobs that are still needed, with their replicas.
-fn needed(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
+fn needed_blobs(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
     let builds = state.builds.values().flat_map(|build| {
         let failed = matches!(build.status, BuildStatus::Failed { .. });
         // A failed build needs only its log.
@@ -159,7 +163,7 @@ pub fn size_and_replicas<'a>(
     state: &'a State,
     digest: &Digest,
 ) -> Option<(u64, &'a OrdSet<NodeId>)> {
-    all(state)
+    all_blobs(state)
         .filter(|(other, ..)| *other == digest)
         .map(|(_, size, replicas)| (size, replicas))
         .next()
@@ -196,7 +200,9 @@ pub fn available_layers(
 /// Returns every blob that a build or snapshot refers to.
 #[must_use]
 pub fn referenced(state: &State) -> BTreeSet<Digest> {
-    all(state).map(|(digest, ..)| digest.clone()).collect()
+    all_blobs(state)
+        .map(|(digest, ..)| digest.clone())
+        .collect()
 }
 
 fn preferred_replicas<'a>(

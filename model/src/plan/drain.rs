@@ -25,7 +25,7 @@ pub struct Remaining {
     pub reason: WaitReason,
 }
 
-/// Why it remains.
+/// Why a frontend, job or resource is still on the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
     /// It is out of the route table and is draining or stopping.
@@ -33,6 +33,7 @@ pub enum WaitReason {
     /// Its node is lost, so the drain does not wait for it.
     Lost,
     /// Its replacement is starting.
+    /// `by` is the name of the replacement, and `on` the name of its node.
     Replacing { by: String, on: String },
     /// Its replacement waits for a backoff or for capacity in a rollout.
     Waiting,
@@ -47,6 +48,7 @@ pub enum WaitReason {
     Stuck {
         singleton: bool,
         refusals: Vec<Refusal>,
+        /// A hint that tells the operator how to make the move possible.
         unblock: String,
     },
 }

@@ -1,4 +1,6 @@
-//! Moves pushes forward: from built to queued, and from queued to started.
+//! Advances Git pushes. When the builds of a push have ended, `Settle` updates its branch. When an
+//! environment that tracks the branch can take the queued build, `Start` loads or deploys that
+//! build.
 
 use super::Draft;
 use crate::{Command, State, command::GitChange, git::can_start, ids::EnvironmentKey};

@@ -20,20 +20,21 @@ const MIN_RESPONSES: u64 = 20;
 /// Percentage points by which the share of failed responses may exceed the old release's.
 const TOLERANCE: u64 = 5;
 
-/// The time window for detecting a sudden rise in failures. Ingresses report every second, so it
-/// holds up to two reports of each, and a release that starts to fail all requests is detected
-/// within this time.
+/// The time window for detecting a sudden rise in failures. Ingresses report every second, so the
+/// window has up to two reports of each ingress, and a release that starts to fail all requests is
+/// detected within this time.
 const WINDOW: Millis = Millis(1_500);
 /// The minimum number of failures in the window. Fewer may occur by chance.
 const WINDOW_FAILURES: u64 = 10;
-/// As [`TOLERANCE`], for the window, where the share varies much more.
+/// The tolerance within [`WINDOW`], in percentage points. It is higher than [`TOLERANCE`] because
+/// the share varies much more in a short time.
 const WINDOW_TOLERANCE: u64 = 25;
 
 /// A count of responses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResponseCounts {
     pub all: u64,
-    /// Those with a status from 500 to 599, or aborted before the status.
+    /// The responses with a status from 500 to 599, or aborted before the status.
     pub failed: u64,
 }
 
@@ -47,7 +48,8 @@ pub struct Responses {
 }
 
 impl Observations {
-    /// Adds what an ingress counted for a release. Returns whether the guard must check it now.
+    /// Adds what an ingress counted for a release. Returns whether the planner must run now to
+    /// check for a rollback.
     pub fn count_responses(
         &mut self,
         state: &State,
@@ -81,8 +83,8 @@ impl ResponseCounts {
         }
     }
 
-    /// Whether the share of failures is more than `points` above that of `other`, which counts as 0
-    /// without responses.
+    /// Whether the share of failures is more than `points` percentage points above that of `other`.
+    /// Without responses, a share counts as 0.
     fn exceeds(self, other: Self, points: u64) -> bool {
         let share = |a: Self| u128::from(a.failed) * 1_000_000 / u128::from(a.all.max(1));
         share(self) > share(other) + u128::from(points) * 10_000
@@ -117,7 +119,7 @@ pub(super) fn rollback_reason(
 ) -> Option<String> {
     let loaded = state.loaded.get(&rollout.incoming_key()?)?;
     let tolerated = rollout.rolling_update()?.tolerated_failures as usize;
-    let mut failed = failed_since(loaded, rollout);
+    let mut failed = slots_failed_in_phase(loaded, rollout);
     failed.sort_by_key(|(_, slot)| slot.last_failure.as_ref().map(|failure| failure.at));
     if failed.len() > tolerated {
         let (service, slot) = failed.last()?;
@@ -139,6 +141,8 @@ pub(super) fn sudden_errors(observations: &Observations, rollout: &Rollout) -> O
         .then(|| describe(new, old))
 }
 
+/// Returns the responses of the new release, and the counts of the old release to compare them
+/// with.
 fn responses<'a>(
     observations: &'a Observations,
     rollout: &Rollout,
@@ -156,7 +160,12 @@ fn describe(new: ResponseCounts, old: ResponseCounts) -> String {
     )
 }
 
-fn failed_since<'a>(loaded: &'a Loaded, rollout: &Rollout) -> Vec<(&'a ServiceName, &'a Slot)> {
+/// Returns the slots (numbered positions of a service) in which a frontend has failed since the
+/// current phase of the rollout began.
+fn slots_failed_in_phase<'a>(
+    loaded: &'a Loaded,
+    rollout: &Rollout,
+) -> Vec<(&'a ServiceName, &'a Slot)> {
     if loaded.failures == 0 {
         return Vec::new();
     }

@@ -2,7 +2,7 @@
 //!
 //! The planner waits for live ingresses. An ingress without a report for [`LOST_AFTER`] is
 //! "silent". A switch to another release does not wait for it, but it may still use its last table,
-//! so the frontends in that table keep running for a limited time.
+//! so the frontends in that table keep running for up to [`SILENT_INGRESS_HOLD`].
 
 use super::{IngressObservation, Observations};
 use crate::{
@@ -19,6 +19,7 @@ pub struct Ingresses<'a> {
     live: Vec<Ingress<'a>>,
     silent: Vec<Ingress<'a>>,
     now: Time,
+    /// When this leader began to receive reports.
     since: Time,
 }
 
@@ -75,7 +76,7 @@ impl<'a> Ingresses<'a> {
         names(
             self.live
                 .iter()
-                .filter(|ingress| ingress.applied() < route_version),
+                .filter(|ingress| ingress.applied_route_version() < route_version),
         )
     }
 
@@ -95,7 +96,7 @@ impl<'a> Ingresses<'a> {
     /// two processes while its ingress is replaced, so before this time [`busy`](Self::busy) may
     /// miss requests.
     #[must_use]
-    pub fn all_known_at(&self) -> Time {
+    pub fn all_reported_at(&self) -> Time {
         self.since.plus(LOST_AFTER)
     }
 
@@ -120,7 +121,7 @@ impl<'a> Ingresses<'a> {
     #[must_use]
     pub fn silent_unconfirmed(&self, route_version: u64) -> Vec<NodeName> {
         let may_use_old_table = |ingress: &&Ingress| {
-            ingress.applied() < route_version
+            ingress.applied_route_version() < route_version
                 && self.now.since(ingress.last_seen) < SILENT_INGRESS_HOLD
         };
         names(self.silent.iter().filter(may_use_old_table))
@@ -139,23 +140,23 @@ impl<'a> Ingresses<'a> {
     /// be down.
     #[must_use]
     pub fn next_change(&self) -> Option<Time> {
-        let to_silence = self
+        let silent_at = self
             .live
             .iter()
             .map(|ingress| ingress.last_seen.plus(LOST_AFTER));
-        let to_release = self
+        let assumed_down_at = self
             .silent
             .iter()
             .map(|ingress| ingress.last_seen.plus(SILENT_INGRESS_HOLD));
-        to_silence
-            .chain(to_release)
+        silent_at
+            .chain(assumed_down_at)
             .filter(|at| *at > self.now)
             .min()
     }
 }
 
 impl Ingress<'_> {
-    fn applied(&self) -> u64 {
+    fn applied_route_version(&self) -> u64 {
         self.observation
             .map_or(0, |observation| observation.applied_route_version)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{BATCH, Draft, placement::Tally};
+use super::{BATCH_SIZE, Draft, placement::Tally};
 use crate::{
     State,
     command::{Command, JobCommand},
@@ -44,10 +44,10 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
         }
     }
     let expire = expired
-        .chunks(BATCH)
+        .chunks(BATCH_SIZE)
         .map(|ids| JobCommand::Expire(ids.to_vec()));
     let place = placed
-        .chunks(BATCH)
+        .chunks(BATCH_SIZE)
         .map(|jobs| JobCommand::Place(jobs.to_vec()));
     let commands = expire.chain(place).map(Box::new).map(Command::Job);
     draft.commands.extend(commands);

@@ -11,13 +11,15 @@ use crate::{
 
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
     for node in state.nodes_with(Role::Worker) {
-        let seen = observations.workers.get(&node.id).copied();
+        let last_heartbeat = observations.workers.get(&node.id).copied();
         // Without a heartbeat, count from this leader's election, so every worker gets the full
         // timeout.
-        let silence = draft
-            .now
-            .since(seen.unwrap_or(observations.since).max(observations.since));
-        if let Some(to) = next_state(node.lease, seen.is_some(), silence) {
+        let silence = draft.now.since(
+            last_heartbeat
+                .unwrap_or(observations.since)
+                .max(observations.since),
+        );
+        if let Some(to) = next_state(node.lease, last_heartbeat.is_some(), silence) {
             draft.commands.push(Command::MarkNode {
                 node: node.id,
                 from: node.lease,
@@ -45,11 +47,12 @@ fn next_check(lease: Lease, silence: Millis) -> Option<Millis> {
     }
 }
 
-/// Returns the new state of a lease, if it must change.
-fn next_state(lease: Lease, seen: bool, silence: Millis) -> Option<Lease> {
+/// Returns the new state of a lease, if it must change. `has_heartbeat` is false if this leader has
+/// received no heartbeat from the worker.
+fn next_state(lease: Lease, has_heartbeat: bool, silence: Millis) -> Option<Lease> {
     let expected_state = if silence >= LOST_AFTER {
         Lease::Lost
-    } else if !seen {
+    } else if !has_heartbeat {
         return None;
     } else if silence >= SUSPECT_AFTER {
         Lease::Suspect
@@ -104,11 +107,11 @@ mod tests {
             (Lease::Lost, true, 4_000, None),
             (Lease::Lost, true, 0, Some(Lease::Ready)),
         ];
-        for (lease, seen, silence, expected) in cases {
+        for (lease, has_heartbeat, silence, expected) in cases {
             assert_eq!(
-                next_state(lease, seen, Millis(silence)),
+                next_state(lease, has_heartbeat, Millis(silence)),
                 expected,
-                "{lease:?} has_heartbeat={seen} silent for {silence} ms"
+                "{lease:?} has_heartbeat={has_heartbeat} silent for {silence} ms"
             );
         }
     }

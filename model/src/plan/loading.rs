@@ -1,7 +1,7 @@
 //! Detects releases that have finished loading, failed to load, or finished unloading.
 //!
-//! A slot is one numbered position of a service. Failures are counted per slot, across the
-//! frontends that occupy it.
+//! To load a release is to start its frontends without sending them traffic. A slot is one numbered
+//! position of a service. Failures are counted per slot, across the frontends that occupy it.
 
 use super::{Draft, prerequisites, resources::Readiness, warm_up};
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     for (key, loaded) in &state.loaded {
         let verdict = match loaded.status {
-            LoadedStatus::Loading => loading(state, key, loaded, draft),
+            LoadedStatus::Loading => load_result(state, key, loaded, draft),
             LoadedStatus::Unloading if state.frontends_of(key).next().is_none() => {
                 Some(LoadResult::Gone)
             }
@@ -40,7 +40,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     }
 }
 
-fn loading(
+fn load_result(
     state: &State,
     key: &LoadedKey,
     loaded: &Loaded,

@@ -14,9 +14,11 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Throttle {
     failure: MassFailure,
+    /// How many more frontends this plan may place.
     budget: u32,
     /// When the budget increases; `None` if it does not depend on the time.
-    next: Option<Time>,
+    budget_increases_at: Option<Time>,
+    /// The number of placements that were postponed.
     held_back: u32,
 }
 
@@ -25,14 +27,14 @@ impl Throttle {
         MassFailure::of(state, now).map(|failure| Self {
             failure,
             budget: MassFailure::placement_budget(state, now),
-            next: recent(state, now)
+            budget_increases_at: recent(state, now)
                 .min()
                 .map(|placed| placed.plus(PLACEMENT_INTERVAL)),
             held_back: 0,
         })
     }
 
-    /// Truncates `missing` to the remaining budget.
+    /// Truncates `missing`, which has one entry for each frontend to place, to the remaining budget.
     pub(super) fn limit(&mut self, missing: &mut Vec<u32>) {
         let postponed = missing.split_off(missing.len().min(self.budget as usize));
         self.budget -= missing.len() as u32;
@@ -44,7 +46,7 @@ impl Throttle {
             return;
         }
         draft.wake(
-            self.next
+            self.budget_increases_at
                 .unwrap_or(self.failure.until)
                 .min(self.failure.until),
         );

@@ -54,25 +54,25 @@ pub const RESPONSE_TIMEOUT: Millis = Millis::seconds(5);
 /// The next change, if one is due.
 #[must_use]
 pub fn next(state: &State, membership: &Membership) -> Option<Change> {
-    let known = state
+    let has_registered_voter = state
         .nodes_with(Role::Control)
         .any(|node| membership.voters.contains(&node.id));
-    if !known {
+    if !has_registered_voter {
         // The first node votes before it is registered in the state.
         return None;
     }
-    let mut wanted = voters(state, membership);
-    if let Some(successor) = successor(state, membership, &wanted) {
+    let mut desired_voters = voters(state, membership);
+    if let Some(successor) = successor(state, membership, &desired_voters) {
         return Some(Change::TransferLeadership(successor));
     }
     let leader = membership.leader.as_ref();
-    if leader.is_some_and(|id| membership.voters.contains(id) && !wanted.contains(id)) {
+    if leader.is_some_and(|id| membership.voters.contains(id) && !desired_voters.contains(id)) {
         // The leader must stop voting, but no successor is ready. Only a voter can lead, so add the
         // new voters now and remove none until leadership has moved.
-        wanted.extend(&membership.voters);
+        desired_voters.extend(&membership.voters);
     }
     if membership.joint {
-        return Some(Change::SetVoters(wanted));
+        return Some(Change::SetVoters(desired_voters));
     }
     let missing = members(state).find(|node| !membership.has(node.id));
     if let Some(node) = missing {
@@ -81,11 +81,11 @@ pub fn next(state: &State, membership: &Membership) -> Option<Change> {
             address: node.address.clone(),
         });
     }
-    if wanted != membership.voters {
-        return Some(Change::SetVoters(wanted));
+    if desired_voters != membership.voters {
+        return Some(Change::SetVoters(desired_voters));
     }
-    let stays: BTreeSet<NodeId> = members(state).map(|node| node.id).collect();
-    let has_left = |id: &&NodeId| !stays.contains(id);
+    let member_ids: BTreeSet<NodeId> = members(state).map(|node| node.id).collect();
+    let has_left = |id: &&NodeId| !member_ids.contains(id);
     membership
         .learners
         .iter()
@@ -119,9 +119,9 @@ pub fn reachability_changes(state: &State, membership: &Membership) -> Vec<Comma
 
 /// Returns the command that records the address that a node reports, if it has changed.
 ///
-/// `member_address` is the node's address in the Raft membership, if it is a member. That address
-/// is verified and changes first, so a machine with a cloned disk of a running control node cannot
-/// change the record.
+/// `member_address` is the node's address in the Raft membership, if it is a member. The Raft
+/// membership accepts a new address only after verifying it, and the state follows only afterwards.
+/// So a machine with a cloned disk of a running control node cannot change the recorded address.
 #[must_use]
 pub fn address_change(
     node: &Node,
@@ -193,8 +193,8 @@ pub fn target(control: usize) -> usize {
     }
 }
 
-/// Chooses `count` voters. In order of priority: promoted, reachable, in a zone with few voters,
-/// and already voting, which avoids needless changes.
+/// Chooses `count` voters. In order of priority: promoted by the operator, reachable, in a zone
+/// with few voters, and already voting, which avoids needless changes.
 fn choose(candidates: &[&Node], count: usize, membership: &Membership) -> BTreeSet<NodeId> {
     let mut remaining: Vec<&Node> = candidates.to_vec();
     let mut chosen: Vec<&Node> = Vec::new();
@@ -218,16 +218,21 @@ fn choose(candidates: &[&Node], count: usize, membership: &Membership) -> BTreeS
     chosen.iter().map(|node| node.id).collect()
 }
 
-/// Returns the successor of a leader that is draining, leaving or no longer a wanted voter.
-fn successor(state: &State, membership: &Membership, wanted: &BTreeSet<NodeId>) -> Option<NodeId> {
+/// Returns the successor of a leader that is draining, leaving or no longer among the desired
+/// voters.
+fn successor(
+    state: &State,
+    membership: &Membership,
+    desired_voters: &BTreeSet<NodeId>,
+) -> Option<NodeId> {
     let leader = membership.leader?;
     let node = state.nodes.get(&leader);
     let must_step_down =
-        node.is_none_or(|node| node.draining || node.leaving) || !wanted.contains(&leader);
+        node.is_none_or(|node| node.draining || node.leaving) || !desired_voters.contains(&leader);
     if !must_step_down {
         return None;
     }
-    best_successor(state, membership, |id| wanted.contains(&id))
+    best_successor(state, membership, |id| desired_voters.contains(&id))
 }
 
 /// Returns the best new leader: a reachable voter that has caught up and is not draining or
@@ -236,12 +241,12 @@ fn successor(state: &State, membership: &Membership, wanted: &BTreeSet<NodeId>) 
 pub fn best_successor(
     state: &State,
     membership: &Membership,
-    admits: impl Fn(NodeId) -> bool,
+    is_allowed: impl Fn(NodeId) -> bool,
 ) -> Option<NodeId> {
     let stays = |node: &Node| !node.draining && !node.leaving && node.unreachable_since.is_none();
     let is_suitable = |id: &NodeId| {
         Some(*id) != membership.leader
-            && admits(*id)
+            && is_allowed(*id)
             && membership.caught_up(*id)
             && state.nodes.get(id).is_some_and(stays)
     };

@@ -1,5 +1,7 @@
 //! Chooses the node for a frontend: filters exclude nodes and count their rejections, then a score
 //! ranks the rest.
+//!
+//! An agent service runs one frontend on each eligible node, like a DaemonSet.
 
 pub mod capacity;
 pub(crate) mod jobs;
@@ -15,7 +17,7 @@ use std::{
 
 use self::{
     capacity::{Fit, Requested},
-    volumes::Needs,
+    volumes::VolumeNeeds,
 };
 use crate::{
     State, Time,
@@ -40,6 +42,7 @@ pub struct Tally<'a> {
     with_artefact: BTreeMap<LoadedKey, BTreeSet<NodeId>>,
     nodes: Vec<&'a Node>,
     full_disks: BTreeSet<NodeId>,
+    /// The number of frontends, jobs and resources on each node.
     total: BTreeMap<NodeId, u32>,
     of_service: BTreeMap<(LoadedKey, ServiceName), BTreeMap<NodeId, u32>>,
 }
@@ -59,7 +62,7 @@ struct Score {
     /// Frontends and jobs on the node.
     total: u32,
     /// The node would have to download the artefact.
-    fetches: bool,
+    must_download: bool,
     /// The id breaks ties, so that every leader makes the same choice.
     node: NodeId,
 }
@@ -70,12 +73,13 @@ struct Candidate<'a> {
     now: Time,
     service: Option<&'a Service>,
     images: &'a [&'a Image],
-    /// Whether it has the requested CPU, memory and GPUs.
+    /// Whether the node has the requested CPU, memory and GPUs.
     fits: Fit,
     /// Whether the service is an agent and already has a frontend of this release on the node.
-    occupied: bool,
+    has_same_agent: bool,
 }
 
+/// A predicate that accepts a node, and the reason for the nodes that it rejects.
 type Filter = (fn(&Candidate<'_>) -> bool, &'static str);
 
 const NO_CPU: &str = "have too little free CPU";
@@ -145,27 +149,27 @@ const FILTERS: &[Filter] = &[
     (|c| c.fits.gpus, NO_GPUS),
     (|c| c.fits.cpu, NO_CPU),
     (|c| c.fits.memory, NO_MEMORY),
-    (|c| !c.occupied, "already run this agent"),
+    (|c| !c.has_same_agent, "already run this agent"),
 ];
 
 fn allows_privileges(node: &Node, service: &Service) -> bool {
     !service.runtime.privileged || node.supports(PRIVILEGED_CAPABILITY)
 }
 
-/// Returns the count of an agent service, which runs one frontend per eligible worker, like a
-/// DaemonSet. Lost workers count, because their agent may still run and must not displace another
-/// one when the node returns.
+/// Returns the desired count of an agent service. Lost workers count, because their frontend may
+/// still run. Otherwise the service would have one frontend too many when the node returns, and
+/// another one would be stopped.
 pub(crate) fn agents(state: &State, loaded: &Loaded, service: &ServiceName) -> u32 {
     u32::try_from(agent_nodes(state, loaded, service).count()).unwrap_or(u32::MAX)
 }
 
-/// Returns how many of `wanted` frontends a rollout waits for. It does not wait for agents on nodes
+/// Returns how many of `desired` frontends a rollout waits for. It does not wait for agents on nodes
 /// that currently accept no frontends.
 pub(crate) fn awaited_count(
     state: &State,
     loaded: &Loaded,
     service: &ServiceName,
-    wanted: u32,
+    desired: u32,
 ) -> u32 {
     if !loaded
         .manifest
@@ -173,7 +177,7 @@ pub(crate) fn awaited_count(
         .get(service)
         .is_some_and(|service| service.agent)
     {
-        return wanted;
+        return desired;
     }
     let available = agent_nodes(state, loaded, service).filter(|node| {
         let quarantined = node
@@ -181,7 +185,7 @@ pub(crate) fn awaited_count(
             .is_some_and(|until| until > state.now);
         matches!(node.lease, Lease::Ready | Lease::Suspect) && !quarantined
     });
-    wanted.min(u32::try_from(available.count()).unwrap_or(u32::MAX))
+    desired.min(u32::try_from(available.count()).unwrap_or(u32::MAX))
 }
 
 /// Returns the nodes that should run an agent service.
@@ -193,7 +197,8 @@ fn agent_nodes<'a>(
     let service = loaded.manifest.services.get(name);
     let build = state.builds.get(&loaded.build);
     let release = state.releases.get(&loaded.release);
-    let needs = release.map(|r| Needs::of(state, &r.environment, Some(&loaded.manifest), name));
+    let needs =
+        release.map(|r| VolumeNeeds::of(state, &r.environment, Some(&loaded.manifest), name));
     state.nodes_with(Role::Worker).filter(move |node| {
         !node.draining
             && needs
@@ -207,7 +212,7 @@ fn agent_nodes<'a>(
 
 /// Whether a frontend of this service must stop before its replacement starts.
 pub(super) fn stops_first(state: &State, loaded: &LoadedKey, service: &ServiceName) -> bool {
-    entry(state, loaded, service).is_some_and(|service| service.singleton || service.agent)
+    service_spec(state, loaded, service).is_some_and(|service| service.singleton || service.agent)
 }
 
 /// Whether a node accepts another frontend of a service. `apply` uses this to repeat the planner's
@@ -217,23 +222,23 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
     let Some(node) = state.nodes.get(&node) else {
         return false;
     };
-    let entry = entry(state, loaded, service);
-    let occupied =
+    let spec = service_spec(state, loaded, service);
+    let is_same_agent =
         |f: &Frontend| f.service == *service && f.node == node.id && !f.observed.phase.has_ended();
     let candidate = Candidate {
         node,
         now: state.now,
-        service: entry,
+        service: spec,
         images: &images(state, loaded, service),
         fits: match capacity::request(state, loaded, service) {
             no_request if no_request == Resources::default() => Fit::ALL,
             request => Requested::on(state, node.id).has_capacity(node, request),
         },
-        occupied: entry.is_some_and(|entry| entry.agent)
-            && state.frontends_of(loaded).any(occupied),
+        has_same_agent: spec.is_some_and(|spec| spec.agent)
+            && state.frontends_of(loaded).any(is_same_agent),
     };
     FILTERS.iter().all(|(admits, _)| admits(&candidate))
-        && needs(state, loaded, service).refusal(node).is_none()
+        && volume_needs(state, loaded, service).refusal(node).is_none()
 }
 
 /// Whether a slot (numbered position) of a singleton service has a live frontend, which must end
@@ -265,13 +270,17 @@ pub(super) fn lacks_capacity(state: &State, loaded: &LoadedKey, service: &Servic
         && refusals(state, loaded, service).iter().any(full)
 }
 
-fn entry<'a>(state: &'a State, loaded: &LoadedKey, service: &ServiceName) -> Option<&'a Service> {
+fn service_spec<'a>(
+    state: &'a State,
+    loaded: &LoadedKey,
+    service: &ServiceName,
+) -> Option<&'a Service> {
     state.loaded.get(loaded)?.manifest.services.get(service)
 }
 
-fn needs<'a>(state: &'a State, key: &LoadedKey, service: &ServiceName) -> Needs<'a> {
+fn volume_needs<'a>(state: &'a State, key: &LoadedKey, service: &ServiceName) -> VolumeNeeds<'a> {
     let manifest = state.loaded.get(key).map(|loaded| &*loaded.manifest);
-    Needs::of(state, &key.environment, manifest, service)
+    VolumeNeeds::of(state, &key.environment, manifest, service)
 }
 
 fn images<'a>(state: &'a State, loaded: &LoadedKey, service: &ServiceName) -> Vec<&'a Image> {
@@ -328,23 +337,24 @@ impl<'a> Tally<'a> {
         service: &ServiceName,
     ) -> Result<NodeId, Vec<Refusal>> {
         let state = self.state;
-        let entry = entry(state, loaded, service);
+        let spec = service_spec(state, loaded, service);
         let with_artefact = self.with_artefact.entry(loaded.clone());
         with_artefact.or_insert_with(|| nodes_with_artefact(state, loaded));
-        let occupied = self.occupied(entry, loaded, service);
+        let nodes_with_agent = self.nodes_with_agent(spec, loaded, service);
         let request = capacity::request(self.state, loaded, service);
         let images = images(state, loaded, service);
-        let needs = needs(state, loaded, service);
+        let needs = volume_needs(state, loaded, service);
         let refused_by = |node: &'a Node| {
             let candidate = Candidate {
                 node,
                 now: self.now,
-                service: entry,
+                service: spec,
                 images: &images,
                 fits: self.fits(node, request),
-                occupied: occupied.contains(&node.id),
+                has_same_agent: nodes_with_agent.contains(&node.id),
             };
-            // Volumes come first, so that the other reasons concern only the nodes that have them.
+            // Check the volumes first, so that the other reasons count only nodes that can mount
+            // the volumes.
             let filter = || FILTERS.iter().position(|(admits, _)| !admits(&candidate));
             let general = || filter().map(|rank| (rank + 1, Cow::Borrowed(FILTERS[rank].1)));
             needs.refusal(node).map(|why| (0, why)).or_else(general)
@@ -352,7 +362,7 @@ impl<'a> Tally<'a> {
         let nodes = || self.nodes.iter().copied();
         let candidates = nodes().filter(|node| refused_by(node).is_none());
         let best = candidates
-            .min_by_key(|node| self.score(loaded, service, entry, node))
+            .min_by_key(|node| self.score(loaded, service, spec, node))
             .map(|n| n.id);
         let Some(node) = best else {
             let mut counts = BTreeMap::new();
@@ -383,13 +393,13 @@ impl<'a> Tally<'a> {
 
     /// Returns the nodes with a frontend of an agent service; empty for other services. Stopping
     /// frontends count, because two agents on one node would compete for exclusive resources.
-    fn occupied(
+    fn nodes_with_agent(
         &self,
-        entry: Option<&Service>,
+        spec: Option<&Service>,
         loaded: &LoadedKey,
         service: &ServiceName,
     ) -> BTreeSet<NodeId> {
-        if !entry.is_some_and(|entry| entry.agent) {
+        if !spec.is_some_and(|spec| spec.agent) {
             return BTreeSet::new();
         }
         let placed = self.of_service.get(&(loaded.clone(), service.clone()));
@@ -405,7 +415,7 @@ impl<'a> Tally<'a> {
         &self,
         loaded: &LoadedKey,
         service: &ServiceName,
-        entry: Option<&Service>,
+        spec: Option<&Service>,
         node: &Node,
     ) -> Score {
         let spread = self.of_service.get(&(loaded.clone(), service.clone()));
@@ -424,11 +434,11 @@ impl<'a> Tally<'a> {
         };
         Score {
             disk_full: self.full_disks.contains(&node.id),
-            affinity: affinity(entry, node),
+            affinity: affinity(spec, node),
             in_zone,
             on_node: on(&node.id),
             total: self.total.get(&node.id).copied().unwrap_or(0),
-            fetches: !self
+            must_download: !self
                 .with_artefact
                 .get(loaded)
                 .is_some_and(|with_artefact| with_artefact.contains(&node.id)),

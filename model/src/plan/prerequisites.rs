@@ -1,5 +1,5 @@
 //! What a release waits for before it starts or stops a frontend: its resources, and then its
-//! release command.
+//! release command (a job, such as a database migration, that runs once before the release starts).
 
 use super::{
     Draft,

@@ -38,10 +38,10 @@ pub(super) fn next(
             until,
         } => {
             let takeover = (*route_version, *until);
-            guarding(state, observations, rollout, takeover, ingresses, draft)
+            plan_guard_period(state, observations, rollout, takeover, ingresses, draft)
         }
-        Phase::Reverting { reason } => reverting(state, rollout, reason, ingresses, draft),
-        _ => rolling(state, observations, rollout, ingresses, draft),
+        Phase::Reverting { reason } => plan_rollback(state, rollout, reason, ingresses, draft),
+        _ => plan_rolling_update(state, observations, rollout, ingresses, draft),
     }
 }
 
@@ -49,26 +49,27 @@ pub(super) fn next(
 /// Frontends that keep running only because an unresponsive ingress may still use them are not
 /// waited for.
 fn is_replacement_done(state: &State, rollout: &Rollout, ingresses: &Ingresses<'_>) -> bool {
-    let need_not_stop = |frontend: &Frontend| match frontend.desired {
+    let may_keep_running = |frontend: &Frontend| match frontend.desired {
         Desired::Run => true,
         Desired::Withdrawn { route_version } => {
             ingresses.unconfirmed(route_version).is_empty()
-                && !withdrawal::stays_up_for(state, ingresses, frontend, route_version).is_empty()
+                && !withdrawal::blocking_silent_ingresses(state, ingresses, frontend, route_version)
+                    .is_empty()
         }
         Desired::Stop => false,
     };
-    let leaving = rollout.shrinking_release();
+    let shrinking = rollout.shrinking_release();
     rolling::replaced(state, rollout)
         && state
             .leaving()
             .filter(|frontend| {
                 frontend.loaded.environment == rollout.environment
-                    && Some(&frontend.loaded.release) == leaving
+                    && Some(&frontend.loaded.release) == shrinking
             })
-            .all(|frontend| !frontend.is_live() || need_not_stop(frontend))
+            .all(|frontend| !frontend.is_live() || may_keep_running(frontend))
 }
 
-fn rolling(
+fn plan_rolling_update(
     state: &State,
     observations: &Observations,
     rollout: &Rollout,
@@ -102,8 +103,11 @@ fn rolling(
         Readiness::Waiting => return None,
         Readiness::Failed(reason) => return revert(reason),
     }
-    // A rollback does not wait until the frontends of the bad release have ended.
-    let known_good = rollout.rolling_update().is_some_and(|roll| roll.known_good);
+    // A rollback to a release that ran well (`known_good`) does not wait until the frontends of the
+    // bad release have ended.
+    let known_good = rollout
+        .rolling_update()
+        .is_some_and(|update| update.known_good);
     if is_replacement_done(state, rollout, ingresses)
         || known_good && rolling::replaced(state, rollout)
     {
@@ -127,7 +131,7 @@ fn revert(reason: String) -> Option<Advance> {
 }
 
 /// Returns the slot with the latest failure once the release has [`START_ATTEMPTS`] failures in all
-/// slots together. A single failure may be caused by the machine.
+/// slots (numbered positions of a service) together. A single failure may be caused by the machine.
 fn failed_slot(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
     if loaded.failures < START_ATTEMPTS {
         return None;
@@ -157,7 +161,7 @@ fn timeout_reason(state: &State, rollout: &Rollout, loaded: &Loaded, draft: &Dra
 
 /// Plans the guard period. Every live ingress must confirm the switch, even if the period is zero,
 /// because until then the ingress may not know a host that only the incoming release has.
-fn guarding(
+fn plan_guard_period(
     state: &State,
     observations: &Observations,
     rollout: &Rollout,
@@ -178,14 +182,14 @@ fn guarding(
         // Continue the rolling update: standby frontends must stop when the new release scales up.
         let standby = rollout
             .rolling_update()
-            .is_some_and(|roll| !roll.standby.is_empty());
+            .is_some_and(|update| !update.standby.is_empty());
         return (standby && !rolling::step(state, rollout).is_empty())
             .then_some(Advance::RollingStep);
     }
     confirmed(rollout, route_version, ingresses, draft).then_some(Advance::Guarded)
 }
 
-fn reverting(
+fn plan_rollback(
     state: &State,
     rollout: &Rollout,
     reason: &str,

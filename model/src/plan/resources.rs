@@ -62,7 +62,8 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
     }
 }
 
-/// Whether a process must leave its node. It never does if its data is there.
+/// Whether the process of a resource must leave its node. It never leaves the node that has its
+/// data.
 fn must_leave<'a>(
     state: &State,
     resource: &Resource,
@@ -89,7 +90,8 @@ fn may_start(state: &State, resource: &Resource, draft: &mut Draft) -> bool {
 fn not_ready(state: &State, resource: &Resource) -> Option<Reason> {
     let status = resource.status(state);
     let is_failing = matches!(status, Status::Unhealthy | Status::Failed | Status::Lost);
-    // The restore reports the start of its instance, with the name that the user knows.
+    // A temporary resource belongs to a restore. The restore reports that the resource is starting,
+    // and uses the name that the user knows.
     if resource.temporary && !is_failing {
         return None;
     }
@@ -102,9 +104,15 @@ fn not_ready(state: &State, resource: &Resource) -> Option<Reason> {
 
 /// Whether new frontends of a service wait for a resource.
 ///
-/// Those of a serving release do not wait for a lost one. Otherwise the loss of a node with a cache
-/// would also prevent the replacement of the frontends that were on it.
-pub(super) fn delay(state: &State, key: &LoadedKey, loaded: &Loaded, name: &ServiceName) -> bool {
+/// The frontends of a release that serves traffic do not wait for a resource whose node is lost.
+/// Otherwise the loss of a node with a cache would also prevent the replacement of the frontends
+/// that were on it.
+pub(super) fn delays_frontends(
+    state: &State,
+    key: &LoadedKey,
+    loaded: &Loaded,
+    name: &ServiceName,
+) -> bool {
     let serving = matches!(
         loaded.status,
         LoadedStatus::Active | LoadedStatus::Deactivating
@@ -120,7 +128,8 @@ pub(super) enum Readiness {
     Failed(String),
 }
 
-/// Call it after [`plan`], whose reason for waiting it quotes when the deadline has passed.
+/// Returns whether the resources of a release are ready. Call this after [`plan`]: when the
+/// deadline has passed, the failure quotes the reason for waiting that [`plan`] recorded.
 pub(super) fn readiness(
     state: &State,
     key: &LoadedKey,

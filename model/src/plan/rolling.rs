@@ -54,33 +54,33 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
         let bounds = direction.bounds(&service);
         let maximum = direction.maximum(&service);
         let (from, to) = (
-            direction.from.tally(state, &service),
-            direction.to.tally(state, &service),
+            direction.from.counts(state, &service),
+            direction.to.counts(state, &service),
         );
         let target = direction.to.target(&service);
-        let mut retained = direction.from.target(&service);
+        let mut standby_count = direction.from.target(&service);
         if displaced > 0 {
             // Stop old frontends to free CPU and memory for new ones. Those already stopping are
             // included in `live`, so that no more are stopped than needed.
-            retained = retained.min(from.live.saturating_sub(displaced));
+            standby_count = standby_count.min(from.live.saturating_sub(displaced));
         }
         if target > 0 {
             // The remaining old frontends must fit within the maximum.
-            retained = retained.min(maximum.saturating_sub(target));
+            standby_count = standby_count.min(maximum.saturating_sub(target));
         }
-        let free = maximum.saturating_sub(from.claimed() + to.claimed());
+        let free = maximum.saturating_sub(from.live_or_pending() + to.live_or_pending());
         let count = target.min(to.desired.saturating_add(free));
         if count > to.desired {
             changes.extend(direction.to.change(&service, count));
         }
-        let kept = if target == 0 {
+        let needed_for_traffic = if target == 0 {
             // The service exists only in the old release. It stops once the new release is
             // complete.
             if target_is_healthy { 0 } else { from.desired }
         } else {
-            bounds.floor().saturating_sub(to.healthy)
+            bounds.min_healthy().saturating_sub(to.healthy)
         };
-        let count = from.desired.min(kept.max(retained));
+        let count = from.desired.min(needed_for_traffic.max(standby_count));
         if count < from.desired {
             changes.extend(direction.from.change(&service, count));
         }
@@ -96,9 +96,9 @@ pub fn replaced(state: &State, rollout: &Rollout) -> bool {
         return true;
     };
     let is_scaled_down = |service: &ServiceName| {
-        let tally = direction.from.tally(state, service);
-        let retained = direction.from.target(service);
-        tally.desired <= retained && tally.kept <= retained
+        let counts = direction.from.counts(state, service);
+        let standby_count = direction.from.target(service);
+        counts.desired <= standby_count && counts.should_run <= standby_count
     };
     direction.target_is_healthy(state) && direction.services().iter().all(is_scaled_down)
 }
@@ -111,7 +111,7 @@ pub fn capacity(state: &State, rollout: &Rollout, service: &ServiceName) -> u32 
     let Some(direction) = Direction::of(state, rollout) else {
         return u32::MAX;
     };
-    let live = |side: &Side<'_>| side.tally(state, service).live;
+    let live = |side: &Side<'_>| side.counts(state, service).live;
     let maximum = match direction.to.target(service) {
         // The service exists only in the old release, so no maximum applies.
         0 => return u32::MAX,
@@ -130,8 +130,13 @@ pub fn progress(state: &State, rollout: &Rollout) -> (u32, u32) {
         .to
         .target_counts
         .keys()
-        .map(|service| (service, direction.to.base(service)))
-        .map(|(service, base)| (direction.to.tally(state, service).healthy.min(base), base))
+        .map(|service| (service, direction.to.required(service)))
+        .map(|(service, required)| {
+            (
+                direction.to.counts(state, service).healthy.min(required),
+                required,
+            )
+        })
         .fold((0, 0), |(a, b), (healthy, target)| {
             (a + healthy, b + target)
         })
@@ -147,7 +152,7 @@ struct Direction<'a> {
 
 impl<'a> Direction<'a> {
     fn of(state: &'a State, rollout: &'a Rollout) -> Option<Self> {
-        let roll = rollout.rolling_update()?;
+        let update = rollout.rolling_update()?;
         let incoming = rollout.incoming_key();
         let outgoing = rollout.outgoing_key();
         // The `deployment` bounds are those of the incoming release, also in a rollback.
@@ -155,24 +160,24 @@ impl<'a> Direction<'a> {
         let empty = OrdMap::new;
         let reverting = matches!(rollout.phase, Phase::Reverting { .. });
         let (from, to) = if reverting {
-            let before = roll.incoming.clone().unwrap_or_default();
+            let before = update.incoming.clone().unwrap_or_default();
             (
                 Side::of(state, incoming, before, &empty()),
                 Side::of(
                     state,
                     outgoing,
-                    roll.outgoing.clone(),
-                    &roll.autoscaled.outgoing,
+                    update.outgoing.clone(),
+                    &update.autoscaled.outgoing,
                 ),
             )
         } else {
             (
-                Side::of(state, outgoing, standby::counts(roll), &empty()),
+                Side::of(state, outgoing, standby::counts(update), &empty()),
                 Side::of(
                     state,
                     incoming,
-                    roll.targets.clone(),
-                    &roll.autoscaled.targets,
+                    update.targets.clone(),
+                    &update.autoscaled.targets,
                 ),
             )
         };
@@ -201,7 +206,7 @@ impl<'a> Direction<'a> {
     /// Returns the bounds without the frontends that autoscaling added, so that a full cluster does
     /// not block the update.
     fn bounds(&self, service: &ServiceName) -> Bounds {
-        self.bounds_of(service, self.to.base(service))
+        self.bounds_of(service, self.to.required(service))
     }
 
     /// Returns the maximum including the frontends that autoscaling added.
@@ -235,7 +240,7 @@ impl<'a> Direction<'a> {
         self.to
             .target_counts
             .keys()
-            .all(|service| self.to.tally(state, service).healthy >= self.to.base(service))
+            .all(|service| self.to.counts(state, service).healthy >= self.to.required(service))
     }
 }
 
@@ -245,8 +250,8 @@ struct Side<'a> {
     loaded: Option<&'a Loaded>,
     target_counts: OrdMap<ServiceName, u32>,
     /// The counts that the update waits for and keeps healthy: without what autoscaling added, and
-    /// without agents on unavailable nodes.
-    bases: OrdMap<ServiceName, u32>,
+    /// without the frontends of agent services (one per node) on unavailable nodes.
+    required_counts: OrdMap<ServiceName, u32>,
 }
 
 impl<'a> Side<'a> {
@@ -257,17 +262,17 @@ impl<'a> Side<'a> {
         autoscaled: &OrdMap<ServiceName, u32>,
     ) -> Self {
         let loaded = key.as_ref().and_then(|key| state.loaded.get(key));
-        let base = |(name, target): (&ServiceName, &u32)| {
+        let required = |(name, target): (&ServiceName, &u32)| {
             let initial = target.saturating_sub(autoscaled.get(name).copied().unwrap_or(0));
             let awaited = |loaded| placement::awaited_count(state, loaded, name, initial);
             (name.clone(), loaded.map_or(initial, awaited))
         };
-        let bases = target_counts.iter().map(base).collect();
+        let required_counts = target_counts.iter().map(required).collect();
         Self {
             key,
             loaded,
             target_counts,
-            bases,
+            required_counts,
         }
     }
 
@@ -275,17 +280,17 @@ impl<'a> Side<'a> {
         self.target_counts.get(service).copied().unwrap_or(0)
     }
 
-    fn base(&self, service: &ServiceName) -> u32 {
-        self.bases.get(service).copied().unwrap_or(0)
+    fn required(&self, service: &ServiceName) -> u32 {
+        self.required_counts.get(service).copied().unwrap_or(0)
     }
 
-    fn tally(&self, state: &State, service: &ServiceName) -> Tally {
+    fn counts(&self, state: &State, service: &ServiceName) -> Counts {
         let desired = self.loaded.and_then(|loaded| loaded.desired.get(service));
         let group = self.key.as_ref().and_then(|key| state.group(key, service));
-        Tally {
+        Counts {
             desired: desired.copied().unwrap_or(0),
             live: group.map_or(0, Group::live),
-            kept: group.map_or(0, Group::kept),
+            should_run: group.map_or(0, Group::kept),
             healthy: group.map_or(0, Group::healthy),
         }
     }
@@ -301,38 +306,39 @@ impl<'a> Side<'a> {
 
 /// Frontends of a service of one release.
 #[derive(Clone, Copy, Debug, Default)]
-struct Tally {
+struct Counts {
     desired: u32,
     /// Not ended and not lost.
     live: u32,
-    /// Live and not withdrawn or stopping.
-    kept: u32,
+    /// Live, and neither removed from the route table nor stopping.
+    should_run: u32,
     healthy: u32,
 }
 
-impl Tally {
+impl Counts {
     /// Returns the number of frontends that are live or about to be placed.
-    fn claimed(self) -> u32 {
-        self.live + self.desired.saturating_sub(self.kept)
+    fn live_or_pending(self) -> u32 {
+        self.live + self.desired.saturating_sub(self.should_run)
     }
 }
 
 /// Returns the target counts of a promotion. Each service keeps the count of the outgoing release,
-/// within its new bounds, so that a deploy does not undo autoscaling. New services use `first`.
+/// within its new bounds, so that a deploy does not undo autoscaling. New services use
+/// `initial_counts`.
 #[must_use]
 pub fn targets(
     incoming: &Loaded,
     outgoing: Option<&Loaded>,
     settings: &crate::environment::Settings,
-    first: &OrdMap<ServiceName, u32>,
+    initial_counts: &OrdMap<ServiceName, u32>,
 ) -> OrdMap<ServiceName, u32> {
-    let count = |service: &ServiceName, own: u32| {
-        let kept = outgoing.and_then(|outgoing| outgoing.desired.get(service));
+    let count = |service: &ServiceName, initial_count: u32| {
+        let outgoing_count = outgoing.and_then(|outgoing| outgoing.desired.get(service));
         let bounds = incoming.bounds(service, settings);
-        bounds.clamp(kept.copied().unwrap_or(own))
+        bounds.clamp(outgoing_count.copied().unwrap_or(initial_count))
     };
-    first
+    initial_counts
         .iter()
-        .map(|(service, own)| (service.clone(), count(service, *own)))
+        .map(|(service, initial_count)| (service.clone(), count(service, *initial_count)))
         .collect()
 }

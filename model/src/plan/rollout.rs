@@ -1,4 +1,7 @@
 //! Plans the steps of activations: warm up, switch, wait for confirmation, and drain.
+//!
+//! An activation switches all traffic at once to a release whose frontends already run.
+//! [`super::promotion`] plans rolling updates.
 
 use super::{
     Draft, Observations,
@@ -99,7 +102,7 @@ fn switching(
 ) -> Option<Advance> {
     let silent = ingresses.silent_unconfirmed(route_version);
     if !silent.is_empty() {
-        let held = leaving(state, rollout);
+        let held = outgoing_frontend_count(state, rollout);
         let reason = Reason::SilentIngress {
             nodes: silent,
             held,
@@ -136,7 +139,7 @@ fn draining(
     draft.wake(until);
     let reason = if unconfirmed.is_empty() {
         Reason::InFlight {
-            frontends: leaving(state, rollout),
+            frontends: outgoing_frontend_count(state, rollout),
             remaining: until.since(draft.now),
         }
     } else {
@@ -147,7 +150,7 @@ fn draining(
 }
 
 /// How many frontends of the outgoing release may still have requests in flight.
-fn leaving(state: &State, rollout: &Rollout) -> u32 {
+fn outgoing_frontend_count(state: &State, rollout: &Rollout) -> u32 {
     rollout
         .outgoing_key()
         .map_or(0, |key| state.frontend_count(&key))

@@ -1,18 +1,19 @@
 //! Plans autoscaling.
 //!
-//! Only the services that are due are evaluated ([`crate::scaling::Signals::snapshot`]). A decision
-//! without a change is committed only if its reason is new ([`ScalingHistory::should_record`]).
+//! Only the services with new samples and those of a periodic sweep are evaluated
+//! ([`crate::scaling::Signals::snapshot`]). A decision without a change is committed only if its
+//! reason is new ([`ScalingHistory::should_record`]).
 
 use std::collections::BTreeSet;
 
-use super::{BATCH, Draft, Observations, ingress::Ingresses};
+use super::{BATCH_SIZE, Draft, Observations, ingress::Ingresses};
 #[cfg(doc)]
 use crate::scaling::ScalingHistory;
 use crate::{
     State,
     command::{Command, Rescale},
     ids::{LoadedKey, ServiceName},
-    scaling::{SWEEP_INTERVAL, Subject},
+    scaling::{AutoscaledService, SWEEP_INTERVAL},
 };
 
 pub(super) fn plan(
@@ -33,26 +34,31 @@ pub(super) fn plan(
         if shared && !evaluated.insert((key.clone(), service.clone())) {
             continue;
         }
-        if let Ok(subject) = Subject::of(state, observations, ingresses, &key, service, draft.now) {
-            items.extend(to_commit(subject, service));
+        if let Ok(autoscaled) =
+            AutoscaledService::of(state, observations, ingresses, &key, service, draft.now)
+        {
+            items.extend(to_commit(autoscaled, service));
         }
     }
     draft.commands.extend(
         items
-            .chunks(BATCH)
+            .chunks(BATCH_SIZE)
             .map(|chunk| Command::Rescale(chunk.to_vec())),
     );
     // Missing reports trigger no plan, so check again periodically.
     draft.wake(draft.now.plus(SWEEP_INTERVAL));
 }
 
-fn to_commit(subject: Subject<'_>, service: &ServiceName) -> Option<Rescale> {
-    let decision = subject.decide();
-    subject.history.should_record(&decision).then(|| Rescale {
-        loaded: subject.key,
-        service: service.clone(),
-        decision,
-    })
+fn to_commit(autoscaled: AutoscaledService<'_>, service: &ServiceName) -> Option<Rescale> {
+    let decision = autoscaled.decide();
+    autoscaled
+        .history
+        .should_record(&decision)
+        .then(|| Rescale {
+            loaded: autoscaled.key,
+            service: service.clone(),
+            decision,
+        })
 }
 
 /// Returns the release to scale for the load of `loaded`. If a promotion is scaling `loaded` down,

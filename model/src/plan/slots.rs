@@ -29,7 +29,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
     // The tally scans all frontends, so it is built only when something must be placed.
     let mut tally = None;
     let mut throttle = Throttle::of(state, draft.now);
-    draining::force(state, draft);
+    draining::enforce_deadlines(state, draft);
     for (key, loaded) in &state.loaded {
         let Some(environment) = state.environments.get(&key.environment) else {
             continue;
@@ -51,7 +51,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             loaded,
         };
         if rollout.is_none() {
-            recount(state, key, loaded, draft);
+            update_agent_counts(state, key, loaded, draft);
         }
         for service in loaded.desired.keys() {
             let mut missing = if shrinking {
@@ -59,8 +59,10 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             } else {
                 reconciler.reconcile(service, draft)
             };
-            let is_delayed =
-                || loaded.release_step.is_some() || resources::delay(state, key, loaded, service);
+            let is_delayed = || {
+                loaded.release_step.is_some()
+                    || resources::delays_frontends(state, key, loaded, service)
+            };
             if !missing.is_empty() && is_delayed() {
                 continue;
             }
@@ -88,7 +90,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
 
 /// Sets the count of each service with `agent: true`, which runs one frontend per node like a
 /// DaemonSet, to the number of eligible nodes.
-fn recount(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
+fn update_agent_counts(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
     let agents = loaded.manifest.services.iter().filter(|(_, s)| s.agent);
     for (name, _) in agents {
         let count = placement::agents(state, loaded, name);
@@ -112,17 +114,17 @@ struct Reconciler<'a> {
 }
 
 impl Reconciler<'_> {
-    fn wanted(&self, service: &ServiceName) -> u32 {
+    fn desired_count(&self, service: &ServiceName) -> u32 {
         self.loaded.desired.get(service).copied().unwrap_or(0)
     }
 
-    /// Returns the frontends in a slot that should run.
+    /// Returns the frontends of a slot whose desired state is `Run`.
     fn occupants(&self, group: &Group, slot: u32) -> Vec<&Frontend> {
         self.state.frontends_in(group, slot).collect()
     }
 
     /// Returns the slot whose frontend is being moved for rebalancing.
-    fn moving(&self, service: &ServiceName) -> Option<u32> {
+    fn moving_slot(&self, service: &ServiceName) -> Option<u32> {
         let moving = self.state.balance.moving?;
         let frontend = self.state.frontends.get(&moving)?;
         let of_service = frontend.loaded == *self.key && frontend.service == *service;
@@ -130,7 +132,10 @@ impl Reconciler<'_> {
     }
 
     /// Returns the slots with a frontend on a draining node.
-    fn on_drained_nodes<'b>(&'b self, service: &'b ServiceName) -> impl Iterator<Item = u32> + 'b {
+    fn slots_on_draining_nodes<'b>(
+        &'b self,
+        service: &'b ServiceName,
+    ) -> impl Iterator<Item = u32> + 'b {
         let drained = self.state.nodes.values().filter(|node| node.draining);
         drained
             .flat_map(|node| self.state.frontends_on(node.id))
@@ -142,27 +147,27 @@ impl Reconciler<'_> {
     /// Reconciles a service and returns the slots that need a new frontend. It skips slots with one
     /// healthy or starting frontend that is not being replaced.
     fn reconcile(&self, service: &ServiceName, draft: &mut Draft) -> Vec<u32> {
-        let wanted = self.wanted(service);
+        let desired = self.desired_count(service);
         let empty = Group::default();
         let group = self.state.group(self.key, service).unwrap_or(&empty);
         let restart_slot = restart::current_slot(self, service, group, draft);
-        let mut surplus = Surplus::of(group, wanted);
+        let mut surplus = Surplus::of(group, desired);
         let mut missing = Vec::new();
         let mut slots: BTreeSet<u32> = group
             .unsettled()
-            .chain(group.vacant(wanted))
+            .chain(group.vacant(desired))
             .chain(restart_slot.map(|restart_slot| restart_slot.slot))
-            .chain(self.moving(service))
+            .chain(self.moving_slot(service))
             .collect();
-        let kind = self.loaded.manifest.services.get(service);
-        let (singleton, agent) = kind.map_or((false, false), |s| (s.singleton, s.agent));
+        let spec = self.loaded.manifest.services.get(service);
+        let (singleton, agent) = spec.map_or((false, false), |s| (s.singleton, s.agent));
         if agent {
-            let on_draining_nodes = draining::agents(self, service, draft);
-            surplus = Surplus::of(group, wanted + on_draining_nodes);
+            let on_draining_nodes = draining::stop_agents(self, service, draft);
+            surplus = Surplus::of(group, desired + on_draining_nodes);
         } else {
-            slots.extend(self.on_drained_nodes(service));
+            slots.extend(self.slots_on_draining_nodes(service));
         }
-        for slot in slots.into_iter().filter(|slot| *slot <= wanted) {
+        for slot in slots.into_iter().filter(|slot| *slot <= desired) {
             let occupants = self.occupants(group, slot);
             let restarting = restart_slot.filter(|restart_slot| restart_slot.slot == slot);
             if let Some(restart_slot) = restarting.filter(|restart_slot| restart_slot.stop_first) {
@@ -170,7 +175,7 @@ impl Reconciler<'_> {
                 continue;
             }
             let must_wait =
-                singleton && draining::one_at_a_time(self, service, slot, &occupants, draft);
+                singleton && draining::stop_singleton(self, service, slot, &occupants, draft);
             if reconcile_slot(self, &occupants, restarting, &mut surplus, draft)
                 && !must_wait
                 && backoff_ended(self.key, self.loaded, service, slot, draft)
@@ -181,7 +186,7 @@ impl Reconciler<'_> {
         // Empty the slots above the count, highest first. A frontend that must stay to carry load
         // substitutes for an empty slot, which then gets no new frontend.
         let mut substitutes = 0;
-        for slot in group.beyond(wanted).rev() {
+        for slot in group.beyond(desired).rev() {
             for frontend in self.occupants(group, slot).into_iter().rev() {
                 if surplus.allows(frontend, || 0) {
                     shut_down(frontend, "the count shrank", draft);
@@ -226,11 +231,13 @@ impl Reconciler<'_> {
         };
         let unsettled = group
             .unsettled()
-            .take_while(|slot| *slot <= self.wanted(service));
-        let slots = unsettled.chain(group.vacant(self.wanted(service)));
+            .take_while(|slot| *slot <= self.desired_count(service));
+        let slots = unsettled.chain(group.vacant(self.desired_count(service)));
         slots.filter(is_stuck).count() as u32
     }
 
+    /// Whether a frontend above the count may keep running: its node is not draining, and it need
+    /// not be restarted.
     fn may_stay(&self, service: &ServiceName, frontend: &Frontend) -> bool {
         let node = self.state.nodes.get(&frontend.node);
         let restarted = self.loaded.restarts.get(service);
@@ -260,12 +267,12 @@ fn stop_all(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) 
 struct Surplus(i64);
 
 impl Surplus {
-    fn of(group: &Group, wanted: u32) -> Self {
-        Self(i64::from(group.healthy()) - i64::from(wanted))
+    fn of(group: &Group, desired: u32) -> Self {
+        Self(i64::from(group.healthy()) - i64::from(desired))
     }
 
-    /// Whether the frontend may be withdrawn. `stuck` returns the number of slots that will not get
-    /// a healthy frontend soon; the withdrawal does not wait for those.
+    /// Whether the frontend may be withdrawn from the route table. `stuck` returns the number of
+    /// slots that will not get a healthy frontend soon; the withdrawal does not wait for those.
     fn allows(&mut self, frontend: &Frontend, stuck: impl FnOnce() -> u32) -> bool {
         if !frontend.healthy() {
             return true;
@@ -284,6 +291,7 @@ fn reconcile_slot(
     surplus: &mut Surplus,
     draft: &mut Draft,
 ) -> bool {
+    // With the setting `recycling`, unhealthy frontends are replaced automatically.
     let recycling = reconciler.environment.settings.recycling;
     // A frontend that is drained, moved or restarted serves until its replacement is healthy.
     let being_replaced = |f: &Frontend| {
@@ -320,7 +328,7 @@ fn reconcile_slot(
         .copied();
     for frontend in occupants.iter().copied() {
         match frontend.observed.phase {
-            phase if phase.has_ended() => forget(frontend, draft),
+            phase if phase.has_ended() => remove_from_state(frontend, draft),
             Phase::Unhealthy if recycling => {
                 shut_down(frontend, "it is unhealthy and recycling is ON", draft);
             }
@@ -353,7 +361,7 @@ fn backoff_ended(
     draft: &mut Draft,
 ) -> bool {
     let history = loaded.slots.get(&(service.clone(), slot));
-    let Some((history, failure)) = history.and_then(|m| Some((m, m.last_failure.as_ref()?))) else {
+    let Some((history, failure)) = history.and_then(|h| Some((h, h.last_failure.as_ref()?))) else {
         return true;
     };
     let until = failure.at.plus(back_off(history.failures));
@@ -430,7 +438,7 @@ fn shut_down(frontend: &Frontend, why: &str, draft: &mut Draft) {
     });
 }
 
-fn forget(frontend: &Frontend, draft: &mut Draft) {
+fn remove_from_state(frontend: &Frontend, draft: &mut Draft) {
     draft.step(Step {
         frontend: frontend.id,
         expected_revision: frontend.revision,

@@ -12,16 +12,17 @@ const MAX_CONCURRENT: usize = 2;
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     let now = draft.now;
     let mut propose = |command: SnapshotCommand| draft.commands.push(command.into());
-    let mut wakes = Vec::new();
+    let mut wake_times = Vec::new();
     for snapshot in state.snapshots.values() {
         if due::has_expired(state, snapshot, now) {
             propose(SnapshotCommand::Expire(snapshot.id));
         }
-        wakes.extend(snapshot.expires());
+        wake_times.extend(snapshot.expires());
     }
     let in_progress = state.snapshots.values().filter(|s| s.is_in_progress());
     let mut free = MAX_CONCURRENT.saturating_sub(in_progress.count());
-    // One pass over the volumes spares most environments the search for their data.
+    // Find the creation time of each environment's oldest volume in one pass. Then the more
+    // expensive `due::trigger` is not called for most environments.
     let mut oldest_data = BTreeMap::new();
     for volume in state.volumes.values().filter(|v| v.kind != Kind::PerNode) {
         let oldest = oldest_data
@@ -41,10 +42,10 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
             propose(SnapshotCommand::BeginDue(key.clone(), trigger));
         }
         let history = state.snapshot_histories.get(key);
-        wakes.extend(schedule.next(now));
-        wakes.extend(history.and_then(|history| history.retry_at));
+        wake_times.extend(schedule.next(now));
+        wake_times.extend(history.and_then(|history| history.retry_at));
     }
-    for at in wakes.into_iter().filter(|at| *at > now) {
+    for at in wake_times.into_iter().filter(|at| *at > now) {
         draft.wake(at);
     }
 }

@@ -15,9 +15,9 @@ use crate::{
     state::Group,
 };
 
-/// Returns [`RollingUpdate::standby`] for a new promotion: the services whose old frontends stay on standby.
-/// Services without a public port or a balancer are left out: a queue worker cannot be cut off from
-/// its work, and would keep running the old code.
+/// Returns [`RollingUpdate::standby`] for a new promotion: the services whose old frontends stay on
+/// standby. Services without a public port or a balancer are left out: a queue worker cannot be cut
+/// off from its work, and would keep running the old code.
 pub(crate) fn services(
     outgoing: &Loaded,
     targets: &OrdMap<ServiceName, u32>,
@@ -30,9 +30,9 @@ pub(crate) fn services(
 }
 
 /// The counts that the outgoing release keeps if the bounds allow it.
-pub(super) fn counts(roll: &RollingUpdate) -> OrdMap<ServiceName, u32> {
-    let count = |name: &ServiceName| Some((name.clone(), *roll.outgoing.get(name)?));
-    roll.standby.keys().filter_map(count).collect()
+pub(super) fn counts(update: &RollingUpdate) -> OrdMap<ServiceName, u32> {
+    let count = |name: &ServiceName| Some((name.clone(), *update.outgoing.get(name)?));
+    update.standby.keys().filter_map(count).collect()
 }
 
 /// Returns how many frontends of the incoming release wait for CPU or memory. The same number of
@@ -48,11 +48,12 @@ pub(super) fn displaced(state: &State, rollout: &Rollout) -> u32 {
     loaded.desired.iter().filter_map(missing).sum()
 }
 
-/// Whether a service of a release in a promotion gets no requests for the environment's hosts.
+/// Whether the route table omits a service of the release that a promotion is scaling down, so that
+/// it gets no requests for the environment's hosts.
 ///
-/// It depends only on the phase and on which frontends are routable, and a change of either makes a
-/// new route table. So the log entry that reports the crash of a new frontend also routes to the
-/// old ones again.
+/// The result depends only on the phase and on which frontends are routable, and a change of either
+/// makes a new route table. So the log entry that reports the crash of a new frontend also routes
+/// to the old ones again.
 #[must_use]
 pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
     let rollout = state.rollouts.get(&key.environment);
@@ -61,7 +62,7 @@ pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> boo
     };
     let Some(&target) = rollout
         .rolling_update()
-        .and_then(|roll| roll.standby.get(service))
+        .and_then(|update| update.standby.get(service))
     else {
         return false;
     };
@@ -72,7 +73,8 @@ pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> boo
     };
     let new = routable(rollout.incoming_key());
     match rollout.phase {
-        // A service that the new release does not run is served until the switch.
+        // If the new release does not run the service, the old frontends get its requests until the
+        // rolling update is complete.
         Phase::Rolling => target > 0 && new >= target,
         Phase::Guarding { .. } => target == 0 || new > 0,
         _ => {
@@ -90,18 +92,19 @@ pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> boo
 /// release is being checked (the guard period).
 #[must_use]
 pub fn warnings(state: &State, rollout: &Rollout) -> Vec<String> {
-    let guarded = matches!(rollout.phase, Phase::Guarding { until, .. } if until > rollout.since);
-    let (Some(roll), Some((_, old)), Some((_, new)), true) = (
+    let has_guard_period =
+        matches!(rollout.phase, Phase::Guarding { until, .. } if until > rollout.since);
+    let (Some(update), Some((_, old)), Some((_, new)), true) = (
         rollout.rolling_update(),
         loaded(state, rollout.outgoing_key()),
         loaded(state, rollout.incoming_key()),
-        guarded,
+        has_guard_period,
     ) else {
         return Vec::new();
     };
     let warning = |(name, target): (&ServiceName, &u32)| {
-        let autoscaled = roll.autoscaled.outgoing.get(name).copied().unwrap_or(0);
-        let before = roll.outgoing.get(name)?.saturating_sub(autoscaled);
+        let autoscaled = update.autoscaled.outgoing.get(name).copied().unwrap_or(0);
+        let before = update.outgoing.get(name)?.saturating_sub(autoscaled);
         let kept = *old.desired.get(name).filter(|kept| **kept < before)?;
         let deployment = new.manifest.services.get(name).map(|s| s.deployment);
         let limit = deployment.filter(|d| kept + target >= bounds(*d, *target).maximum);
@@ -113,7 +116,7 @@ pub fn warnings(state: &State, rollout: &Rollout) -> Vec<String> {
              a rollback must start the others again"
         ))
     };
-    roll.standby.iter().filter_map(warning).collect()
+    update.standby.iter().filter_map(warning).collect()
 }
 
 fn loaded(state: &State, key: Option<LoadedKey>) -> Option<(LoadedKey, &Loaded)> {

@@ -1,4 +1,8 @@
-//! Decides when the leader can copy a part of a snapshot or restore, and when it gives up.
+//! Decides when the leader can copy the next part of a snapshot or restore, and when the copy
+//! fails.
+//!
+//! A part is the data of one resource or volume. A transfer is the progress of copying the parts of
+//! one snapshot or restore.
 
 use super::{Draft, copies};
 use crate::{
@@ -30,6 +34,7 @@ pub struct Task {
     pub direction: Direction,
 }
 
+/// Where the data is read or written: a running database or a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Endpoint {
     Instance { process: FrontendId, engine: Engine },
@@ -47,7 +52,7 @@ pub enum Direction {
 /// Why there is no task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Blocked {
-    /// It waits for this.
+    /// The endpoint is not ready. The text names what the transfer waits for.
     Starting(String),
     /// All parts are stored. This many copies are missing.
     Replicating(usize),
@@ -57,14 +62,14 @@ enum Blocked {
 /// Returns the task of a snapshot or restore, if its endpoint is ready.
 #[must_use]
 pub fn task(state: &State, work: Work) -> Option<Task> {
-    examine(state, work).ok()
+    next_task(state, work).ok()
 }
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     let running = state.transfers().filter(|(.., transfer)| transfer.running);
     let is_busy = running.count() >= MAX_CONCURRENT;
     for (work, key, transfer) in state.transfers() {
-        let (what, limit) = match examine(state, work) {
+        let (what, limit) = match next_task(state, work) {
             Err(Blocked::Failed(reason)) => {
                 draft.commands.push(failure(work, transfer, reason));
                 continue;
@@ -90,7 +95,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
                 draft.commands.push(command(work, transfer, step));
                 continue;
             }
-            // A busy database can fail its check during a transfer that will succeed.
+            // A busy database can fail its health check during a transfer that will succeed.
             Err(Blocked::Starting(what)) if transfer.running => (what, COPY_DEADLINE),
             Err(Blocked::Starting(what)) => (what, START_DEADLINE),
             Ok(task) => (describe(state, work, &task), COPY_DEADLINE),
@@ -138,15 +143,15 @@ fn describe(state: &State, work: Work, task: &Task) -> String {
     format!("the {action} of {}", task.source)
 }
 
-fn examine(state: &State, work: Work) -> Result<Task, Blocked> {
+fn next_task(state: &State, work: Work) -> Result<Task, Blocked> {
     let gone = || Blocked::Failed("it was removed".to_owned());
     match work {
-        Work::Snapshot(id) => save(state, state.snapshots.get(&id).ok_or_else(gone)?),
-        Work::Restore(id) => load(state, state.restores.get(&id).ok_or_else(gone)?),
+        Work::Snapshot(id) => save_task(state, state.snapshots.get(&id).ok_or_else(gone)?),
+        Work::Restore(id) => load_task(state, state.restores.get(&id).ok_or_else(gone)?),
     }
 }
 
-fn save(state: &State, snapshot: &Snapshot) -> Result<Task, Blocked> {
+fn save_task(state: &State, snapshot: &Snapshot) -> Result<Task, Blocked> {
     if snapshot.blobs().any(|blob| blob.replicas.is_empty()) {
         let reason = "the only node with a copy was removed";
         return Err(Blocked::Failed(reason.to_owned()));
@@ -157,11 +162,11 @@ fn save(state: &State, snapshot: &Snapshot) -> Result<Task, Blocked> {
     };
     let source = &part.source;
     let what = source.name.to_string();
-    let volume = volume(state, source.volume, &what)?;
+    let volume = volume_endpoint(state, source.volume, &what)?;
     let endpoint = match source.content {
         Content::Dump(_) => {
             let resource = state.source_resource(&snapshot.environment, &source.name);
-            instance(resource, &what)?
+            instance_endpoint(resource, &what)?
         }
         Content::ResourceFiles(..) | Content::VolumeFiles(_) => volume,
     };
@@ -172,12 +177,12 @@ fn save(state: &State, snapshot: &Snapshot) -> Result<Task, Blocked> {
     })
 }
 
-fn load(state: &State, restore: &Restore) -> Result<Task, Blocked> {
+fn load_task(state: &State, restore: &Restore) -> Result<Task, Blocked> {
     let failed = |reason: &str| Blocked::Failed(reason.to_owned());
     for item in &restore.items {
         if let Stage::Loaded { volume: id, .. } = item.stage
             && let Err(lost @ Blocked::Failed(_)) =
-                volume(state, id, &format!("the new copy of {}", item.source))
+                volume_endpoint(state, id, &format!("the new copy of {}", item.source))
         {
             return Err(lost);
         }
@@ -190,19 +195,24 @@ fn load(state: &State, restore: &Restore) -> Result<Task, Blocked> {
     let data = data.ok_or_else(|| failed("no copy of the snapshot is left"))?;
     let what = format!("the new copy of {}", item.source);
     let (endpoint, scripts) = match &item.stage {
-        Stage::LoadingFiles(id) => (volume(state, *id, &what)?, Vec::new()),
+        Stage::LoadingFiles(id) => (volume_endpoint(state, *id, &what)?, Vec::new()),
         Stage::LoadingDump(name) => {
             let (environment, name) = (restore.environment.clone(), name.clone());
             let resource = state.resources.get(&ResourceKey { environment, name });
             if let Some(id) = resource.and_then(|resource| resource.volume) {
-                volume(state, id, &what)?;
+                volume_endpoint(state, id, &what)?;
             }
             if let Some(failure) = resource.and_then(|resource| resource.failure(state)) {
                 return Err(Blocked::Failed(format!("{what} cannot start: {failure}")));
             }
-            let own = |script: &&Script| script.resource.as_str() == item.source.name;
-            let scripts = restore.scripts.iter().filter(own).cloned().collect();
-            (instance(resource, &what)?, scripts)
+            let is_for_item = |script: &&Script| script.resource.as_str() == item.source.name;
+            let scripts = restore
+                .scripts
+                .iter()
+                .filter(is_for_item)
+                .cloned()
+                .collect();
+            (instance_endpoint(resource, &what)?, scripts)
         }
         _ => return Err(failed("it has nothing to load")),
     };
@@ -214,7 +224,7 @@ fn load(state: &State, restore: &Restore) -> Result<Task, Blocked> {
     })
 }
 
-fn volume(state: &State, id: VolumeId, what: &str) -> Result<Endpoint, Blocked> {
+fn volume_endpoint(state: &State, id: VolumeId, what: &str) -> Result<Endpoint, Blocked> {
     let volume = state.volumes.get(&id);
     let volume =
         volume.ok_or_else(|| Blocked::Failed(format!("{what} was removed or replaced")))?;
@@ -231,7 +241,7 @@ fn volume(state: &State, id: VolumeId, what: &str) -> Result<Endpoint, Blocked> 
     }
 }
 
-fn instance(resource: Option<&Resource>, what: &str) -> Result<Endpoint, Blocked> {
+fn instance_endpoint(resource: Option<&Resource>, what: &str) -> Result<Endpoint, Blocked> {
     let found = resource.and_then(|resource| Some((resource, resource.definition.engine()?)));
     let (resource, engine) =
         found.ok_or_else(|| Blocked::Failed(format!("{what} was removed or replaced")))?;

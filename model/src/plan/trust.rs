@@ -1,4 +1,5 @@
-//! Advances the rotation of the certificate authority.
+//! Moves the rotation of the certificate authority to its next stage once all live nodes have
+//! confirmed the current one.
 
 use super::Draft;
 use crate::{State, command::Command, command::TrustChange};

@@ -1,4 +1,4 @@
-//! The warm-up before an activation.
+//! The warm-up before an activation, which switches traffic to a release that is already running.
 //!
 //! The incoming release takes over the whole load at once. Each service is therefore scaled to the
 //! count of the outgoing release ([`counts`]), and the switch waits until these frontends are
@@ -40,7 +40,7 @@ pub fn of(state: &State, key: &LoadedKey) -> WarmUpProgress {
     let Some(loaded) = state.loaded.get(key) else {
         return progress;
     };
-    for (service, wanted) in awaited(state, loaded) {
+    for (service, wanted) in awaited_counts(state, loaded) {
         progress.wanted += wanted;
         progress.healthy += healthy(state, key, service).min(wanted);
     }
@@ -75,20 +75,23 @@ pub fn counts(
     loaded
         .desired
         .iter()
-        .map(|(service, own)| {
+        .map(|(service, incoming_count)| {
             let outgoing_count = outgoing
                 .and_then(|o| o.desired.get(service))
                 .copied()
                 .unwrap_or(0);
             let bounds = loaded.bounds(service, settings);
-            (service.clone(), bounds.clamp(outgoing_count.max(*own)))
+            (
+                service.clone(),
+                bounds.clamp(outgoing_count.max(*incoming_count)),
+            )
         })
         .collect()
 }
 
 /// Reports each service that has too few healthy frontends.
 pub(super) fn report(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
-    for (service, wanted) in awaited(state, loaded) {
+    for (service, wanted) in awaited_counts(state, loaded) {
         let healthy = healthy(state, key, service);
         if healthy < wanted {
             draft.waiting.push(Waiting {
@@ -107,7 +110,7 @@ pub(super) fn report(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mu
 }
 
 /// Returns the number of healthy frontends to wait for, by service.
-fn awaited<'a>(
+fn awaited_counts<'a>(
     state: &'a State,
     loaded: &'a Loaded,
 ) -> impl Iterator<Item = (&'a ServiceName, u32)> {

@@ -22,17 +22,17 @@ use crate::{
 const CLOSE_TIME: Millis = Millis::seconds(3);
 
 pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) {
-    let mut groups: BTreeMap<EnvironmentKey, Group> = BTreeMap::new();
+    let mut summaries: BTreeMap<EnvironmentKey, WaitSummary> = BTreeMap::new();
     for frontend in state.leaving() {
         match frontend.desired {
             Desired::Run => {}
             Desired::Withdrawn { route_version } => {
-                let wait = wait(state, ingresses, frontend, route_version, draft);
-                if let Some(wait) = wait {
-                    let group = groups
+                let reason = stop_or_wait(state, ingresses, frontend, route_version, draft);
+                if let Some(reason) = reason {
+                    let summary = summaries
                         .entry(frontend.loaded.environment.clone())
                         .or_default();
-                    group.add(frontend, wait);
+                    summary.add(frontend, reason);
                 }
             }
             Desired::Stop if frontend.observed.phase.has_ended() => {
@@ -41,13 +41,13 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
             Desired::Stop => {}
         }
     }
-    for (environment, group) in groups {
-        group.report(&environment, draft);
+    for (environment, summary) in summaries {
+        summary.report(&environment, draft);
     }
 }
 
 /// Plans the stop of a withdrawn frontend, or returns why it must wait.
-fn wait(
+fn stop_or_wait(
     state: &State,
     ingresses: &Ingresses<'_>,
     frontend: &Frontend,
@@ -59,7 +59,7 @@ fn wait(
         return None;
     }
     let unconfirmed = ingresses.unconfirmed(route_version);
-    let silent = stays_up_for(state, ingresses, frontend, route_version);
+    let silent = blocking_silent_ingresses(state, ingresses, frontend, route_version);
     // Wait for the ingresses even if the frontend is lost: its worker may return and stop it while
     // an ingress still sends to it.
     if !(unconfirmed.is_empty() && silent.is_empty()) {
@@ -87,7 +87,7 @@ fn wait(
     let idle_from = if busy {
         drained_at
     } else if may_have_been_routed(state, frontend) {
-        ingresses.all_known_at().min(drained_at)
+        ingresses.all_reported_at().min(drained_at)
     } else {
         draft.now
     };
@@ -114,9 +114,9 @@ fn wait(
 }
 
 /// Returns the unresponsive ingresses for which a withdrawn frontend keeps running. Singletons and
-/// agents do not wait: their replacement cannot start before they stop, so one dead ingress would
-/// take the service down.
-pub(super) fn stays_up_for(
+/// agent services (one frontend per node) do not wait: their replacement cannot start before they
+/// stop, so one dead ingress would take the service down.
+pub(super) fn blocking_silent_ingresses(
     state: &State,
     ingresses: &Ingresses<'_>,
     frontend: &Frontend,
@@ -156,14 +156,17 @@ fn step(frontend: &Frontend, action: Action) -> Step {
 
 /// Aggregates the waits of an environment into one reason of each kind.
 #[derive(Default)]
-struct Group {
+struct WaitSummary {
     since: Option<Time>,
+    /// The number of frontends with requests in flight, and their longest remaining drain time.
     in_flight: (u32, Millis),
+    /// The highest unconfirmed route version, and the ingresses that have not confirmed.
     unconfirmed: Option<(u64, BTreeSet<NodeName>)>,
+    /// The number of frontends that keep running for unresponsive ingresses, and those ingresses.
     silent: (u32, BTreeSet<NodeName>),
 }
 
-impl Group {
+impl WaitSummary {
     fn add(&mut self, frontend: &Frontend, reason: Reason) {
         let since = frontend.desired_since;
         self.since = Some(self.since.map_or(since, |before| before.min(since)));

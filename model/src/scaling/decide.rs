@@ -16,6 +16,7 @@ use crate::{Time, environment::Limits, time::Millis};
 pub struct DecisionInput<'a> {
     pub policy: Policy,
     pub bounds: Limits,
+    /// The resources that count as 100 % of a frontend.
     pub size: Size,
     /// The current desired count, including frontends that are starting.
     pub desired: u32,
@@ -34,6 +35,7 @@ pub struct DecisionInput<'a> {
 /// How complete the reports from a group of sources are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
+    /// The number of sources with a recent report.
     pub fresh: u32,
     pub expected: u32,
     /// The time of the first report.
@@ -48,13 +50,15 @@ pub struct Gates {
     pub shrink: Option<Gate>,
 }
 
+/// A condition that prevents scaling down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gate {
     /// A rollout is in progress in the environment.
     Rollout,
     /// The release is inactive, but keeps its count so that traffic can be switched back to it.
     Warm { until: Time },
-    /// The release has been active for less than the lookback time of its policy.
+    /// The release has been active for less than the time range that its policy examines before it
+    /// scales down.
     RecentlyActivated { until: Time },
 }
 
@@ -138,7 +142,7 @@ impl DecisionInput<'_> {
 
     /// Returns a hold until `wait` has passed after `since`. A time in the future, from a clock
     /// that was ahead, counts as now.
-    fn waiting_for(&self, since: Option<Time>, wait: Millis) -> Option<Hold> {
+    fn hold_until_elapsed(&self, since: Option<Time>, wait: Millis) -> Option<Hold> {
         let remaining = Millis(wait.0.saturating_sub(self.now.since(since?).0));
         (remaining.0 > 0).then_some(Hold::Grace { remaining })
     }

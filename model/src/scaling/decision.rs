@@ -194,8 +194,10 @@ pub struct Reading {
 /// The scaling history of one service of a loaded release.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct ScalingHistory {
+    /// When autoscaling last increased the count.
     #[wire(1)]
     pub grew: Option<Time>,
+    /// When autoscaling last decreased the count.
     #[wire(2)]
     pub shrank: Option<Time>,
     /// When a user last set the count.

@@ -1,7 +1,8 @@
 //! The current autoscaling metrics and decision, for `env autoscaling describe`.
 
 use super::{
-    Coverage, Decision, Policy, ServiceSignals, Signal, Size, Target, Totals, subject::Subject,
+    Coverage, Decision, Policy, ServiceSignals, Signal, Size, Target, Totals,
+    autoscaled_service::AutoscaledService,
 };
 use crate::{
     State, Time,
@@ -96,17 +97,17 @@ pub fn explain(
     let empty = ServiceSignals::default();
     let signals = observations.signals.of(loaded, service).unwrap_or(&empty);
     let ingresses = Ingresses::of(state, observations, now);
-    let subject = Subject::of(state, observations, &ingresses, loaded, service, now);
-    let decision = subject.as_ref().ok().map(Subject::decide);
-    let mut next = match (&subject, &decision) {
+    let autoscaled = AutoscaledService::of(state, observations, &ingresses, loaded, service, now);
+    let decision = autoscaled.as_ref().ok().map(AutoscaledService::decide);
+    let mut next = match (&autoscaled, &decision) {
         (Err(why), _) => why.to_string(),
-        (_, Some(decision)) => super::line::next(decision),
+        (_, Some(decision)) => super::display::next(decision),
         (Ok(_), None) => String::new(),
     };
     if let Some(error) = &signals.external.error {
         next = format!("{next}; reading the external metric failed: {error}");
     }
-    let coverage = subject.as_ref().ok().map(|s| (s.frontends, s.ingresses));
+    let coverage = autoscaled.as_ref().ok().map(|s| (s.frontends, s.ingresses));
     let (frontends, ingresses) = coverage.unwrap_or_default();
     let group = state.group(loaded, service);
     let ready_ids = group.into_iter().flat_map(|group| group.ready());
@@ -172,7 +173,8 @@ fn mean(signal: Signal, totals: &Totals, size: Size, window: Millis, ready: u32)
         }
         Signal::Requests => (totals.requests, 1_000_000, 1),
         Signal::InFlight => (totals.in_flight_ms, 1000, 1),
-        // A service that has this signal also has a target for it, so it is among the readings.
+        // A service with an external metric also has a target for it, so the readings of the
+        // decision already show the value.
         Signal::External => return None,
     };
     let time = u128::from(window.0.max(1)) * u128::from(ready.max(1));

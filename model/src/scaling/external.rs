@@ -1,4 +1,7 @@
 //! Selects the external metrics that the leader reads, and turns their values into signals.
+//!
+//! An external metric is a number that the app provides for autoscaling, such as the length of a
+//! queue.
 
 use super::{ServiceSignals, Totals};
 use crate::{
@@ -60,8 +63,9 @@ pub(super) fn record(
     };
     let loaded = state.loaded.get(key);
     let metric = loaded.and_then(|l| l.manifest.services.get(service)?.external_metric.as_ref());
-    // A signal is a total that the frontends share. An absolute value counts for each of them, which
-    // gives the formula of the Kubernetes autoscaler: `ready * value / target`.
+    // A signal is the total of all frontends. An absolute metric is therefore multiplied by the
+    // number of frontends, which gives the formula of the Kubernetes autoscaler: `ready * value /
+    // target`.
     let frontends = match metric.is_some_and(|metric| metric.is_absolute) {
         true => state.group(key, service).map_or(0, |group| group.healthy()),
         false => 1,

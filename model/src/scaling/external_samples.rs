@@ -1,4 +1,5 @@
-//! When the external metric of a service had values.
+//! Records when the leader read the external metric of a service, to detect gaps. The external
+//! metric is a number that the app provides for autoscaling, such as the length of a queue.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ pub(super) struct ExternalSamples {
 }
 
 impl ExternalSamples {
-    /// Notes a sample, and returns the start of the time that it covers.
+    /// Records a sample, and returns the start of the time that it covers.
     pub(super) fn record(&mut self, at: Time) -> Time {
         let from = self.last.filter(|last| *last <= at && self.is_fresh(at));
         if from.is_none() {

@@ -176,7 +176,7 @@ impl Policy {
     /// Returns the policy of a service: the targets in its manifest, or else the environment's
     /// policy.
     #[must_use]
-    pub fn of(autoscaling: &Autoscaling, own: &Targets) -> Self {
+    pub fn of(autoscaling: &Autoscaling, manifest_targets: &Targets) -> Self {
         let Targets {
             cpu_percent,
             memory_percent,
@@ -184,8 +184,8 @@ impl Policy {
             concurrency,
             external,
             cooldown,
-        } = *own;
-        if own.any() {
+        } = *manifest_targets;
+        if manifest_targets.any() {
             return Self::Target(Target {
                 cpu_percent,
                 memory_percent,

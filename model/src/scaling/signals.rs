@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use self::sample::{Sample, between};
+use self::sample::{Sample, usage_between};
 use super::{ServiceSignals, Totals, window::CONNECT_TIME};
 use crate::{
     State, Time,
@@ -75,7 +75,7 @@ pub struct Signals {
     /// The services with new samples since the last snapshot.
     updated: OrdSet<u32>,
     /// In a snapshot: the services that the plan must evaluate.
-    due: OrdSet<u32>,
+    to_evaluate: OrdSet<u32>,
     last_snapshot: Time,
     /// The position of the periodic sweep over all services.
     cursor: u32,
@@ -146,10 +146,10 @@ impl Signals {
             // Once `ready` is set, it stays set, which saves a lookup in the state.
             ready: before.is_some_and(|before| before.ready) || is_ready(state, usage.frontend),
         };
-        let Some(known) = self.services.get_mut(&service) else {
+        let Some(entry) = self.services.get_mut(&service) else {
             return;
         };
-        let signals = Arc::make_mut(&mut known.signals);
+        let signals = Arc::make_mut(&mut entry.signals);
         match before {
             None => {
                 // The first sample of a frontend that has long been healthy indicates a gap.
@@ -167,7 +167,7 @@ impl Signals {
             }
             // A repeated sample does not count as a fresh report.
             Some(before) if before.is_repeated_by(&sample) => return,
-            Some(before) => match between(&before, &sample) {
+            Some(before) => match usage_between(&before, &sample) {
                 // CPU use during startup is not load. Counting it would start even more frontends.
                 Some((from, _)) if !before.ready => signals.mark_usage_reported(from),
                 Some((from, totals)) => {
@@ -208,18 +208,18 @@ impl Signals {
         };
         let elapsed = at.since(from).0;
         for report in reports {
-            let known = self.frontends.get(&report.frontend);
-            let service = match known {
+            let last_sample = self.frontends.get(&report.frontend);
+            let service = match last_sample {
                 Some(sample) => sample.service,
                 None => match self.service_of(state, None, report.frontend) {
                     Some(service) => service,
                     None => continue,
                 },
             };
-            let Some(known) = self.services.get_mut(&service) else {
+            let Some(entry) = self.services.get_mut(&service) else {
                 continue;
             };
-            let signals = Arc::make_mut(&mut known.signals);
+            let signals = Arc::make_mut(&mut entry.signals);
             let totals = Totals {
                 requests: report.requests,
                 errors: report
@@ -252,8 +252,8 @@ impl Signals {
         }
     }
 
-    /// Records a gap in the traffic reports before `at`, which prevents scaling down until it has
-    /// left the windows. The counts of other ingresses are kept.
+    /// Records a gap in the traffic reports before `at`, which prevents scaling down until the gap
+    /// has left the windows. The counts of other ingresses are kept.
     fn mark_traffic_missing(&mut self, at: Time) {
         let first = *self.first_traffic.get_or_insert(at);
         if at.since(first) <= CONNECT_TIME {
@@ -274,7 +274,7 @@ impl Signals {
     ) -> Option<u32> {
         let frontend = state.frontends.get(&frontend)?;
         let wrong_node = node.is_some_and(|node| node != frontend.node);
-        if wrong_node || !is_elastic(state, &frontend.loaded, &frontend.service) {
+        if wrong_node || !is_autoscaled(state, &frontend.loaded, &frontend.service) {
             return None;
         }
         let key = (frontend.loaded.clone(), frontend.service.clone());
@@ -300,7 +300,7 @@ impl Signals {
         for frontend in frontends {
             self.frontends.remove(&frontend);
         }
-        let is_gone = |(loaded, service): &ServiceKey| !is_elastic(state, loaded, service);
+        let is_gone = |(loaded, service): &ServiceKey| !is_autoscaled(state, loaded, service);
         let services: Vec<ServiceKey> = self
             .numbers
             .keys()
@@ -311,7 +311,7 @@ impl Signals {
             if let Some(number) = self.numbers.remove(&service) {
                 self.services.remove(&number);
                 self.updated.remove(&number);
-                self.due.remove(&number);
+                self.to_evaluate.remove(&number);
             }
         }
         let nodes: Vec<(NodeId, u64)> = self.ingresses.keys().copied().collect();
@@ -329,10 +329,10 @@ impl Signals {
     }
 
     /// Returns a snapshot for a plan at `now`, and clears the list of updated services. The
-    /// snapshot's [`Self::due`] has those services and the next ones of a sweep that visits every
-    /// service once per [`SWEEP_INTERVAL`].
+    /// snapshot's [`Self::services_to_evaluate`] are those services and the next ones of a sweep
+    /// that visits every service once per [`SWEEP_INTERVAL`].
     pub fn snapshot(&mut self, now: Time) -> Self {
-        let mut due = std::mem::take(&mut self.updated);
+        let mut to_evaluate = std::mem::take(&mut self.updated);
         let elapsed = now.since(self.last_snapshot).0.min(SWEEP_INTERVAL.0);
         let share = (self.services.len() as u64 * elapsed).div_ceil(SWEEP_INTERVAL.0);
         for _ in 0..share {
@@ -341,12 +341,12 @@ impl Signals {
             else {
                 break;
             };
-            due.insert(*number);
+            to_evaluate.insert(*number);
             self.cursor = number.wrapping_add(1);
         }
         self.last_snapshot = now;
         Self {
-            due,
+            to_evaluate,
             ..self.clone()
         }
     }
@@ -359,7 +359,7 @@ impl Signals {
 
     /// Returns the services to evaluate, in the order of their first sample.
     pub fn services_to_evaluate(&self) -> impl Iterator<Item = (&ServiceKey, &ServiceSignals)> {
-        self.due
+        self.to_evaluate
             .iter()
             .filter_map(|number| self.services.get(number))
             .map(|service| (&*service.key, &*service.signals))
@@ -428,7 +428,7 @@ impl Signals {
 
 /// Whether a service exists and can be autoscaled. Samples of other services are ignored, so they
 /// never wake the planner.
-fn is_elastic(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
+fn is_autoscaled(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
     let loaded = state.loaded.get(key);
     let settings = state.environments.get(&key.environment);
     loaded.zip(settings).is_some_and(|(loaded, environment)| {

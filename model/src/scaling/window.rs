@@ -67,8 +67,10 @@ impl Totals {
 /// The windows of one service: one minute at a resolution of 1 s, and six minutes at 10 s.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceSignals {
-    seconds: Ring,
-    tens: Ring,
+    /// Buckets of 1 s.
+    fine: Ring,
+    /// Buckets of 10 s.
+    coarse: Ring,
     /// The time of the first usage sample.
     first_usage: Option<Time>,
     /// The time since which no usage sample is missing.
@@ -78,19 +80,19 @@ pub struct ServiceSignals {
 }
 
 const SECOND: u64 = 1000;
-const TEN: u64 = 10 * SECOND;
+const TEN_SECONDS: u64 = 10 * SECOND;
 /// All sources should have reported within this time after the first one. Earlier gaps are ignored.
 pub(super) const CONNECT_TIME: Millis = Millis::seconds(10);
 /// The numbers of 1 s and 10 s buckets: one more than the windows need, because the current bucket
 /// is incomplete and not read.
-const SECONDS: usize = 61;
-const TENS: usize = 37;
+const FINE_BUCKETS: usize = 61;
+const COARSE_BUCKETS: usize = 37;
 
 impl Default for ServiceSignals {
     fn default() -> Self {
         Self {
-            seconds: Ring::new(SECOND, SECONDS),
-            tens: Ring::new(TEN, TENS),
+            fine: Ring::new(SECOND, FINE_BUCKETS),
+            coarse: Ring::new(TEN_SECONDS, COARSE_BUCKETS),
             first_usage: None,
             usage_complete_since: None,
             latency: Latency::default(),
@@ -101,12 +103,12 @@ impl Default for ServiceSignals {
 
 impl ServiceSignals {
     /// How far back the windows reach.
-    pub const RETENTION: Millis = Millis((TENS as u64 - 1) * TEN);
+    pub const RETENTION: Millis = Millis((COARSE_BUCKETS as u64 - 1) * TEN_SECONDS);
 
     /// Adds totals, spread evenly from `from` to `to`. A time long before the newest bucket means
     /// that the clock was set back, and clears all data.
     pub fn add(&mut self, from: Time, to: Time, totals: &Totals) {
-        if self.seconds.is_long_before(to) {
+        if self.fine.is_long_before(to) {
             *self = Self::default();
         }
         let from = Time(from.0.min(to.0));
@@ -140,8 +142,8 @@ impl ServiceSignals {
     }
 
     fn put(&mut self, at: Time, totals: &Totals) {
-        self.seconds.put(at, totals);
-        self.tens.put(at, totals);
+        self.fine.put(at, totals);
+        self.coarse.put(at, totals);
     }
 
     /// Starts the windows at `at` if this is the first sample.
@@ -150,8 +152,8 @@ impl ServiceSignals {
         self.usage_complete_since.get_or_insert(at);
     }
 
-    /// Records a gap in the usage samples before `at`, which prevents scaling down until it has
-    /// left the windows.
+    /// Records a gap in the usage samples before `at`, which prevents scaling down until the gap
+    /// has left the windows.
     pub fn mark_usage_missing(&mut self, at: Time) {
         let first = *self.first_usage.get_or_insert(at);
         if at.since(first) <= CONNECT_TIME {
@@ -160,7 +162,7 @@ impl ServiceSignals {
             self.first_usage = Some(first.max(at));
         }
         self.usage_complete_since =
-            Some(self.usage_complete_since.map_or(at, |whole| whole.max(at)));
+            Some(self.usage_complete_since.map_or(at, |since| since.max(at)));
     }
 
     /// Returns the time of the first usage sample, and the time since which none is missing.
@@ -185,10 +187,10 @@ impl ServiceSignals {
     /// up to one minute, and 10 s beyond.
     #[must_use]
     pub fn over(&self, window: Millis, now: Time) -> Totals {
-        if window.0 <= (SECONDS as u64 - 1) * SECOND {
-            self.seconds.sum(window, now)
+        if window.0 <= (FINE_BUCKETS as u64 - 1) * SECOND {
+            self.fine.sum(window, now)
         } else {
-            self.tens.sum(window, now)
+            self.coarse.sum(window, now)
         }
     }
 
@@ -204,24 +206,24 @@ impl ServiceSignals {
     ) -> (u64, u64) {
         let within = Millis(within.0.saturating_add(slow.0).min(Self::RETENTION.0));
         (
-            self.tens.peak(slow, within, now, &amount),
-            self.seconds.peak(fast, slow, now, &amount),
+            self.coarse.peak(slow, within, now, &amount),
+            self.fine.peak(fast, slow, now, &amount),
         )
     }
 
     /// Returns the complete 10 s buckets with their start times, oldest first.
     pub fn history(&self, now: Time) -> impl Iterator<Item = (Time, Totals)> + '_ {
-        let last = now.0 / TEN;
-        (last.saturating_sub(TENS as u64 - 1)..last)
-            .map(|number| (Time(number * TEN), self.tens.at(number)))
+        let last = now.0 / TEN_SECONDS;
+        (last.saturating_sub(COARSE_BUCKETS as u64 - 1)..last)
+            .map(|number| (Time(number * TEN_SECONDS), self.coarse.at(number)))
     }
 
     /// Returns the sum of `self` and `other`, to combine the two releases of a rolling update.
     #[must_use]
     pub fn with(&self, other: &Self) -> Self {
         let mut sum = self.clone();
-        sum.seconds.merge(&other.seconds);
-        sum.tens.merge(&other.tens);
+        sum.fine.merge(&other.fine);
+        sum.coarse.merge(&other.coarse);
         // A release without samples has no ready frontends, so the times of the other release
         // apply.
         sum.first_usage = earliest(self.first_usage, other.first_usage);
@@ -235,8 +237,9 @@ impl ServiceSignals {
     #[must_use]
     pub fn size(&self) -> usize {
         size_of::<Self>()
-            + (self.seconds.buckets.capacity() + self.tens.buckets.capacity()) * size_of::<Totals>()
-            + (self.latency.current.capacity() + self.latency.before.capacity()) * size_of::<u32>()
+            + (self.fine.buckets.capacity() + self.coarse.buckets.capacity()) * size_of::<Totals>()
+            + (self.latency.current.capacity() + self.latency.previous.capacity())
+                * size_of::<u32>()
     }
 }
 
@@ -262,7 +265,7 @@ impl Ring {
         }
     }
 
-    fn slot(&self, number: u64) -> usize {
+    fn index(&self, number: u64) -> usize {
         (number % self.buckets.len() as u64) as usize
     }
 
@@ -276,21 +279,21 @@ impl Ring {
         if number > self.newest {
             let passed = (number - self.newest).min(self.buckets.len() as u64);
             for offset in 0..passed {
-                let slot = self.slot(number - offset);
-                self.buckets[slot] = Totals::default();
+                let index = self.index(number - offset);
+                self.buckets[index] = Totals::default();
             }
             self.newest = number;
         }
         if self.newest - number < self.buckets.len() as u64 {
-            let slot = self.slot(number);
-            self.buckets[slot].add(totals);
+            let index = self.index(number);
+            self.buckets[index].add(totals);
         }
     }
 
     fn at(&self, number: u64) -> Totals {
         let retained = number <= self.newest && self.newest - number < self.buckets.len() as u64;
         if retained {
-            self.buckets[self.slot(number)]
+            self.buckets[self.index(number)]
         } else {
             Totals::default()
         }
@@ -343,7 +346,7 @@ const STALE_BUCKETS: u64 = 10;
 struct Latency {
     minute: u64,
     current: Vec<u32>,
-    before: Vec<u32>,
+    previous: Vec<u32>,
 }
 
 const MINUTE: u64 = 60 * SECOND;
@@ -354,7 +357,7 @@ impl Latency {
         let minute = at.0 / MINUTE;
         if minute != self.minute {
             let current = std::mem::take(&mut self.current);
-            self.before = if self.minute + 1 == minute {
+            self.previous = if self.minute + 1 == minute {
                 current
             } else {
                 Vec::new()
@@ -384,7 +387,7 @@ impl Latency {
     fn quantile(&self, now: Time, percent: u64) -> Option<u64> {
         let minute = now.0 / MINUTE;
         let histograms: &[&[u32]] = match minute.checked_sub(self.minute) {
-            Some(0) => &[&self.current, &self.before],
+            Some(0) => &[&self.current, &self.previous],
             Some(1) => &[&self.current],
             _ => &[],
         };

@@ -209,6 +209,8 @@ fn joint_consensus_is_completed() {
     assert_eq!(changes, ["SetVoters({NodeId(1), NodeId(2), NodeId(3)})"]);
 }
 
+/// Generates the zone, the vote setting, whether the node is draining, leaving and unreachable, and
+/// how many log entries it is behind.
 fn any_node() -> impl Strategy<Value = (u8, u8, bool, bool, bool, u64)> {
     let rarely = || proptest::bool::weighted(0.2);
     (0..4_u8, 0..6_u8, rarely(), rarely(), rarely(), 0..200_u64)

@@ -21,7 +21,7 @@ pub struct Requested {
     pub gpus: u64,
 }
 
-/// Whether a node has enough of each for a request.
+/// Whether a node has enough CPU, memory and GPUs for a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fit {
     pub cpu: bool,
@@ -38,8 +38,8 @@ impl Fit {
 }
 
 impl Requested {
-    /// Returns the sum for the live frontends, active jobs and resources of a node. A resource keeps
-    /// its reservation between two processes.
+    /// Returns the sum for the live frontends, active jobs and resources of a node. A resource
+    /// keeps its reservation while its process is being restarted.
     #[must_use]
     pub fn on(state: &State, node: NodeId) -> Self {
         let mut sum = Self::default();

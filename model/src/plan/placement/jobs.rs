@@ -1,11 +1,12 @@
-//! Chooses the node for a job, with the filters of its service and two additional ones.
+//! Chooses the node for a job, with the filters of its service. In addition, the node must support
+//! jobs, and must be the node that the job names, if it names one.
 
 use std::{borrow::Cow, cmp::Reverse, collections::BTreeMap};
 
 use super::{
     Candidate, FILTERS, Tally, affinity,
     capacity::{Fit, Requested},
-    volumes::Needs,
+    volumes::VolumeNeeds,
 };
 use crate::{
     State, Time,
@@ -21,14 +22,14 @@ struct Requirements<'a> {
     job: &'a Job,
     service: Option<Service>,
     image: Option<&'a Image>,
-    needs: Needs<'a>,
+    needs: VolumeNeeds<'a>,
 }
 
 impl<'a> Requirements<'a> {
     fn of(state: &'a State, job: &'a Job) -> Self {
         let name = &job.spec.service;
         let manifest = job.manifest(state);
-        let needs = Needs::of(state, &job.spec.environment, manifest.as_deref(), name);
+        let needs = VolumeNeeds::of(state, &job.spec.environment, manifest.as_deref(), name);
         let mut service = manifest.and_then(|manifest| manifest.services.get(name).cloned());
         if let (Some(service), Some(labels)) = (&mut service, &job.spec.options.node_selector) {
             service.node_selector.clone_from(labels);
@@ -57,7 +58,7 @@ impl<'a> Requirements<'a> {
             service: self.service.as_ref(),
             images: self.image.as_slice(),
             fits,
-            occupied: false,
+            has_same_agent: false,
         };
         match FILTERS.iter().find(|(admits, _)| !admits(&candidate)) {
             Some((_, why)) => Some(why),

@@ -24,8 +24,8 @@ fn refusal(
     fits: impl FnOnce() -> Fit,
     now: Time,
 ) -> Option<&'static str> {
-    // There is no alternative to the node with the data, so it may be draining or quarantined. The
-    // requests of the resource are already reserved there.
+    // There is no alternative to the node with the data, so accept that node even if it is draining
+    // or quarantined. The requests of the resource are already reserved there.
     match resource.data_node(state) {
         Some(id) if id != node.id => return Some("do not have its data"),
         Some(_) => return (node.lease != Lease::Ready).then_some("do not respond"),
@@ -41,7 +41,7 @@ fn refusal(
             true => Fit::ALL,
             false => fits(),
         },
-        occupied: false,
+        has_same_agent: false,
     };
     if let Some((_, why)) = FILTERS.iter().find(|(admits, _)| !admits(&candidate)) {
         return Some(why);
@@ -79,7 +79,8 @@ impl Tally<'_> {
                 Some(why) => *refused.entry(why).or_insert(0) += 1,
                 None => candidates.push((
                     self.full_disks.contains(&node.id),
-                    // Its last node keeps its address unchanged.
+                    // Prefer the previous node, so that the address of the resource does not
+                    // change.
                     resource.node != Some(node.id),
                     self.state.resources_on(node.id).count(),
                     self.total.get(&node.id).copied(),

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// What the mounts of a service require of a node.
-pub(super) struct Needs<'a> {
+pub(super) struct VolumeNeeds<'a> {
     state: &'a State,
     has_mounts: bool,
     has_host_path: bool,
@@ -22,7 +22,7 @@ pub(super) struct Needs<'a> {
     needs_nfs: bool,
 }
 
-impl<'a> Needs<'a> {
+impl<'a> VolumeNeeds<'a> {
     pub(super) fn of(
         state: &'a State,
         key: &EnvironmentKey,
@@ -49,20 +49,21 @@ impl<'a> Needs<'a> {
             }
         }
         if creates_local {
-            let companion = companion(state, key, manifest, service);
-            needs.required.extend(companion);
+            let colocated = colocated_volume(state, key, manifest, service);
+            needs.required.extend(colocated);
         }
         needs
     }
 
     /// Returns why a worker cannot run the service, in the words of a [`crate::report::Refusal`].
-    /// Other nodes are left to the general filters.
+    /// Returns `None` for a node that is not a worker or has never connected, because the general
+    /// filters reject it.
     pub(super) fn refusal(&self, node: &Node) -> Option<Cow<'static, str>> {
         if !self.has_mounts || !node.has(Role::Worker) || node.lease == Lease::New {
             return None;
         }
         let mut required = self.required.iter();
-        if let Some(why) = required.find_map(|volume| self.unreachable(volume, node)) {
+        if let Some(why) = required.find_map(|volume| self.mount_refusal(volume, node)) {
             return Some(why.into());
         }
         let has_nfs = || node.supports(NFS_CLIENT_CAPABILITY) && nfs_server(self.state).is_some();
@@ -78,22 +79,23 @@ impl<'a> Needs<'a> {
         Some(why.into())
     }
 
-    fn unreachable(&self, volume: &Volume, node: &Node) -> Option<String> {
-        let (name, on) = (&volume.name, &volume.node_name);
-        let is_served = self.state.export_directory(volume).is_some();
+    fn mount_refusal(&self, volume: &Volume, node: &Node) -> Option<String> {
+        let (name, node_name) = (&volume.name, &volume.node_name);
+        let is_exported = self.state.export_directory(volume).is_some();
         if let Some(outage) = self.state.volume_outage(volume) {
-            // The general filters report that its own node does not respond.
+            // For the node that has the volume, the general filters report that it does not
+            // respond.
             let why = format!("do not have volume {name} (it {outage})");
             (volume.node != Some(node.id)).then_some(why)
-        } else if is_served {
-            let why = format!("have no NFS client to mount volume {name} from node {on}");
+        } else if is_exported {
+            let why = format!("have no NFS client to mount volume {name} from node {node_name}");
             (!node.supports(NFS_CLIENT_CAPABILITY)).then_some(why)
         } else if volume.nfs_directory.is_some() {
             Some(format!(
-                "cannot mount volume {name} (the NFS server of node {on} is not running)"
+                "cannot mount volume {name} (the NFS server of node {node_name} is not running)"
             ))
         } else {
-            let why = format!("do not have volume {name} (it is on node {on})");
+            let why = format!("do not have volume {name} (it is on node {node_name})");
             (volume.node != Some(node.id)).then_some(why)
         }
     }
@@ -118,21 +120,22 @@ pub(crate) fn ties_to_node(state: &State, key: &EnvironmentKey, name: &str, kind
     }
 }
 
-/// Returns an existing volume that the new volumes of a service must be next to, because a chain of
-/// services uses them together. Otherwise a service with both could run nowhere.
-fn companion<'a>(
+/// Returns an existing volume on whose node the new volumes of a service must be created. Two
+/// volumes must share a node if one service mounts both, because that service could otherwise run
+/// nowhere. This rule is applied transitively.
+fn colocated_volume<'a>(
     state: &'a State,
     key: &EnvironmentKey,
     manifest: &Manifest,
     service: &Service,
 ) -> Option<&'a Volume> {
-    let tied = |service| -> BTreeSet<&str> {
+    let node_local_volumes = |service| -> BTreeSet<&str> {
         let volumes = Service::volumes(service);
         let volumes = volumes.filter(|(name, kind)| ties_to_node(state, key, name, *kind));
         volumes.map(|(name, _)| name).collect()
     };
-    let mut others: Vec<_> = manifest.services.values().map(tied).collect();
-    let mut group = tied(service);
+    let mut others: Vec<_> = manifest.services.values().map(node_local_volumes).collect();
+    let mut group = node_local_volumes(service);
     loop {
         if let Some(volume) = group.iter().find_map(|name| state.named_volume(key, name)) {
             return Some(volume);

@@ -48,7 +48,7 @@ impl Bounds {
     }
 
     /// Returns how many frontends must be healthy before another old one may stop.
-    pub(super) fn floor(self) -> u32 {
+    pub(super) fn min_healthy(self) -> u32 {
         if self.maximum > self.count {
             self.count
         } else {

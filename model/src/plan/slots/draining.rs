@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Stops the frontends that remain after the deadline of a drain, even without a replacement.
-pub(super) fn force(state: &State, draft: &mut Draft) {
+pub(super) fn enforce_deadlines(state: &State, draft: &mut Draft) {
     for node in state.nodes.values().filter(|node| node.draining) {
         if !node.drain_is_forced(draft.now) {
             node.drain_until
@@ -35,7 +35,11 @@ pub(super) fn force(state: &State, draft: &mut Draft) {
 
 /// Stops the agents of a draining node once nothing else runs there, because other frontends may
 /// need them. Returns the number of healthy agents on draining nodes.
-pub(super) fn agents(reconciler: &Reconciler<'_>, service: &ServiceName, draft: &mut Draft) -> u32 {
+pub(super) fn stop_agents(
+    reconciler: &Reconciler<'_>,
+    service: &ServiceName,
+    draft: &mut Draft,
+) -> u32 {
     let state = reconciler.state;
     let is_agent = |frontend: &Frontend| {
         let loaded = state.loaded.get(&frontend.loaded);
@@ -63,8 +67,8 @@ pub(super) fn agents(reconciler: &Reconciler<'_>, service: &ServiceName, draft: 
 }
 
 /// Stops a singleton on a draining node if another node can take its replacement. Returns whether
-/// the slot still has a live frontend, which blocks placement.
-pub(super) fn one_at_a_time(
+/// the slot (numbered position of the service) still has a live frontend, which blocks placement.
+pub(super) fn stop_singleton(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,
     slot: u32,

@@ -34,7 +34,7 @@ pub(super) fn current_slot(
     };
     let mut slots = group
         .slots()
-        .take_while(|slot| *slot <= reconciler.wanted(service))
+        .take_while(|slot| *slot <= reconciler.desired_count(service))
         .filter(outdated);
     let stop_first = placement::stops_first(reconciler.state, reconciler.key, service);
     let slot = if stop_first {
@@ -111,11 +111,11 @@ fn is_replacing(
         .frontends_of(reconciler.key)
         .filter(|f| f.service == *service && f.observed.phase != Phase::Lost);
     // An empty slot that no node can fill does not block the restart.
-    let to_fill = || {
-        !group.vacant(reconciler.wanted(service)).is_empty()
+    let has_slot_to_fill = || {
+        !group.vacant(reconciler.desired_count(service)).is_empty()
             && refusals_without(reconciler, service, &[], now).is_empty()
     };
-    frontends.any(in_progress) || to_fill()
+    frontends.any(in_progress) || has_slot_to_fill()
 }
 
 /// Returns why no node would accept another frontend even after `stopped` have stopped.

@@ -6,7 +6,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-use super::{Draft, Reconciler, backoff_ended, forget, shut_down};
+use super::{Draft, Reconciler, backoff_ended, remove_from_state, shut_down};
 use crate::{frontend::Frontend, ids::ServiceName, plan::placement, state::Group};
 
 /// Stops surplus frontends, and returns the slots to fill if too few remain.
@@ -16,32 +16,32 @@ pub(super) fn plan(
     draft: &mut Draft,
 ) -> Vec<u32> {
     let Some(group) = reconciler.state.group(reconciler.key, service) else {
-        return refill(reconciler, service, &Group::default(), draft);
+        return slots_to_fill(reconciler, service, &Group::default(), draft);
     };
-    let wanted = reconciler.wanted(service);
+    let desired = reconciler.desired_count(service);
     let capacity = trim_not_healthy(
         reconciler,
         group,
-        wanted.saturating_sub(group.healthy()),
+        desired.saturating_sub(group.healthy()),
         draft,
     );
     for frontend in surplus(
         reconciler,
         service,
         group,
-        group.healthy().saturating_sub(wanted),
+        group.healthy().saturating_sub(desired),
     ) {
-        replace(frontend, draft);
+        shut_down_replaced(frontend, draft);
     }
     if capacity == 0 {
         return Vec::new();
     }
-    let mut missing = refill(reconciler, service, group, draft);
+    let mut missing = slots_to_fill(reconciler, service, group, draft);
     missing.truncate(capacity as usize);
     missing
 }
 
-fn replace(frontend: &Frontend, draft: &mut Draft) {
+fn shut_down_replaced(frontend: &Frontend, draft: &mut Draft) {
     shut_down(frontend, "replaced by another release", draft);
 }
 
@@ -57,7 +57,7 @@ fn trim_not_healthy(
     let not_healthy = group.not_healthy();
     for frontend in not_healthy.filter_map(|id| reconciler.state.frontends.get(&id)) {
         if frontend.observed.phase.has_ended() {
-            forget(frontend, draft);
+            remove_from_state(frontend, draft);
         } else {
             remaining.push(frontend);
         }
@@ -68,7 +68,7 @@ fn trim_not_healthy(
     });
     let leaving = remaining.split_off(remaining.len().min(capacity as usize));
     for frontend in leaving {
-        replace(frontend, draft);
+        shut_down_replaced(frontend, draft);
     }
     capacity - remaining.len() as u32
 }
@@ -83,7 +83,7 @@ fn surplus<'a>(
     if count == 0 {
         return Vec::new();
     }
-    let drained: BTreeSet<u32> = reconciler.on_drained_nodes(service).collect();
+    let drained: BTreeSet<u32> = reconciler.slots_on_draining_nodes(service).collect();
     let others = group.slots().rev().filter(|slot| !drained.contains(slot));
     let mut leaving = Vec::new();
     for slot in drained.iter().copied().chain(others) {
@@ -99,14 +99,14 @@ fn surplus<'a>(
     leaving
 }
 
-fn refill(
+fn slots_to_fill(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,
     group: &Group,
     draft: &mut Draft,
 ) -> Vec<u32> {
     group
-        .vacant(reconciler.wanted(service))
+        .vacant(reconciler.desired_count(service))
         .into_iter()
         .filter(|slot| {
             !placement::singleton_is_live(reconciler.state, reconciler.key, service, *slot)

@@ -1,5 +1,7 @@
 //! The `step` policy: adds or removes frontends at fixed rates when CPU use crosses a threshold,
 //! with a minimum time between changes (the grace period).
+//!
+//! A [`Hold`] is a reason to leave the count unchanged.
 
 use super::{Decision, DecisionInput, Hold};
 use crate::{
@@ -10,16 +12,16 @@ use crate::{
 pub(super) fn decide(input: &DecisionInput<'_>, step: &Step) -> Decision {
     let now = input.now;
     let desired = input.desired;
-    let up = {
+    let up_mean = {
         // Frontends that are starting or have no report count as idle.
         let starting = desired.saturating_sub(input.ready);
         let idle = u64::from(input.unreported()) + u64::from(starting);
         mean(input, Step::UP_WINDOW, idle)
     };
-    let down = mean(input, Step::DOWN_WINDOW, 0);
+    let down_mean = mean(input, Step::DOWN_WINDOW, 0);
     let share = u64::from(desired) * u64::from(step.add_percent) / 100;
-    let more = desired.saturating_add(u32::try_from(share.max(1)).unwrap_or(u32::MAX));
-    let fewer = desired.saturating_sub(step.remove);
+    let increased = desired.saturating_add(u32::try_from(share.max(1)).unwrap_or(u32::MAX));
+    let decreased = desired.saturating_sub(step.remove);
     let reading = |window, value, percent: u32, needed| Reading {
         signal: Signal::Cpu,
         window,
@@ -32,39 +34,49 @@ pub(super) fn decide(input: &DecisionInput<'_>, step: &Step) -> Decision {
         let remaining = Millis(window.0.saturating_sub(age.0));
         (remaining.0 > 0).then_some(Hold::Filling { remaining })
     };
-    if let Some(up) = up
-        && up > u64::from(step.up_percent) * 1000
+    if let Some(up_mean) = up_mean
+        && up_mean > u64::from(step.up_percent) * 1000
     {
-        let readings = vec![reading(Step::UP_WINDOW, up, step.up_percent, more)];
-        let obstacle = filling_hold(Step::UP_WINDOW).or_else(|| {
+        let readings = vec![reading(
+            Step::UP_WINDOW,
+            up_mean,
+            step.up_percent,
+            increased,
+        )];
+        let blocking_hold = filling_hold(Step::UP_WINDOW).or_else(|| {
             // At the maximum, report the maximum instead of the grace period, because waiting would
             // not help.
             let can_grow = input.limits().max > desired;
             input
-                .waiting_for(input.history.changed(), step.grace)
+                .hold_until_elapsed(input.history.changed(), step.grace)
                 .filter(|_| can_grow)
         });
-        return match obstacle {
+        return match blocking_hold {
             Some(hold) => input.hold(hold, readings),
-            None => input.grow(more, readings),
+            None => input.grow(increased, readings),
         };
     }
-    let readings: Vec<Reading> = up
-        .map(|up| reading(Step::UP_WINDOW, up, step.up_percent, desired))
+    let readings: Vec<Reading> = up_mean
+        .map(|up_mean| reading(Step::UP_WINDOW, up_mean, step.up_percent, desired))
         .into_iter()
         .collect();
-    if let Some(down) = down
-        && down < u64::from(step.down_percent) * 1000
+    if let Some(down_mean) = down_mean
+        && down_mean < u64::from(step.down_percent) * 1000
         && desired > input.lowest()
         && step.remove > 0
     {
-        let readings = vec![reading(Step::DOWN_WINDOW, down, step.down_percent, fewer)];
-        let obstacle = input
+        let readings = vec![reading(
+            Step::DOWN_WINDOW,
+            down_mean,
+            step.down_percent,
+            decreased,
+        )];
+        let blocking_hold = input
             .usage_hold(Step::DOWN_WINDOW)
-            .or_else(|| input.waiting_for(input.history.changed(), step.grace));
-        return match obstacle {
+            .or_else(|| input.hold_until_elapsed(input.history.changed(), step.grace));
+        return match blocking_hold {
             Some(hold) => input.hold(hold, readings),
-            None => input.shrink(fewer, readings),
+            None => input.shrink(decreased, readings),
         };
     }
     match input.usage_hold(Step::UP_WINDOW) {

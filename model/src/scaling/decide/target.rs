@@ -29,19 +29,19 @@ pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
         return input.hold(Hold::NoTarget, Vec::new());
     }
     let desired = input.desired;
-    let now: Vec<(Reading, bool)> = signals
+    let current: Vec<(Reading, bool)> = signals
         .iter()
-        .filter_map(|signal| signal.now(input))
+        .filter_map(|signal| signal.current_reading(input))
         .collect();
-    let highest = now
+    let highest = current
         .iter()
-        .filter(|(_, over)| *over)
+        .filter(|(_, exceeds_tolerance)| *exceeds_tolerance)
         .map(|(r, _)| r.desired)
         .max();
     let readings =
-        |now: Vec<(Reading, bool)>| now.into_iter().map(|(reading, _)| reading).collect();
+        |current: Vec<(Reading, bool)>| current.into_iter().map(|(reading, _)| reading).collect();
     if let Some(highest) = highest.filter(|highest| *highest > desired) {
-        return input.grow(highest, readings(now));
+        return input.grow(highest, readings(current));
     }
     let lookback = target.lookback();
     let incomplete = signals
@@ -57,29 +57,31 @@ pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
         .max()
         .unwrap_or(0);
     // Do not scale down within the tolerance.
-    let below_tolerance = peaks
-        .iter()
-        .all(|peak| percent(peak.value, peak.limit, desired) < u128::from(100 - TOLERANCE_PERCENT));
+    let below_tolerance = peaks.iter().all(|peak| {
+        load_percent(peak.value, peak.limit, desired) < u128::from(100 - TOLERANCE_PERCENT)
+    });
     if needed < desired && below_tolerance && desired > input.lowest() {
         // Keep an increase for the cooldown, whichever window caused it.
         let increased = input.history.manually_set_at.max(input.history.grew);
-        let cooldown_hold = input.waiting_for(increased, target.cooldown).or_else(|| {
-            let exceeds_lookback = target.cooldown > lookback;
-            let since = input.history.changed().filter(|_| exceeds_lookback);
-            input.waiting_for(since, target.cooldown)
-        });
+        let cooldown_hold = input
+            .hold_until_elapsed(increased, target.cooldown)
+            .or_else(|| {
+                let exceeds_lookback = target.cooldown > lookback;
+                let since = input.history.changed().filter(|_| exceeds_lookback);
+                input.hold_until_elapsed(since, target.cooldown)
+            });
         return match incomplete.or(cooldown_hold) {
             Some(hold) => input.hold(hold, peaks),
             None => input.shrink(needed, peaks),
         };
     }
     match incomplete {
-        // The count is at its minimum, so an unfilled window is not an obstacle.
-        Some(Hold::Filling { .. }) if desired <= input.lowest() && !now.is_empty() => {
-            input.hold(Hold::Steady, readings(now))
+        // The count is at its minimum, so an unfilled window prevents nothing and is not reported.
+        Some(Hold::Filling { .. }) if desired <= input.lowest() && !current.is_empty() => {
+            input.hold(Hold::Steady, readings(current))
         }
-        Some(hold) => input.hold(hold, readings(now)),
-        None => input.hold(Hold::Steady, readings(now)),
+        Some(hold) => input.hold(hold, readings(current)),
+        None => input.hold(Hold::Steady, readings(current)),
     }
 }
 
@@ -93,50 +95,50 @@ struct SignalTarget {
     signal: Signal,
     /// The target per frontend, in thousandths of the signal's unit; never 0.
     limit: u64,
-    scale: Scale,
+    unit_ratio: UnitRatio,
 }
 
 /// The numerator and denominator that convert an amount per millisecond to thousandths of the
 /// signal's unit.
 #[derive(Clone, Copy)]
-struct Scale(u128, u128);
+struct UnitRatio(u128, u128);
 
 impl SignalTarget {
     fn of(input: &DecisionInput<'_>, target: &Target, signal: Signal) -> Option<Self> {
-        let (limit, scale) = match signal {
+        let (limit, unit_ratio) = match signal {
             // usec / ms gives millicores.
             Signal::Cpu => {
                 let request = u128::from(input.size.cpu_millicores.max(1));
-                (target.cpu_percent?, Scale(100_000, request))
+                (target.cpu_percent?, UnitRatio(100_000, request))
             }
             Signal::Memory => {
                 let request = input.size.memory_bytes?.div_ceil(1024);
                 (
                     target.memory_percent?,
-                    Scale(100_000, u128::from(request.max(1))),
+                    UnitRatio(100_000, u128::from(request.max(1))),
                 )
             }
             // Converts requests per millisecond to thousandths per second.
-            Signal::Requests => (target.rps?, Scale(1_000_000, 1)),
-            Signal::InFlight => (target.concurrency?, Scale(1000, 1)),
+            Signal::Requests => (target.rps?, UnitRatio(1_000_000, 1)),
+            Signal::InFlight => (target.concurrency?, UnitRatio(1000, 1)),
             Signal::External => {
                 return Some(Self {
                     signal,
                     limit: target.external?.max(1),
-                    scale: Scale(1, 1),
+                    unit_ratio: UnitRatio(1, 1),
                 });
             }
         };
         Some(Self {
             signal,
             limit: u64::from(limit.max(1)) * 1000,
-            scale,
+            unit_ratio,
         })
     }
 
     /// Returns the current reading and whether it exceeds the tolerance; `None` until the fast
     /// window is filled.
-    fn now(&self, input: &DecisionInput<'_>) -> Option<(Reading, bool)> {
+    fn current_reading(&self, input: &DecisionInput<'_>) -> Option<(Reading, bool)> {
         let age = self.coverage(input).age(input.now);
         if age < Target::FAST_WINDOW {
             return None;
@@ -151,14 +153,14 @@ impl SignalTarget {
             .unwrap_or(fast);
         let ready = input.ready.max(1);
         let burst = fast.desired >= ready.saturating_mul(Target::BURST)
-            || self.signal == Signal::Cpu && fast.value >= saturated(ready)
+            || self.signal == Signal::Cpu && fast.value >= saturation_threshold(ready)
             || bursting(input);
         let reading = if burst && fast.desired > slow.desired {
             fast
         } else {
             slow
         };
-        let load = percent(reading.value, reading.limit, input.desired);
+        let load = load_percent(reading.value, reading.limit, input.desired);
         Some((reading, load > u128::from(100 + TOLERANCE_PERCENT)))
     }
 
@@ -229,7 +231,7 @@ impl SignalTarget {
     }
 
     fn reading(&self, window: Millis, amount: u64) -> Reading {
-        let Scale(numerator, denominator) = self.scale;
+        let UnitRatio(numerator, denominator) = self.unit_ratio;
         let value = u128::from(amount) * numerator / (denominator * u128::from(window.0.max(1)));
         let value = u64::try_from(value).unwrap_or(u64::MAX);
         let desired = u32::try_from(value.div_ceil(self.limit)).unwrap_or(u32::MAX);
@@ -287,7 +289,7 @@ fn unreported_ms(input: &DecisionInput<'_>, window: Millis, reported_ms: u64) ->
 }
 
 /// Returns the total CPU reading at which `ready` frontends are saturated.
-fn saturated(ready: u32) -> u64 {
+fn saturation_threshold(ready: u32) -> u64 {
     u64::from(ready) * u64::from(Target::SATURATED_PERCENT) * 1000
 }
 
@@ -304,6 +306,6 @@ fn bursting(input: &DecisionInput<'_>) -> bool {
 }
 
 /// Returns the load in percent of the capacity of `count` frontends at their target.
-fn percent(value: u64, limit: u64, count: u32) -> u128 {
+fn load_percent(value: u64, limit: u64, count: u32) -> u128 {
     u128::from(value) * 100 / (u128::from(limit) * u128::from(count)).max(1)
 }

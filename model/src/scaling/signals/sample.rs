@@ -1,4 +1,4 @@
-//! The usage counters of a frontend, and the checks that two of them are consistent.
+//! The usage counters of a frontend, and the checks that two samples are consistent.
 
 use crate::{Time, scaling::Totals, time::Millis};
 
@@ -16,15 +16,18 @@ const MAX_CORES: u64 = 4096;
 /// The last counters of a frontend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sample {
+    /// The number under which `Signals` stores the frontend's service.
     pub service: u32,
     pub processes: u32,
+    /// When the sample was taken, by the node's clock.
     pub sampled: Time,
+    /// When the leader received the sample.
     pub at: Time,
     pub cpu_usec: u64,
     /// The highest value of `cpu_usec` so far.
     pub max_usec: u64,
     pub memory_bytes: u64,
-    /// Whether it was ready when the sample was taken.
+    /// Whether the frontend was ready when the sample was taken.
     pub ready: bool,
 }
 
@@ -48,7 +51,7 @@ fn is_possible(cpu_usec: u64, elapsed: Millis) -> bool {
 
 /// Returns the start time and the usage of the interval between two samples; `None` if they are
 /// inconsistent.
-pub(super) fn between(before: &Sample, after: &Sample) -> Option<(Time, Totals)> {
+pub(super) fn usage_between(before: &Sample, after: &Sample) -> Option<(Time, Totals)> {
     let forward = after.sampled > before.sampled && after.at >= before.at;
     let cpu_usec = after.cpu_usec.checked_sub(before.cpu_usec)?;
     let elapsed = after.sampled.since(before.sampled);

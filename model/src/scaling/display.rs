@@ -1,6 +1,8 @@
 //! Formats decisions for events, `log view` and `env autoscaling describe`.
 //!
 //! `apply` stores [`Decision::line`] in events, so that text is part of the state hash.
+//!
+//! A [`Hold`] is a reason to leave the count unchanged.
 
 use std::fmt;
 
@@ -123,13 +125,13 @@ pub(super) struct Thousandths(pub(super) u64);
 
 impl fmt::Display for Thousandths {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (whole, remaining) = (self.0 / 1000, self.0 % 1000);
-        match remaining {
+        let (whole, fraction) = (self.0 / 1000, self.0 % 1000);
+        match fraction {
             0 => write!(f, "{whole}"),
             // Large values are rounded to integers.
-            _ if whole >= 100 => write!(f, "{}", whole + u64::from(remaining >= 500)),
+            _ if whole >= 100 => write!(f, "{}", whole + u64::from(fraction >= 500)),
             _ => {
-                let digits = format!("{remaining:03}");
+                let digits = format!("{fraction:03}");
                 write!(f, "{whole}.{}", digits.trim_end_matches('0'))
             }
         }

@@ -24,7 +24,7 @@ const KEEP_WARM: Millis = Millis::seconds(15 * 60);
 /// During a promotion, the frontends and metrics of both releases are combined, and the count is
 /// the promotion's target.
 #[derive(Clone, Debug)]
-pub(crate) struct Subject<'a> {
+pub(crate) struct AutoscaledService<'a> {
     /// The release to scale. During a promotion, it is the one that is taking over.
     pub key: LoadedKey,
     pub history: &'a ScalingHistory,
@@ -42,13 +42,13 @@ pub(crate) struct Subject<'a> {
 
 /// Why a service is not autoscaled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unscaled {
+pub(crate) enum SkipReason {
     /// The service no longer exists.
     Gone,
-    /// It is an agent, with one frontend per node.
+    /// It is an agent service, with one frontend per node.
     Agent,
     /// Its minimum equals its maximum.
-    Pinned,
+    FixedCount,
     /// Its release is being loaded, unloaded, or has failed.
     Status(&'static str),
     /// An activation is scaling its release to the count of the active one.
@@ -59,12 +59,12 @@ pub(crate) enum Unscaled {
     NoSamples,
 }
 
-impl fmt::Display for Unscaled {
+impl fmt::Display for SkipReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Gone => f.write_str("the service no longer exists"),
             Self::Agent => f.write_str("no change: an agent has one frontend per node"),
-            Self::Pinned => f.write_str("no change: the minimum equals the maximum"),
+            Self::FixedCount => f.write_str("no change: the minimum equals the maximum"),
             Self::Status(status) => write!(f, "no change: the release is {status}"),
             Self::WarmingUp => {
                 f.write_str("the release is being activated and gets the count of the active one")
@@ -75,7 +75,7 @@ impl fmt::Display for Unscaled {
     }
 }
 
-impl<'a> Subject<'a> {
+impl<'a> AutoscaledService<'a> {
     /// Collects the input for a service, or returns why it is not autoscaled.
     pub(crate) fn of(
         state: &'a State,
@@ -84,22 +84,22 @@ impl<'a> Subject<'a> {
         key: &LoadedKey,
         service: &ServiceName,
         now: Time,
-    ) -> Result<Self, Unscaled> {
-        let loaded = state.loaded.get(key).ok_or(Unscaled::Gone)?;
+    ) -> Result<Self, SkipReason> {
+        let loaded = state.loaded.get(key).ok_or(SkipReason::Gone)?;
         let environment = state.environments.get(&key.environment);
-        let settings = &environment.ok_or(Unscaled::Gone)?.settings;
+        let settings = &environment.ok_or(SkipReason::Gone)?.settings;
         let spec = loaded
             .manifest
             .services
             .get(service)
-            .ok_or(Unscaled::Gone)?;
-        let own_count = *loaded.desired.get(service).ok_or(Unscaled::Gone)?;
+            .ok_or(SkipReason::Gone)?;
+        let own_count = *loaded.desired.get(service).ok_or(SkipReason::Gone)?;
         let bounds = loaded.bounds(service, settings);
         if spec.agent {
-            return Err(Unscaled::Agent);
+            return Err(SkipReason::Agent);
         }
         if bounds.min >= bounds.max {
-            return Err(Unscaled::Pinned);
+            return Err(SkipReason::FixedCount);
         }
         let rollout = state.rollouts.get(&key.environment);
         let rollout = rollout.filter(|rollout| !rollout.phase.has_ended());
@@ -107,12 +107,12 @@ impl<'a> Subject<'a> {
         let other = match promotion {
             Some(promotion) => {
                 if promotion.shrinking_release() == Some(&key.release) {
-                    return Err(Unscaled::BeingReplaced);
+                    return Err(SkipReason::BeingReplaced);
                 }
                 other_key(promotion, key)
             }
             None => {
-                refuse_unless_settled(loaded)?;
+                check_status(loaded)?;
                 None
             }
         };
@@ -131,7 +131,7 @@ impl<'a> Subject<'a> {
                 (own_signals, other_signals) => own_signals.or(other_signals.map(Cow::Borrowed)),
             };
         }
-        let signals = signals.ok_or(Unscaled::NoSamples)?;
+        let signals = signals.ok_or(SkipReason::NoSamples)?;
         let history = loaded.scaling.get(service).unwrap_or(&EMPTY_HISTORY);
         let policy = policy_of(loaded, service, settings);
         Ok(Self {
@@ -143,10 +143,10 @@ impl<'a> Subject<'a> {
                 loaded.requests(service, settings),
                 loaded.limits(service, settings),
             ),
-            desired: desired.ok_or(Unscaled::Gone)?,
+            desired: desired.ok_or(SkipReason::Gone)?,
             ready: groups.iter().flatten().map(|group| group.healthy()).sum(),
-            frontends: frontends(state, observations, &groups, &signals, now),
-            ingresses: self::ingresses(observations, ingresses, now),
+            frontends: usage_coverage(state, observations, &groups, &signals, now),
+            ingresses: traffic_coverage(observations, ingresses, now),
             signals,
             gates: gates(loaded, history, rollout, &policy, now),
             now,
@@ -173,11 +173,11 @@ impl<'a> Subject<'a> {
 static EMPTY_HISTORY: std::sync::LazyLock<ScalingHistory> =
     std::sync::LazyLock::new(ScalingHistory::default);
 
-fn refuse_unless_settled(loaded: &Loaded) -> Result<(), Unscaled> {
+fn check_status(loaded: &Loaded) -> Result<(), SkipReason> {
     match loaded.status {
         LoadedStatus::Active | LoadedStatus::Running => Ok(()),
-        LoadedStatus::Activating => Err(Unscaled::WarmingUp),
-        _ => Err(Unscaled::Status(loaded.status.as_str())),
+        LoadedStatus::Activating => Err(SkipReason::WarmingUp),
+        _ => Err(SkipReason::Status(loaded.status.as_str())),
     }
 }
 
@@ -204,17 +204,17 @@ fn gates(
         let until = loaded.since.plus(policy.lookback());
         (until > now).then_some(Gate::RecentlyActivated { until })
     } else {
-        let set = history
+        let count_set_at = history
             .manually_set_at
             .map_or(loaded.since, |set| set.max(loaded.since));
-        let until = set.plus(KEEP_WARM);
+        let until = count_set_at.plus(KEEP_WARM);
         (until > now).then_some(Gate::Warm { until })
     };
     Gates { shrink: gate }
 }
 
 /// Returns the coverage of the usage reports for the ready frontends.
-fn frontends(
+fn usage_coverage(
     state: &State,
     observations: &Observations,
     groups: &[Option<&Group>],
@@ -241,7 +241,7 @@ fn frontends(
 }
 
 /// Returns the coverage of the traffic reports of the ingresses that may send requests.
-fn ingresses(observations: &Observations, ingresses: &Ingresses<'_>, now: Time) -> Coverage {
+fn traffic_coverage(observations: &Observations, ingresses: &Ingresses<'_>, now: Time) -> Coverage {
     let mut expected: Vec<NodeId> = ingresses.expected().collect();
     expected.dedup();
     let fresh = expected

@@ -28,13 +28,13 @@ pub struct Api {
 
 impl Api {
     /// Connects on first use, so the node does not have to be running yet.
-    pub fn new(address: SocketAddr, keys: &Credentials) -> Result<Api> {
+    pub fn new(address: SocketAddr, credentials: &Credentials) -> Result<Api> {
         let bearer = Bearer(
-            format!("Bearer {}", keys.operator_token)
+            format!("Bearer {}", credentials.operator_token)
                 .parse()
                 .context("a token is ASCII")?,
         );
-        let tls = pinned(&[keys.ca_fingerprint.parse()?])?;
+        let tls = pinned(&[credentials.ca_fingerprint.parse()?])?;
         let endpoint = Endpoint::from_shared(format!("https://{address}"))?
             .connect_timeout(Duration::from_secs(2));
         let connector = connector(ExpectedPeer::Control, move || tls.clone());
@@ -95,7 +95,8 @@ impl Api {
             .context("the response has no description")
     }
 
-    /// Returns the leader's autoscaling signals and decisions for every loaded release.
+    /// Returns the leader's autoscaling signals and decisions for every release whose frontends
+    /// run.
     pub async fn autoscaling(
         &self,
         app: &str,
@@ -110,7 +111,7 @@ impl Api {
         Ok(response.into_inner())
     }
 
-    /// Returns the first page of a log of the active release.
+    /// Returns the first page of the active release's log group `log`, such as `build` or `www`.
     pub async fn log(&self, app: &str, name: &str, log: &str) -> Result<Vec<v1::LogLine>> {
         let mut client = v1::logs_client::LogsClient::new(self.channel.clone());
         let request = v1::ViewLogRequest {
@@ -227,6 +228,7 @@ impl Api {
         let target = target.and_then(|receipt| receipt.wait);
         let mut confirmed_after = None;
         let progress = self.follow(target, |line| {
+            // A rollout leaves these phases when every ingress has confirmed the new routes.
             if !matches!(line.phase.as_str(), "" | "warming" | "switching") {
                 confirmed_after.get_or_insert_with(|| began.elapsed());
             }

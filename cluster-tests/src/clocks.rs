@@ -18,7 +18,7 @@ pub const DAY: i64 = 86_400;
 
 /// Returns whether the required programs are installed. Prints the reason if not.
 #[allow(clippy::print_stderr, reason = "a skipped test reports why")]
-pub fn possible() -> bool {
+pub fn available() -> bool {
     let mut required = ["cc", "patchelf"].into_iter();
     let missing = required.find(|name| programs::installed(name).is_none());
     if let Some(name) = missing {

@@ -21,8 +21,8 @@ const ROUNDS: usize = 3;
 const RUN: Duration = Duration::from_secs(2);
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Enough commits to fill the event history and the cache of responses, so that each measured
-/// commit also evicts an entry.
+/// Enough commits to fill the event history and the cache of responses to repeated requests, so
+/// that each measured commit also evicts an entry.
 const WARM_UP_COMMITS: u32 = 10_000;
 
 const ETCD_DEFAULTS: etcd::Timers = etcd::Timers {
@@ -32,6 +32,7 @@ const ETCD_DEFAULTS: etcd::Timers = etcd::Timers {
 
 /// Measures and prints the rows whose name, such as "leader 16", ends with `filter`.
 pub async fn measure(etcd: &Path, filter: &str, mut print: impl FnMut(&str)) -> Result<()> {
+    // The node that receives the calls, with its offset from the index of the leader.
     let rows = [("leader", 0), ("follower", 1)]
         .into_iter()
         .flat_map(|(through, offset)| {

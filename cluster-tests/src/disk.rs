@@ -10,8 +10,8 @@ use tempfile::TempDir;
 use crate::programs::run;
 use crate::wait;
 
-/// Calls `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH` on a directory. It is Python because
-/// an ioctl needs unsafe code in Rust.
+/// Calls `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH` on a directory. It is Python
+/// because an ioctl needs unsafe code in Rust.
 const SHUT_DOWN: &str = "import fcntl, os, struct, sys
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, struct.pack('I', 2))";
 
@@ -58,13 +58,13 @@ impl Disk {
             "{} is not mounted",
             self.device.display()
         );
-        std::fs::write(self.witness(), "not synced")?;
+        std::fs::write(self.unsynced_file(), "not synced")?;
         let mut python = Command::new("/usr/bin/python3");
         run(python.args(["-I", "-c", SHUT_DOWN]).arg(&self.mount_point)).map(drop)
     }
 
     /// Mounts the file system again, which replays its journal, and verifies that the power cut has
-    /// lost data. Its users must have been killed.
+    /// lost data. The processes that used the file system must have been killed.
     pub async fn remount(&self) -> Result<()> {
         wait::until("the disk to be unused", async || {
             run(Command::new("umount")
@@ -73,20 +73,23 @@ impl Disk {
         })
         .await?;
         self.mount()?;
-        let witness = std::fs::read(self.witness()).unwrap_or_default();
-        ensure!(witness.is_empty(), "unsynced data survived the power cut");
+        let unsynced_data = std::fs::read(self.unsynced_file()).unwrap_or_default();
+        ensure!(
+            unsynced_data.is_empty(),
+            "unsynced data survived the power cut"
+        );
         // This fails if another mount namespace has kept the old instance of the file system.
-        Ok(std::fs::write(self.witness(), "")?)
+        Ok(std::fs::write(self.unsynced_file(), "")?)
     }
 
-    fn witness(&self) -> PathBuf {
+    fn unsynced_file(&self) -> PathBuf {
         self.mount_point.join("unsynced")
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Both are deferred by the kernel while the file system is in use.
+        // The kernel defers the unmount and the detach until no process uses the file system.
         drop(run(Command::new("umount")
             .arg("--lazy")
             .arg(&self.mount_point)));

@@ -9,7 +9,8 @@ use crate::cluster::Cluster;
 use crate::process::{Process, Role, thread_time};
 use crate::wait;
 
-/// Excludes the work of starting, and lets the allocator return what that has freed.
+/// The wait before the measurement. It excludes the work of starting, and gives the allocator time
+/// to return freed memory to the kernel.
 const WARM_UP: Duration = Duration::from_secs(15);
 const DURATION: Duration = Duration::from_secs(30);
 

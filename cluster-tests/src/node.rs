@@ -1,4 +1,7 @@
 //! One node: a data directory, ports and a daemon.
+//!
+//! The harness starts only the *agent*, the main process of `fleetd`. The agent starts the
+//! *supervisor*, which is the parent of the control process, the ingress and the frontends.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;

@@ -12,13 +12,13 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 
-/// The range of all blocks. fleet gives ports from 30000 to balancers, and Linux uses 32768 and above
-/// for ephemeral ports.
-const FIRST: u16 = 10_400;
-const LIMIT: u16 = 30_000;
-const BLOCK: u16 = 100;
+/// The range of all blocks. It ends at 30000, because fleet assigns the ports above to the TCP and
+/// UDP listeners of apps, and Linux uses 32768 and above for ephemeral ports.
+const FIRST_PORT: u16 = 10_400;
+const PORT_LIMIT: u16 = 30_000;
+const BLOCK_SIZE: u16 = 100;
 /// The number of ports in a block that are not for frontends.
-const FIXED: u16 = 10;
+const FIXED_PORTS: u16 = 10;
 
 /// 100 ports for one node, reserved until the value is dropped.
 #[derive(Debug)]
@@ -32,10 +32,10 @@ impl PortBlock {
     pub fn reserve() -> Result<PortBlock> {
         let dir = lock_dir()?;
         // Concurrent test processes start their search at different blocks.
-        let blocks = (LIMIT - FIRST) / BLOCK;
+        let blocks = (PORT_LIMIT - FIRST_PORT) / BLOCK_SIZE;
         let start = u16::try_from(std::process::id() % u32::from(blocks))?;
         for step in 0..blocks {
-            let base = FIRST + (start + step) % blocks * BLOCK;
+            let base = FIRST_PORT + (start + step) % blocks * BLOCK_SIZE;
             let path = dir.join(format!("{base}.lock"));
             let lock = OpenOptions::new()
                 .create(true)
@@ -48,11 +48,11 @@ impl PortBlock {
                 Err(TryLockError::WouldBlock) => continue,
                 Err(TryLockError::Error(e)) => return Err(e).context("locking a port block"),
             }
-            if (base..base + FIXED).all(is_free) {
+            if (base..base + FIXED_PORTS).all(is_free) {
                 return Ok(PortBlock { base, _lock: lock });
             }
         }
-        bail!("all {blocks} port blocks between {FIRST} and {LIMIT} are in use")
+        bail!("all {blocks} port blocks between {FIRST_PORT} and {PORT_LIMIT} are in use")
     }
 
     /// Returns the address of the control process.
@@ -86,14 +86,14 @@ impl PortBlock {
 
     /// Returns the ports for the node's frontends.
     pub fn frontends(&self) -> RangeInclusive<u16> {
-        self.base + FIXED..=self.base + BLOCK - 1
+        self.base + FIXED_PORTS..=self.base + BLOCK_SIZE - 1
     }
 
     /// Returns the user ids for the node's frontends. Nodes on one machine must not share them, so
     /// the default range of fleetd is divided in the same way as the ports.
     pub fn uids(&self) -> RangeInclusive<u32> {
         let first = 1_900_000_000 + u32::from(self.base);
-        first..=first + u32::from(BLOCK) - 1
+        first..=first + u32::from(BLOCK_SIZE) - 1
     }
 }
 

@@ -19,6 +19,7 @@ const HIGH_PRIORITY: i32 = -11;
 /// The role of a process on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
+    /// The main process of `fleetd`, which starts the supervisor.
     Agent,
     /// `fleetd hold`, the parent of the node's long-running processes.
     Supervisor,

@@ -44,7 +44,7 @@ pub const WEBSOCKETS: Environment = Environment {
 
 impl Environment {
     /// The name of bytecode directories. Python regenerates them, so they need not be copied.
-    pub const COMPILED: &str = "__pycache__";
+    pub const BYTECODE_DIR: &str = "__pycache__";
 
     /// Returns the interpreter. The first call creates the environment and downloads the packages.
     pub async fn python(&self) -> Result<PathBuf> {

@@ -55,7 +55,8 @@ pub fn load(cluster: &Cluster, nodes: &[usize], rate: u32) -> RunningLoad {
     load.start()
 }
 
-/// Returns the autoscaling state of the service in the active release.
+/// Returns the autoscaling state of the service in the active release. Its field `next` is a
+/// sentence about the autoscaler's next action.
 pub async fn autoscaling_state(api: &Api) -> Result<v1::ScaledService> {
     let response = api.autoscaling(app::APP, "prod").await?;
     let active = response.releases.into_iter().find(|release| release.active);

@@ -10,6 +10,7 @@ use crate::cli::Cli;
 use crate::cluster::Cluster;
 use crate::{programs, wait};
 
+/// Shell functions that make `ssh`, `scp` and `sftp` use the client's configuration file.
 const FUNCTIONS: &str = r#"
 ssh() { command ssh -F config "$@"; }
 scp() { command scp -F config "$@"; }

@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use self::multiplexed::Multiplexed;
+use self::multiplexed::Http2Client;
 use crate::history::{Exchange, History, Outcome};
 use crate::{process, wait};
 
@@ -259,7 +259,7 @@ struct IngressClient {
     address: SocketAddr,
     mode: ConnectionMode,
     idle: Mutex<Vec<Connection>>,
-    multiplexed: Multiplexed,
+    multiplexed: Http2Client,
 }
 
 type Connection = SendRequest<Empty<Bytes>>;
@@ -270,7 +270,7 @@ impl IngressClient {
             address,
             mode,
             idle: Mutex::new(Vec::new()),
-            multiplexed: Multiplexed::default(),
+            multiplexed: Http2Client::default(),
         }
     }
 
@@ -294,12 +294,13 @@ impl IngressClient {
     }
 
     async fn send(&self, host: &str, path: &str, resent: &mut bool) -> Result<(u16, String)> {
-        let tls = match &self.mode {
+        // `None` for HTTP/1.1. For HTTP/2, it contains the optional TLS configuration.
+        let http2_tls = match &self.mode {
             ConnectionMode::KeepAlive | ConnectionMode::New => None,
             ConnectionMode::Http2 => Some(None),
             ConnectionMode::Http2OverTls(config) => Some(Some(config)),
         };
-        if let Some(tls) = tls {
+        if let Some(tls) = http2_tls {
             let http2 = &self.multiplexed;
             return http2.send((self.address, tls), host, path, resent).await;
         }
@@ -368,6 +369,7 @@ async fn dial(address: SocketAddr) -> Result<TcpStream> {
     Ok(stream)
 }
 
+/// Returns whether the connection was closed or reset before a response arrived.
 fn closed_early(cause: &anyhow::Error) -> bool {
     cause.downcast_ref::<hyper::Error>().is_some_and(|error| {
         error.is_canceled()

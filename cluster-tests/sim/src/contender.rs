@@ -14,10 +14,10 @@ use crate::scaler::fleet::Fleet;
 use crate::scaler::hpa::Hpa;
 use crate::scaler::kpa::Kpa;
 use crate::scaler::oracle::Oracle;
-use crate::world::SAFE;
+use crate::world::SAFE_UTILISATION;
 
 /// The CPU utilisation at which a frontend still meets the latency goal.
-pub const SAFE_PERCENT: u32 = (SAFE * 100.0) as u32;
+pub const SAFE_PERCENT: u32 = (SAFE_UTILISATION * 100.0) as u32;
 
 /// An autoscaler with its set point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,9 +103,9 @@ fn fleet(policy: Policy) -> Box<dyn Autoscaler> {
     Box::new(Fleet::new(policy).expect("shop, prod and www are valid names"))
 }
 
-/// For each CPU utilisation in percent, the hundredths of a request in flight in each of four
-/// balanced frontends. There is no formula for this, so the values are simulated, and a test
-/// verifies them.
+/// Pairs of a CPU utilisation in percent and the mean number of requests in flight per frontend, in
+/// hundredths, when four frontends share the load. There is no formula for this, so the values are
+/// simulated, and a test verifies them.
 const IN_FLIGHT: [(u32, u32); 5] = [(40, 89), (50, 120), (60, 158), (70, 211), (80, 292)];
 
 const fn in_flight_at(percent: u32) -> u32 {
@@ -122,9 +122,9 @@ const fn in_flight_at(percent: u32) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::{QUICK, Trace};
+    use crate::load::{QUICK_STARTUP, Trace};
     use crate::scaler::View;
-    use crate::world::{self, CORES, WORK};
+    use crate::world::{self, CORES, MEAN_WORK};
 
     /// Keeps four frontends, and records the mean number of requests in flight in each.
     #[derive(Default)]
@@ -139,14 +139,14 @@ mod tests {
     }
 
     fn steady(percent: u32) -> Trace {
-        let rate = f64::from(percent) / 100.0 * CORES / WORK * 4.0;
+        let rate = f64::from(percent) / 100.0 * CORES / MEAN_WORK * 4.0;
         Trace {
             name: "steady",
             title: "a constant load",
             id: 3_402_586_130,
             seed: 1,
             rate: vec![rate; 3600],
-            start: QUICK,
+            start: QUICK_STARTUP,
             faults: Vec::new(),
             step_at: None,
         }

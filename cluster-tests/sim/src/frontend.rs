@@ -36,7 +36,7 @@ pub struct Queue {
     virtual_time: f64,
     requests: BinaryHeap<Request>,
     /// The core-seconds used so far.
-    used: f64,
+    cpu_seconds: f64,
     /// The integral of the requests in flight over time.
     request_seconds: f64,
 }
@@ -50,7 +50,7 @@ impl Queue {
             now,
             virtual_time: 0.0,
             requests: BinaryHeap::new(),
-            used: 0.0,
+            cpu_seconds: 0.0,
             request_seconds: 0.0,
         }
     }
@@ -61,8 +61,8 @@ impl Queue {
     }
 
     /// Returns the core-seconds used so far.
-    pub fn used(&self) -> f64 {
-        self.used
+    pub fn cpu_seconds(&self) -> f64 {
+        self.cpu_seconds
     }
 
     /// Returns the integral of the requests in flight over time, in request-seconds.
@@ -78,7 +78,7 @@ impl Queue {
             let end = self.now + (next.virtual_end - self.virtual_time) / rate;
             let stop = end.min(until);
             let elapsed = stop - self.now;
-            self.used += elapsed * count.min(self.cores);
+            self.cpu_seconds += elapsed * count.min(self.cores);
             self.request_seconds += elapsed * count;
             if end > until {
                 self.virtual_time += elapsed * rate;
@@ -118,7 +118,7 @@ impl Queue {
 
     /// Uses CPU time without serving a request, as a starting frontend does.
     pub fn use_cpu(&mut self, seconds: f64) {
-        self.used += seconds;
+        self.cpu_seconds += seconds;
     }
 }
 
@@ -174,8 +174,8 @@ mod tests {
         total / f64::from(count)
     }
 
-    /// M/G/1 with processor sharing: the mean time is E[S] / (1 - rho), whatever the distribution of
-    /// the work (insensitivity; Kleinrock 1976, chapter 4).
+    /// M/G/1 with processor sharing: the mean time is E[S] / (1 - rho), whatever the distribution
+    /// of the work (insensitivity; Kleinrock 1976, chapter 4).
     #[test]
     fn one_core_matches_the_formula_for_any_distribution_of_work() {
         let expected = 0.04 / (1.0 - 0.7);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     /// M/M/k with processor sharing has the queue length of M/M/k, so by Little's law the mean time
-    /// of M/M/2: E[S] / (1 - rho^2) (Kleinrock, "Queueing Systems" I, 1975, chapter 3).
+    /// with two cores is E[S] / (1 - rho^2) (Kleinrock, "Queueing Systems" I, 1975, chapter 3).
     #[test]
     fn two_cores_match_the_formula() {
         let expected = 0.04 / (1.0 - 0.7 * 0.7);
@@ -211,7 +211,7 @@ mod tests {
         queue.advance(10.0, |end| end_times.push(end.ended));
         // Four requests of one core-second share two cores, so each gets half a core.
         assert_eq!(end_times, [2.0; 4]);
-        assert_eq!((queue.used(), queue.request_seconds()), (4.0, 8.0));
+        assert_eq!((queue.cpu_seconds(), queue.request_seconds()), (4.0, 8.0));
     }
 
     #[test]
@@ -230,6 +230,6 @@ mod tests {
         assert!(queue.accept(1.0, 0));
         let mut end_times = Vec::new();
         queue.advance(3.0, |end| end_times.push(end.ended));
-        assert_eq!((end_times, queue.used()), (vec![2.0], 2.0));
+        assert_eq!((end_times, queue.cpu_seconds()), (vec![2.0], 2.0));
     }
 }

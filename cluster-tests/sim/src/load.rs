@@ -21,7 +21,7 @@ pub struct Trace {
     pub seed: u64,
     /// Requests per second, for each second.
     pub rate: Vec<f64>,
-    pub start: Start,
+    pub start: Startup,
     /// The periods in which samples are faulty.
     pub faults: Vec<FaultPeriod>,
     /// The second of the step in the load, if the trace has a single step.
@@ -30,30 +30,30 @@ pub struct Trace {
 
 /// The start-up behaviour of frontends.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Start {
-    /// The start-up time in seconds is uniformly distributed between `from` and `to`.
-    pub from: f64,
-    pub to: f64,
+pub struct Startup {
+    /// The start-up time is uniformly distributed between `min_seconds` and `max_seconds`.
+    pub min_seconds: f64,
+    pub max_seconds: f64,
     /// Whether a starting frontend uses all its cores, for example to compile or to fill caches.
-    pub busy: bool,
+    pub uses_all_cores: bool,
     /// The number of seconds for which a frontend runs at half speed after it becomes ready.
-    pub cold: f64,
+    pub cold_seconds: f64,
 }
 
 /// A small web application.
-pub const QUICK: Start = Start {
-    from: 8.0,
-    to: 12.0,
-    busy: false,
-    cold: 0.0,
+pub const QUICK_STARTUP: Startup = Startup {
+    min_seconds: 8.0,
+    max_seconds: 12.0,
+    uses_all_cores: false,
+    cold_seconds: 0.0,
 };
 
 /// A large application with a JIT compiler.
-pub const SLOW: Start = Start {
-    from: 45.0,
-    to: 75.0,
-    busy: true,
-    cold: 30.0,
+pub const SLOW_STARTUP: Startup = Startup {
+    min_seconds: 45.0,
+    max_seconds: 75.0,
+    uses_all_cores: true,
+    cold_seconds: 30.0,
 };
 
 /// A fault in a sample.
@@ -86,7 +86,7 @@ impl Trace {
     }
 
     /// Returns whether all reports are lost in this second, including those of the ingresses.
-    pub fn is_silent(&self, second: u32) -> bool {
+    pub fn is_total_outage(&self, second: u32) -> bool {
         let mut faults = self.faults.iter();
         faults.any(|period| period.percent == 100 && (period.from..period.until).contains(&second))
     }
@@ -98,8 +98,8 @@ impl Trace {
             .faults
             .iter()
             .find(|period| (period.from..period.until).contains(&second))?;
-        let part = u64::from(second / 10) << 32 | u64::from(frontend);
-        let roll = Random::new(self.seed, Stream::Faults, part).below(100);
+        let substream = u64::from(second / 10) << 32 | u64::from(frontend);
+        let roll = Random::new(self.seed, Stream::Faults, substream).below(100);
         (roll < period.percent as usize).then_some(period.fault)
     }
 }

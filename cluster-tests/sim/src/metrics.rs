@@ -5,9 +5,9 @@
 pub struct Sample {
     pub frontend: u32,
     /// The second at whose end it was taken.
-    pub taken: u32,
+    pub sampled_at: u32,
     /// The core-seconds since the frontend started. NaN in an invalid sample.
-    pub used: f64,
+    pub cpu_seconds: f64,
     /// The integral of its requests in flight over time, in request-seconds. NaN in an invalid
     /// sample.
     pub request_seconds: f64,
@@ -15,7 +15,7 @@ pub struct Sample {
 
 impl Sample {
     pub fn is_valid(&self) -> bool {
-        self.used.is_finite() && self.request_seconds.is_finite()
+        self.cpu_seconds.is_finite() && self.request_seconds.is_finite()
     }
 }
 

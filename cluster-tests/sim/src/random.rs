@@ -28,29 +28,29 @@ pub enum Stream {
 pub struct Random(Xoshiro256PlusPlus);
 
 impl Random {
-    /// Creates the stream for a seed and a purpose. `part` distinguishes streams with the same
+    /// Creates the stream for a seed and a purpose. `substream` distinguishes streams with the same
     /// purpose.
-    pub fn new(seed: u64, stream: Stream, part: u64) -> Random {
+    pub fn new(seed: u64, stream: Stream, substream: u64) -> Random {
         // Different odd multipliers prevent collisions between neighbouring seeds, purposes and
-        // parts.
+        // substreams.
         let mixed = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)
             ^ (stream as u64).wrapping_mul(0xbf58_476d_1ce4_e5b9)
-            ^ part.wrapping_mul(0x94d0_49bb_1331_11eb);
+            ^ substream.wrapping_mul(0x94d0_49bb_1331_11eb);
         Random(Xoshiro256PlusPlus::seed_from_u64(mixed))
     }
 
-    pub fn word(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0.next_u64()
     }
 
     /// Uniform in [0, 1), in steps of 2^-53.
     pub fn unit(&mut self) -> f64 {
-        (self.word() >> 11) as f64 / (1_u64 << 53) as f64
+        (self.next_u64() >> 11) as f64 / (1_u64 << 53) as f64
     }
 
     /// Uniform below `bound`.
     pub fn below(&mut self, bound: usize) -> usize {
-        ((u128::from(self.word()) * bound as u128) >> 64) as usize
+        ((u128::from(self.next_u64()) * bound as u128) >> 64) as usize
     }
 
     /// Uniform from `low` up to `high`.
@@ -121,12 +121,12 @@ mod tests {
     }
 
     #[test]
-    fn every_seed_stream_and_part_has_its_own_sequence() {
+    fn every_seed_stream_and_substream_has_its_own_sequence() {
         let mut first = Vec::new();
         for seed in 0..20 {
             for stream in [Stream::Shape, Stream::Requests, Stream::Starts] {
-                for part in 0..3 {
-                    first.push(Random::new(seed, stream, part).word());
+                for substream in 0..3 {
+                    first.push(Random::new(seed, stream, substream).next_u64());
                 }
             }
         }
@@ -136,11 +136,11 @@ mod tests {
         assert_eq!(first.len(), all);
     }
 
-    /// Pins the first numbers of seed 1, to detect a change of the generator directly.
+    /// Checks the first numbers of seed 1, to detect a change of the generator directly.
     #[test]
     fn the_sequence_is_fixed() {
         let mut random = Random::new(1, Stream::Shape, 0);
-        let words = [random.word(), random.word()];
+        let words = [random.next_u64(), random.next_u64()];
         assert_eq!(words, [20_678_687_495_066_168, 2_452_208_769_307_879_787]);
     }
 }

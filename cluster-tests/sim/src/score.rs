@@ -62,13 +62,13 @@ impl Run {
         &mut self.minutes[((at / 60.0) as usize).min(last)]
     }
 
-    pub(crate) fn count(&mut self, second: u32, present: usize, ready: usize) {
+    pub(crate) fn record_instances(&mut self, second: u32, instances: usize, ready: usize) {
         let minute = self.minute(f64::from(second));
-        minute.instance_seconds += present as u64;
+        minute.instance_seconds += instances as u64;
         minute.ready = minute.ready.max(ready as u64);
     }
 
-    pub(crate) fn changed(&mut self, at: u32, from: u32, to: u32) {
+    pub(crate) fn record_change(&mut self, at: u32, from: u32, to: u32) {
         self.changes.push(Change { at, from, to });
     }
 

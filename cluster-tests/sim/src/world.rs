@@ -29,23 +29,23 @@ pub const CORES: f64 = 2.0;
 /// The maximum number of requests in a frontend. A full backlog is 1.5 s of work at full speed.
 pub const BACKLOG: usize = 64;
 /// The mean work of a request in core-seconds. Nine in ten requests are light, and one is heavy.
-pub const WORK: f64 = 0.9 * LIGHT + 0.1 * HEAVY;
-const LIGHT: f64 = 0.035;
-const HEAVY: f64 = 0.160;
+pub const MEAN_WORK: f64 = 0.9 * LIGHT_WORK + 0.1 * HEAVY_WORK;
+const LIGHT_WORK: f64 = 0.035;
+const HEAVY_WORK: f64 = 0.160;
 /// The latency goal in seconds.
-pub const SLOW: f64 = 0.250;
+pub const LATENCY_GOAL: f64 = 0.250;
 
 /// The bounds of the count, for every autoscaler.
 pub const MIN: u32 = 2;
 pub const MAX: u32 = 40;
 
-/// The CPU utilisation at which 95 % of the responses stay well below `SLOW`. It was found by
-/// simulation, and a test in `contender` verifies it.
-pub const SAFE: f64 = 0.60;
+/// The CPU utilisation at which 95 % of the responses stay well below `LATENCY_GOAL`. It was found
+/// by simulation, and a test in `contender` verifies it.
+pub const SAFE_UTILISATION: f64 = 0.60;
 
 /// Returns the number of frontends that serve `rate` requests per second safely.
-pub fn needed(rate: f64) -> u32 {
-    let rate_per_frontend = SAFE * CORES / WORK;
+pub fn frontends_needed(rate: f64) -> u32 {
+    let rate_per_frontend = SAFE_UTILISATION * CORES / MEAN_WORK;
     ((rate / rate_per_frontend).ceil() as u32).clamp(MIN, MAX)
 }
 
@@ -90,11 +90,11 @@ impl<'a> World<'a> {
             run: Run::new(trace.rate.len() / 60),
         };
         let first: f64 = trace.rate.iter().take(60).sum::<f64>() / 60.0;
-        world.resize(needed(first), 0);
+        world.resize(frontends_needed(first), 0);
         for member in &mut world.members {
             member.phase = Phase::Ready { since: 0, warm: 0 };
         }
-        world.desired = needed(first);
+        world.desired = frontends_needed(first);
         world
     }
 
@@ -111,7 +111,8 @@ impl<'a> World<'a> {
                 .filter(|(_, m)| m.is_ready())
                 .map(|(index, _)| index),
         );
-        self.run.count(second, self.members.len(), self.ready.len());
+        self.run
+            .record_instances(second, self.members.len(), self.ready.len());
     }
 
     fn serve(&mut self, second: u32) {
@@ -129,9 +130,9 @@ impl<'a> World<'a> {
                 return;
             }
             let mean = if self.requests.below(10) == 0 {
-                HEAVY
+                HEAVY_WORK
             } else {
-                LIGHT
+                LIGHT_WORK
             };
             let work = mean * self.requests.exponential();
             self.route(at, work);
@@ -139,8 +140,8 @@ impl<'a> World<'a> {
     }
 
     fn route(&mut self, at: f64, work: f64) {
-        let entropy = self.balancing.word();
-        let ingress = (entropy % INGRESSES as u64) as usize;
+        let random_bits = self.balancing.next_u64();
+        let ingress = (random_bits % INGRESSES as u64) as usize;
         let Some(index) = self.choose(ingress) else {
             self.run.minute(at).refused += 1;
             return;
@@ -190,34 +191,34 @@ impl<'a> World<'a> {
             samples: &samples,
             reports: &reports,
         };
-        let wanted = scaler.desired_count(&view).clamp(MIN, MAX);
-        if wanted != self.desired {
-            self.run.changed(now, self.desired, wanted);
-            self.desired = wanted;
-            self.resize(wanted, now);
+        let new_count = scaler.desired_count(&view).clamp(MIN, MAX);
+        if new_count != self.desired {
+            self.run.record_change(now, self.desired, new_count);
+            self.desired = new_count;
+            self.resize(new_count, now);
         }
     }
 
-    /// Starts or stops frontends to reach `wanted`. Starting frontends are stopped first, then the
-    /// newest.
-    fn resize(&mut self, wanted: u32, now: u32) {
+    /// Starts or stops frontends to reach `new_count`. Starting frontends are stopped first, then
+    /// the newest.
+    fn resize(&mut self, new_count: u32, now: u32) {
         let is_active = |m: &&mut Member| !m.is_stopping();
-        let present = self.members.iter_mut().filter(is_active).count();
-        for _ in present..wanted as usize {
-            let part = u64::from(self.next_id);
-            let mut random = Random::new(self.trace.seed, Stream::Starts, part);
+        let active_count = self.members.iter_mut().filter(is_active).count();
+        for _ in active_count..new_count as usize {
+            let substream = u64::from(self.next_id);
+            let mut random = Random::new(self.trace.seed, Stream::Starts, substream);
             let start = self.trace.start;
-            let startup_seconds = random.between(start.from, start.to);
+            let startup_seconds = random.between(start.min_seconds, start.max_seconds);
             self.members
                 .push(Member::new(self.next_id, now, startup_seconds));
             self.next_id += 1;
         }
         for starting in [true, false] {
-            let present = self.members.iter().filter(|m| !m.is_stopping()).count();
+            let active_count = self.members.iter().filter(|m| !m.is_stopping()).count();
             let newest_first = self.members.iter_mut().rev();
             newest_first
                 .filter(|m| !m.is_stopping() && m.is_ready() != starting)
-                .take(present.saturating_sub(wanted as usize))
+                .take(active_count.saturating_sub(new_count as usize))
                 .for_each(Member::stop);
         }
     }
@@ -234,7 +235,7 @@ impl<'a> World<'a> {
 
 /// Records a completed request in the minute of its arrival.
 fn record_completion(run: &mut Run, end: Completion) {
-    if end.ended - end.arrived > SLOW {
+    if end.ended - end.arrived > LATENCY_GOAL {
         let minute: &mut Minute = run.minute(end.arrived);
         minute.slow += 1;
     }

@@ -9,7 +9,9 @@ use std::sync::LazyLock;
 
 use fleet_sim::campaign::{self, Campaign};
 use fleet_sim::contender::Contender;
-use fleet_sim::report::goals::{HOURS, MISSED, REACTION, worse_in_both};
+use fleet_sim::report::goals::{
+    MAX_HOURS_RATIO, MAX_MISSED_RATIO, MAX_REACTION_SECONDS, worse_in_both,
+};
 use fleet_sim::report::{self, plot};
 use fleet_sim::{load, world};
 
@@ -60,15 +62,15 @@ fn the_target_policy_never_loses_to_the_kpa_in_both_cost_and_latency() {
 #[test]
 fn target_misses_far_less_than_the_hpa_at_similar_cost() {
     let ratio = report::ratio(&CAMPAIGN, Contender::TARGET, Contender::HPA);
-    assert!(ratio.missed <= MISSED, "{ratio:?}");
-    assert!(ratio.hours <= HOURS, "{ratio:?}");
+    assert!(ratio.missed <= MAX_MISSED_RATIO, "{ratio:?}");
+    assert!(ratio.hours <= MAX_HOURS_RATIO, "{ratio:?}");
 }
 
 #[test]
 fn target_reacts_to_a_step_within_three_seconds() {
     let reaction = CAMPAIGN.reaction(Contender::TARGET);
     assert!(
-        reaction.is_some_and(|seconds| seconds <= REACTION),
+        reaction.is_some_and(|seconds| seconds <= MAX_REACTION_SECONDS),
         "{reaction:?}"
     );
 }

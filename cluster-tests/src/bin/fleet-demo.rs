@@ -1,6 +1,9 @@
 //! `./dev demo` starts three nodes on this machine and releases an app three times under constant
 //! load. Meanwhile it kills processes and doubles the load to show autoscaling. Then it deploys an
 //! app with a Dockerfile. It prints the result of each step, and fails if any request failed.
+//!
+//! To *load* a release is to start its frontends without traffic. To *activate* it is to switch the
+//! traffic to it.
 
 #![allow(clippy::print_stdout, reason = "the output is the result")]
 
@@ -69,7 +72,7 @@ async fn demo(arguments: &Arguments) -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     table.row("start three nodes", "all nodes vote and are ready");
     let mut shop = Shop::create(cluster.path())?;
-    let (first, second) = publish(&cluster, &mut shop, &mut table).await?;
+    let (first, second) = create_two_releases(&cluster, &mut shop, &mut table).await?;
 
     // One of the two ingresses is on the node of the leader, which is killed later.
     let leader = cluster.leader().await?;
@@ -91,9 +94,9 @@ async fn demo(arguments: &Arguments) -> Result<()> {
     let rollback = switch(&cluster, &first).await?;
     table.row("roll back to the first", &rollback.describe());
     ensure!(
-        rollback.started == 0,
+        rollback.started_processes == 0,
         "the rollback started {} processes",
-        rollback.started
+        rollback.started_processes
     );
 
     kill_agent(&mut cluster, other, &load, &mut table).await?;
@@ -131,7 +134,8 @@ async fn demo(arguments: &Arguments) -> Result<()> {
     result
 }
 
-async fn publish(
+/// Creates two releases, activates the first, and returns the names of both.
+async fn create_two_releases(
     cluster: &Cluster,
     shop: &mut Shop,
     table: &mut Table,
@@ -166,16 +170,16 @@ async fn load_second(cluster: &Cluster, shop: &Shop, name: &str, table: &mut Tab
 
 /// The cost of one traffic switch.
 struct Switch {
-    confirmed: Duration,
-    entries: u64,
-    started: usize,
+    confirmed_after: Duration,
+    log_entries: u64,
+    started_processes: usize,
 }
 
 impl Switch {
     fn describe(&self) -> String {
         format!(
             "last ingress confirmed after {:.0?}; {} log entries, {} processes started",
-            self.confirmed, self.entries, self.started
+            self.confirmed_after, self.log_entries, self.started_processes
         )
     }
 }
@@ -185,15 +189,15 @@ async fn switch(cluster: &Cluster, release: &str) -> Result<Switch> {
     let mut tracker = process_tracker::ProcessTracker::default();
     tracker.record(&cluster.frontends());
     let before = api.status().await?.committed_index;
-    let confirmed = api
+    let confirmed_after = api
         .activate_until_confirmed(app::APP, "prod", release)
         .await?;
-    let entries = api.status().await?.committed_index - before;
+    let log_entries = api.status().await?.committed_index - before;
     tracker.record(&cluster.frontends());
     Ok(Switch {
-        confirmed,
-        entries,
-        started: tracker.started().len(),
+        confirmed_after,
+        log_entries,
+        started_processes: tracker.started().len(),
     })
 }
 
@@ -274,11 +278,24 @@ async fn replace_ingress(
 
 /// Replaces the active release with a third one in a rolling update. The update ends with a guard
 /// period, in which a failure would roll it back.
-async fn promote(cluster: &Cluster, shop: &mut Shop, idle: &str, table: &mut Table) -> Result<()> {
+async fn promote(
+    cluster: &Cluster,
+    shop: &mut Shop,
+    inactive_release: &str,
+    table: &mut Table,
+) -> Result<()> {
     let name = shop.commit_version("3")?;
     let cli = cluster.cli.in_dir(&shop.repository.dir);
-    cli.ok(&["env", "prod", "unload", idle, "-a", app::APP, "--wait"])
-        .await?;
+    cli.ok(&[
+        "env",
+        "prod",
+        "unload",
+        inactive_release,
+        "-a",
+        app::APP,
+        "--wait",
+    ])
+    .await?;
     table.row("unload the first", "only the active release is left");
     scale(cluster, PROMOTED_FRONTENDS).await?;
     table.row("scale the active release to six", "healthy");
@@ -424,7 +441,7 @@ fn summary(history: &History, rollback: &Switch) {
     );
     println!(
         "rollback           {:>8.0?}   from the command to the last ingress",
-        rollback.confirmed
+        rollback.confirmed_after
     );
     for (cause, count) in history.failures() {
         println!("  {count} x {cause}");

@@ -1,4 +1,5 @@
-//! The examples with databases (`rails`, `django` and `laravel`), which have the same pages.
+//! The example apps with databases: `rails`, `django` and `laravel`. Each implements the same
+//! pages: `/notes` stores lines in PostgreSQL, and `/visits` counts in Redis.
 
 use std::net::SocketAddr;
 

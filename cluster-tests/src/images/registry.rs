@@ -112,6 +112,7 @@ impl Registry {
         Ok(digests.collect())
     }
 
+    /// Returns the command-line option `name` with the user and the password as its value.
     pub(super) fn login_option(name: &str) -> String {
         format!("{name}={}:{}", Self::USER, Self::PASSWORD)
     }

@@ -45,7 +45,10 @@ pub(super) async fn start(
     // frontends.
     let ports = cluster.nodes[0].ports.frontends();
     let mut ports = ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-    for (name, peer) in [("haproxy", haproxy as Peer), ("nginx", nginx as Peer)] {
+    for (name, configure) in [
+        ("haproxy", haproxy as ConfigureFn),
+        ("nginx", nginx as ConfigureFn),
+    ] {
         let Some(program) = installed(name) else {
             continue;
         };
@@ -54,7 +57,8 @@ pub(super) async fn start(
         let dir = cluster.path().join(format!("{name}-{routes}"));
         std::fs::create_dir_all(&dir)?;
         std::fs::write(dir.join("certificate.pem"), &certificate.pem)?;
-        let (configuration, flags) = peer(&dir, [http1, http2, https], backend.address, routes)?;
+        let (configuration, flags) =
+            configure(&dir, [http1, http2, https], backend.address, routes)?;
         let file = dir.join("configuration");
         std::fs::write(&file, configuration)?;
         let process = Command::new(program)
@@ -101,7 +105,7 @@ impl Contender {
 
 /// Returns a configuration for the three addresses (HTTP/1.1, HTTP/2, TLS), and the flags that
 /// precede its path on the command line.
-type Peer =
+type ConfigureFn =
     fn(&Path, [SocketAddr; 3], SocketAddr, usize) -> Result<(String, &'static [&'static str])>;
 
 fn haproxy(

@@ -137,7 +137,7 @@ pub(super) async fn open_idle(to: SocketAddr, connections: usize) -> Result<Vec<
     Ok(idle)
 }
 
-/// Hands out request numbers up to a limit.
+/// Hands out request numbers. The fields are the next number and the limit.
 #[derive(Clone)]
 struct RequestCounter(Arc<AtomicUsize>, usize);
 

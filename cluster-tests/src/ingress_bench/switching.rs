@@ -41,9 +41,11 @@ pub async fn measure() -> Result<Switching> {
     let load = load.start();
     // The second release is active, so the cycle starts with the first.
     let mut next = releases.iter().cycle();
-    let (mut switches, mut idle, mut busy) = (0, CpuUsage::default(), CpuUsage::default());
+    let (mut switches, mut without_switches, mut with_switches) =
+        (0, CpuUsage::default(), CpuUsage::default());
     for _ in 0..PERIODS {
-        idle.during(&cluster, load.wait_for_requests(REQUESTS))
+        without_switches
+            .during(&cluster, load.wait_for_requests(REQUESTS))
             .await?;
         let requests_done = Cell::new(false);
         let period = async {
@@ -53,14 +55,17 @@ pub async fn measure() -> Result<Switching> {
         };
         let activations = alternate(&cluster, &mut next, &requests_done);
         let both = async { tokio::try_join!(period, activations) };
-        let ((), activations) = busy.during(&cluster, both).await?;
+        let ((), activations) = with_switches.during(&cluster, both).await?;
         switches += activations;
     }
     let history = load.stop_without_failures().await?;
     ensure!(switches > 0, "no release was activated");
     cluster.end()?;
-    let (idle, elapsed) = (idle.share(), busy.elapsed.as_secs_f64());
-    let cpu_per_switch = (busy.share() - idle) * elapsed / f64::from(switches);
+    let (baseline_share, elapsed) = (
+        without_switches.share(),
+        with_switches.elapsed.as_secs_f64(),
+    );
+    let cpu_per_switch = (with_switches.share() - baseline_share) * elapsed / f64::from(switches);
     Ok(Switching {
         requests: history.exchanges.len(),
         switches,

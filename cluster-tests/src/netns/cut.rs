@@ -15,20 +15,23 @@ use crate::wait;
 /// Dropping the value restores the link. [`Fault::heal`] also checks that packets were lost.
 #[derive(Debug)]
 pub struct Cut {
-    lan: String,
+    router_namespace: String,
+    /// The router's device that leads to the sink, a namespace that discards all packets.
     device: String,
+    /// The routing table that sends everything to `device`.
     table: String,
+    /// The arguments of `ip rule` that select the packets for `table`.
     rule: Vec<String>,
     what: String,
 }
 
 impl Cut {
     fn create(lan: &Lan, from: usize, to: usize) -> Result<Cut> {
-        let number = lan.cuts.get() + 1;
-        lan.cuts.set(number);
+        let number = lan.cut_count.get() + 1;
+        lan.cut_count.set(number);
         let (from_host, to_host) = (lan.lan_host(from)?, lan.lan_host(to)?);
         let cut = Cut {
-            lan: lan.namespace_name("lan"),
+            router_namespace: lan.namespace_name("lan"),
             device: format!("sink{number}"),
             // This number identifies the routing table and is also the priority of the rule, which
             // must precede the kernel's default rules.
@@ -38,19 +41,25 @@ impl Cut {
                 .to_vec(),
             what: format!("node{} to node{}", from + 1, to + 1),
         };
-        let inside = ["-n", cut.lan.as_str()];
+        let namespace_option = ["-n", cut.router_namespace.as_str()];
         let (device, table) = (cut.device.as_str(), cut.table.as_str());
         let sink = lan.namespace_name("sink");
         let peer = ["type", "veth", "peer", "name", device, "netns", &sink];
-        ip_in(inside, &[&["link", "add", device][..], &peer].concat())?;
+        ip_in(
+            namespace_option,
+            &[&["link", "add", device][..], &peer].concat(),
+        )?;
         // Without ARP, packets are sent to the sink immediately.
-        ip_in(inside, &["link", "set", "dev", device, "arp", "off", "up"])?;
+        ip_in(
+            namespace_option,
+            &["link", "set", "dev", device, "arp", "off", "up"],
+        )?;
         ip_in(["-n", &sink], &["link", "set", "dev", device, "up"])?;
         ip_in(
-            inside,
+            namespace_option,
             &["route", "add", "default", "dev", device, "table", table],
         )?;
-        ip_in(inside, &cut.rule_command("add"))?;
+        ip_in(namespace_option, &cut.rule_command("add"))?;
         Ok(cut)
     }
 
@@ -65,7 +74,7 @@ impl Cut {
     fn dropped_packets(&self) -> Result<u64> {
         let show = [
             "-n",
-            &self.lan,
+            &self.router_namespace,
             "-j",
             "-s",
             "link",
@@ -84,9 +93,12 @@ impl Cut {
 impl Drop for Cut {
     fn drop(&mut self) {
         // If these commands fail, the rule and the device are removed later with the namespace.
-        let inside = ["-n", self.lan.as_str()];
-        drop(ip_in(inside, &self.rule_command("del")));
-        drop(ip_in(inside, &["link", "del", "dev", &self.device]));
+        let namespace_option = ["-n", self.router_namespace.as_str()];
+        drop(ip_in(namespace_option, &self.rule_command("del")));
+        drop(ip_in(
+            namespace_option,
+            &["link", "del", "dev", &self.device],
+        ));
     }
 }
 
@@ -94,6 +106,7 @@ impl Drop for Cut {
 #[derive(Debug)]
 pub struct Fault {
     pub what: String,
+    /// Each cut, with the index of its source node and an address on its target node.
     cuts: Vec<(Cut, usize, SocketAddr)>,
 }
 
@@ -137,6 +150,7 @@ impl Fault {
         Fault::cut(lan, nodes, "a ring", non_neighbours)
     }
 
+    /// Tries to connect across each cut, and returns whether the connection succeeded.
     fn probe_all(&self, lan: &Lan) -> Result<Vec<(&Cut, bool)>> {
         std::thread::scope(|scope| {
             let attempts: Vec<_> = self

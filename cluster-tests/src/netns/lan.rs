@@ -1,4 +1,7 @@
 //! Creates and removes the network namespaces and the veth pairs between them.
+//!
+//! Each node has a namespace, which is connected to the namespace `lan`, the router. To cut a link,
+//! the router sends its packets to the namespace `sink`, which discards them.
 
 use std::cell::Cell;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -23,7 +26,7 @@ pub struct Lan {
     /// The prefix of the names of its namespaces.
     name: String,
     hosts: Vec<LanHost>,
-    pub(super) cuts: Cell<u32>,
+    pub(super) cut_count: Cell<u32>,
 }
 
 /// The namespace and the address of one node.
@@ -56,7 +59,7 @@ impl LanHost {
 impl Lan {
     /// Returns whether this process can create networks. Prints the reason if not.
     #[allow(clippy::print_stderr, reason = "a skipped test reports why")]
-    pub fn possible() -> bool {
+    pub fn available() -> bool {
         let result = Lan::create(1);
         if let Err(why) = &result {
             eprintln!("SKIPPED: network namespaces cannot be created: {why:#}");
@@ -72,7 +75,7 @@ impl Lan {
         let mut lan = Lan {
             name: format!("fleet-{pid}-{network_number}"),
             hosts: Vec::new(),
-            cuts: Cell::new(0),
+            cut_count: Cell::new(0),
         };
         let net = [
             10,
@@ -116,14 +119,14 @@ impl Lan {
         let (router, address) = (host(net, number, 1), host(net, number, 2));
         let port = format!("port{number}");
         self.add_veth_pair(&port, "eth0", Some(&namespace), router)?;
-        let inside = ["-n", &namespace];
+        let namespace_option = ["-n", &namespace];
         let add = format!("{address}/30");
-        ip_in(inside, &["addr", "add", &add, "dev", "eth0"])?;
+        ip_in(namespace_option, &["addr", "add", &add, "dev", "eth0"])?;
         for device in ["eth0", "lo"] {
-            ip_in(inside, &["link", "set", "dev", device, "up"])?;
+            ip_in(namespace_option, &["link", "set", "dev", device, "up"])?;
         }
         ip_in(
-            inside,
+            namespace_option,
             &["route", "add", "default", "via", &router.to_string()],
         )?;
         self.hosts.push(LanHost {
@@ -144,17 +147,17 @@ impl Lan {
         address: Ipv4Addr,
     ) -> Result<()> {
         let lan = self.namespace_name("lan");
-        let inside = ["-n", lan.as_str()];
+        let namespace_option = ["-n", lan.as_str()];
         let mut add = vec!["link", "add", port, "type", "veth", "peer", "name", device];
         // A pid selects the namespace of that process.
         let own_pid = std::process::id().to_string();
         add.extend(["netns", to.unwrap_or(&own_pid)]);
-        ip_in(inside, &add)?;
+        ip_in(namespace_option, &add)?;
         ip_in(
-            inside,
+            namespace_option,
             &["addr", "add", &format!("{address}/30"), "dev", port],
         )?;
-        ip_in(inside, &["link", "set", "dev", port, "up"])
+        ip_in(namespace_option, &["link", "set", "dev", port, "up"])
     }
 
     /// Returns the namespace and the address of node `index`, counted from 0.
@@ -184,15 +187,17 @@ impl Drop for Lan {
     }
 }
 
-fn host(net: [u8; 3], number: usize, part: u8) -> Ipv4Addr {
+/// Returns address `offset` in the /30 subnet `number`. Offset 1 is the router, and offset 2 is the
+/// node or, in subnet 0, the test.
+fn host(net: [u8; 3], number: usize, offset: u8) -> Ipv4Addr {
     let [a, b, c] = net;
-    Ipv4Addr::new(a, b, c, 4 * number as u8 + part)
+    Ipv4Addr::new(a, b, c, 4 * number as u8 + offset)
 }
 
 pub(super) fn ip(arguments: &[&str]) -> Result<()> {
     run(Command::new("ip").args(arguments)).map(drop)
 }
 
-pub(super) fn ip_in(inside: [&str; 2], arguments: &[&str]) -> Result<()> {
-    run(Command::new("ip").args(inside).args(arguments)).map(drop)
+pub(super) fn ip_in(namespace_option: [&str; 2], arguments: &[&str]) -> Result<()> {
+    run(Command::new("ip").args(namespace_option).args(arguments)).map(drop)
 }

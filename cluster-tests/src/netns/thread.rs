@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, anyhow};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// Longer than any local connection takes, and shorter than TCP's first retransmission.
-const ACCEPTED_WITHIN: Duration = Duration::from_millis(700);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Returns whether a connection from a namespace succeeds in time.
 pub(super) fn connects(namespace: &str, address: SocketAddr) -> Result<bool> {
@@ -18,7 +18,7 @@ pub(super) fn connects(namespace: &str, address: SocketAddr) -> Result<bool> {
     let namespace_file = File::open(&path).with_context(|| format!("opening {path}"))?;
     let thread = std::thread::spawn(move || -> Result<bool> {
         move_into_link_name_space(namespace_file.as_fd(), Some(LinkNameSpaceType::Network))?;
-        Ok(TcpStream::connect_timeout(&address, ACCEPTED_WITHIN).is_ok())
+        Ok(TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok())
     });
     thread.join().map_err(|_| anyhow!("the thread panicked"))?
 }

@@ -18,8 +18,8 @@ use super::{closed_early, dial, read};
 
 /// Connects on first use, and again after the connection has ended.
 #[derive(Debug, Default)]
-pub(super) struct Multiplexed {
-    open: tokio::sync::Mutex<Option<Connection>>,
+pub(super) struct Http2Client {
+    open_connection: tokio::sync::Mutex<Option<Connection>>,
 }
 
 type Connection = SendRequest<Empty<Bytes>>;
@@ -27,7 +27,7 @@ type Connection = SendRequest<Empty<Bytes>>;
 /// The address, and the TLS configuration if TLS is used.
 type Target<'a> = (SocketAddr, Option<&'a Arc<ClientConfig>>);
 
-impl Multiplexed {
+impl Http2Client {
     /// Sends a request. Retries on a new connection only if the old one was closed or closing.
     pub(super) async fn send(
         &self,
@@ -41,7 +41,7 @@ impl Multiplexed {
             Err(cause) if reused && closed_early(&cause) => *resent = true,
             Err(cause) if reused && after_goaway(&cause) => {
                 *resent = true;
-                *self.open.lock().await = None;
+                *self.open_connection.lock().await = None;
             }
             other => return other,
         }
@@ -51,8 +51,11 @@ impl Multiplexed {
 
     /// Returns the connection, and whether it was reused.
     async fn connection(&self, to: Target<'_>, host: &str) -> Result<(Connection, bool)> {
-        let mut open = self.open.lock().await;
-        if let Some(connection) = open.as_ref().filter(|connection| !connection.is_closed()) {
+        let mut open_connection = self.open_connection.lock().await;
+        if let Some(connection) = open_connection
+            .as_ref()
+            .filter(|connection| !connection.is_closed())
+        {
             return Ok((connection.clone(), true));
         }
         let stream = dial(to.0).await?;
@@ -64,7 +67,7 @@ impl Multiplexed {
                 handshake(connector.connect(host, stream).await?).await?
             }
         };
-        *open = Some(connection.clone());
+        *open_connection = Some(connection.clone());
         Ok((connection, false))
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use fleet_cluster_tests::app::{self, Shop};
-use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cli::{Cli, REFUSED, USAGE};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::history::Outcome;
 use fleet_cluster_tests::{faults, process::Role, wait, workload};
@@ -38,7 +38,7 @@ async fn whitelist_changes_apply_once_they_are_acknowledged() -> Result<()> {
 async fn create_and_assign(cli: &Cli) -> Result<()> {
     cli.ok(&["whitelist", "create", "office"]).await?;
     let refused = ["whitelist", "allow", "office", "127.0.0.1/8"];
-    cli.expect_failure(2, &["bits beyond its prefix", LOOPBACK], &refused)
+    cli.expect_failure(USAGE, &["bits beyond its prefix", LOOPBACK], &refused)
         .await?;
     cli.ok(&["whitelist", "allow", "office", LOOPBACK]).await?;
     cli.ok(&["whitelist", "allow", "office", "2001:db8::7"])
@@ -59,7 +59,7 @@ async fn create_and_assign(cli: &Cli) -> Result<()> {
         "{description}"
     );
     let destroy_command = ["whitelist", "destroy", "office"];
-    cli.expect_failure(3, &["shop/prod"], &destroy_command)
+    cli.expect_failure(REFUSED, &["shop/prod"], &destroy_command)
         .await?;
     Ok(())
 }
@@ -223,6 +223,7 @@ async fn rate_limit(cluster: &Cluster) -> Result<()> {
             "--wait",
         ]
     };
+    // One request per second from each client address, with a burst of two.
     cluster.cli.ok(&limits("1,2")).await?;
     let describe_command = ["env", "describe", "prod", "-a", "shop"];
     let stdout = cluster.cli.ok(&describe_command).await?.stdout;

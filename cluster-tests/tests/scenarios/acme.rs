@@ -189,6 +189,7 @@ async fn check_rejected_order(cluster: &Cluster, pebble: &Pebble) -> Result<()> 
         .as_str()
         .unwrap_or_default();
     ensure!(error.starts_with("rejectedIdentifier: "), "{certificate}");
+    // `due` means that the next order is scheduled.
     ensure!(certificate["acme"]["state"] == "due", "{certificate}");
     let list_output = cluster.cli.ok(&["cert", "list"]).await?.stdout;
     ensure!(

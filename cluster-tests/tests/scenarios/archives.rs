@@ -19,7 +19,7 @@ const REFUSALS: [i32; 3] = [1, 2, 3];
 async fn bad_archives_are_refused_with_the_name_of_the_entry() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
-    let shop = cluster.cli.in_dir(&sources.repository.dir);
+    let cli = cluster.cli.in_dir(&sources.repository.dir);
     let outside = cluster.path().join("outside");
     let traversal = format!("../../../../../../../../{}", outside.display()).replace("//", "/");
 
@@ -43,7 +43,7 @@ async fn bad_archives_are_refused_with_the_name_of_the_entry() -> Result<()> {
     ];
     for (name, entries) in cases {
         let archive = write_archive(cluster.path(), name, &entries)?;
-        let output = shop
+        let output = cli
             .run(&[
                 "release",
                 "create",
@@ -70,7 +70,7 @@ async fn bad_archives_are_refused_with_the_name_of_the_entry() -> Result<()> {
     let bomb = write_bomb(cluster.path())?;
     let size = bomb.metadata()?.len();
     ensure!(size < 11 << 20, "the bomb has {size} bytes");
-    let output = shop
+    let output = cli
         .run(&[
             "release",
             "create",
@@ -87,7 +87,7 @@ async fn bad_archives_are_refused_with_the_name_of_the_entry() -> Result<()> {
     );
 
     // The cluster still works, and none of the archives became a release.
-    let listed = shop.ok(&["release", "list", "-a", app::APP]).await?.stdout;
+    let listed = cli.ok(&["release", "list", "-a", app::APP]).await?.stdout;
     ensure!(listed.matches("AVAILABLE").count() == 1, "{listed}");
     app::go_live(&cluster.cli, &mut sources, "two").await?;
     cluster.end()

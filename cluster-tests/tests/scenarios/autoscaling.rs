@@ -48,9 +48,9 @@ async fn the_count_follows_the_load() -> Result<()> {
     let took = load_raised_at.elapsed();
     // Retries, because the requests that queued before the scale-up are served first.
     let recovered_p95 = wait::until("low latency", async || {
-        let mark = Instant::now();
+        let measured_from = Instant::now();
         load.wait_for_requests(HIGH_RATE as usize).await?;
-        let p95 = load.since(mark).percentile(0.95);
+        let p95 = load.since(measured_from).percentile(0.95);
         // The limit is 2.5 times the latency without queueing, with a margin for a busy machine.
         ensure!(
             p95 < baseline * 5 / 2 + Duration::from_millis(50),
@@ -61,8 +61,8 @@ async fn the_count_follows_the_load() -> Result<()> {
     .await?;
     if long_run() {
         // The count does not drop while the high load lasts.
-        let hold_time = Duration::from_secs(180);
-        wait::holds_for("the count", hold_time, async || {
+        let high_load_duration = Duration::from_secs(180);
+        wait::holds_for("the count", high_load_duration, async || {
             let state = autoscaling_state(&api).await?;
             ensure!(
                 state.desired + 1 >= expected_count,

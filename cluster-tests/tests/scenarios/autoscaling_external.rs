@@ -1,4 +1,5 @@
-//! Services scale by numbers that a path and a command return, up to a bound from a variable.
+//! Services scale by external metrics: a number that an HTTP path returns or that a command prints.
+//! One service takes its maximum count from a variable.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};

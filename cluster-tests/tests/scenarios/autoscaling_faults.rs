@@ -33,7 +33,7 @@ const FAST_WINDOW: Duration = Duration::from_secs(6);
 /// A gap in the reports of an ingress blocks a scale-down until the gap has left the scale-down
 /// window. The test checks that the count stays for this long after the high load has left the
 /// window, which would not happen without the gap.
-const EXTRA_HOLD: Duration = Duration::from_secs(8);
+const SCALE_DOWN_DELAY: Duration = Duration::from_secs(8);
 
 /// The deadline for the count to return to the minimum, with a margin for a busy machine.
 const SCALE_DOWN_DEADLINE: Duration = Duration::from_secs(120);
@@ -90,11 +90,11 @@ async fn missing_reports_never_lower_the_count() -> Result<()> {
         count_stays_at_least(&api, state_during_gap.desired, rest).await?;
         drop(frozen);
         if loses_data {
-            let hold = window(&state_during_gap)? + EXTRA_HOLD;
+            let earliest_scale_down = window(&state_during_gap)? + SCALE_DOWN_DELAY;
             count_stays_at_least(
                 &api,
                 state_during_gap.desired,
-                hold.saturating_sub(load_dropped.elapsed()),
+                earliest_scale_down.saturating_sub(load_dropped.elapsed()),
             )
             .await?;
             let state = autoscaling_state(&api).await?;

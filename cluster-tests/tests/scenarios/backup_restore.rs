@@ -37,19 +37,19 @@ async fn a_restore_has_the_same_state() -> Result<()> {
         "only {} releases",
         releases.len()
     );
-    let old_keys = cluster.credentials.clone();
+    let old_credentials = cluster.credentials.clone();
     let old_id = cluster.api(0)?.status().await?.cluster_id;
     cluster.end()?;
 
     check_restore_without_artefacts(&state_only, &old_id).await?;
-    check_restore_with_artefacts(&complete, &releases, &old_keys).await
+    check_restore_with_artefacts(&complete, &releases, &old_credentials).await
 }
 
 /// The restored cluster has all data and serves requests.
 async fn check_restore_with_artefacts(
     backup: &Backup,
     releases: &[String],
-    old_keys: &Credentials,
+    old_credentials: &Credentials,
 ) -> Result<()> {
     let (mut restored, report) = Cluster::restore(&backup.path).await?;
     let report = report.json()?;
@@ -65,11 +65,16 @@ async fn check_restore_with_artefacts(
     let restored_releases = self::releases(&api).await?;
     ensure!(restored_releases == releases, "the releases differ");
     let status = api.status().await?;
+    // `generation` is the log epoch: the number of restores and recoveries that began a new log.
     ensure!(status.generation == 1, "{status:?}");
     ensure!(status.snapshot_index >= backup.index, "{status:?}");
+    // The restored node gets an id that no node of the old cluster can have had.
     ensure!(status.node_id == backup.index + 1, "{status:?}");
     ensure!(
-        Api::new(api.address, old_keys)?.status().await.is_err(),
+        Api::new(api.address, old_credentials)?
+            .status()
+            .await
+            .is_err(),
         "the old credentials still work"
     );
     let load = app::traffic(restored.ingresses(), 50);

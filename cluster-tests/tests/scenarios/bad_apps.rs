@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
 use fleet_proto::v1::LoadedStatus;
@@ -16,7 +17,7 @@ const DEADLINE: Duration = Duration::from_secs(150);
 async fn a_release_that_cannot_run_fails_with_its_last_output() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy(&cluster, "good").await?;
-    let shop = cluster.cli.in_dir(&sources.repository.dir);
+    let cli = cluster.cli.in_dir(&sources.repository.dir);
     let api = cluster.api(0)?;
     let before = cluster.frontends();
     let load = app::traffic(cluster.ingresses(), 60).start();
@@ -26,11 +27,11 @@ async fn a_release_that_cannot_run_fails_with_its_last_output() -> Result<()> {
         ("unhealthy", "listens on"),
         ("never-listen", "is not going to listen because FAIL is set"),
     ] {
-        shop.ok(&["env", "set", &format!("FAIL={fault}"), "-a", app::APP])
+        cli.ok(&["env", "set", &format!("FAIL={fault}"), "-a", app::APP])
             .await?;
         let name = sources.commit_version(fault)?;
-        app::create_release(&shop, &name).await?;
-        shop.ok(&["env", "prod", "load", &name, "-a", app::APP])
+        app::create_release(&cli, &name).await?;
+        cli.ok(&["env", "prod", "load", &name, "-a", app::APP])
             .await?;
         let reason = wait::until_within(&format!("{fault} to fail"), DEADLINE, async || {
             let description = api.environment(app::APP, "prod").await?;
@@ -52,9 +53,13 @@ async fn a_release_that_cannot_run_fails_with_its_last_output() -> Result<()> {
                 "the exit status is missing: {reason:?}"
             );
         }
-        shop.expect_failure(3, &[], &["env", "prod", "activate", &name, "-a", app::APP])
-            .await?;
-        shop.ok(&["env", "prod", "unload", &name, "-a", app::APP, "--wait"])
+        cli.expect_failure(
+            REFUSED,
+            &[],
+            &["env", "prod", "activate", &name, "-a", app::APP],
+        )
+        .await?;
+        cli.ok(&["env", "prod", "unload", &name, "-a", app::APP, "--wait"])
             .await?;
     }
 

@@ -1,5 +1,5 @@
-//! The TCP and UDP ports of a manifest's `balancers`: large transfers, many connections, a deploy, a
-//! replaced ingress, a second environment, and a port that is in use.
+//! The public TCP and UDP ports that a manifest declares under `balancers`: large transfers, many
+//! connections, a deploy, a replaced ingress, a second environment, and a port that is in use.
 
 #![allow(clippy::print_stderr, reason = "the figures are a result")]
 
@@ -19,7 +19,8 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 const APP: &str = "echo";
 
-/// By default, fleet itself uses these ports, so the cluster assigns others.
+/// The manifest asks for the public ports 443 and 20000. By default fleet itself uses them, so the
+/// cluster assigns other ports.
 const MANIFEST: &str = "\
 balancers:
   stream:
@@ -60,6 +61,7 @@ async fn tcp_and_udp_are_forwarded_across_deploys() -> Result<()> {
     sources.commit("one")?;
     let cli = cluster.cli.in_dir(&sources.dir);
     cli.ok(&["apps", "create", APP]).await?;
+    // Turns off the guard period, in which a deploy waits to see whether the new release fails.
     cli.ok(&["env", "guard", "prod", "0"]).await?;
     let deployed = cli.ok(&["deploy"]).await?;
     ensure!(deployed.stderr.contains("instead of 443"), "{deployed}");
@@ -70,13 +72,13 @@ async fn tcp_and_udp_are_forwarded_across_deploys() -> Result<()> {
 
     sources.write("VERSION", "two")?;
     sources.commit("two")?;
-    let traffic = tokio::sync::Notify::new();
+    let stop_traffic = tokio::sync::Notify::new();
     let changes = async {
         let result = replace_and_deploy(&cli, &cluster, prod).await;
-        traffic.notify_one();
+        stop_traffic.notify_one();
         result
     };
-    tokio::try_join!(changes, steady_traffic(prod, traffic.notified()))?;
+    tokio::try_join!(changes, steady_traffic(prod, stop_traffic.notified()))?;
     ensure!(
         endpoints(&cli, "prod").await? == prod,
         "the deploy changed the ports"
@@ -121,7 +123,7 @@ async fn transfer(address: SocketAddr) -> Result<()> {
     };
     let receive = async {
         let (mut buffer, mut checksum, mut total) = (vec![0; 1 << 18], 0, 0);
-        while let length @ 1.. = in_time(read.read(&mut buffer)).await? {
+        while let length @ 1.. = with_timeout(read.read(&mut buffer)).await? {
             checksum = crc32c::crc32c_append(checksum, &buffer[..length]);
             total += length;
         }
@@ -161,27 +163,28 @@ async fn short_connections(address: SocketAddr) -> Result<()> {
 async fn over_tcp(address: SocketAddr, number: usize) -> Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(number.to_string().as_bytes()).await?;
-    version_after(number, &finish(stream).await?)
+    version_in_reply(number, &finish(stream).await?)
 }
 
 /// Closes the client's side, and returns the rest of the reply.
 async fn finish(mut stream: TcpStream) -> Result<Vec<u8>> {
     stream.shutdown().await?;
     let mut reply = Vec::new();
-    in_time(stream.read_to_end(&mut reply)).await?;
+    with_timeout(stream.read_to_end(&mut reply)).await?;
     Ok(reply)
 }
 
 async fn over_udp(socket: &UdpSocket, number: usize) -> Result<String> {
     socket.send(number.to_string().as_bytes()).await?;
     let mut reply = Vec::with_capacity(64);
-    in_time(socket.recv_buf(&mut reply))
+    with_timeout(socket.recv_buf(&mut reply))
         .await
         .with_context(|| format!("datagram {number}"))?;
-    version_after(number, &reply)
+    version_in_reply(number, &reply)
 }
 
-fn version_after(number: usize, reply: &[u8]) -> Result<String> {
+/// A frontend replies with the `number` that it received, followed by its version.
+fn version_in_reply(number: usize, reply: &[u8]) -> Result<String> {
     let reply = String::from_utf8_lossy(reply);
     let version = reply.strip_prefix(&number.to_string());
     Ok(version
@@ -189,7 +192,7 @@ fn version_after(number: usize, reply: &[u8]) -> Result<String> {
         .to_owned())
 }
 
-async fn in_time<T>(io: impl Future<Output = std::io::Result<T>>) -> Result<T> {
+async fn with_timeout<T>(io: impl Future<Output = std::io::Result<T>>) -> Result<T> {
     Ok(tokio::time::timeout(wait::DEFAULT_DEADLINE, io).await??)
 }
 
@@ -235,31 +238,32 @@ async fn steady_traffic(endpoints: Endpoints, stop: impl Future<Output = ()>) ->
     Ok(())
 }
 
-/// A connection from before both changes keeps working, and the old frontend stops when it ends.
+/// Replaces the ingress and deploys a new release. A connection that was opened earlier keeps
+/// working, and its old frontend stops when the connection ends.
 async fn replace_and_deploy(cli: &Cli, cluster: &Cluster, prod: Endpoints) -> Result<()> {
-    let mut open = TcpStream::connect(prod.tcp).await?;
-    open.write_u8(1).await?;
-    in_time(open.read_u8()).await?;
+    let mut connection = TcpStream::connect(prod.tcp).await?;
+    connection.write_u8(1).await?;
+    with_timeout(connection.read_u8()).await?;
     let node = cluster.cli_on(&cluster.nodes[0]);
     node.ok(&["node", "replace-ingress"]).await?;
     let old = cluster.frontends();
-    let old_ones_left = async |count| {
-        let left = async || old.iter().filter(|process| process.is_alive()).count() == count;
-        wait::until_true(&format!("{count} old frontends to be left"), left).await
+    let wait_for_old_frontends = async |count| {
+        let has_count = async || old.iter().filter(|process| process.is_alive()).count() == count;
+        wait::until_true(&format!("{count} old frontends to be left"), has_count).await
     };
-    let use_open = async {
-        old_ones_left(1).await?;
-        open.write_u8(2).await?;
+    let use_connection = async {
+        wait_for_old_frontends(1).await?;
+        connection.write_u8(2).await?;
         ensure!(
-            finish(open).await? == b"\x02one",
+            finish(connection).await? == b"\x02one",
             "the open connection broke"
         );
-        old_ones_left(0).await
+        wait_for_old_frontends(0).await
     };
-    tokio::try_join!(cli.ok(&["deploy"]), use_open).map(drop)
+    tokio::try_join!(cli.ok(&["deploy"]), use_connection).map(drop)
 }
 
-/// The same manifest gets other ports in `qa`. One that cannot be bound is reported.
+/// The same manifest gets other ports in `qa`. A port that cannot be bound is reported.
 async fn second_environment(cli: &Cli, prod: Endpoints) -> Result<()> {
     cli.ok(&["env", "create", "qa"]).await?;
     cli.ok(&["deploy", "-e", "qa"]).await?;

@@ -4,6 +4,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
 use fleet_proto::v1::EnvironmentDescription;
@@ -53,7 +54,7 @@ const LATE_FAULTS: [(&[&str], &[&str]); 3] = [
 async fn each_fault_is_rolled_back_with_a_specific_error() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy_with_manifest(&cluster, MANIFEST, "good").await?;
-    let shop = cluster.cli.in_dir(&sources.repository.dir);
+    let cli = cluster.cli.in_dir(&sources.repository.dir);
     let api = cluster.api(0)?;
     let before = api.environment(app::APP, "prod").await?;
     let load = app::traffic(cluster.ingresses(), 50).start();
@@ -62,19 +63,19 @@ async fn each_fault_is_rolled_back_with_a_specific_error() -> Result<()> {
         let mut words = vec!["env", "set"];
         words.extend(variables);
         words.extend(["--replace", "-a", app::APP]);
-        shop.ok(&words).await?;
-        expect_rollback(&cluster, &shop, variables[0], expected, &before).await?;
+        cli.ok(&words).await?;
+        expect_rollback(&cluster, &cli, variables[0], expected, &before).await?;
     }
 
     let failing_step =
         format!("{MANIFEST}    initContainer: {{command: 'echo no schema; exit 3'}}\n");
     sources.repository.write("fleet.yml", &failing_step)?;
     sources.commit_version("init")?;
-    shop.ok(&["env", "set", "FAIL=", "--replace", "-a", app::APP])
+    cli.ok(&["env", "set", "FAIL=", "--replace", "-a", app::APP])
         .await?;
-    shop.ok(&["build", "-a", app::APP]).await?;
+    cli.ok(&["build", "-a", app::APP]).await?;
     let expected = ["init step exited with status 3", "no schema"];
-    expect_rollback(&cluster, &shop, "init", &expected, &before).await?;
+    expect_rollback(&cluster, &cli, "init", &expected, &before).await?;
 
     let with_required_variable = format!("environment: [SECRET_KEY]\n{MANIFEST}");
     sources
@@ -85,16 +86,16 @@ async fn each_fault_is_rolled_back_with_a_specific_error() -> Result<()> {
         "needs variables that are not set: SECRET_KEY",
         "fleet env set SECRET_KEY=",
     ];
-    let deploy_output = shop
-        .expect_failure(3, &expected_messages, &["deploy", "-a", app::APP])
+    let deploy_output = cli
+        .expect_failure(REFUSED, &expected_messages, &["deploy", "-a", app::APP])
         .await?;
     ensure!(
         !deploy_output.stdout.contains("Uploading"),
         "{deploy_output}"
     );
-    shop.ok(&["build", "-a", app::APP]).await?;
-    shop.expect_failure(
-        3,
+    cli.ok(&["build", "-a", app::APP]).await?;
+    cli.expect_failure(
+        REFUSED,
         &expected_messages,
         &["releases", "promote", "-a", app::APP],
     )
@@ -105,20 +106,20 @@ async fn each_fault_is_rolled_back_with_a_specific_error() -> Result<()> {
 
     sources.repository.write("fleet.yml", MANIFEST)?;
     sources.commit_version("late")?;
-    shop.ok(&["build", "-a", app::APP]).await?;
+    cli.ok(&["build", "-a", app::APP]).await?;
     for (variables, expected) in LATE_FAULTS {
         let mut words = vec!["env", "set"];
         words.extend(variables);
         words.extend(["--replace", "-a", app::APP]);
-        shop.ok(&words).await?;
-        expect_rollback(&cluster, &shop, variables[0], expected, &before).await?;
+        cli.ok(&words).await?;
+        expect_rollback(&cluster, &cli, variables[0], expected, &before).await?;
     }
     cluster.end()
 }
 
 async fn expect_rollback(
     cluster: &Cluster,
-    shop: &fleet_cluster_tests::cli::Cli,
+    cli: &fleet_cluster_tests::cli::Cli,
     fault: &str,
     expected: &[&str],
     before: &EnvironmentDescription,
@@ -126,7 +127,7 @@ async fn expect_rollback(
     // Retries after a pause of the machine, which makes a health check time out and so hides the
     // injected fault.
     wait::retry_if_paused(async || {
-        let output = shop.run(&["releases", "promote", "-a", app::APP]).await?;
+        let output = cli.run(&["releases", "promote", "-a", app::APP]).await?;
         let restored = wait_for_previous_state(cluster, before).await;
         ensure!(output.code == 1, "{fault}: exit code 1 expected: {output}");
         for words in expected {

@@ -53,13 +53,13 @@ async fn the_output_of_a_build_command_is_served() -> Result<()> {
         build_output.stdout.contains("making green for maker"),
         "{build_output}"
     );
-    let build = id(&build_output.stdout, "Build: ")?;
+    let build = value_after(&build_output.stdout, "Build: ")?;
     for node in 0..cluster.nodes.len() {
         let logs = cluster.cli_to(&[node]);
         let logs = logs.ok(&["builds", "logs", &build, "-a", "maker"]).await?;
         ensure!(logs.stdout.contains("making green for maker"), "{logs}");
     }
-    let release = id(&build_output.stdout, "Release: ")?;
+    let release = value_after(&build_output.stdout, "Release: ")?;
     cli.ok(&["releases", "promote", &release]).await?;
     ensure!(
         get_generated_file(&cluster).await? == "green",
@@ -90,8 +90,8 @@ async fn the_output_of_a_build_command_is_served() -> Result<()> {
 async fn kill_agents_during_build(cluster: &mut Cluster, sources: &std::path::Path) -> Result<()> {
     // The build waits until the test creates this file. /dev/shm is the only directory that both
     // the test and a build command can see.
-    let gate = PathBuf::from(format!("/dev/shm/fleet-gate-{}", std::process::id()));
-    let manifest = MANIFEST.replace("COLOUR=green", &format!("GATE={}", gate.display()));
+    let resume_file = PathBuf::from(format!("/dev/shm/fleet-gate-{}", std::process::id()));
+    let manifest = MANIFEST.replace("COLOUR=green", &format!("GATE={}", resume_file.display()));
     std::fs::write(sources.join("fleet.yml"), manifest)?;
     std::fs::write(sources.join("make.py"), WAITING_SCRIPT)?;
     let cli = cluster.cli.in_dir(sources);
@@ -117,19 +117,19 @@ async fn kill_agents_during_build(cluster: &mut Cluster, sources: &std::path::Pa
     for node in &cluster.nodes {
         faults::kill(node, Role::Agent).await?;
     }
-    std::fs::write(&gate, "")?;
+    std::fs::write(&resume_file, "")?;
     for node in &mut cluster.nodes {
         node.start().await?;
     }
     let build_output = build_command.wait_with_output().await;
-    std::fs::remove_file(&gate)?;
+    std::fs::remove_file(&resume_file)?;
     let build_output = build_output?;
     let stdout = String::from_utf8_lossy(&build_output.stdout).into_owned();
     ensure!(build_output.status.success(), "{stdout}");
     ensure!(stdout.matches("begun").count() == 1, "{stdout}");
     ensure!(stdout.matches("done").count() == 1, "{stdout}");
     cluster.wait_until_ready().await?;
-    let release = id(&stdout, "Release: ")?;
+    let release = value_after(&stdout, "Release: ")?;
     cli.ok(&["releases", "promote", &release]).await?;
     ensure!(
         get_generated_file(cluster).await? == "slow",
@@ -138,12 +138,12 @@ async fn kill_agents_during_build(cluster: &mut Cluster, sources: &std::path::Pa
     Ok(())
 }
 
-fn id(text: &str, before: &str) -> Result<String> {
+fn value_after(text: &str, prefix: &str) -> Result<String> {
     let mut lines = text.lines();
-    let found = lines.find_map(|line| line.strip_prefix(before));
+    let found = lines.find_map(|line| line.strip_prefix(prefix));
     found
         .map(str::to_owned)
-        .with_context(|| format!("no {before:?} in {text}"))
+        .with_context(|| format!("no {prefix:?} in {text}"))
 }
 
 async fn get_generated_file(cluster: &Cluster) -> Result<String> {

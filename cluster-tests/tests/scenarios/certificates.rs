@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
-use fleet_cluster_tests::cli::{REFUSED, USAGE};
+use fleet_cluster_tests::cli::{NOT_FOUND, REFUSED, USAGE};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::{faults, process::Role, wait, workload};
 
@@ -80,13 +80,13 @@ async fn invalid_certificates_are_refused(cluster: &Cluster, files: &Files) -> R
         KeyedCertificate::server(&[&host])?,
         KeyedCertificate::server(&[&host])?,
     );
-    let (chained, expired) = (
-        KeyedCertificate::chained(&[&host])?,
+    let (issued_by_ca, expired) = (
+        KeyedCertificate::with_chain(&[&host])?,
         KeyedCertificate::expired(&[&host])?,
     );
     let encrypted =
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
-    let [_, root] = &chained.chain;
+    let [_, root] = &issued_by_ca.chain;
     let cases = [
         (
             &one.pem,
@@ -101,9 +101,9 @@ async fn invalid_certificates_are_refused(cluster: &Cluster, files: &Files) -> R
             "the certificate block expired",
         ),
         (
-            &chained.server.pem,
+            &issued_by_ca.server.pem,
             root.as_str(),
-            &chained.server.key,
+            &issued_by_ca.server.key,
             "the chain block does not begin with the one that signed the certificate",
         ),
         (
@@ -113,9 +113,9 @@ async fn invalid_certificates_are_refused(cluster: &Cluster, files: &Files) -> R
             "the private key block is encrypted",
         ),
         (
-            &chained.root.pem,
+            &issued_by_ca.root.pem,
             "",
-            &chained.root.key,
+            &issued_by_ca.root.key,
             "the certificate block is the certificate of an authority",
         ),
     ];
@@ -136,7 +136,11 @@ async fn invalid_certificates_are_refused(cluster: &Cluster, files: &Files) -> R
     let assign_command = ["env", "cert", "prod", "bad", "-a", "shop"];
     cluster
         .cli
-        .expect_failure(4, &["there is no certificate \"bad\""], &assign_command)
+        .expect_failure(
+            NOT_FOUND,
+            &["there is no certificate \"bad\""],
+            &assign_command,
+        )
         .await?;
     // The daemons still work.
     let response = workload::get(cluster.nodes[0].http(), &host, app::VERSION_PAGE).await;

@@ -3,6 +3,7 @@
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::Cluster;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -44,7 +45,7 @@ async fn one_activation_succeeds_and_the_other_is_refused() -> Result<()> {
         _ => (&second, &first, "two"),
     };
     ensure!(winner.code == 0, "both failed: {first}\n{second}");
-    ensure!(loser.code == 3, "expected exit code 3: {loser}");
+    ensure!(loser.code == REFUSED, "expected exit code 3: {loser}");
     let winning_release = if active == "one" {
         &names[0]
     } else {

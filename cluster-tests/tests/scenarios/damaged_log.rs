@@ -12,12 +12,12 @@ use fleet_cluster_tests::{faults, wait};
 
 /// Sizes in RocksDB's write-ahead log. A header is a checksum (4 bytes), a length (2) and a type
 /// (1).
-const BLOCK: usize = 32 * 1024;
-const HEADER: usize = 7;
+const BLOCK_BYTES: usize = 32 * 1024;
+const HEADER_BYTES: usize = 7;
 
-const WORD: &[u8] = b"original";
-/// The variable that the test alters on disk. It contains [`WORD`] twice, because a block boundary
-/// may split one occurrence.
+const SEARCH_TEXT: &[u8] = b"original";
+/// The variable that the test alters on disk. It contains [`SEARCH_TEXT`] twice, because a block
+/// boundary may split one occurrence.
 const VICTIM: &str = "VICTIM=original-original";
 
 #[derive(Clone, Copy, PartialEq)]
@@ -64,7 +64,7 @@ async fn damaged_and_diverged_replicas_are_repaired_by_the_others() -> Result<()
 async fn recover_reports_entries_that_every_node_lost() -> Result<()> {
     let mut cluster = start_with_variables().await?;
     let applied = cluster.api(0)?.status().await?.applied_index;
-    wait::until_true("the durable marks", async || {
+    wait::until_true("every node to record that its log is synced", async || {
         cluster
             .nodes
             .iter()
@@ -119,12 +119,12 @@ async fn variables(cli: &Cli) -> Result<String> {
 }
 
 /// Returns the log index up to which the node knows that its log was synced. The file
-/// `durable-mark` stores it in two slots of 64 bytes, and the higher value counts.
+/// `durable-mark` stores it in two records of 64 bytes, and the higher value counts.
 fn durable_index(node: &Node) -> Option<u64> {
     let bytes = fs::read(node.dir.join("raft/durable-mark")).ok()?;
     let indexes = bytes
         .chunks_exact(64)
-        .filter_map(|slot| slot[8..16].try_into().ok());
+        .filter_map(|record| record[8..16].try_into().ok());
     indexes.map(u64::from_le_bytes).max()
 }
 
@@ -136,7 +136,7 @@ fn alter(node: &Node, checksum: Checksum) -> Result<()> {
         if path.extension().is_some_and(|extension| extension == "log") {
             let mut bytes = fs::read(&path)?;
             altered |= bytes
-                .chunks_mut(BLOCK)
+                .chunks_mut(BLOCK_BYTES)
                 .any(|block| alter_block(block, checksum).is_some());
             fs::write(path, bytes)?;
         }
@@ -148,11 +148,15 @@ fn alter(node: &Node, checksum: Checksum) -> Result<()> {
 fn alter_block(mut block: &mut [u8], checksum: Checksum) -> Option<()> {
     loop {
         let length = u16::from_le_bytes(block.get(4..6)?.try_into().ok()?);
-        let (record, rest) = block.split_at_mut_checked(HEADER + usize::from(length))?;
-        if let Some(at) = record.windows(WORD.len()).position(|text| text == WORD) {
+        let (record, rest) = block.split_at_mut_checked(HEADER_BYTES + usize::from(length))?;
+        if let Some(at) = record
+            .windows(SEARCH_TEXT.len())
+            .position(|text| text == SEARCH_TEXT)
+        {
             record[at] = b'X';
             if checksum == Checksum::Valid {
-                let sum = crc32c::crc32c(&record[HEADER - 1..]);
+                let sum = crc32c::crc32c(&record[HEADER_BYTES - 1..]);
+                // RocksDB stores the CRC of the type and the payload in this masked form.
                 let masked = sum.rotate_right(15).wrapping_add(0xa282_ead8);
                 record[..4].copy_from_slice(&masked.to_le_bytes());
             }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, APP, Shop};
-use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cli::{Cli, REFUSED};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::node::Node;
@@ -106,8 +106,8 @@ fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
         let node = &cluster.nodes[0];
         let mut shop = Shop::deploy(cluster, "one").await?;
         let cli = cluster.cli.in_dir(&shop.repository.dir);
-        let stored = shop.commit_version("two")?;
-        app::create_release(&cli, &stored).await?;
+        let built_release = shop.commit_version("two")?;
+        app::create_release(&cli, &built_release).await?;
         check_usage(&cluster.cli_on(node)).await?;
 
         // Fills the disk until less than the required 20 MiB is free.
@@ -119,9 +119,9 @@ fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
             "20 MiB must stay free",
             "node1",
         ];
-        cli.expect_failure(3, &expected_messages, &["deploy"])
+        cli.expect_failure(REFUSED, &expected_messages, &["deploy"])
             .await?;
-        let load = ["env", "prod", "load", &stored, "--wait"];
+        let load = ["env", "prod", "load", &built_release, "--wait"];
         cli.expect_failure(1, &[DISK_FULL_MESSAGE, "must stay free"], &load)
             .await?;
         wait_until_full_disk_is_shown(&cli, &["env", "describe", "prod"]).await?;

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::terminal::Terminal;
 
@@ -22,6 +23,7 @@ async fn a_failure_leaves_no_trace_in_later_releases() -> Result<()> {
     sources.repository.write("fleet.yml", MANIFEST)?;
     let cli = cluster.cli.in_dir(&sources.repository.dir);
     cli.ok(&["apps", "create", app::APP]).await?;
+    // After a deploy, fleet watches the new release for 4 s and rolls back if it fails.
     cli.ok(&["env", "guard", "prod", "4"]).await?;
     let first_name = sources.commit_version("one")?;
     let first = cli.ok(&["deploy", "--id"]).await?.stdout;
@@ -81,7 +83,7 @@ async fn a_failure_leaves_no_trace_in_later_releases() -> Result<()> {
         );
     }
     cli.expect_failure(
-        3,
+        REFUSED,
         &["could mean 4 releases"],
         &["releases", "info", &first_name],
     )

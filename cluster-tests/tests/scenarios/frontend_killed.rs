@@ -18,6 +18,7 @@ async fn the_frontend_is_replaced_once_and_no_request_fails() -> Result<()> {
     wait::until("a third frontend", async || {
         let running = cluster.frontends().len();
         let waiting = api.environment(app::APP, "prod").await?.waiting;
+        // Three frontends of `www` and one of `admin`.
         ensure!(running == 4 && waiting.is_empty(), "{running}, {waiting:?}");
         Ok(())
     })

@@ -149,6 +149,7 @@ async fn untracked_branches(cluster: &Cluster, ada: &SshClient) -> Result<()> {
     wait::until_true("the cache to be removed", async || caches() == 1).await
 }
 
+/// Returns a shell command that runs `git push` in the app's repository with the key of `user`.
 fn push(user: &SshClient, arguments: &str) -> String {
     let ssh = user.ssh_command();
     format!(
@@ -160,6 +161,7 @@ async fn start(nodes: usize) -> Result<(Cluster, Shop)> {
     let cluster = Cluster::start(nodes).await?;
     for line in [
         "apps create shop",
+        // Turns off the period in which a deploy waits to see whether the new release fails.
         "env guard prod 0",
         "env track prod main --deploy",
     ] {
@@ -174,6 +176,7 @@ async fn start(nodes: usize) -> Result<(Cluster, Shop)> {
     Ok((cluster, shop))
 }
 
+/// Runs `fleet` with space-separated arguments, and returns its standard output.
 async fn fleet(cluster: &Cluster, line: &str) -> Result<String> {
     let words: Vec<_> = line.split(' ').collect();
     Ok(cluster.cli.ok(&words).await?.stdout)

@@ -50,6 +50,7 @@ async fn members_that_do_not_replicate_the_log_are_reported() -> Result<()> {
     wait_for_problem(&cluster, 1, 2, "CONTROL_FAILED", &error).await?;
     cluster.cli_to(&[1]).ok(&["cluster", "status"]).await?;
     let ingress = cluster.nodes[1].metrics();
+    // The control process serves its metrics and health checks on the next port.
     let control = SocketAddr::new(ingress.ip(), ingress.port() + 1);
     wait_for_status(control, "/readyz", 503).await?;
     wait_for_status(control, "/healthz", 200).await?;
@@ -67,7 +68,7 @@ async fn members_that_do_not_replicate_the_log_are_reported() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_without_the_control_role_are_monitored() -> Result<()> {
-    if !clocks::possible() {
+    if !clocks::available() {
         return Ok(());
     }
     let mut cluster = Cluster::start_with_clocks(1).await?;

@@ -54,7 +54,7 @@ const MANIFEST: &str = "services:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn attacks_barely_affect_normal_clients() -> Result<()> {
-    if !Lan::possible()
+    if !Lan::available()
         || run_test_isolated("hostile_clients::attacks_barely_affect_normal_clients")?
     {
         return Ok(());

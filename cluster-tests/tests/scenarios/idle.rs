@@ -12,7 +12,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_open_no_connections() -> Result<()> {
-    if !Lan::possible() || run_test_isolated("idle::heartbeats_open_no_connections")? {
+    if !Lan::available() || run_test_isolated("idle::heartbeats_open_no_connections")? {
         return Ok(());
     }
     let cluster = Cluster::start(3).await?;

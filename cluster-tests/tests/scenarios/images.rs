@@ -8,7 +8,6 @@ mod durability;
 mod engines;
 mod examples;
 mod full_disk;
-mod gate;
 mod init;
 mod jobs;
 mod lifecycle;
@@ -18,6 +17,7 @@ mod resources;
 mod sessions;
 mod snapshots;
 mod ssh;
+mod stalling_proxy;
 
 use anyhow::{Context as _, Result};
 use fleet_cluster_tests::cluster::Cluster;

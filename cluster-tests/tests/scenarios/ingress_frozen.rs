@@ -15,13 +15,13 @@ use fleet_cluster_tests::{faults, wait};
 async fn an_activation_waits_for_a_frozen_ingress_and_names_its_node() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
-    let shop = cluster.cli.in_dir(&sources.repository.dir);
-    let next = sources.load_version(&shop, "two").await?;
+    let cli = cluster.cli.in_dir(&sources.repository.dir);
+    let next = sources.load_version(&cli, "two").await?;
 
     let victim = &cluster.nodes[2];
     let frozen = faults::freeze(victim, Role::Ingress)?;
     let mut activate_command =
-        shop.spawn(&["env", "prod", "activate", &next, "-a", app::APP, "--wait"])?;
+        cli.spawn(&["env", "prod", "activate", &next, "-a", app::APP, "--wait"])?;
     let output = LiveOutput::capture(&mut activate_command)?;
 
     let api = cluster.api(0)?;

@@ -129,6 +129,7 @@ async fn check_control_metrics(cluster: &Cluster) -> Result<()> {
         let mut leaders = 0.0;
         for node in &cluster.nodes {
             let mut address = node.metrics();
+            // The control process serves its metrics on the port after that of the ingress.
             address.set_port(address.port() + 1);
             let metrics = scrape(address).await?;
             leaders += metrics["fleet_control_raft_leader"].sum(&[]);

@@ -30,11 +30,13 @@ async fn no_request_fails() -> Result<()> {
     let clients = Clients::start(&cluster).await?;
     clients.wait_for_requests(100).await?;
     let mut upload = Upload::begin(&cluster).await?;
+    // For each ingress: its address, the time of the command, the old process and a WebSocket to
+    // it.
     let mut replaced = Vec::new();
     for node in &cluster.nodes {
         let mut socket = WebSocket::open(node.http(), &version_app::host(), "/").await?;
         expect_reply(&mut socket).await?;
-        let (requested, before) = (Instant::now(), node.process(Role::Ingress)?);
+        let (requested, old_process) = (Instant::now(), node.process(Role::Ingress)?);
         cluster
             .cli_on(node)
             .ok(&["node", "replace-ingress"])
@@ -43,13 +45,13 @@ async fn no_request_fails() -> Result<()> {
         ensure!(
             ingress_processes
                 .iter()
-                .any(|process| process.pid != before.pid),
+                .any(|process| process.pid != old_process.pid),
             "only {ingress_processes:?}"
         );
         // The new process serves new connections, and the old one still serves this WebSocket.
         clients.wait_for_requests(100).await?;
         expect_reply(&mut socket).await?;
-        replaced.push((node.http(), requested, before, socket));
+        replaced.push((node.http(), requested, old_process, socket));
     }
     while replaced[0].1.elapsed() < UPLOAD_DURATION {
         upload.send_byte().await?;
@@ -65,15 +67,15 @@ async fn no_request_fails() -> Result<()> {
         let replacement = replaced.iter().find(|(at, ..)| *at == record.ingress);
         check_lifetime(record, replacement.map(|(_, requested, ..)| *requested))?;
     }
-    for (_, requested, before, socket) in replaced {
+    for (_, requested, old_process, socket) in replaced {
         // The old process waits for its last client, which disconnects now.
-        let alive = before.is_alive();
+        let alive = old_process.is_alive();
         ensure!(
             alive || requested.elapsed() >= DRAIN,
             "the old process exited before its last client"
         );
         drop(socket);
-        faults::wait_for_exit(&before).await?;
+        faults::wait_for_exit(&old_process).await?;
     }
     cluster.end()
 }

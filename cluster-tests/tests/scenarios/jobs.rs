@@ -1,9 +1,12 @@
 //! `fleet run`, `fleet attach` and `fleet ps`.
+//!
+//! A *job* is a one-off process that `fleet run` starts with the code and the variables of a
+//! service. Jobs and frontends share one sequence of numbers, as in `web-1` and `task-2`.
 
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
-use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cli::{Cli, NOT_FOUND, REFUSED, USAGE};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::images::Project;
 use fleet_cluster_tests::process::Role;
@@ -85,10 +88,10 @@ async fn one_off_commands_run_stop_and_report_their_status() -> Result<()> {
     for (code, message, line) in [
         (127, "missing", "run web missing"),
         (1, "", "run web --detach --wait false"),
-        (4, "web", "run wbe true"),
-        (2, "4 MiB", "run web --memory 1 true"),
-        (3, "not a job", "attach web-1"),
-        (4, "no process", "ps stop task-1"),
+        (NOT_FOUND, "web", "run wbe true"),
+        (USAGE, "4 MiB", "run web --memory 1 true"),
+        (REFUSED, "not a job", "attach web-1"),
+        (NOT_FOUND, "no process", "ps stop task-1"),
     ] {
         let words: Vec<_> = line.split(' ').collect();
         cli.expect_failure(code, &[message], &words).await?;
@@ -118,6 +121,7 @@ async fn detach_and_attach(cli: &Cli, id: &str) -> Result<()> {
     let mut terminal = Terminal::spawn(cli.command(&["run", "web", "sh"])?, 30, 100)?;
     terminal.press("code=5; echo $TERM $(stty size)\r").await?;
     terminal.expect("xterm 30 100").await?;
+    // As in ssh, `~.` at the start of a line disconnects.
     terminal.press("~.").await?;
     terminal.expect(&format!("fleet attach {id}")).await?;
     let mut terminal = Terminal::spawn(cli.command(&["attach", id])?, 30, 100)?;

@@ -11,11 +11,11 @@ use fleet_cluster_tests::{faults, wait};
 async fn the_activation_completes() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
-    let shop = cluster.cli.in_dir(&sources.repository.dir);
-    let next = sources.load_version(&shop, "two").await?;
+    let cli = cluster.cli.in_dir(&sources.repository.dir);
+    let next = sources.load_version(&cli, "two").await?;
     // The old release gets two more frontends, so the activation must first start two more of the
     // new release. The leader is killed during that time.
-    app::scale(&shop, 4).await?;
+    app::scale(&cli, 4).await?;
     app::wait_for_healthy_www(&cluster.api(0)?, 4).await?;
 
     let load = app::traffic(cluster.ingresses(), 100).start();
@@ -23,15 +23,15 @@ async fn the_activation_completes() -> Result<()> {
     let leader = cluster.leader().await?;
     let ingress = cluster.nodes[leader].process(Role::Ingress)?;
 
-    shop.ok(&["env", "prod", "activate", &next, "-a", app::APP])
+    cli.ok(&["env", "prod", "activate", &next, "-a", app::APP])
         .await?;
     let killed = faults::kill(&cluster.nodes[leader], Role::Control).await?;
 
     cluster.wait_until_active(app::APP, "prod", &next).await?;
     let after = wait::until("responses from only the new release", async || {
-        let mark = std::time::Instant::now();
+        let measured_from = std::time::Instant::now();
         load.wait_for_requests(60).await?;
-        let recent = load.so_far().since(mark);
+        let recent = load.so_far().since(measured_from);
         ensure!(app::responses_from(&recent, "one") == 0, "{recent}");
         Ok(recent)
     })

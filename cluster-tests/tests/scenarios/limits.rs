@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cli::{Cli, REFUSED};
 use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
 use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::long_run;
@@ -58,7 +58,7 @@ async fn the_largest_release_can_be_read_copied_and_run() -> Result<()> {
     cli.with_stdin(&file).ok(&["env", "set"]).await?;
     let longer = format!("V000={value}x");
     let expected_messages = ["512001 bytes", "512000", "fleet env unset"];
-    cli.expect_failure(3, &expected_messages, &["env", "set", &longer])
+    cli.expect_failure(REFUSED, &expected_messages, &["env", "set", &longer])
         .await?;
     ensure!(cli.ok(&["env"]).await?.stdout.lines().eq(&lines));
 
@@ -74,6 +74,7 @@ async fn the_largest_release_can_be_read_copied_and_run() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deploy_fails_with_the_remedy_when_user_ids_run_out() -> Result<()> {
+    // Only the initial user namespace maps all 4294967295 user ids.
     let uid_map = std::fs::read_to_string("/proc/self/uid_map")?;
     if !rustix::process::geteuid().is_root() || !uid_map.contains("4294967295") {
         eprintln!("SKIPPED: frontends have their own user ids only under the machine's root");
@@ -143,7 +144,7 @@ async fn the_harness_removes_the_cgroups_of_a_node_that_is_off() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
     const COUNT: usize = 1000;
-    if !long_run() || !Lan::possible() {
+    if !long_run() || !Lan::available() {
         return Ok(());
     }
     if programs::installed("busybox").is_none() {

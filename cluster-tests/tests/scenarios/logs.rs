@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
-use fleet_cluster_tests::cli::{Cli, Output};
+use fleet_cluster_tests::cli::{Cli, NOT_FOUND, Output, USAGE};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::{clocks, faults, wait};
@@ -40,6 +40,7 @@ async fn deploy(cluster: &Cluster) -> Result<()> {
     std::fs::write(directory.join("fleet.yml"), MANIFEST)?;
     std::fs::write(directory.join("app.py"), APP_SCRIPT)?;
     let cli = cluster.cli.in_dir(&directory);
+    // `guard 0` turns off the period in which a deploy waits to see whether the new release fails.
     for words in ["apps create shop", "env guard prod 0", "deploy"] {
         ok(&cli, words).await?;
     }
@@ -66,7 +67,7 @@ fn signal(cluster: &Cluster, node: usize, signal: Signal) -> Result<()> {
     frontends.first().context("no frontend")?.signal(signal)
 }
 
-/// Reads until the data contains `end`.
+/// Reads until the data ends with `end`.
 async fn read_until(stream: &mut (impl AsyncRead + Unpin), end: &str) -> Result<String> {
     let mut data = Vec::new();
     while !data.ends_with(end.as_bytes()) {
@@ -83,7 +84,7 @@ async fn read_until(stream: &mut (impl AsyncRead + Unpin), end: &str) -> Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_traceback_survives_a_reboot_and_is_read_through_another_node() -> Result<()> {
-    if !clocks::possible() {
+    if !clocks::available() {
         return Ok(());
     }
     let mut cluster = Cluster::start_with_clocks(3).await?;
@@ -188,13 +189,13 @@ async fn logs_have_groups_are_forwarded_and_outlive_their_release() -> Result<()
     let groups: Vec<_> = list.iter().map(|row| &row["group"]).collect();
     ensure!(groups == ["autoscaling-logs", "build", "www"], "{groups:?}");
     for (code, error, words) in [
-        (4, "www", "logs wwww"),
-        (4, "log list", "log view prod active nothing"),
-        (4, "0000000", "logs --release 0000000"),
-        (2, "regular expression", "logs --grep ("),
-        (2, "1M", "env logs prod --size 1K"),
-        (2, "1m", "env logs prod --keep 1s"),
-        (2, "tcp://", "env logs prod --syslog udp://127.0.0.1"),
+        (NOT_FOUND, "www", "logs wwww"),
+        (NOT_FOUND, "log list", "log view prod active nothing"),
+        (NOT_FOUND, "0000000", "logs --release 0000000"),
+        (USAGE, "regular expression", "logs --grep ("),
+        (USAGE, "1M", "env logs prod --size 1K"),
+        (USAGE, "1m", "env logs prod --keep 1s"),
+        (USAGE, "tcp://", "env logs prod --syslog udp://127.0.0.1"),
     ] {
         let words: Vec<_> = words.split(' ').chain(["--timeout", "60s"]).collect();
         cli.expect_failure(code, &[error], &words).await?;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
-use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cli::{Cli, NOT_FOUND};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
 use fleet_proto::v1::ProcessStatus;
@@ -14,28 +14,28 @@ use fleet_proto::v1::ProcessStatus;
 async fn no_request_fails() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let sources = Shop::deploy(&cluster, "one").await?;
-    let shop = cluster.cli.in_dir(&sources.repository.dir);
+    let cli = cluster.cli.in_dir(&sources.repository.dir);
     let load = app::traffic(cluster.ingresses(), 100).start();
 
     let before = wait_for_frontends(&cluster, 2).await?;
-    shop.ok(&["restart", "-a", app::APP, "--wait"]).await?;
+    cli.ok(&["restart", "-a", app::APP, "--wait"]).await?;
     let restarted = wait_for_frontends(&cluster, 2).await?;
     ensure!(
         before.is_disjoint(&restarted),
         "expected {before:?} to be replaced, found {restarted:?}"
     );
 
-    shop.ok(&["scale", "www", "--count", "4", "-a", app::APP, "--wait"])
+    cli.ok(&["scale", "www", "--count", "4", "-a", app::APP, "--wait"])
         .await?;
     let scaled = wait_for_frontends(&cluster, 4).await?;
     ensure!(
         restarted.is_subset(&scaled),
         "expected {restarted:?} to stay, found {scaled:?}"
     );
-    shop.ok(&["scale", "www", "--count", "2", "-a", app::APP, "--wait"])
+    cli.ok(&["scale", "www", "--count", "2", "-a", app::APP, "--wait"])
         .await?;
     let shrunk = wait_for_frontends(&cluster, 2).await?;
-    shop.ok(&["scale", "www", "--memory", "256", "-a", app::APP, "--wait"])
+    cli.ok(&["scale", "www", "--memory", "256", "-a", app::APP, "--wait"])
         .await?;
     wait::until("frontends of the new size", async || {
         let resized = wait_for_frontends(&cluster, 2).await?;
@@ -43,21 +43,21 @@ async fn no_request_fails() -> Result<()> {
         Ok(())
     })
     .await?;
-    shop.expect_failure(
-        4,
+    cli.expect_failure(
+        NOT_FOUND,
         &["did you mean"],
         &["scale", "wwv", "--count", "3", "-a", app::APP],
     )
     .await?;
 
-    cancel(&cluster, &shop).await?;
+    cancel(&cluster, &cli).await?;
     load.stop_without_failures().await?;
     cluster.end()
 }
 
 /// Cancels a promotion during its guard period, in which the new release is active and still
 /// watched for failures. That restores the previous release.
-async fn cancel(cluster: &Cluster, shop: &Cli) -> Result<()> {
+async fn cancel(cluster: &Cluster, cli: &Cli) -> Result<()> {
     let api = cluster.api(0)?;
     let active = async || {
         let description = api.environment(app::APP, "prod").await?;
@@ -66,16 +66,16 @@ async fn cancel(cluster: &Cluster, shop: &Cli) -> Result<()> {
         anyhow::Ok(names)
     };
     let before = active().await?;
-    shop.ok(&["env", "set", "COLOUR=red", "-a", app::APP])
+    cli.ok(&["env", "set", "COLOUR=red", "-a", app::APP])
         .await?;
-    let promotion = shop.spawn(&["releases", "promote", "-a", app::APP])?;
+    let promotion = cli.spawn(&["releases", "promote", "-a", app::APP])?;
     wait::until("the takeover", async || {
         let now = active().await?;
         ensure!(now != before, "{now:?} is active");
         Ok(())
     })
     .await?;
-    shop.ok(&["apps", "cancel", "-a", app::APP]).await?;
+    cli.ok(&["apps", "cancel", "-a", app::APP]).await?;
     let output = promotion.wait_with_output().await?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(

@@ -127,8 +127,12 @@ async fn move_frontend_to(cluster: &Cluster, index: usize) -> Result<()> {
         "the frontend to move to the node",
         DRAIN_DEADLINE,
         async || {
-            let host = node_of_frontend(cluster).await?;
-            ensure!(host == index, "it is on {}", cluster.nodes[host].name);
+            let frontend_node = node_of_frontend(cluster).await?;
+            ensure!(
+                frontend_node == index,
+                "it is on {}",
+                cluster.nodes[frontend_node].name
+            );
             Ok(())
         },
     )

@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
-use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cli::{Cli, NOT_FOUND};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
 
@@ -31,8 +31,9 @@ async fn any_node_shows_the_state_and_its_reasons() -> Result<()> {
     ensure!(cli.ok(&["events"]).await?.stdout.contains(USER));
     let top = cli.ok(&["top", "--count=2", "--interval=1ms"]).await?;
     ensure!(top.stdout.matches(USER).count() == 2, "{}", top.stdout);
-    cli.expect_failure(4, &["nope"], &["why", "nope"]).await?;
-    cli.expect_failure(4, &["nope"], &["status", "-e", "nope"])
+    cli.expect_failure(NOT_FOUND, &["nope"], &["why", "nope"])
+        .await?;
+    cli.expect_failure(NOT_FOUND, &["nope"], &["status", "-e", "nope"])
         .await?;
 
     explains_a_crash(&cluster, &cli).await?;

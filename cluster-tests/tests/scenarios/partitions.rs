@@ -45,7 +45,7 @@ const SHAPES: [Shape; 5] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_writes_survive_every_partition() -> Result<()> {
-    if !Lan::possible() {
+    if !Lan::available() {
         return Ok(());
     }
     let cluster = Cluster::start_in_namespaces(NODES).await?;

@@ -17,6 +17,7 @@ async fn apps_start_without_the_control_plane() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
     app::set_limits(&cluster.cli, 3, 10).await?;
+    // Three frontends of `www` and one of `admin`.
     let expected_count = 4;
     wait::until("all frontends", async || {
         let leader = cluster.leader().await?;

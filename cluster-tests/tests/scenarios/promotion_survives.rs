@@ -1,6 +1,9 @@
 //! The leader's control process, an agent or the command line is killed at five points of a
 //! promotion (a rolling update). The promotion completes, the number of frontends stays within the
 //! deployment bounds, and no request fails. Repeating the command shows the rest of the promotion.
+//!
+//! The tests shorten the *guard period* to 3 s. It is the last step of a promotion, in which fleet
+//! watches the new release and rolls back if it fails.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -14,7 +17,7 @@ use fleet_cluster_tests::{faults, wait};
 use tokio::process::Child;
 
 /// Lines in the output of a promotion. The kill follows the first match.
-const POINTS: [&str; 5] = [
+const KILL_POINTS: [&str; 5] = [
     "Status: Running => Pending",
     " Placed on ",
     " Healthy",
@@ -49,7 +52,7 @@ async fn a_promotion_survives_the_kill_of_any_process() -> Result<()> {
     // All combinations take long. The short run covers each point once and each victim at least
     // once.
     let all_combinations = long_run();
-    for (number, point) in POINTS.into_iter().enumerate() {
+    for (number, point) in KILL_POINTS.into_iter().enumerate() {
         let one_victim = [VICTIMS[number % VICTIMS.len()]];
         let victims = if all_combinations {
             &VICTIMS[..]

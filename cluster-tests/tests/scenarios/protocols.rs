@@ -7,6 +7,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::binaries::source_root;
+use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
 use fleet_cluster_tests::python::{Environment, GRPC, WEBSOCKETS};
 use fleet_cluster_tests::workload;
@@ -93,7 +94,7 @@ async fn domains(cluster: &Cluster) -> Result<()> {
     let expected_messages =
         ["domain apples.test of service web belongs to environment prod of orchard"];
     let deploy_command = ["deploy", "-a", APP, "-e", "staging"];
-    cli.expect_failure(3, &expected_messages, &deploy_command)
+    cli.expect_failure(REFUSED, &expected_messages, &deploy_command)
         .await
         .map(drop)
 }
@@ -219,7 +220,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
-        if entry.file_name() == Environment::COMPILED {
+        if entry.file_name() == Environment::BYTECODE_DIR {
             continue;
         }
         match entry.file_type()?.is_dir() {

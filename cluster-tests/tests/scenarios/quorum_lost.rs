@@ -63,6 +63,7 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
         last > Some(applied) || report["state_hash"] == before.state_hash,
         "{report}, before: {before:?}"
     );
+    // `generation` is the log epoch: the number of restores and recoveries that began a new log.
     ensure!(report["generation"] == 1, "{report}");
     ensure!(
         report["removed"]

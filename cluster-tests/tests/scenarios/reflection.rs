@@ -15,8 +15,8 @@ async fn a_client_needs_no_proto_files() -> Result<()> {
     let python = GRPC.python().await?;
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
-    let shop = cluster.cli.in_dir(&sources.repository.dir);
-    let next = sources.load_version(&shop, "two").await?;
+    let cli = cluster.cli.in_dir(&sources.repository.dir);
+    let next = sources.load_version(&cli, "two").await?;
 
     let script = Path::new("fixtures/reflection.py");
     let authorities = cluster.nodes[0].dir.join("trust/authorities.pem");

@@ -1,5 +1,5 @@
-//! A release can be created from a commit, a directory or an archive. A release that is not loaded
-//! can be destroyed.
+//! A release can be created from a commit, a directory or an archive. A release whose frontends do
+//! not run can be destroyed.
 
 use std::process::Command;
 
@@ -12,11 +12,11 @@ async fn commits_directories_and_archives_become_releases() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::create(cluster.path())?;
     let commit = sources.commit_version("one")?;
-    let shop = cluster.cli.in_dir(&sources.repository.dir);
-    shop.ok(&["apps", "create", app::APP]).await?;
+    let cli = cluster.cli.in_dir(&sources.repository.dir);
+    cli.ok(&["apps", "create", app::APP]).await?;
 
-    app::create_release(&shop, "HEAD").await?;
-    let list_output = shop.ok(&["release", "list", "-a", app::APP]).await?.stdout;
+    app::create_release(&cli, "HEAD").await?;
+    let list_output = cli.ok(&["release", "list", "-a", app::APP]).await?.stdout;
     let row = list_output.lines().find(|line| line.starts_with(&commit));
     ensure!(
         row.is_some_and(|row| row.contains("AVAILABLE")),
@@ -33,7 +33,7 @@ async fn commits_directories_and_archives_become_releases() -> Result<()> {
         std::fs::copy(sources.repository.dir.join(name), other.join(name))?;
     }
     std::fs::write(other.join("VERSION"), "from-a-directory\n")?;
-    app::create_release(&shop, &other.to_string_lossy()).await?;
+    app::create_release(&cli, &other.to_string_lossy()).await?;
 
     std::fs::write(other.join("VERSION"), "from-an-archive\n")?;
     let archive = cluster.path().join("app.tar.gz");
@@ -45,17 +45,17 @@ async fn commits_directories_and_archives_become_releases() -> Result<()> {
         .arg(".")
         .status()?;
     ensure!(tar.success(), "tar ended with {tar}");
-    app::create_release(&shop, &archive.to_string_lossy()).await?;
+    app::create_release(&cli, &archive.to_string_lossy()).await?;
 
-    let output = shop
+    let output = cli
         .ok(&["release", "list", "-a", app::APP, "-o", "json"])
         .await?;
     let available = output.stdout.matches("AVAILABLE").count();
     ensure!(available == 3, "three releases expected: {output}");
 
-    shop.ok(&["release", "destroy", &commit, "-a", app::APP])
+    cli.ok(&["release", "destroy", &commit, "-a", app::APP])
         .await?;
-    let list_output = shop.ok(&["release", "list", "-a", app::APP]).await?.stdout;
+    let list_output = cli.ok(&["release", "list", "-a", app::APP]).await?.stdout;
     ensure!(!list_output.contains(&commit), "{list_output}");
     cluster.end()
 }

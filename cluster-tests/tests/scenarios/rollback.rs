@@ -32,7 +32,7 @@ async fn a_rollback_starts_no_process_and_changes_the_routes_once() -> Result<()
     let started = tracker.started();
     ensure!(started.is_empty(), "a rollback started {started:?}");
 
-    let mark = std::time::Instant::now();
+    let measured_from = std::time::Instant::now();
     load.wait_for_requests(100).await?;
     tracker.record(&frontends());
     ensure!(
@@ -44,7 +44,7 @@ async fn a_rollback_starts_no_process_and_changes_the_routes_once() -> Result<()
     // Each attempt swaps the names, so `other` is now the active release.
     let before = if other == first { "two" } else { "one" };
     ensure!(
-        app::responses_from(&history.since(mark), before) == 0,
+        app::responses_from(&history.since(measured_from), before) == 0,
         "the previous release served requests"
     );
     cluster.end()

@@ -12,21 +12,21 @@ use fleet_cluster_tests::{wait, workload};
 async fn hosts_lead_to_services_and_releases() -> Result<()> {
     let cluster = Cluster::start(2).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
-    let shop = cluster.cli.in_dir(&sources.repository.dir);
-    let next = sources.load_version(&shop, "two").await?;
+    let cli = cluster.cli.in_dir(&sources.repository.dir);
+    let next = sources.load_version(&cli, "two").await?;
 
     for ingress in cluster.ingresses() {
         for service in ["www", "admin"] {
             expect(ingress, &app::host(service), "one").await?;
             expect(ingress, &format!("sub.{}", app::host(service)), "one").await?;
-            // A loaded release has hosts of its own before it is active.
+            // A release that runs but is not active yet is reachable under its own hosts.
             expect(ingress, &app::inactive_host(service, &next), "two").await?;
         }
         let unknown = workload::get(ingress, "www.prod.nothing.localhost", app::VERSION_PAGE).await;
         ensure!(status(&unknown.outcome) == Some(404), "{unknown:?}");
     }
 
-    shop.ok(&["env", "prod", "maintenance", "ON", "-a", app::APP])
+    cli.ok(&["env", "prod", "maintenance", "ON", "-a", app::APP])
         .await?;
     wait::until("503 from every ingress", async || {
         for ingress in cluster.ingresses() {
@@ -43,22 +43,18 @@ async fn hosts_lead_to_services_and_releases() -> Result<()> {
 async fn the_drain_time_is_set_and_described() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let sources = Shop::deploy(&cluster, "one").await?;
-    let shop = cluster.cli.in_dir(&sources.repository.dir);
+    let cli = cluster.cli.in_dir(&sources.repository.dir);
     let describe = ["env", "describe", "prod", "-a", app::APP];
-    ensure!(shop.json(&describe).await?["drain"] == 30);
+    ensure!(cli.json(&describe).await?["drain"] == 30);
 
-    shop.ok(&["env", "drain", "prod", "120", "-a", app::APP])
+    cli.ok(&["env", "drain", "prod", "120", "-a", app::APP])
         .await?;
     let too_long = ["env", "drain", "prod", "3601", "-a", app::APP];
-    let error = shop
-        .ok(&too_long)
-        .await
-        .err()
-        .map(|error| error.to_string());
+    let error = cli.ok(&too_long).await.err().map(|error| error.to_string());
     ensure!(error.is_some_and(|error| error.contains("must be at most")));
 
-    ensure!(shop.json(&describe).await?["drain"] == 120);
-    let text = shop.ok(&describe).await?.stdout;
+    ensure!(cli.json(&describe).await?["drain"] == 120);
+    let text = cli.ok(&describe).await?.stdout;
     ensure!(
         text.contains("drain time") && text.contains("120 s"),
         "{text}"

@@ -1,4 +1,4 @@
-//! `fleet exec`, `cp` and `proxy` with plain processes.
+//! `fleet exec`, `cp` and `proxy` with frontends that are plain processes, not containers.
 
 mod commands;
 mod copy;
@@ -23,7 +23,7 @@ async fn exec_cp_and_proxy() -> Result<()> {
     // Fixes the number of frontends. The CPU use of commands counts as load of their frontend, and
     // could cause a scale-up.
     app::set_limits(cli, 2, 2).await?;
-    commands::forms_and_events(&cluster, &admin.id).await?;
+    commands::arguments_and_events(&cluster, &admin.id).await?;
     commands::errors(cli).await?;
     wait::retry_if_paused(async || commands::signals(cli).await).await?;
     terminal::shell(cli, &admin.id).await?;
@@ -54,7 +54,7 @@ async fn events_with(cluster: &Cluster, text: &str) -> Result<Vec<Event>> {
     Ok(events)
 }
 
-async fn line(pipe: &mut Option<impl AsyncRead + Unpin>) -> Result<String> {
+async fn read_line(pipe: &mut Option<impl AsyncRead + Unpin>) -> Result<String> {
     let (pipe, mut line) = (pipe.as_mut().context("no pipe")?, String::new());
     loop {
         match timeout(wait::DEFAULT_DEADLINE, pipe.read_u8()).await?? {

@@ -4,6 +4,7 @@
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::cli::USAGE;
 use fleet_cluster_tests::{
     cluster::Cluster, images::Project, ssh::SshClient, terminal::Terminal, wait,
 };
@@ -23,6 +24,7 @@ services:
     scale: {count: 1}
 ";
 
+/// Copies files with scp and sftp. `scp -s` uses the SFTP protocol, and `scp -O` the older SCP.
 const TRANSFERS: &str = r#"
 set -x
 host=prod.shop@node0
@@ -186,9 +188,11 @@ async fn keys(cluster: &Cluster) -> Result<()> {
     }
     let weak = SshClient::generate(cluster, "weak", "-t rsa -b 1024").await?;
     let add = ["key", "add", "weak"];
-    weak.cli.expect_failure(2, &["2048 bits"], &add).await?;
+    weak.cli.expect_failure(USAGE, &["2048 bits"], &add).await?;
     let private = weak.cli.with_stdin(&weak.dir.join("key"));
-    private.expect_failure(2, &["private key"], &add).await?;
+    private
+        .expect_failure(USAGE, &["private key"], &add)
+        .await?;
 
     cluster.cli.ok(&["env", "create", "staging"]).await?;
     let options = ["--restrict-ssh", "--ssh-allow-environments", "staging"];

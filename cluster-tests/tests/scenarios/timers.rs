@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
-use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cli::{Cli, NOT_FOUND, REFUSED};
 use fleet_cluster_tests::clocks::{self, DAY};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
@@ -26,7 +26,7 @@ timers:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn timers_run_once_when_the_leader_is_killed_at_the_scheduled_time() -> Result<()> {
-    if !clocks::possible() {
+    if !clocks::available() {
         return Ok(());
     }
     let cluster = Cluster::start_with_clocks(3).await?;
@@ -84,10 +84,10 @@ async fn timers_run_once_when_the_leader_is_killed_at_the_scheduled_time() -> Re
         &["timers", "run", "report", "--wait"],
     )
     .await?;
-    cli.expect_failure(4, &["did you mean"], &["timers", "run", "reports"])
+    cli.expect_failure(NOT_FOUND, &["did you mean"], &["timers", "run", "reports"])
         .await?;
     cli.ok(&["timers", "run", "alone"]).await?;
-    cli.expect_failure(3, &["Forbid"], &["timers", "run", "alone"])
+    cli.expect_failure(REFUSED, &["Forbid"], &["timers", "run", "alone"])
         .await?;
     cluster.wait_for_equal_states(3).await?;
     cluster.end()
@@ -96,6 +96,8 @@ async fn timers_run_once_when_the_leader_is_killed_at_the_scheduled_time() -> Re
 /// Deploys timers that are due in about twelve hours.
 async fn deploy(cluster: &Cluster) -> Result<Cli> {
     let hour = (SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() / 3600 + 12) % 24;
+    // For existing crontabs, fleet accepts `is-fleet-node-active`, which always succeeds, and maps
+    // `/home/deploy/app/public` to the app's directory.
     let entry = format!(
         "0 {hour} * * * /usr/local/bin/is-fleet-node-active && sh /home/deploy/app/public/report.sh"
     );
@@ -111,6 +113,7 @@ async fn deploy(cluster: &Cluster) -> Result<Cli> {
     repository.commit("Add timers")?;
     let cli = cluster.cli.in_dir(&repository.dir);
     cli.ok(&["apps", "create", "cron"]).await?;
+    // Turns off the guard period, in which a deploy waits to see whether the new release fails.
     cli.ok(&["env", "guard", "prod", "0"]).await?;
     cli.ok(&["env", "set", "WORD=two words", &format!("HOUR={hour}")])
         .await?;

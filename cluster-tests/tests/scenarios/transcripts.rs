@@ -11,26 +11,26 @@ use fleet_cluster_tests::cluster::Cluster;
 async fn release_and_rollback_print_the_classic_output() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::create(cluster.path())?;
-    let shop = cluster.cli.in_dir(&sources.repository.dir);
-    shop.ok(&["apps", "create", app::APP]).await?;
+    let cli = cluster.cli.in_dir(&sources.repository.dir);
+    cli.ok(&["apps", "create", app::APP]).await?;
     let (old, new) = (
         sources.commit_version("one")?,
         sources.commit_version("two")?,
     );
     for name in [&old, &new] {
-        app::create_release(&shop, name).await?;
+        app::create_release(&cli, name).await?;
     }
 
     // The environment name precedes the verb, as in `fleet env prod load`.
     for name in [&old, &new] {
         // Results go to standard output, and the progress of `--wait` goes to standard error.
-        let stdout = shop
+        let stdout = cli
             .ok(&["env", "prod", "load", name, "--wait"])
             .await?
             .stdout;
         let line = format!("Release {name} is now being loaded into environment prod");
         ensure!(stdout.trim() == line, "{stdout}");
-        let stdout = shop
+        let stdout = cli
             .ok(&["env", "prod", "activate", name, "--wait"])
             .await?
             .stdout;
@@ -40,12 +40,12 @@ async fn release_and_rollback_print_the_classic_output() -> Result<()> {
 
     // With the verb first, as in `fleet env describe prod`, the table is the same.
     let verb_first = masked(
-        &shop.ok(&["env", "describe", "prod"]).await?.stdout,
+        &cli.ok(&["env", "describe", "prod"]).await?.stdout,
         &old,
         &new,
     );
     let name_first = masked(
-        &shop.ok(&["env", "prod", "describe"]).await?.stdout,
+        &cli.ok(&["env", "prod", "describe"]).await?.stdout,
         &old,
         &new,
     );
@@ -56,14 +56,14 @@ async fn release_and_rollback_print_the_classic_output() -> Result<()> {
     );
 
     // A rollback, verb first.
-    let stdout = shop
+    let stdout = cli
         .ok(&["env", "activate", "prod", &old, "--wait"])
         .await?
         .stdout;
     let line = format!("Release {old} is now being activated for environment prod");
     ensure!(stdout.trim() == line, "{stdout}");
     let table = masked(
-        &shop.ok(&["env", "describe", "prod"]).await?.stdout,
+        &cli.ok(&["env", "describe", "prod"]).await?.stdout,
         &old,
         &new,
     );

@@ -44,12 +44,14 @@ async fn cluster_upgrade_restarts_one_node_after_the_other_under_load() -> Resul
     let is_refused = output.code == 1 && output.stderr.contains("fleetd cannot run");
     ensure!(is_refused, "{output:?}");
 
+    // Appending a byte gives the binary another hash, so it counts as another build.
     let next = installed.0.path().join("next");
     fs::copy(&binaries()?.fleetd, &next)?;
     File::options().append(true).open(&next)?.write_all(b"2")?;
     installed.replace(&next)?;
     let leader = &cluster.nodes[cluster.leader().await?];
-    // Not `json`, whose long timeout would hide that the command gives up during an election.
+    // Uses `run` with the default timeout, to check that the command survives an election. The long
+    // timeout that `Cli::json` adds would hide a command that gives up too early.
     let output = cluster
         .cli
         .run(&["cluster", "upgrade", "-o", "json"])
@@ -61,7 +63,7 @@ async fn cluster_upgrade_restarts_one_node_after_the_other_under_load() -> Resul
         installed.wait_until_running(node, &DAEMONS).await?;
     }
 
-    // What the package runs after it has been installed.
+    // The package runs `fleetd upgrade` after its installation.
     installed.replace(&binaries()?.fleetd)?;
     let mut upgrade = tokio::process::Command::new(installed.path());
     let output = upgrade.arg("upgrade").output().await?;
@@ -281,6 +283,7 @@ async fn two_upgraded_nodes(installed: &InstalledDaemon) -> Result<Cluster> {
     Ok(cluster)
 }
 
+/// Returns the `fleetd` of the last release.
 #[allow(clippy::print_stderr, reason = "a skipped test reports why")]
 fn released() -> Option<PathBuf> {
     let dir = std::env::var_os("FLEET_RELEASED_BIN_DIR");

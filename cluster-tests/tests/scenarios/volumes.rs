@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
+use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::repository::Repository;
 use fleet_cluster_tests::wait;
@@ -25,6 +26,7 @@ async fn a_volume_outlives_deploys_and_is_deleted_on_request() -> Result<()> {
     repository.write("fleet.yml", MANIFEST)?;
     let cli = cluster.cli.in_dir(&repository.dir);
     cli.ok(&["apps", "create", "notes"]).await?;
+    // Turns off the guard period, in which a deploy waits to see whether the new release fails.
     cli.ok(&["env", "guard", "prod", "0"]).await?;
     cli.ok(&["deploy", "--wait"]).await?;
     cli.ok(&["config", "set", "greeting", "--value", "+hi"])
@@ -37,13 +39,14 @@ async fn a_volume_outlives_deploys_and_is_deleted_on_request() -> Result<()> {
     let described = cli.ok(&["env", "describe", "prod"]).await?.stdout;
     ensure!(described.contains("web:/data"), "{described}");
     let destroy = ["volumes", "destroy", "web:/data", "--no-confirm"];
-    cli.expect_failure(3, &["uses volume web:/data"], &destroy)
+    cli.expect_failure(REFUSED, &["uses volume web:/data"], &destroy)
         .await?;
 
-    // With an NFS server, this would change the exports of the machine.
+    // Deploys with NFS only if the machine has no NFS server. Otherwise the deploy would change the
+    // machine's exports.
     let enabled = cli.ok(&["env", "nfs", "prod", "ON"]).await?;
     if enabled.stderr.contains("no node has an NFS server") {
-        cli.expect_failure(3, &["has nfs ON, but no node"], &["deploy", "--wait"])
+        cli.expect_failure(REFUSED, &["has nfs ON, but no node"], &["deploy", "--wait"])
             .await?;
     }
 

@@ -31,12 +31,15 @@ services:
     singleton: true
 ";
 
+/// Requests per second of each load.
+const RATE: u32 = 50;
+
 /// A worker is considered lost after 15 s, and its frontends are replaced.
 const WORKER_LOST_AFTER: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_singleton_never_runs_twice() -> Result<()> {
-    if !Lan::possible() {
+    if !Lan::available() {
         return Ok(());
     }
     let cluster = Cluster::start_in_namespaces(3).await?;
@@ -55,24 +58,24 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
     let load = |ingresses: &[usize]| {
         app::traffic(
             ingresses.iter().map(|i| cluster.nodes[*i].http()).collect(),
-            50,
+            RATE,
         )
     };
-    let (via_other_nodes, via_victim) = (load(&others).start(), load(&[victim]).start());
-    via_other_nodes.wait_for_requests(100).await?;
-    via_victim.wait_for_requests(100).await?;
+    let (other_nodes_traffic, victim_traffic) = (load(&others).start(), load(&[victim]).start());
+    other_nodes_traffic.wait_for_requests(100).await?;
+    victim_traffic.wait_for_requests(100).await?;
 
     let lan = cluster.lan()?;
     let fault = Fault::partition(lan, &cluster.nodes, [&[victim], &others])?;
     let seconds = if long_run() { 60 } else { 24 };
     let frontends_moved = async {
-        let clock = wait_until_moved(&cluster, &others, "clock", 1, &clock.node).await?;
-        wait_until_moved(&cluster, &others, "www", 3, &clock).await
+        let victim_name = wait_until_moved(&cluster, &others, "clock", 1, &clock.node).await?;
+        wait_until_moved(&cluster, &others, "www", 3, &victim_name).await
     };
     // The partition lasts until the frontends have moved and at least `seconds` have passed.
     let (moved, waited) = tokio::join!(
         frontends_moved,
-        wait_for_duration(&via_other_nodes, seconds * 50)
+        wait_for_requests(&other_nodes_traffic, seconds * RATE as usize)
     );
     moved.and(waited)?;
     ensure!(
@@ -80,7 +83,7 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
         "www was stopped on the partitioned node"
     );
     // The partitioned node has served its clients from its own frontends.
-    let during_partition = via_victim.so_far();
+    let during_partition = victim_traffic.so_far();
     let lost_packets = fault.heal(lan).await?;
     let healed_at = Instant::now();
 
@@ -90,30 +93,33 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
     }
     wait_for_healthy(&cluster, "www", 3, wait::DEFAULT_DEADLINE).await?;
     wait_for_healthy(&cluster, "clock", 1, wait::DEFAULT_DEADLINE).await?;
-    via_other_nodes.wait_for_requests(100).await?;
-    via_victim.wait_for_requests(100).await?;
-    let (via_other_nodes, via_victim) = (via_other_nodes.stop().await?, via_victim.stop().await?);
+    other_nodes_traffic.wait_for_requests(100).await?;
+    victim_traffic.wait_for_requests(100).await?;
+    let (other_nodes_traffic, victim_traffic) = (
+        other_nodes_traffic.stop().await?,
+        victim_traffic.stop().await?,
+    );
     let lifetimes = lifetimes.stop()?;
     let gap = lifetimes::shortest_gap(&lifetimes)?.context("the singleton was never replaced")?;
     eprintln!("{lost_packets} packets lost in {seconds} s; {lifetimes:?}, {gap:?} apart");
     eprintln!(
-        "through the others: {via_other_nodes}\nthrough the partitioned node: {during_partition}"
+        "through the others: {other_nodes_traffic}\nthrough the partitioned node: {during_partition}"
     );
     ensure!(
-        via_other_nodes.failed() == 0,
-        "through the others: {via_other_nodes}"
+        other_nodes_traffic.failed() == 0,
+        "through the others: {other_nodes_traffic}"
     );
-    let after = via_victim.since(healed_at);
+    let after = victim_traffic.since(healed_at);
     ensure!(after.failed() == 0, "after the network was healed: {after}");
     check_drained(&cluster, www.len()).await?;
     cluster.end()
 }
 
-async fn wait_for_duration(
+async fn wait_for_requests(
     load: &fleet_cluster_tests::workload::RunningLoad,
     requests: usize,
 ) -> Result<()> {
-    let deadline = Duration::from_secs(requests as u64 / 50) + wait::DEFAULT_DEADLINE;
+    let deadline = Duration::from_secs(requests as u64 / u64::from(RATE)) + wait::DEFAULT_DEADLINE;
     load.wait_for_requests_within(requests, deadline).await
 }
 

@@ -13,7 +13,7 @@ use fleet_cluster_tests::{faults, wait};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
-    if !clocks::possible() {
+    if !clocks::available() {
         return Ok(());
     }
     let cluster = Cluster::start_with_clocks(3).await?;
@@ -66,7 +66,7 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn frontends_are_replaced_after_a_start_with_a_log_from_the_future() -> Result<()> {
-    if !clocks::possible() {
+    if !clocks::available() {
         return Ok(());
     }
     let cluster = Cluster::start_with_clocks(1).await?;

@@ -31,24 +31,26 @@ const READINESS: &str = "/readyz";
 /// The content type of the Prometheus text format.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The pause between attempts to bind. The previous process may still hold the address, and
-/// releases it when it drains.
-const RETRY: Duration = Duration::from_millis(200);
+/// The pause between attempts to bind. A process that is being replaced may still listen on the
+/// address, until it begins its graceful shutdown.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The time limit for a whole connection.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// The limit for concurrent connections. There are few collectors, and each request renders a page.
+/// The limit for concurrent connections. It is low because few Prometheus servers scrape a process,
+/// and each request renders the whole page.
 const MAX_CONNECTIONS: usize = 8;
 
 /// Serves the output of `page` at `address` until dropped. A failure to bind is logged and retried,
 /// because metrics must never stop the process.
 ///
-/// `unready` returns the reasons why the process is not ready, if any.
+/// `unready_reasons` returns the reasons why the process is not ready, if any.
 pub async fn serve(
     address: SocketAddr,
     page: impl Fn() -> String + Send + Sync + 'static,
-    unready: impl Fn() -> Vec<String> + Send + Sync + 'static,
+    unready_reasons: impl Fn() -> Vec<String> + Send + Sync + 'static,
 ) {
-    let respond = Arc::new(move |request: Request<Incoming>| answer(&request, &page, &unready));
+    let respond =
+        Arc::new(move |request: Request<Incoming>| response_to(&request, &page, &unready_reasons));
     let listener = bind(address).await;
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = tokio::task::JoinSet::new();
@@ -72,7 +74,7 @@ pub async fn serve(
             }
             Err(error) => {
                 tracing::warn!(%error, "accepting a connection for metrics failed");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -91,7 +93,7 @@ async fn bind(address: SocketAddr) -> TcpListener {
             }
             Err(_) => {}
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -111,15 +113,15 @@ async fn serve_connection(
         .map_err(io::Error::other)
 }
 
-fn answer<B>(
+fn response_to<B>(
     request: &Request<B>,
     page: &impl Fn() -> String,
-    unready: &impl Fn() -> Vec<String>,
+    unready_reasons: &impl Fn() -> Vec<String>,
 ) -> Response<Full<Bytes>> {
     let (status, text) = match (request.method(), request.uri().path()) {
         (&Method::GET | &Method::HEAD, PATH) => (StatusCode::OK, page()),
         (&Method::GET | &Method::HEAD, LIVENESS) => (StatusCode::OK, "ok\n".to_owned()),
-        (&Method::GET | &Method::HEAD, READINESS) => match unready().as_slice() {
+        (&Method::GET | &Method::HEAD, READINESS) => match unready_reasons().as_slice() {
             [] => (StatusCode::OK, "ok\n".to_owned()),
             reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n"),
         },

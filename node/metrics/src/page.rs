@@ -1,4 +1,4 @@
-//! Writes the text format, version 0.0.4.
+//! Writes the Prometheus text format, version 0.0.4.
 //!
 //! <https://prometheus.io/docs/instrumenting/exposition_formats/#text-based-format>
 
@@ -42,7 +42,7 @@ impl Page {
         Samples { page, family }
     }
 
-    /// A family with one series and no labels.
+    /// Writes a family that has one series and no labels.
     pub fn one(&mut self, family: &Family, value: impl Into<Number>) {
         self.family(family).add(&[], value);
     }
@@ -106,12 +106,12 @@ impl Samples<'_> {
 }
 
 /// Escapes the characters that would end a line or a label value.
-fn push_escaped(page: &mut String, text: &str, quoted: bool) {
+fn push_escaped(page: &mut String, text: &str, is_label_value: bool) {
     for c in text.chars() {
         match c {
             '\\' => page.push_str("\\\\"),
             '\n' => page.push_str("\\n"),
-            '"' if quoted => page.push_str("\\\""),
+            '"' if is_label_value => page.push_str("\\\""),
             c => page.push(c),
         }
     }

@@ -1,9 +1,9 @@
-//! A strict parser of the text format, so that tests detect errors that a lenient collector would
-//! ignore.
+//! A strict parser of the Prometheus text format, so that tests detect errors that a lenient
+//! collector would ignore.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A parsed metric family.
+/// A parsed metric family: the type, the help text and all series of one name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Series {
     pub kind: String,
@@ -34,9 +34,9 @@ pub struct ReadError {
 /// For invalid syntax, duplicate families or series, series without a header, and decreasing
 /// buckets.
 pub fn read(page: &str) -> Result<BTreeMap<String, Series>, ReadError> {
-    let mut all: BTreeMap<String, Series> = BTreeMap::new();
+    let mut families: BTreeMap<String, Series> = BTreeMap::new();
     let mut current = String::new();
-    let mut seen = BTreeSet::new();
+    let mut known_series = BTreeSet::new();
     if !page.is_empty() && !page.ends_with('\n') {
         let (line, what) = (
             page.lines().count(),
@@ -55,14 +55,14 @@ pub fn read(page: &str) -> Result<BTreeMap<String, Series>, ReadError> {
                 help: unescaped(help),
                 ..Series::default()
             };
-            if all.insert(name.to_owned(), series).is_some() {
+            if families.insert(name.to_owned(), series).is_some() {
                 return Err(failed("a family is repeated"));
             }
             current = name.to_owned();
         } else if let Some(rest) = line.strip_prefix("# TYPE ") {
             let (name, kind) = rest.split_once(' ').ok_or_else(|| failed("no type"))?;
             let kinds = ["counter", "gauge", "histogram"];
-            let series = all.get_mut(name).filter(|_| name == current);
+            let series = families.get_mut(name).filter(|_| name == current);
             let series = series.ok_or_else(|| failed("a type without its help"))?;
             if !series.kind.is_empty() || !kinds.contains(&kind) {
                 return Err(failed("not a type"));
@@ -70,17 +70,17 @@ pub fn read(page: &str) -> Result<BTreeMap<String, Series>, ReadError> {
             kind.clone_into(&mut series.kind);
         } else {
             let sample = sample(line).ok_or_else(|| failed("not a sample"))?;
-            if !seen.insert((sample.name.clone(), sample.labels.clone())) {
+            if !known_series.insert((sample.name.clone(), sample.labels.clone())) {
                 return Err(failed("a series is repeated"));
             }
-            let series = all
+            let series = families
                 .get_mut(&current)
                 .filter(|s| s.accepts(&current, &sample));
             let series = series.ok_or_else(|| failed("does not match the current family"))?;
             series.samples.push(sample);
         }
     }
-    Ok(all)
+    Ok(families)
 }
 
 impl Series {
@@ -108,14 +108,13 @@ impl Series {
 
     /// Whether a bucket's count is at least that of the previous bucket.
     fn is_cumulative(&self, bucket: &Sample) -> bool {
-        let others = |sample: &Sample| {
+        let labels_without_le = |sample: &Sample| {
             let labels = sample.labels.iter().filter(|(name, _)| name != "le");
             labels.cloned().collect::<Vec<_>>()
         };
-        let before = self
-            .samples
-            .last()
-            .filter(|before| before.name == bucket.name && others(before) == others(bucket));
+        let before = self.samples.last().filter(|before| {
+            before.name == bucket.name && labels_without_le(before) == labels_without_le(bucket)
+        });
         before.is_none_or(|before| before.value <= bucket.value)
     }
 }

@@ -8,7 +8,8 @@ use russh::keys::{
 const MAX_TEXT_BYTES: usize = 4096;
 const MIN_RSA_BITS: u32 = 2048;
 
-/// No message quotes the input, which may be a secret given by mistake.
+/// Why a public key is invalid. The messages never quote the input, because a user may have passed
+/// a private key by mistake.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     #[error("a public key has at most {MAX_TEXT_BYTES} bytes")]
@@ -70,7 +71,7 @@ pub(crate) fn fingerprint(key: &ssh_key::PublicKey) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
 }
 
-/// An Ed25519 key. Encoding one cannot fail.
+/// An Ed25519 key pair. Encoding such a key cannot fail, so the methods return no errors.
 pub struct KeyPair(pub(crate) PrivateKey);
 
 impl KeyPair {

@@ -2,6 +2,9 @@
 //!
 //! It is built in because most images have no `scp`, and OpenSSH's does not run for a user id
 //! without an entry in `/etc/passwd`. The first error ends the transfer.
+//!
+//! The sender writes one line per message: `C` announces a file, `D` enters a directory, `E` leaves
+//! it, and `T` gives the times of the next entry. The receiver acknowledges each with a zero byte.
 
 use std::{
     fs::{self, DirBuilder, File, Permissions},
@@ -24,13 +27,15 @@ pub fn serve_stdio(arguments: &[String]) -> io::Result<()> {
     serve(arguments, io::stdin().lock(), unbuffered_stdout()?)
 }
 
-/// Whether an `scp` client sent these arguments, and not a user.
+/// Whether these are the arguments with which an `scp` client starts its remote side, as opposed to
+/// an `scp` command that a user typed.
 pub(crate) fn is_server(arguments: &[String]) -> bool {
-    let (flags, _) = split(arguments);
+    let (flags, _) = split_flags(arguments);
     flags.contains(['t', 'f']) && flags.chars().all(|flag| "-dfpqrtv".contains(flag))
 }
 
-fn split(arguments: &[String]) -> (String, &[String]) {
+/// Returns all flags as one string, and the remaining arguments.
+fn split_flags(arguments: &[String]) -> (String, &[String]) {
     let count = arguments.iter().position(|word| word == "--").map_or_else(
         || {
             arguments
@@ -44,7 +49,7 @@ fn split(arguments: &[String]) -> (String, &[String]) {
 }
 
 fn serve(arguments: &[String], input: impl BufRead, output: impl Write) -> io::Result<()> {
-    let (flags, paths) = split(arguments);
+    let (flags, paths) = split_flags(arguments);
     let paths: Vec<_> = paths
         .iter()
         .map(Path::new)
@@ -59,7 +64,7 @@ fn serve(arguments: &[String], input: impl BufRead, output: impl Write) -> io::R
     if flags.contains('f') {
         transfer.read_ack()?;
         for pattern in &paths {
-            for path in expand(pattern).map_err(with_path(pattern))? {
+            for path in expand_wildcards(pattern).map_err(with_path(pattern))? {
                 transfer.send(&path, 0)?;
             }
         }
@@ -203,7 +208,7 @@ impl<R: BufRead, W: Write> Transfer<R, W> {
     }
 }
 
-/// `C0644 SIZE NAME` or `D0755 0 NAME`.
+/// Returns the mode, size and name from `C0644 SIZE NAME` or `D0755 0 NAME`.
 fn parse_entry(line: &str) -> Option<(u32, u64, &str)> {
     let (mode, rest) = line.strip_prefix(['C', 'D'])?.split_once(' ')?;
     let (size, name) = rest.strip_suffix('\n')?.split_once(' ')?;
@@ -211,14 +216,14 @@ fn parse_entry(line: &str) -> Option<(u32, u64, &str)> {
     (!name.contains('/') && name != "..").then_some(entry)
 }
 
-/// `MODIFIED 0 ACCESSED 0`.
+/// Parses `MODIFIED 0 ACCESSED 0`, in which the times are Unix seconds.
 fn parse_times(fields: &str) -> Option<Timestamps> {
     let field = |index| fields.split(' ').nth(index)?.parse().ok();
     Some(timestamps(field(2)?, field(0)?))
 }
 
 /// Expands `*` in the last component, which clients expect the remote shell to do.
-fn expand(path: &Path) -> io::Result<Vec<PathBuf>> {
+fn expand_wildcards(path: &Path) -> io::Result<Vec<PathBuf>> {
     let pattern = path.file_name().unwrap_or_default().to_string_lossy();
     let mut paths = Vec::new();
     if let Some(directory) = path.parent()

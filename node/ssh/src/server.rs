@@ -1,4 +1,5 @@
-//! The lifecycle of a connection: admission, login and revocation.
+//! The lifecycle of an SSH connection: the limit on connections that have not logged in
+//! (admission), the login, and the disconnect when the key is revoked.
 
 mod admission;
 mod handler;
@@ -107,7 +108,7 @@ pub enum Event {
 
 pub struct Server {
     config: Arc<Config>,
-    pending: admission::Pending,
+    pending: admission::PendingLogins,
     connections: Semaphore,
 }
 
@@ -128,7 +129,7 @@ impl Server {
         };
         Self {
             config: Arc::new(config),
-            pending: admission::Pending::default(),
+            pending: admission::PendingLogins::default(),
             connections: Semaphore::new(MAX_CONNECTIONS),
         }
     }
@@ -140,14 +141,16 @@ impl Server {
     {
         let evicted = self.pending.admit(client);
         let backend = Arc::new(backend);
-        let (logged_in, login) = oneshot::channel();
-        let handler = handler::Handler::new(backend.clone(), logged_in);
+        let (login_sender, login) = oneshot::channel();
+        let handler = handler::Handler::new(backend.clone(), login_sender);
         let protocol = Box::pin(async {
             let (_, session) =
                 russh::server::start_stream(self.config.clone(), stream, handler).await?;
             session.await
         });
-        let access = async {
+        // Completes when the server must close the connection: the client did not log in, too many
+        // connections are open, or its key was revoked.
+        let access_ended = async {
             let login = tokio::select! {
                 login = timeout(LOGIN_TIMEOUT, login) => login,
                 _ = evicted => return,
@@ -162,7 +165,7 @@ impl Server {
         };
         tokio::select! {
             result = protocol => tracing::debug!(%client, ?result, "SSH connection ended"),
-            () = access => tracing::debug!(%client, "closed an SSH connection"),
+            () = access_ended => tracing::debug!(%client, "closed an SSH connection"),
         }
     }
 }

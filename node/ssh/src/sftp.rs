@@ -1,4 +1,5 @@
-//! An SFTP server (version 3). It runs as a process of the frontend, so the kernel checks all access.
+//! An SFTP server (version 3). It runs with the user and the file system of the frontend, so the
+//! kernel checks all access.
 
 use std::{
     collections::BTreeMap,
@@ -119,13 +120,13 @@ impl Server {
             Packet::RealPath(request) => real_path(&request.path).map(name),
             Packet::ReadLink(request) => fs::read_link(request.path).map(name),
             other => self
-                .change(other)
+                .execute(other)
                 .map(|()| Packet::error(id, StatusCode::Ok)),
         }
     }
 
-    /// Requests whose response is only a status.
-    fn change(&mut self, request: Packet) -> io::Result<()> {
+    /// Executes a request whose response is only a status.
+    fn execute(&mut self, request: Packet) -> io::Result<()> {
         match request {
             Packet::Close(close) => self
                 .handles
@@ -221,7 +222,8 @@ impl Server {
     }
 }
 
-/// The last component may be missing: `scp -r` resolves the directory that it is about to create.
+/// Resolves a path whose last component may not exist: `scp -r` resolves the directory that it is
+/// about to create.
 fn real_path(path: &str) -> io::Result<PathBuf> {
     let path = Path::new(".").join(path);
     path.canonicalize().or_else(

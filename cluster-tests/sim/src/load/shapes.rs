@@ -1,7 +1,7 @@
-//! The shape of each trace. The seed generates the noise and shifts the times of changes, so that
-//! no controller always sees them at a favourable point of its period.
+//! The shape of each load trace. The seed generates the noise and shifts the times at which the
+//! load changes, so that no autoscaler always sees a change just before its next decision.
 
-use super::{Fault, FaultPeriod, QUICK, SLOW, Trace};
+use super::{Fault, FaultPeriod, QUICK_STARTUP, SLOW_STARTUP, Trace};
 use crate::random::{Random, Stream};
 
 /// A daily wave with noise. The day lasts four hours, which makes every change six times as steep
@@ -132,7 +132,7 @@ pub(super) fn slow_starters(seed: u64) -> Trace {
         .collect();
     let title = "steps; frontends start in a minute at full CPU, then run with cold caches";
     Trace {
-        start: SLOW,
+        start: SLOW_STARTUP,
         ..trace(3_135_829_691_694_486, "slow-start", title, seed, rate)
     }
 }
@@ -174,6 +174,7 @@ pub(super) fn faulty_samples(seed: u64) -> Trace {
     }
 }
 
+/// `id` is an arbitrary number that differs between traces; see [`Trace::id`].
 fn trace(id: u64, name: &'static str, title: &'static str, seed: u64, rate: Vec<f64>) -> Trace {
     Trace {
         name,
@@ -181,7 +182,7 @@ fn trace(id: u64, name: &'static str, title: &'static str, seed: u64, rate: Vec<
         id,
         seed,
         rate,
-        start: QUICK,
+        start: QUICK_STARTUP,
         faults: Vec::new(),
         step_at: None,
     }
@@ -194,8 +195,8 @@ fn smooth_bump(phase: f64) -> f64 {
     x * x * (3.0 - 2.0 * x)
 }
 
-/// Returns the completed fraction of a linear rise that starts at `start_second` and lasts `duration`
-/// seconds.
+/// Returns the completed fraction of a linear rise that starts at `start_second` and lasts
+/// `duration` seconds.
 fn ramp_fraction(second: u32, start_second: u32, duration: u32) -> f64 {
     f64::from(second.saturating_sub(start_second).min(duration)) / f64::from(duration)
 }
@@ -210,9 +211,9 @@ struct Noise {
 }
 
 impl Noise {
-    fn new(seed: u64, part: u64, deviation: f64) -> Noise {
+    fn new(seed: u64, substream: u64, deviation: f64) -> Noise {
         Noise {
-            random: Random::new(seed, Stream::Shape, part),
+            random: Random::new(seed, Stream::Shape, substream),
             deviation,
             quick: 0.0,
             slow: 0.0,

@@ -17,10 +17,10 @@ pub struct Ratio {
 }
 
 /// The maximum ratios to the HPA's missed minutes and instance-hours.
-pub const MISSED: f64 = 0.5;
-pub const HOURS: f64 = 1.05;
+pub const MAX_MISSED_RATIO: f64 = 0.5;
+pub const MAX_HOURS_RATIO: f64 = 1.05;
 /// The maximum number of seconds from a step in the load to the first scale-up.
-pub const REACTION: u32 = 3;
+pub const MAX_REACTION_SECONDS: u32 = 3;
 
 /// Returns the traces in which `one` has both more missed minutes and more instance-hours than
 /// `other`.
@@ -53,12 +53,12 @@ pub(super) fn text(campaign: &Campaign) -> String {
     let reached = |yes: bool| if yes { "reached" } else { "not reached" };
     let _ = writeln!(
         text,
-        "- in the geometric mean over the traces {:.2} times the HPA's missed minutes (goal {MISSED:.2}:\n  \
-         {}) at {:.2} times its hours (goal {HOURS:.2}: {});",
+        "- in the geometric mean over the traces {:.2} times the HPA's missed minutes (goal {MAX_MISSED_RATIO:.2}:\n  \
+         {}) at {:.2} times its hours (goal {MAX_HOURS_RATIO:.2}: {});",
         peer_ratio.missed,
-        reached(peer_ratio.missed <= MISSED),
+        reached(peer_ratio.missed <= MAX_MISSED_RATIO),
         peer_ratio.hours,
-        reached(peer_ratio.hours <= HOURS),
+        reached(peer_ratio.hours <= MAX_HOURS_RATIO),
     );
     let peer_ratio = ratio(campaign, target, Contender::KPA);
     let _ = writeln!(
@@ -71,8 +71,8 @@ pub(super) fn text(campaign: &Campaign) -> String {
     let _ = writeln!(
         text,
         "- from a tenfold step in the load to the first scale-up: at most {formatted} (goal\n  \
-         {REACTION} s: {}); HPA {}, KPA {}.",
-        reached(reaction.is_some_and(|seconds| seconds <= REACTION)),
+         {MAX_REACTION_SECONDS} s: {}); HPA {}, KPA {}.",
+        reached(reaction.is_some_and(|seconds| seconds <= MAX_REACTION_SECONDS)),
         seconds(campaign.reaction(Contender::HPA)),
         seconds(campaign.reaction(Contender::KPA)),
     );

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use crate::campaign::{Campaign, RunResult};
 use crate::contender::Contender;
 use crate::load::{self, Trace};
-use crate::world::{self, CORES, SAFE, WORK};
+use crate::world::{self, CORES, MEAN_WORK, SAFE_UTILISATION};
 
 const WIDTH: f64 = 860.0;
 const LEFT: f64 = 110.0;
@@ -87,7 +87,7 @@ struct Scale {
 
 impl Scale {
     fn new(trace: &Trace, series: &[(&RunResult, &str, &str)]) -> Scale {
-        let rate_per_frontend = SAFE * CORES / WORK;
+        let rate_per_frontend = SAFE_UTILISATION * CORES / MEAN_WORK;
         let changes = series.iter().flat_map(|(result, _, _)| &result.run.changes);
         let max_count = changes
             .map(|change| f64::from(change.to))
@@ -155,7 +155,10 @@ fn load_area(svg: &mut String, trace: &Trace, scale: Scale) {
 
 fn count_line(svg: &mut String, trace: &Trace, result: &RunResult, colour: &str, scale: Scale) {
     let first: f64 = trace.rate.iter().take(60).sum::<f64>() / 60.0;
-    let mut path = format!("M{LEFT:.1} {:.1}", scale.y(f64::from(world::needed(first))));
+    let mut path = format!(
+        "M{LEFT:.1} {:.1}",
+        scale.y(f64::from(world::frontends_needed(first)))
+    );
     for change in &result.run.changes {
         let x = x(trace, change.at as usize);
         let _ = write!(path, "H{x:.1}V{:.1}", scale.y(f64::from(change.to)));

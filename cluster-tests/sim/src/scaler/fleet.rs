@@ -5,6 +5,10 @@
 //! what the leader commits. The state contains only what the signals need: the frontends and the
 //! autoscaled release. Time is in milliseconds and starts at a fixed date, because a real leader
 //! never starts at time zero.
+//!
+//! A *loaded* release is one whose frontends run in an environment. A *slot* is the number of a
+//! frontend within its service. [`Coverage`] describes how complete the reports are, and [`Gates`]
+//! are conditions that block scaling regardless of the load.
 
 use std::sync::Arc;
 
@@ -27,7 +31,7 @@ use crate::metrics::{Sample, Traffic};
 use crate::world::{CORES, INGRESSES, MAX, MIN};
 
 /// The start of the trace: 2025-01-01.
-const BEGIN: u64 = 1_735_689_600_000;
+const START_MS: u64 = 1_735_689_600_000;
 const NODE: NodeId = NodeId(1);
 /// An agent always reports memory, but no policy here uses it.
 const MEMORY_BYTES: u64 = 128 << 20;
@@ -60,7 +64,7 @@ impl Fleet {
             state: initial_state(&loaded, &service),
             loaded,
             service,
-            signals: Signals::new(Time(BEGIN)),
+            signals: Signals::new(Time(START_MS)),
             history: ScalingHistory::default(),
             no_signals: ServiceSignals::default(),
         })
@@ -149,8 +153,9 @@ impl Autoscaler for Fleet {
         for report in view.reports {
             let traffic: Vec<FrontendTraffic> = report.traffic.iter().map(traffic).collect();
             let node = NodeId(u64::from(report.ingress) + 1);
+            let ingress_process = 1;
             self.signals
-                .record_traffic(&self.state, node, 1, now, &traffic);
+                .record_traffic(&self.state, node, ingress_process, now, &traffic);
         }
         let signals = self.signals.of(&self.loaded, &self.service);
         let signals = signals.unwrap_or(&self.no_signals);
@@ -184,8 +189,8 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
     let limits = Limits { min: MIN, max: MAX };
     let environment = Environment {
         key: key.environment.clone(),
-        created: Time(BEGIN),
-        updated: Time(BEGIN),
+        created: Time(START_MS),
+        updated: Time(START_MS),
         active: Some(key.release.clone()),
         previous: Previous::None,
         variables: Variables::default(),
@@ -209,9 +214,9 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
         build: BuildId::from_index(1),
         name: "1".to_owned(),
         status: LoadedStatus::Active,
-        loaded: Time(BEGIN),
-        updated: Time(BEGIN),
-        since: Time(BEGIN),
+        loaded: Time(START_MS),
+        updated: Time(START_MS),
+        since: Time(START_MS),
         manifest: Arc::new(manifest),
         variables: Variables::default(),
         desired: [(service.clone(), MIN)].into_iter().collect(),
@@ -233,8 +238,8 @@ fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
 fn usage(sample: &Sample) -> FrontendUsage {
     FrontendUsage {
         frontend: frontend_id(sample.frontend),
-        sampled: time(sample.taken),
-        cpu_usec: (sample.used * 1e6) as u64,
+        sampled: time(sample.sampled_at),
+        cpu_usec: (sample.cpu_seconds * 1e6) as u64,
         memory_bytes: MEMORY_BYTES,
         processes: 1,
     }
@@ -256,7 +261,7 @@ fn frontend_id(id: u32) -> FrontendId {
 }
 
 fn time(second: u32) -> Time {
-    Time(BEGIN + u64::from(second) * 1000)
+    Time(START_MS + u64::from(second) * 1000)
 }
 
 fn count(number: usize) -> u32 {

@@ -17,9 +17,9 @@ use crate::metrics::Sample;
 use crate::world::{CORES, MAX, MIN};
 
 /// The sync period of the controller, in seconds.
-const SYNC: u32 = 15;
+const SYNC_PERIOD: u32 = 15;
 /// The scrape interval of metrics-server.
-const SCRAPE: u32 = 15;
+const SCRAPE_INTERVAL: u32 = 15;
 const TOLERANCE: f64 = 0.1;
 /// The stabilisation window for scaling down.
 const DOWN_STABILISATION: u32 = 300;
@@ -35,17 +35,17 @@ const UP_PERIOD: u32 = 15;
 pub struct Hpa {
     /// The target as a fraction of a pod's CPU request, which is all its cores here.
     target: f64,
-    scraped: BTreeMap<u32, Scraped>,
+    scraped: BTreeMap<u32, PodMetrics>,
     /// Pairs of time and count, newest last.
     recommendations: VecDeque<(u32, u32)>,
     /// Pairs of time and the number of added pods, newest last.
-    added: VecDeque<(u32, u32)>,
-    newest: BTreeMap<u32, Sample>,
+    added_pods: VecDeque<(u32, u32)>,
+    newest_samples: BTreeMap<u32, Sample>,
 }
 
 /// The data that metrics-server has for one pod.
 #[derive(Clone, Copy, Debug)]
-struct Scraped {
+struct PodMetrics {
     last: Sample,
     /// The mean usage as a fraction of the request, and the start of the measurement.
     usage: Option<(f64, u32)>,
@@ -57,28 +57,31 @@ impl Hpa {
             target: f64::from(target_percent) / 100.0,
             scraped: BTreeMap::new(),
             recommendations: VecDeque::new(),
-            added: VecDeque::new(),
-            newest: BTreeMap::new(),
+            added_pods: VecDeque::new(),
+            newest_samples: BTreeMap::new(),
         }
     }
 
     fn scrape(&mut self, view: &View<'_>) {
         let mut scraped = BTreeMap::new();
         for frontend in view.frontends {
-            let Some(now) = self.newest.get(&frontend.id).copied() else {
+            let Some(now) = self.newest_samples.get(&frontend.id).copied() else {
                 continue;
             };
             let before = self.scraped.get(&frontend.id).map(|scraped| scraped.last);
             let usage = before
-                .filter(|before| before.taken < now.taken)
+                .filter(|before| before.sampled_at < now.sampled_at)
                 .map(|before| {
-                    let seconds = f64::from(now.taken - before.taken);
-                    ((now.used - before.used) / seconds / CORES, before.taken)
+                    let seconds = f64::from(now.sampled_at - before.sampled_at);
+                    (
+                        (now.cpu_seconds - before.cpu_seconds) / seconds / CORES,
+                        before.sampled_at,
+                    )
                 });
-            scraped.insert(frontend.id, Scraped { last: now, usage });
+            scraped.insert(frontend.id, PodMetrics { last: now, usage });
         }
         self.scraped = scraped;
-        self.newest.clear();
+        self.newest_samples.clear();
     }
 
     /// Returns the count that the metrics recommend, before stabilisation, policies and bounds.
@@ -155,14 +158,14 @@ impl Hpa {
     /// of the period.
     fn limit(&mut self, now: u32, current: u32) -> u32 {
         while self
-            .added
+            .added_pods
             .front()
             .is_some_and(|(at, _)| now - at >= UP_PERIOD)
         {
-            self.added.pop_front();
+            self.added_pods.pop_front();
         }
-        let added: u32 = self.added.iter().map(|(_, count)| count).sum();
-        let start = current - added.min(current);
+        let added_pods: u32 = self.added_pods.iter().map(|(_, count)| count).sum();
+        let start = current - added_pods.min(current);
         (start + UP_PODS).max(start + start * UP_PERCENT / 100)
     }
 }
@@ -170,12 +173,12 @@ impl Hpa {
 impl Autoscaler for Hpa {
     fn desired_count(&mut self, view: &View<'_>) -> u32 {
         for sample in view.samples.iter().filter(|sample| sample.is_valid()) {
-            self.newest.insert(sample.frontend, *sample);
+            self.newest_samples.insert(sample.frontend, *sample);
         }
-        if view.now % SCRAPE == SCRAPE - 1 {
+        if view.now % SCRAPE_INTERVAL == SCRAPE_INTERVAL - 1 {
             self.scrape(view);
         }
-        if !view.now.is_multiple_of(SYNC) {
+        if !view.now.is_multiple_of(SYNC_PERIOD) {
             return view.desired;
         }
         let Some(recommended) = self.recommended(view) else {
@@ -186,7 +189,7 @@ impl Autoscaler for Hpa {
         if recommended > view.desired {
             let to = recommended.min(self.limit(view.now, view.desired));
             let to = to.max(view.desired);
-            self.added.push_back((view.now, to - view.desired));
+            self.added_pods.push_back((view.now, to - view.desired));
             return to;
         }
         // The scale-down policy allows 100 % in 15 s.
@@ -212,7 +215,7 @@ mod tests {
     fn counts(hpa: &mut Hpa, from: u32, syncs: u32, start: u32, percent: f64) -> Vec<u32> {
         let mut desired = start;
         let mut counts = Vec::new();
-        for now in from..from + syncs * SYNC {
+        for now in from..from + syncs * SYNC_PERIOD {
             let frontends: Vec<FrontendState> = (0..desired)
                 .map(|id| FrontendState {
                     id,
@@ -223,8 +226,8 @@ mod tests {
             let samples: Vec<Sample> = (0..desired)
                 .map(|frontend| Sample {
                     frontend,
-                    taken: now,
-                    used: f64::from(now) * CORES * percent / 100.0,
+                    sampled_at: now,
+                    cpu_seconds: f64::from(now) * CORES * percent / 100.0,
                     request_seconds: 0.0,
                 })
                 .collect();
@@ -235,7 +238,7 @@ mod tests {
                 samples: &samples,
                 reports: &[],
             });
-            if now.is_multiple_of(SYNC) {
+            if now.is_multiple_of(SYNC_PERIOD) {
                 counts.push(desired);
             }
         }

@@ -17,9 +17,9 @@ use std::collections::{BTreeMap, VecDeque};
 use super::{Autoscaler, View};
 use crate::metrics::Sample;
 
-const STABLE: u32 = 60;
-const PANIC: u32 = 6;
-const TICK: u32 = 2;
+const STABLE_WINDOW: u32 = 60;
+const PANIC_WINDOW: u32 = 6;
+const TICK_INTERVAL: u32 = 2;
 /// Panic mode starts when the panic window needs this multiple of the ready pods.
 const PANIC_THRESHOLD: f64 = 2.0;
 const MAX_UP_RATE: f64 = 1000.0;
@@ -29,7 +29,7 @@ const MAX_DOWN_RATE: f64 = 2.0;
 pub struct Kpa {
     /// Requests in flight per pod: concurrency times target utilisation.
     target: f64,
-    last: BTreeMap<u32, Sample>,
+    last_samples: BTreeMap<u32, Sample>,
     /// Pairs of second and total concurrency of the service, newest last.
     seconds: VecDeque<(u32, f64)>,
     panic: Option<Panic>,
@@ -38,7 +38,7 @@ pub struct Kpa {
 #[derive(Clone, Copy, Debug)]
 struct Panic {
     /// When the threshold was last exceeded.
-    since: u32,
+    last_exceeded: u32,
     /// The highest desired count during this panic.
     max_pods: f64,
 }
@@ -48,7 +48,7 @@ impl Kpa {
     pub fn new(target_hundredths: u32) -> Kpa {
         Kpa {
             target: f64::from(target_hundredths) / 100.0,
-            last: BTreeMap::new(),
+            last_samples: BTreeMap::new(),
             seconds: VecDeque::new(),
             panic: None,
         }
@@ -58,17 +58,17 @@ impl Kpa {
         let (mut sum, mut responding) = (0.0, 0_u32);
         for sample in view.samples.iter().filter(|sample| sample.is_valid()) {
             let ready = view.ready().any(|frontend| frontend.id == sample.frontend);
-            let before = self.last.insert(sample.frontend, *sample);
+            let before = self.last_samples.insert(sample.frontend, *sample);
             let Some(before) = before.filter(|_| ready) else {
                 continue;
             };
-            if before.taken < sample.taken {
-                let seconds = f64::from(sample.taken - before.taken);
+            if before.sampled_at < sample.sampled_at {
+                let seconds = f64::from(sample.sampled_at - before.sampled_at);
                 sum += (sample.request_seconds - before.request_seconds) / seconds;
                 responding += 1;
             }
         }
-        self.last
+        self.last_samples
             .retain(|id, _| view.frontends.iter().any(|frontend| frontend.id == *id));
         if responding > 0 {
             let all = sum / f64::from(responding) * view.ready().count() as f64;
@@ -77,7 +77,7 @@ impl Kpa {
         while self
             .seconds
             .front()
-            .is_some_and(|(at, _)| at + STABLE <= view.now)
+            .is_some_and(|(at, _)| at + STABLE_WINDOW <= view.now)
         {
             self.seconds.pop_front();
         }
@@ -96,11 +96,11 @@ impl Kpa {
 impl Autoscaler for Kpa {
     fn desired_count(&mut self, view: &View<'_>) -> u32 {
         self.record(view);
-        if !view.now.is_multiple_of(TICK) {
+        if !view.now.is_multiple_of(TICK_INTERVAL) {
             return view.desired;
         }
-        let stable = self.mean(view.now, STABLE);
-        let panic = self.mean(view.now, PANIC);
+        let stable = self.mean(view.now, STABLE_WINDOW);
+        let panic = self.mean(view.now, PANIC_WINDOW);
         let (Some(stable), Some(panic)) = (stable, panic) else {
             return view.desired;
         };
@@ -111,14 +111,17 @@ impl Autoscaler for Kpa {
         );
         let pods = |concurrency: f64| (concurrency / self.target).ceil();
         let stable = pods(stable).clamp(min_pods, max_pods);
-        let wanted_in_panic = pods(panic).clamp(min_pods, max_pods);
+        let panic_pods = pods(panic).clamp(min_pods, max_pods);
         if pods(panic) / ready >= PANIC_THRESHOLD {
             let max_pods = self.panic.map_or(ready, |panic| panic.max_pods);
-            let since = view.now;
-            self.panic = Some(Panic { since, max_pods });
+            let last_exceeded = view.now;
+            self.panic = Some(Panic {
+                last_exceeded,
+                max_pods,
+            });
         } else if self
             .panic
-            .is_some_and(|panic| panic.since + STABLE < view.now)
+            .is_some_and(|panic| panic.last_exceeded + STABLE_WINDOW < view.now)
         {
             self.panic = None;
         }
@@ -126,7 +129,7 @@ impl Autoscaler for Kpa {
             return stable as u32;
         };
         // The count never decreases in panic mode.
-        panic.max_pods = panic.max_pods.max(wanted_in_panic).max(stable);
+        panic.max_pods = panic.max_pods.max(panic_pods).max(stable);
         panic.max_pods as u32
     }
 }
@@ -155,8 +158,8 @@ mod tests {
                 let samples: Vec<Sample> = (0..10)
                     .map(|frontend| Sample {
                         frontend,
-                        taken: now,
-                        used: 0.0,
+                        sampled_at: now,
+                        cpu_seconds: 0.0,
                         request_seconds,
                     })
                     .collect();

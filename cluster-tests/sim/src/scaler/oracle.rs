@@ -18,19 +18,19 @@ pub struct Oracle(Vec<u32>);
 
 impl Oracle {
     pub fn new(trace: &Trace) -> Oracle {
-        let needed: Vec<u32> = (0..trace.rate.len())
+        let needed_counts: Vec<u32> = (0..trace.rate.len())
             .map(|second| {
                 let from = second.saturating_sub(SMOOTHING_WINDOW / 2);
                 let window = trace.rate.iter().skip(from).take(SMOOTHING_WINDOW);
-                world::needed(window.sum::<f64>() / SMOOTHING_WINDOW as f64)
+                world::frontends_needed(window.sum::<f64>() / SMOOTHING_WINDOW as f64)
             })
             .collect();
-        let lookahead_seconds = (trace.start.to + trace.start.cold) as usize + 2;
-        let wanted = (0..needed.len()).map(|second| {
-            let upcoming_counts = needed.iter().skip(second).take(lookahead_seconds);
+        let lookahead_seconds = (trace.start.max_seconds + trace.start.cold_seconds) as usize + 2;
+        let desired_counts = (0..needed_counts.len()).map(|second| {
+            let upcoming_counts = needed_counts.iter().skip(second).take(lookahead_seconds);
             upcoming_counts.copied().max().unwrap_or(world::MIN)
         });
-        Oracle(wanted.collect())
+        Oracle(desired_counts.collect())
     }
 }
 

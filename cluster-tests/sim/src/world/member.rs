@@ -3,7 +3,7 @@
 
 use super::{BACKLOG, CORES, INGRESSES, record_completion};
 use crate::frontend::Queue;
-use crate::load::Start;
+use crate::load::Startup;
 use crate::scaler::FrontendState;
 use crate::score::Run;
 
@@ -68,10 +68,10 @@ impl Member {
         self.phase = Phase::Stopping;
     }
 
-    pub(super) fn begin_second(&mut self, second: u32, start: Start) {
+    pub(super) fn begin_second(&mut self, second: u32, start: Startup) {
         match self.phase {
             Phase::Starting { until } if until <= f64::from(second) => {
-                let warm = second + start.cold as u32;
+                let warm = second + start.cold_seconds as u32;
                 self.phase = Phase::Ready {
                     since: second,
                     warm,
@@ -83,8 +83,8 @@ impl Member {
         }
     }
 
-    pub(super) fn end_second(&mut self, now: u32, start: Start, run: &mut Run) {
-        if start.busy && matches!(self.phase, Phase::Starting { .. }) {
+    pub(super) fn end_second(&mut self, now: u32, start: Startup, run: &mut Run) {
+        if start.uses_all_cores && matches!(self.phase, Phase::Starting { .. }) {
             self.queue.use_cpu(CORES);
         }
         self.advance(f64::from(now), run);

@@ -7,10 +7,10 @@ use super::member::Member;
 use crate::load::{Fault, Trace};
 use crate::metrics::{Report, Sample, Traffic};
 
-/// Returns a report of every ingress. During a total outage there are none, and the next reports
-/// include the requests of the outage.
+/// Returns a report from every ingress. While all reports are lost (a total outage), it returns
+/// none, and the next reports include the requests that were served meanwhile.
 pub(super) fn reports(trace: &Trace, now: u32, members: &mut [Member]) -> Vec<Report> {
-    if trace.is_silent(now) {
+    if trace.is_total_outage(now) {
         return Vec::new();
     }
     let mut report = |ingress: usize| {
@@ -40,13 +40,13 @@ pub(super) struct Sampler(BTreeMap<u32, Sample>);
 impl Sampler {
     pub(super) fn take(&mut self, trace: &Trace, now: u32, members: &[Member]) -> Vec<Sample> {
         self.0.retain(|id, _| members.iter().any(|m| m.id == *id));
-        let present = members.iter().filter(|member| !member.is_stopping());
-        present
+        let active_members = members.iter().filter(|member| !member.is_stopping());
+        active_members
             .filter_map(|member| {
                 let correct = Sample {
                     frontend: member.id,
-                    taken: now,
-                    used: member.queue.used(),
+                    sampled_at: now,
+                    cpu_seconds: member.queue.cpu_seconds(),
                     request_seconds: member.queue.request_seconds(),
                 };
                 self.apply_fault(trace, correct)
@@ -55,7 +55,7 @@ impl Sampler {
     }
 
     fn apply_fault(&mut self, trace: &Trace, correct: Sample) -> Option<Sample> {
-        match trace.fault(correct.taken, correct.frontend) {
+        match trace.fault(correct.sampled_at, correct.frontend) {
             None => {
                 self.0.insert(correct.frontend, correct);
                 Some(correct)
@@ -63,7 +63,7 @@ impl Sampler {
             Some(Fault::Missing) => None,
             Some(Fault::Stale) => self.0.get(&correct.frontend).copied(),
             Some(Fault::Invalid) => Some(Sample {
-                used: f64::NAN,
+                cpu_seconds: f64::NAN,
                 request_seconds: f64::NAN,
                 ..correct
             }),

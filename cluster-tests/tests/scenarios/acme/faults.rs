@@ -37,6 +37,7 @@ async fn order_and_renew(cluster: &Cluster, pebble: &Pebble, directory: &str) ->
         .await?;
     wait_until_issued(cluster, "shop").await?;
     let log = pebble.log();
+    // `fixtures/acme_proxy.py` logs these lines. It fails the first request of each of six steps.
     ensure!(log.matches("proxy: injected").count() == 6);
     ensure!(log.matches("proxy: finalized").count() == 1);
 
@@ -50,6 +51,7 @@ async fn order_and_renew(cluster: &Cluster, pebble: &Pebble, directory: &str) ->
     })
     .await?;
     let certificate = show(cluster, "shop").await?;
+    // `due` means that the next order is scheduled.
     ensure!(certificate["acme"]["state"] == "due", "{certificate}");
     let log = pebble.log();
     ensure!(log.matches("proxy: finalized").count() == 2);

@@ -18,7 +18,7 @@ pub(super) struct KeyedCertificate {
 }
 
 /// A server certificate with an intermediate and a root CA.
-pub(super) struct Chained {
+pub(super) struct CertificateChain {
     pub(super) server: KeyedCertificate,
     pub(super) root: KeyedCertificate,
     /// The intermediate, then the root.
@@ -41,7 +41,7 @@ impl KeyedCertificate {
         Self::self_signed_from(params)
     }
 
-    pub(super) fn chained(hosts: &[&str]) -> Result<Chained> {
+    pub(super) fn with_chain(hosts: &[&str]) -> Result<CertificateChain> {
         let (root, intermediate) = (ca_params("root")?, ca_params("intermediate")?);
         let (root_key, intermediate_key) = (KeyPair::generate()?, KeyPair::generate()?);
         let root_pem = certificates_to_pem([root.self_signed(&root_key)?.der()]);
@@ -52,7 +52,7 @@ impl KeyedCertificate {
         let key = KeyPair::generate()?;
         let signed = leaf_params("server", hosts)?
             .signed_by(&key, &Issuer::from_params(&intermediate, &intermediate_key))?;
-        Ok(Chained {
+        Ok(CertificateChain {
             server: Self::new(certificates_to_pem([signed.der()]), &key)?,
             root: Self::new(root_pem.clone(), &root_key)?,
             chain: [intermediate_pem, root_pem],

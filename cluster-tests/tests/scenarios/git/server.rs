@@ -16,7 +16,7 @@ pub(super) struct GitServer {
     pub(super) url: String,
     pub(super) host_key: String,
     /// Fetches wait while this is locked for writing.
-    pub(super) gate: Arc<RwLock<()>>,
+    pub(super) fetch_lock: Arc<RwLock<()>>,
     pub(super) fetch_started: Arc<Notify>,
     repository: PathBuf,
     authorised_fingerprint: String,
@@ -30,7 +30,7 @@ impl GitServer {
         let this = Self {
             url: format!("ssh://git@{}/shop.git", listener.local_addr()?),
             host_key: key.public_openssh(),
-            gate: Arc::default(),
+            fetch_lock: Arc::default(),
             fetch_started: Arc::default(),
             repository,
             authorised_fingerprint: PublicKey::parse(deploy_key)?.fingerprint,
@@ -65,7 +65,7 @@ impl Backend for GitServer {
             Program::Command("git-upload-pack '/shop.git'".to_owned())
         );
         self.fetch_started.notify_one();
-        drop(self.gate.read().await);
+        drop(self.fetch_lock.read().await);
         let mut git = Command::new("git")
             .arg("upload-pack")
             .arg(&self.repository)

@@ -21,11 +21,11 @@ async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
         return Ok(());
     }
     let (cluster, mut shop) = start(3).await?;
-    let hook = Hook {
+    let hook = WebhookSender {
         cluster: &cluster,
         secret: field(&cluster, "config webhook", "secret").await?,
     };
-    let first = event("refs/heads/main", &shop.commit_version("one")?);
+    let first = push_event("refs/heads/main", &shop.commit_version("one")?);
     hook.github(&first, 409).await?;
     let deploy_key = fleet(&cluster, "config publickey").await?;
     let server = GitServer::start(shop.repository.dir.clone(), &deploy_key).await?;
@@ -33,26 +33,29 @@ async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
     check_refused_webhooks(&hook, &first).await?;
 
     // The leader dies during the fetch.
-    let gate = server.gate.write().await;
+    let fetch_lock = server.fetch_lock.write().await;
     hook.github(&first, 202).await?;
     tokio::time::timeout(wait::DEFAULT_DEADLINE, server.fetch_started.notified()).await?;
     faults::kill(&cluster.nodes[cluster.leader().await?], Role::Control).await?;
-    drop(gate);
+    drop(fetch_lock);
     wait_for_version(&cluster, "one").await?;
     ensure!(field(&cluster, "config repo", "host_key").await? == server.host_key);
 
     let two = shop.commit_version("two")?;
-    let second = event("refs/heads/main", &two);
+    let second = push_event("refs/heads/main", &two);
     let (fetch_event, token) = (
         format!("fetched branch main at {two}"),
         format!("X-Gitlab-Token: {}", hook.secret),
     );
-    // Only the first webhook is new, and the others repeat earlier events. For each, fleet fetches
-    // the current commit of the branch, not the commit that the webhook names.
+    // The first webhook reports the new commit, and the other three repeat earlier events. For
+    // each, fleet fetches the current commit of the branch, not the commit that the webhook names.
     for (count, (header, body)) in (1..).zip([
         (token, second.clone()),
-        (hook.sign(GITHUB, &form(&first)), form(&first)),
-        (hook.sign(GITEA, &second), form(&second)),
+        (
+            hook.sign(GITHUB, &form_encoded(&first)),
+            form_encoded(&first),
+        ),
+        (hook.sign(GITEA, &second), form_encoded(&second)),
         (hook.sign(GITEA, &first), first.clone()),
     ]) {
         hook.post(&header, &body, 202).await?;
@@ -76,7 +79,7 @@ async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
     cluster.end()
 }
 
-async fn check_refused_webhooks(hook: &Hook<'_>, push: &str) -> Result<()> {
+async fn check_refused_webhooks(hook: &WebhookSender<'_>, push: &str) -> Result<()> {
     for header in [
         "Accept: */*",
         "X-Gitlab-Token: wrong",
@@ -87,9 +90,9 @@ async fn check_refused_webhooks(hook: &Hook<'_>, push: &str) -> Result<()> {
     }
     for ignored in [
         r#"{"zen": "ping"}"#,
-        &event("refs/heads/other", "a"),
-        &event("refs/tags/main", "a"),
-        &event("refs/heads/main", "0"),
+        &push_event("refs/heads/other", "a"),
+        &push_event("refs/tags/main", "a"),
+        &push_event("refs/heads/main", "0"),
     ] {
         hook.github(ignored, 200).await?;
     }
@@ -97,11 +100,11 @@ async fn check_refused_webhooks(hook: &Hook<'_>, push: &str) -> Result<()> {
     hook.post("Content-Length: 8388609", "", 413).await
 }
 
-fn event(reference: &str, commit: &str) -> String {
+fn push_event(reference: &str, commit: &str) -> String {
     json!({ "ref": reference, "after": format!("{commit:0<40}") }).to_string()
 }
 
-fn form(json: &str) -> String {
+fn form_encoded(json: &str) -> String {
     format!("payload={}", json.replace('"', "%22").replace(':', "%3A"))
 }
 
@@ -122,12 +125,12 @@ async fn wait_for_events(cluster: &Cluster, text: &str, count: usize) -> Result<
     .await
 }
 
-struct Hook<'a> {
+struct WebhookSender<'a> {
     cluster: &'a Cluster,
     secret: String,
 }
 
-impl Hook<'_> {
+impl WebhookSender<'_> {
     fn sign(&self, header: &str, body: &str) -> String {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.secret.as_bytes());
         let tag = hmac::sign(&key, body.as_bytes());

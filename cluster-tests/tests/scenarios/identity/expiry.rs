@@ -14,7 +14,7 @@ use super::{Traffic, activate, check_writes, print_recovery, status, wait_for_re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_expire_under_load_and_while_nodes_are_off() -> Result<()> {
-    if !clocks::possible() {
+    if !clocks::available() {
         return Ok(());
     }
     let mut cluster = Cluster::start_with_clocks(3).await?;
@@ -63,7 +63,7 @@ async fn certificates_expire_under_load_and_while_nodes_are_off() -> Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_registered_node_with_its_committed_key_renews() -> Result<()> {
-    if !clocks::possible() {
+    if !clocks::available() {
         return Ok(());
     }
     let mut cluster = Cluster::start_with_clocks(1).await?;

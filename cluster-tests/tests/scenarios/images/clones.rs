@@ -46,7 +46,8 @@ fn exercise(framework: Framework) -> Result<()> {
         cli.ok(&["env", "set", "GREETING=ahoy", "--promote"])
             .await?;
 
-        // The second script gives another result if it runs first, or twice.
+        // Cloning runs these SQL scripts on the copied data, in the order of their names. The
+        // result would differ if `20-mark` ran first or twice.
         let scrub = "UPDATE notes SET text = 'nobody' WHERE text LIKE '%@%';";
         let mark = "\u{feff}-- Saved on Windows\r\n\
                     INSERT INTO notes (text) VALUES ('@{{environment}} {{ base_url }}');\r\n";
@@ -74,17 +75,17 @@ fn exercise(framework: Framework) -> Result<()> {
             .await?;
         prod.expect("/visits", "1").await?;
 
-        // The final snapshot brings a destroyed environment back.
+        // Destroying an environment takes a final snapshot, from which it can be created again.
         cli.ok(&["env", "destroy", "qa", "--no-confirm", "--wait"])
             .await?;
-        let left = snapshots(cli).await?;
-        ensure!(left.len() == 1, "{left:?}");
+        let remaining_snapshots = snapshots(cli).await?;
+        ensure!(remaining_snapshots.len() == 1, "{remaining_snapshots:?}");
         cli.ok(&[
             "env",
             "create",
             "qa",
             "--snapshot",
-            &left[0],
+            &remaining_snapshots[0],
             "--no-sql-scripts",
         ])
         .await?;
@@ -123,7 +124,8 @@ async fn add_script(app: &Project, name: &str, sql: &str) -> Result<()> {
         .map(drop)
 }
 
-/// Returns the names of the snapshots, except the daily ones, which can be due at any time.
+/// Returns the names of the snapshots, except the daily ones, which the schedule may create during
+/// the test.
 async fn snapshots(cli: &Cli) -> Result<Vec<String>> {
     let list = cli.json(&["snapshot", "list"]).await?;
     let all = list.as_array().into_iter().flatten();

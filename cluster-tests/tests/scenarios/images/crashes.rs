@@ -11,8 +11,8 @@ use fleet_cluster_tests::process::{Process, Role};
 use fleet_cluster_tests::wait;
 use tokio::process::Child;
 
-use super::gate::Gate;
 use super::resources::{Resources, partial_layers};
+use super::stalling_proxy::StallingProxy;
 use super::{BUSYBOX, expect_no_failures, isolated, start_with_hello};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,17 +136,17 @@ async fn crash(
     for attempt in 0..10 {
         let version = format!("{victim:?}-{attempt}");
         app.wait_for_healthy(1).await?;
-        let gate = prepare(app, registry, phase, &version).await?;
+        let proxy = prepare(app, registry, phase, &version).await?;
         let keepers = subcommands(node, "keep");
         let mut deploy = app.cli.spawn(&["deploy", "--timeout", "170s"])?;
-        let Some(frozen) = pause_in_phase(node, phase, &gate, &keepers, &mut deploy).await? else {
+        let Some(frozen) = pause_in_phase(node, phase, &proxy, &keepers, &mut deploy).await? else {
             let output = deploy.wait_with_output().await?;
             ensure!(output.status.success(), "{output:?}");
             continue;
         };
         kill(node, victim).await?;
         drop(frozen);
-        gate.open();
+        proxy.resume();
 
         let output = deploy.wait_with_output().await?;
         if !output.status.success() {
@@ -164,12 +164,17 @@ async fn crash(
 
 /// Writes a version with a new layer of random files, which the container verifies before it
 /// listens.
-async fn prepare(app: &Project, registry: &Registry, phase: Phase, version: &str) -> Result<Gate> {
+async fn prepare(
+    app: &Project,
+    registry: &Registry,
+    phase: Phase,
+    version: &str,
+) -> Result<StallingProxy> {
     let limit = if phase == Phase::Pull { 500_000 } else { 0 };
-    let gate = Gate::start(registry.address(), limit).await?;
+    let proxy = StallingProxy::start(registry.address(), limit).await?;
     let files = if phase == Phase::Unpack { 2000 } else { 100 };
     let pause = match phase {
-        Phase::Build => format!("wget -qO- http://{}/v2/", gate.address),
+        Phase::Build => format!("wget -qO- http://{}/v2/", proxy.address),
         _ => "true".to_owned(),
     };
     let dockerfile = format!(
@@ -183,20 +188,20 @@ CMD md5sum -cs /sums && echo {version} intact >index.html; exec httpd -f -p 8080
     let source = if phase == Phase::Pull {
         let destination = format!("docker://{}/target", registry.address());
         Buildah::new()?.publish(&app.dir, &registry.add_base(BUSYBOX)?, &destination)?;
-        format!("image: '{}/target'", gate.address)
+        format!("image: '{}/target'", proxy.address)
     } else {
         "build: .".to_owned()
     };
     app.write("fleet.yml", &manifest(&source))?;
-    Ok(gate)
+    Ok(proxy)
 }
 
-/// Waits for the phase and keeps the deploy in it: the `gate` proxy delays a download, or the
-/// returned processes are frozen. Returns `None` if the deploy ended first.
+/// Waits for the phase and keeps the deploy in it: `proxy` stalls a download, or the returned
+/// processes are frozen. Returns `None` if the deploy ended first.
 async fn pause_in_phase(
     node: &Node,
     phase: Phase,
-    gate: &Gate,
+    proxy: &StallingProxy,
     keepers: &[Process],
     deploy: &mut Child,
 ) -> Result<Option<Vec<Frozen>>> {
@@ -206,7 +211,7 @@ async fn pause_in_phase(
         }
         let mut frozen = Vec::new();
         match phase {
-            Phase::Build | Phase::Pull => ensure!(gate.is_reached(), "no client is at the gate"),
+            Phase::Build | Phase::Pull => ensure!(proxy.has_stalled(), "no download has stalled"),
             Phase::Unpack => {
                 ensure!(
                     !partial_layers(node).is_empty(),

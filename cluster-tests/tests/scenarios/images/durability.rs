@@ -47,14 +47,14 @@ async fn scenario(cluster: &mut Cluster, disks: &[Disk]) -> Result<()> {
     let site = APP.site(cluster.nodes[(index + 1) % 3].http(), "prod");
     let (node, mut rows) = (&mut cluster.nodes[index], Rows::new(&site));
 
-    rows.survive("kill -9 of the database", kill_postgres(node))
+    rows.write_during("kill -9 of the database", kill_postgres(node))
         .await?;
-    rows.survive("kill -9 of its node", async {
+    rows.write_during("kill -9 of its node", async {
         faults::power_off(node).await?;
         node.start().await
     })
     .await?;
-    rows.survive("power cut of its node", async {
+    rows.write_during("power cut of its node", async {
         faults::cut_power(node, &disks[index]).await?;
         node.start().await
     })
@@ -128,7 +128,7 @@ async fn kill_postgres(node: &Node) -> Result<()> {
         node.name
     );
     for server in &servers {
-        // A process that it has just forked may be gone already.
+        // A short-lived child of the server may have exited already.
         drop(server.kill());
         faults::wait_for_exit(server).await?;
     }
@@ -152,7 +152,11 @@ impl<'a> Rows<'a> {
     }
 
     /// Writes before, during and after a fault, and then looks for every acknowledged row.
-    async fn survive(&mut self, name: &str, fault: impl Future<Output = Result<()>>) -> Result<()> {
+    async fn write_during(
+        &mut self,
+        name: &str,
+        fault: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
         let acknowledged = RefCell::new(&mut self.acknowledged);
         let write = wait::until_within("the end of the fault", DEADLINE * 3, async || {
             loop {

@@ -1,4 +1,5 @@
-//! The commands of resources work with each engine, from images and from a node's packages.
+//! The `fleet resources` and `fleet database` commands work with PostgreSQL, Redis, MariaDB and
+//! Memcached, whether these run from container images or from packages installed on the node.
 
 use std::process::Command;
 
@@ -73,6 +74,8 @@ async fn postgres_and_redis(cluster: &mut Cluster, app: &Project) -> Result<()> 
     ensure!(terminal.exit_code().await? == Some(0));
 
     // The server must ask for the password, although the connection comes from its loopback device.
+    // The request is a PostgreSQL StartupMessage for the user `app`. In the reply, `R` is an
+    // authentication request, and method 0 would mean that no password is needed.
     let startup = b"\0\0\0\x12\0\x03\0\0user\0app\0\0";
     let reply: [u8; 9] = through_proxy(cli, "main", startup).await?;
     ensure!(
@@ -93,7 +96,7 @@ async fn postgres_and_redis(cluster: &mut Cluster, app: &Project) -> Result<()> 
     power_cycle(cluster, app).await?;
     ensure!(console(app, "cache", "KEYS *").await? == "exported\n");
 
-    // An interrupted initialisation leaves a directory that has some of the files.
+    // Simulates an interrupted initialisation, which leaves an incomplete `staging` directory.
     let interrupt = "cd $FLEET_MOUNT_RESOURCE && mv data staging && rm -r staging/global";
     // The server may exit before this command has.
     cli.run(&["exec", "resource-main", interrupt]).await?;
@@ -105,9 +108,13 @@ async fn postgres_and_redis(cluster: &mut Cluster, app: &Project) -> Result<()> 
 
 async fn mariadb_and_memcached(cluster: &mut Cluster, app: &Project) -> Result<()> {
     export_and_import(app).await?;
-    let wrong = "FLEET_PASSWORD= bash -c 'eval \"$FLEET_SCRIPT\"; do_ready'";
+    let login_without_password = "FLEET_PASSWORD= bash -c 'eval \"$FLEET_SCRIPT\"; do_ready'";
     app.cli
-        .expect_failure(1, &["Access denied"], &["exec", "resource-main", wrong])
+        .expect_failure(
+            1,
+            &["Access denied"],
+            &["exec", "resource-main", login_without_password],
+        )
         .await?;
 
     ensure!(console(app, "cache", "set key 0 0 1\nx\n").await? == "STORED\n");
@@ -144,7 +151,7 @@ async fn export_and_import(app: &Project) -> Result<()> {
     cli.expect_failure(1, &["absent"], &["database", "dump", "prod", "absent"])
         .await?;
 
-    // The export of a database that is gone fails, and must leave the earlier file.
+    // The export of a dropped database fails, and must not change the file of the earlier export.
     console(app, "main", "CREATE DATABASE other;").await?;
     let connect = ["database", "connect", "prod", "other"];
     ensure!(with_input(app, "DROP DATABASE app;", &connect).await?.code == 0);
@@ -178,7 +185,8 @@ async fn export_and_import(app: &Project) -> Result<()> {
     Ok(())
 }
 
-/// Kills all processes of the node, and waits until both resources run again and `main` has its rows.
+/// Kills all processes of the node, and waits until both resources run again and `main` has its
+/// rows.
 async fn power_cycle(cluster: &mut Cluster, app: &Project) -> Result<()> {
     faults::power_off(&cluster.nodes[0]).await?;
     cluster.nodes[0].start().await?;
@@ -229,7 +237,8 @@ async fn through_proxy<const N: usize>(
     reply
 }
 
-/// Deploys the resources `main` and `cache`, with the types of the two base images, and runs `test`.
+/// Deploys the resources `main` and `cache`, with the types of the two base images, and runs
+/// `test`.
 fn scenario(
     runtime: Runtime,
     bases: [&str; 2],

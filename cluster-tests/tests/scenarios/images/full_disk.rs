@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::disk::Disk;
 use fleet_cluster_tests::images::{Buildah, Project, Registry};
@@ -56,7 +57,7 @@ async fn scenario(disk: &Path) -> Result<()> {
         &["deploy"],
     ] {
         app.cli
-            .expect_failure(3, &["disk is full"], command)
+            .expect_failure(REFUSED, &["disk is full"], command)
             .await?;
     }
     app.cli.ok(&["apps", "create", "other"]).await?;

@@ -1,4 +1,4 @@
-//! Directories of many kinds run after `fleet init` and `fleet deploy`.
+//! `fleet init` recognises projects in several languages, and `fleet deploy` then runs them.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
@@ -28,12 +28,12 @@ func main() {
 
 #[test]
 fn dockerfiles_and_static_files() -> Result<()> {
-    let kinds: &[Files] = &[
+    let projects: &[Files] = &[
         &[("Dockerfile", BUSYBOX), ("index.html", HTML)],
         &[("index.html", HTML)],
         &[("public/index.html", HTML)],
     ];
-    deploy_each(&["nginx:stable", "busybox"], kinds)
+    deploy_each(&["nginx:stable", "busybox"], projects)
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn node() -> Result<()> {
 
 #[test]
 fn python() -> Result<()> {
-    let kinds: &[Files] = &[
+    let projects: &[Files] = &[
         &[("requirements.txt", "Flask\r\n"), ("app.py", FLASK)],
         &[("requirements.txt", ""), ("shop/wsgi.py", WSGI)],
         &[
@@ -60,7 +60,7 @@ fn python() -> Result<()> {
             ("index.html", HTML),
         ],
     ];
-    deploy_each(&["python:3.12"], kinds)
+    deploy_each(&["python:3.12"], projects)
 }
 
 #[test]
@@ -97,22 +97,22 @@ fn a_procfile_whose_release_command_must_succeed() -> Result<()> {
 
         app.cli.ok(&["env", "set", "STATUS=3"]).await?;
         let output = app.cli.run(&["deploy"]).await?;
-        let explains = output
+        let names_the_cause = output
             .stderr
             .contains("the release command exited with status 3");
-        ensure!(output.code == 1 && explains, "{output:?}");
+        ensure!(output.code == 1 && names_the_cause, "{output:?}");
         ensure!(
             cluster.frontends().is_superset(&frontends),
             "a frontend was stopped"
         );
-        let situation = app.cli.ok(&[]).await?.stdout;
-        ensure!(situation.contains("Next: fleet deploy"), "{situation}");
+        let overview = app.cli.ok(&[]).await?.stdout;
+        ensure!(overview.contains("Next: fleet deploy"), "{overview}");
         cluster.end()
     })
 }
 
-fn deploy_each(bases: &[&str], kinds: &[&[(&str, &str)]]) -> Result<()> {
-    // The scenario has no network.
+fn deploy_each(bases: &[&str], projects: &[&[(&str, &str)]]) -> Result<()> {
+    // Builds the base images first, because the isolated scenario cannot download packages.
     if images::check_machine().is_ok() {
         bases
             .iter()
@@ -124,7 +124,7 @@ fn deploy_each(bases: &[&str], kinds: &[&[(&str, &str)]]) -> Result<()> {
         for base in &bases[1..] {
             registry.add_base(base)?;
         }
-        for (number, files) in kinds.iter().enumerate() {
+        for (number, files) in projects.iter().enumerate() {
             init_and_deploy(&cluster, &format!("app-{number}"), files).await?;
         }
         cluster.end()

@@ -1,4 +1,6 @@
 //! Extra ports, checks of other ports, and links between services.
+//!
+//! A *link* gives a service the URL of another service in a variable, such as `API_URL`.
 
 use std::collections::BTreeSet;
 

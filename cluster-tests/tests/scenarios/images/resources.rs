@@ -1,4 +1,5 @@
-//! Lists the resources that containers and builds use on a node, to detect leaks.
+//! Lists the cgroups, directories, mounts and other system resources that containers and builds use
+//! on a node, to detect leaks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

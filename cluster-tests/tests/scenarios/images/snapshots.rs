@@ -23,7 +23,7 @@ services:
     scale: {count: 1}
 ";
 
-/// Blocks the dump of the table until this session is terminated.
+/// Locks the table, which blocks the snapshot's dump until the test terminates this SQL session.
 const LOCK: &str = r#"psql "$MAIN_URL" -c 'begin; lock notes; select pg_sleep(600)'"#;
 
 #[test]

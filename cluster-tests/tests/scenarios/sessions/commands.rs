@@ -1,15 +1,15 @@
 //! `fleet exec` without a terminal: arguments, errors, exit codes and signals.
 
 use anyhow::{Result, ensure};
-use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cli::{Cli, NOT_FOUND, USAGE};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::terminal::signal;
 use fleet_cluster_tests::wait;
 use rustix::process::Signal;
 
-use super::{events_with, exits_with, line};
+use super::{events_with, exits_with, read_line};
 
-pub(super) async fn forms_and_events(cluster: &Cluster, admin: &str) -> Result<()> {
+pub(super) async fn arguments_and_events(cluster: &Cluster, admin_frontend: &str) -> Result<()> {
     let script = cluster.path().join("script");
     std::fs::write(&script, "echo $SERVICE; cat VERSION >&2\n")?;
     let cli = cluster.cli.with_stdin(&script);
@@ -17,8 +17,12 @@ pub(super) async fn forms_and_events(cluster: &Cluster, admin: &str) -> Result<(
         "exec", "www", "--", "printf", "[%s]", "", "$(id)", "'\n", "-a", "secret",
     ];
     for (arguments, stdout, stderr) in [
-        (&["exec", admin, "bash"][..], "admin\n", "one\n"),
-        (&["exec", admin, "bash", "-a", "shop"], "admin\n", "one\n"),
+        (&["exec", admin_frontend, "bash"][..], "admin\n", "one\n"),
+        (
+            &["exec", admin_frontend, "bash", "-a", "shop"],
+            "admin\n",
+            "one\n",
+        ),
         (&["exec", "www"], "www\n", "one\n"),
         (&["exec", "www", "wc", "-w"], "5\n", ""),
         (&["exec", "www", "echo $APP | tr s S"], "Shop\n", ""),
@@ -38,7 +42,7 @@ pub(super) async fn forms_and_events(cluster: &Cluster, admin: &str) -> Result<(
             "{event:?}"
         );
     }
-    let expected = format!("session opened in {admin}: exec bash");
+    let expected = format!("session opened in {admin_frontend}: exec bash");
     ensure!(events_with(cluster, &expected).await?.len() == 2);
     Ok(())
 }
@@ -46,10 +50,14 @@ pub(super) async fn forms_and_events(cluster: &Cluster, admin: &str) -> Result<(
 pub(super) async fn errors(cli: &Cli) -> Result<()> {
     let long = "x".repeat(70_000);
     for (code, message, arguments) in [
-        (4, "did you mean \"admin\"", ["admn", "true"]),
-        (4, "no service or process \"www-999\"", ["www-999", "true"]),
+        (NOT_FOUND, "did you mean \"admin\"", ["admn", "true"]),
+        (
+            NOT_FOUND,
+            "no service or process \"www-999\"",
+            ["www-999", "true"],
+        ),
         (127, "no-such-program", ["www", "no-such-program"]),
-        (2, "at most 65536 bytes", ["www", &long]),
+        (USAGE, "at most 65536 bytes", ["www", &long]),
     ] {
         let arguments = [&["--timeout=170s", "exec"], &arguments[..]].concat();
         cli.expect_failure(code, &[message], &arguments).await?;
@@ -73,16 +81,18 @@ pub(super) async fn signals(cli: &Cli) -> Result<()> {
     let cli_with_endless_stdin = cli.with_stdin("/dev/zero".as_ref());
     let script = "trap 'echo caught' TERM; echo $$; while :; do sleep 1 & wait; done";
     let mut client = cli_with_endless_stdin.spawn(&["--timeout=170s", "exec", "www", script])?;
-    let pid = line(&mut client.stdout).await?;
+    let pid = read_line(&mut client.stdout).await?;
     signal(&client, Signal::TERM)?;
-    ensure!(line(&mut client.stdout).await? == "caught");
+    ensure!(read_line(&mut client.stdout).await? == "caught");
+    // The second signal ends the client, whose exit code is 128 plus SIGTERM.
     signal(&client, Signal::TERM)?;
     exits_with(client, 143).await?;
     wait_for_exit(&pid).await?;
 
-    // The reader closes the output, as in `fleet exec www yes | head -1`.
+    // The reader closes the output, as in `fleet exec www yes | head -1`. The exit code is 128 plus
+    // SIGPIPE.
     let mut client = cli.spawn(&["--timeout=170s", "exec", "www", "exec yes $$"])?;
-    let pid = line(&mut client.stdout.take()).await?;
+    let pid = read_line(&mut client.stdout.take()).await?;
     exits_with(client, 141).await?;
     wait_for_exit(&pid).await
 }

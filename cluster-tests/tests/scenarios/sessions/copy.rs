@@ -3,22 +3,26 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
+use fleet_cluster_tests::cli::USAGE;
 use fleet_cluster_tests::cluster::Cluster;
 use serde_json::{Value, json};
 
 use super::events_with;
 
-pub(super) async fn both_directions(cluster: &Cluster, admin: &str) -> Result<()> {
+pub(super) async fn both_directions(cluster: &Cluster, admin_frontend: &str) -> Result<()> {
     let local = cluster.path().join("copies");
     fs::create_dir_all(local.join("tree/a b"))?;
     // The file is larger than the flow-control window of the transfer.
     let data = b"0123456\xff\r\n".repeat(300_000);
     fs::write(local.join("tree/a b/x"), &data)?;
     let cli = cluster.cli.in_dir(&local);
-    let absolute = cli.ok(&["exec", admin, "printf %s ~"]).await?.stdout;
+    let absolute = cli
+        .ok(&["exec", admin_frontend, "printf %s ~"])
+        .await?
+        .stdout;
     let (home, remote_file) = (
-        format!("{admin}:~"),
-        format!("{admin}:{absolute}/tree/a b/x"),
+        format!("{admin_frontend}:~"),
+        format!("{admin_frontend}:{absolute}/tree/a b/x"),
     );
 
     let upload = cli.ok(&["cp", "tree", &home, "-o", "json"]).await?;
@@ -52,8 +56,8 @@ pub(super) async fn both_directions(cluster: &Cluster, admin: &str) -> Result<()
         ),
         (1, "cannot read missing: No such", "missing", "www:"),
         (1, "copies/missing/: No such", &remote_file, "missing/"),
-        (2, "one local path", "x", "y"),
-        (2, "one local path", "www:x", "admin:y"),
+        (USAGE, "one local path", "x", "y"),
+        (USAGE, "one local path", "www:x", "admin:y"),
     ] {
         cli.expect_failure(
             code,

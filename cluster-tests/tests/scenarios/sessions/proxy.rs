@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use super::{events_with, exits_with, line};
+use super::{events_with, exits_with, read_line};
 
 pub(super) async fn forwards(cluster: &Cluster) -> Result<()> {
     let server = TcpListener::bind("127.0.0.1:0").await?;
@@ -22,7 +22,7 @@ pub(super) async fn forwards(cluster: &Cluster) -> Result<()> {
             .cli
             .spawn(&["--timeout=170s", "proxy", "0:www:8000", &open, &closed])?;
     let mut next_address = async || {
-        let line = line(&mut proxy.stdout).await?;
+        let line = read_line(&mut proxy.stdout).await?;
         line.split(' ').nth(1).map(str::to_owned).context(line)
     };
     let (www, open, closed) = (
@@ -33,7 +33,7 @@ pub(super) async fn forwards(cluster: &Cluster) -> Result<()> {
 
     let mut refused = TcpStream::connect(closed).await?;
     ensure!(read_all(&mut refused).await?.is_empty());
-    let warning = line(&mut proxy.stderr).await?;
+    let warning = read_line(&mut proxy.stderr).await?;
     ensure!(warning.contains("Connection refused"), "{warning}");
 
     // Each direction continues after the other has been closed.

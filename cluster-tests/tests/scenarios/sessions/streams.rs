@@ -17,17 +17,17 @@ use super::{events_with, exits_with, start};
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_survives_kills_of_control_agent_and_supervisor() -> Result<()> {
     let (mut cluster, admin) = start(3).await?;
-    let host = cluster.index_of(&admin.node)?;
-    let entry = (host + 1) % 3;
+    let frontend_node = cluster.index_of(&admin.node)?;
+    let api_node = (frontend_node + 1) % 3;
     let script = "echo started >> ~/runs; cat; exit 42";
-    let (client, stdin, mut stdout) = spawn(&cluster.cli_to(&[entry, host]), script)?;
+    let (client, stdin, mut stdout) = spawn(&cluster.cli_to(&[api_node, frontend_node]), script)?;
     // The writer stays ahead of the reader, so both directions have data in flight at each kill.
     let writer = tokio::spawn(write(stdin, 0..24));
     let kills = [
-        (entry, Role::Control),
-        (host, Role::Agent),
-        (host, Role::Supervisor),
-        (host, Role::Control),
+        (api_node, Role::Control),
+        (frontend_node, Role::Agent),
+        (frontend_node, Role::Supervisor),
+        (frontend_node, Role::Control),
     ];
     for (first, (index, role)) in (0..).step_by(4).zip(kills) {
         read(&mut stdout, first..first + 4).await?;

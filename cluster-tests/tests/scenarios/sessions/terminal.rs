@@ -13,8 +13,8 @@ fn exec(cli: &Cli, target: &str, command: &str) -> Result<Terminal> {
     )
 }
 
-pub(super) async fn shell(cli: &Cli, admin: &str) -> Result<()> {
-    let mut terminal = exec(cli, admin, "bash")?;
+pub(super) async fn shell(cli: &Cli, admin_frontend: &str) -> Result<()> {
+    let mut terminal = exec(cli, admin_frontend, "bash")?;
     terminal
         .press("PS1=prompt''0; echo $TERM $(stty size)\r")
         .await?;
@@ -30,7 +30,8 @@ pub(super) async fn shell(cli: &Cli, admin: &str) -> Result<()> {
     terminal.press("exit 7\r").await?;
     ensure!(terminal.exit_code().await? == Some(7) && !terminal.is_raw());
 
-    let mut terminal = exec(cli, admin, "cat")?;
+    let mut terminal = exec(cli, admin_frontend, "cat")?;
+    // As in ssh, `~.` at the start of a line disconnects. The exit code is 128 plus SIGHUP.
     terminal.press("\r~.").await?;
     ensure!(terminal.exit_code().await? == Some(129) && !terminal.is_raw());
     Ok(())

@@ -15,10 +15,12 @@ const MAX_PENDING: usize = 128;
 
 /// The connections that have not logged in, oldest first. Dropping a sender closes its connection.
 #[derive(Default)]
-pub(super) struct Pending(Mutex<Vec<(IpAddr, oneshot::Sender<()>)>>);
+pub(super) struct PendingLogins(Mutex<Vec<(IpAddr, oneshot::Sender<()>)>>);
 
-impl Pending {
-    /// The connection counts until the receiver is dropped, and must close when the receiver completes.
+impl PendingLogins {
+    /// Registers a new connection. It counts towards the limit until the returned receiver is
+    /// dropped. The receiver completes when the connection is evicted, and the caller must then
+    /// close it.
     pub(super) fn admit(&self, client: IpAddr) -> oneshot::Receiver<()> {
         let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         pending.retain(|(_, connection)| !connection.is_closed());
@@ -29,10 +31,10 @@ impl Pending {
             for (client, _) in pending.iter() {
                 *counts.entry(*client).or_default() += 1;
             }
-            let most = counts.values().max();
+            let highest_count = counts.values().max();
             let oldest = pending
                 .iter()
-                .position(|(client, _)| counts.get(client) == most);
+                .position(|(client, _)| counts.get(client) == highest_count);
             pending.remove(oldest.unwrap_or_default());
         }
         receiver
@@ -56,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_client_with_many_connections_evicts_only_its_own() {
-        let pending = Pending::default();
+        let pending = PendingLogins::default();
         let mut user = pending.admit([192, 0, 2, 1].into());
         let admit = |host| pending.admit([0x2001, 0xdb8, 0, 0, 0, 0, 0, host].into());
         let mut many: Vec<_> = (0..500_u16).map(admit).collect();

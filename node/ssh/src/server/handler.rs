@@ -1,4 +1,7 @@
 //! Handles the messages of one connection. Each started channel has a task that runs its program.
+//!
+//! The helpers for channel requests return `Some(())` if the request succeeded and `None` if it is
+//! refused. [`respond`] turns that into the reply.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,7 +22,7 @@ const MAX_VARIABLES: usize = 32;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum length of a user name, a host name, or a variable with its value.
 const MAX_NAME_BYTES: usize = 255;
-/// The type of extended data (RFC 4254, section 5.2).
+/// The type code of standard error in extended data messages (RFC 4254, section 5.2).
 const STDERR: u32 = 1;
 /// The exit status that ssh uses for its own errors.
 const FAILURE_EXIT_STATUS: u32 = 255;
@@ -31,11 +34,13 @@ pub(super) struct Handler<B> {
     channels: BTreeMap<ChannelId, Channel>,
     /// Closed forwarding channels that still deliver their input.
     draining: TaskTracker,
+    /// Limits the input that all channels together may queue.
     budget: input::Budget,
 }
 
 struct Channel {
-    /// Moves to the task when the program starts.
+    /// The session that the client is still configuring, and the channel's output. Both move to
+    /// `task` when the program starts.
     setup: Option<(Session, ChannelWriteHalf<Msg>)>,
     task: Option<AbortOnDropHandle<()>>,
     is_forward: bool,
@@ -106,12 +111,12 @@ impl<B: Backend> Handler<B> {
         reply.accept().await;
     }
 
-    fn setup(&mut self, id: ChannelId) -> Option<&mut Session> {
+    fn unstarted_session(&mut self, id: ChannelId) -> Option<&mut Session> {
         Some(&mut self.channels.get_mut(&id)?.setup.as_mut()?.0)
     }
 
     fn set_variable(&mut self, id: ChannelId, name: &str, value: &str) -> Option<()> {
-        let variables = &mut self.setup(id)?.variables;
+        let variables = &mut self.unstarted_session(id)?.variables;
         let allowed = matches!(name, "TERM" | "COLORTERM" | "LANG") || name.starts_with("LC_");
         let valid = !name.contains('=') && is_short_and_printable(&format!("{name}={value}"));
         (allowed && valid && variables.len() < MAX_VARIABLES).then(|| {
@@ -250,8 +255,8 @@ impl<B: Backend> server::Handler for Handler<B> {
     ) -> Result<(), Error> {
         self.set_variable(id, "TERM", term);
         let outcome = self
-            .setup(id)
-            .map(|setup| setup.terminal = Some(size(rows, columns)));
+            .unstarted_session(id)
+            .map(|unstarted| unstarted.terminal = Some(size(rows, columns)));
         respond(session, id, outcome)
     }
 

@@ -3,8 +3,8 @@
 //! russh refills a channel's window when data arrives, not when it is consumed. Blocking its event
 //! loop until a command reads would also block the command's output, and deadlock `ssh HOST cat`.
 //! So input is queued, and while the queue is long the window shrinks to the smallest size that
-//! russh still refills. The client then sends tiny packets, like TCP's zero window probes, and each
-//! is a chance to open the window again.
+//! russh still refills. The client then sends tiny packets, like TCP's zero window probes, and the
+//! server can enlarge the window again when one arrives.
 
 use std::{io, sync::Arc, time::Duration};
 

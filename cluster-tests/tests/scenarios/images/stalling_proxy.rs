@@ -1,4 +1,4 @@
-//! A TCP proxy that holds responses back, to keep a build or a pull at a known point.
+//! A TCP proxy that stalls responses, to pause an image build or pull at a known point.
 
 use std::net::SocketAddr;
 
@@ -10,22 +10,23 @@ use tokio::task::JoinHandle;
 
 #[derive(Clone, Copy, Default)]
 struct State {
-    reached: bool,
-    open: bool,
+    stalled: bool,
+    resumed: bool,
 }
 
-pub(super) struct Gate {
+pub(super) struct StallingProxy {
     pub(super) address: SocketAddr,
     state: watch::Sender<State>,
     accept_task: JoinHandle<()>,
 }
 
-impl Gate {
-    /// Until the gate is opened, each connection receives at most `limit` bytes from `server`.
-    pub(super) async fn start(server: SocketAddr, limit: u64) -> Result<Gate> {
+impl StallingProxy {
+    /// Until [`StallingProxy::resume`] is called, each connection receives at most `limit` bytes
+    /// from `server`.
+    pub(super) async fn start(server: SocketAddr, limit: u64) -> Result<StallingProxy> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let state = watch::Sender::new(State::default());
-        Ok(Gate {
+        Ok(StallingProxy {
             address: listener.local_addr()?,
             state: state.clone(),
             accept_task: tokio::spawn(async move {
@@ -36,16 +37,16 @@ impl Gate {
         })
     }
 
-    pub(super) fn is_reached(&self) -> bool {
-        self.state.borrow().reached
+    pub(super) fn has_stalled(&self) -> bool {
+        self.state.borrow().stalled
     }
 
-    pub(super) fn open(&self) {
-        self.state.send_modify(|state| state.open = true);
+    pub(super) fn resume(&self) {
+        self.state.send_modify(|state| state.resumed = true);
     }
 }
 
-impl Drop for Gate {
+impl Drop for StallingProxy {
     fn drop(&mut self) {
         self.accept_task.abort();
     }
@@ -61,8 +62,8 @@ async fn forward(
     let (mut responses, mut to_server) = TcpStream::connect(server).await?.into_split();
     tokio::spawn(async move { tokio::io::copy(&mut requests, &mut to_server).await });
     if tokio::io::copy(&mut (&mut responses).take(limit), &mut to_client).await? == limit {
-        state.send_modify(|state| state.reached = true);
-        state.subscribe().wait_for(|state| state.open).await?;
+        state.send_modify(|state| state.stalled = true);
+        state.subscribe().wait_for(|state| state.resumed).await?;
         tokio::io::copy(&mut responses, &mut to_client).await?;
     }
     Ok(to_client.shutdown().await?)

@@ -55,8 +55,10 @@ pub struct Assignment {
     pub build_description: String,
     #[wire(6)]
     pub service: String,
+    /// Its numbered position in the service, like the ordinal of a StatefulSet pod.
     #[wire(7)]
     pub slot: u32,
+    /// Increases with every frontend that is placed in the slot.
     #[wire(8)]
     pub incarnation: u32,
     #[wire(9)]
@@ -100,12 +102,14 @@ pub struct Assignment {
     /// The ports besides `manifest_port` that get a node port.
     #[wire(2201)]
     pub ports: BTreeSet<TransportPort>,
-    /// Only containers with their own network namespace use them, including init steps and jobs.
+    /// The other services and resources that it reaches by name. Only containers with their own
+    /// network namespace use links, including init steps and jobs.
     #[wire(2202)]
     pub links: Vec<Link>,
     /// The variables of the release. The worker adds the system variables.
     #[wire(12)]
     pub variables: BTreeMap<String, String>,
+    /// The process listens on a port, which the worker passes in `PORT`.
     #[wire(13)]
     pub wants_port: bool,
     #[wire(14, with = with::or_default)]

@@ -24,7 +24,7 @@ pub const MOVES_PER_MINUTE: u32 = 6;
 
 /// Rebalancing pauses for this time after a node joins, returns or is undrained, because the node
 /// may disappear again.
-pub const SETTLE_TIME: Millis = Millis::seconds(60);
+pub const PAUSE_AFTER_NODE_CHANGE: Millis = Millis::seconds(60);
 
 impl Default for Balance {
     fn default() -> Self {

@@ -132,9 +132,9 @@ impl Build {
     }
 
     /// The image that was pulled for a reference.
-    pub(crate) fn pulled_image(&self, wanted: &str) -> Option<&Image> {
+    pub(crate) fn pulled_image(&self, requested: &str) -> Option<&Image> {
         let found = self.images.iter().find(|image| {
-            matches!(&image.source, ImageSource::Registry { reference } if reference == wanted)
+            matches!(&image.source, ImageSource::Registry { reference } if reference == requested)
         });
         found?.image.as_ref()
     }
@@ -184,7 +184,7 @@ pub enum BuildStatus {
 pub const LOST_ARTEFACT: &str = "no copy of its artefact is left: upload the same content again";
 
 /// The number of replicas that a build needs to become AVAILABLE, so that it survives the loss of
-/// one machine. A cluster with one control node needs only one.
+/// one machine. A cluster with one control node needs only one replica.
 pub const COPIES: usize = 2;
 
 /// A pending or running build step. If its worker is lost, another worker starts a new attempt, and

@@ -170,10 +170,10 @@ impl Certificate {
     pub fn warning(&self, now: Time) -> Option<u32> {
         let ends = self.issued.as_ref()?.earliest_expiry();
         let reached = |days: &&u32| ends <= now.plus(days_to_millis(**days));
-        let due = *WARNING_DAYS.iter().rev().find(reached)?;
+        let threshold = *WARNING_DAYS.iter().rev().find(reached)?;
         self.last_warning_days
-            .is_none_or(|warned| due < warned)
-            .then_some(due)
+            .is_none_or(|last_warning| threshold < last_warning)
+            .then_some(threshold)
     }
 
     /// Returns when the next warning will be due.

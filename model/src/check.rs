@@ -55,8 +55,8 @@ pub fn violations(state: &State) -> Vec<String> {
 }
 
 fn balancer_ports_are_unique(state: &State, problems: &mut Vec<String>) {
-    let mut seen = BTreeSet::new();
-    let repeated = crate::command::assigned_ports(state).filter(|(_, port)| !seen.insert(*port));
+    let mut ports = BTreeSet::new();
+    let repeated = crate::command::assigned_ports(state).filter(|(_, port)| !ports.insert(*port));
     problems.extend(repeated.map(|(_, port)| format!("two balancers listen on {port}")));
 }
 
@@ -86,12 +86,12 @@ fn jobs_are_consistent(state: &State, problems: &mut Vec<String>) {
 fn trust_is_consistent(state: &State, problems: &mut Vec<String>) {
     let trust = &state.trust;
     let authorities = trust.authorities.len();
-    let expected = match (authorities, trust.rotation.is_some()) {
+    let is_consistent = match (authorities, trust.rotation.is_some()) {
         (0 | 1, rotating) => !rotating,
         (2, rotating) => rotating,
         _ => false,
     };
-    if !expected {
+    if !is_consistent {
         problems.push(format!("{authorities} authorities, {:?}", trust.rotation));
     }
     let unknown = trust
@@ -173,16 +173,16 @@ fn whitelists_are_consistent(state: &State, problems: &mut Vec<String>) {
             ));
         }
     }
-    let all = state.whitelists.get(ALLOW_ALL);
-    if all.is_some_and(|all| *all != Whitelist::allow_all()) {
-        problems.push(format!("{ALLOW_ALL} is {all:?}"));
+    let allow_all = state.whitelists.get(ALLOW_ALL);
+    if allow_all.is_some_and(|allow_all| *allow_all != Whitelist::allow_all()) {
+        problems.push(format!("{ALLOW_ALL} is {allow_all:?}"));
     }
-    let long = state
+    let oversized = state
         .whitelists
         .values()
         .find(|list| list.rules.len() > MAX_RULES);
-    if long.is_some() || state.whitelists.len() > MAX_WHITELISTS {
-        problems.push(format!("whitelists exceed their limits: {long:?}"));
+    if oversized.is_some() || state.whitelists.len() > MAX_WHITELISTS {
+        problems.push(format!("whitelists exceed their limits: {oversized:?}"));
     }
 }
 
@@ -287,10 +287,8 @@ fn statuses_match_active_release(state: &State, problems: &mut Vec<String>) {
         }
         let failures: u32 = loaded.slots.values().map(|slot| slot.failures).sum();
         if failures != loaded.failures {
-            let recomputed = loaded.failures;
-            problems.push(format!(
-                "{key:?} counts {recomputed} failures of {failures}"
-            ));
+            let cached = loaded.failures;
+            problems.push(format!("{key:?} counts {cached} failures of {failures}"));
         }
         if environment.is_none() {
             problems.push(format!("{key:?} has no environment"));
@@ -312,9 +310,9 @@ fn frontends_are_consistent(state: &State, problems: &mut Vec<String>) {
                 frontend.name()
             ));
         }
-        let withdrawn = matches!(frontend.desired, Desired::Withdrawn { route_version }
+        let is_withdrawn_in_future = matches!(frontend.desired, Desired::Withdrawn { route_version }
             if route_version > state.route_version);
-        if withdrawn {
+        if is_withdrawn_in_future {
             problems.push(format!(
                 "{} was withdrawn in a future route version",
                 frontend.name()
@@ -433,11 +431,11 @@ fn memory_is_bounded(state: &State, problems: &mut Vec<String>) {
         ));
     }
     let histories = state.loaded.values().flat_map(|loaded| &loaded.scaling);
-    let long =
+    let oversized =
         histories.filter(|(_, history)| history.decisions.len() > crate::scaling::KEPT_DECISIONS);
-    problems.extend(long.map(|(service, history)| {
-        let kept = history.decisions.len();
-        format!("{kept} decisions about {service} are kept")
+    problems.extend(oversized.map(|(service, history)| {
+        let count = history.decisions.len();
+        format!("{count} decisions about {service} are kept")
     }));
 }
 

@@ -29,7 +29,8 @@ pub struct NewClone {
     /// The names of the SQL scripts to run. `None`: all.
     #[wire(4, with = with::wrapped)]
     pub scripts: Option<Vec<String>>,
-    /// The value of `{{base_url}}`. The state does not have the ports of the ingress.
+    /// The value of `{{base_url}}`. The caller provides it, because the state does not contain the
+    /// ports of the ingress.
     #[wire(5)]
     pub base_url: String,
 }
@@ -48,14 +49,14 @@ pub struct Origin {
     /// Takes no new snapshot of `environment`.
     #[wire(4)]
     pub no_snapshot: bool,
-    /// Provides the volumes instead.
+    /// A separate snapshot that provides the volumes.
     #[wire(5)]
     pub volume_snapshot: Option<String>,
     #[wire(6)]
     pub no_volumes: bool,
 }
 
-/// The end of a [`ClonePhase`].
+/// What happens when a [`ClonePhase`] ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Transition {
     Restore(Vec<Item>, Vec<Script>),

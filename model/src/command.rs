@@ -1,8 +1,7 @@
 //! Commands: the only way to change the state. `command/` has one file per command family.
 //!
-//! [`State::apply`] is total: it applies every command or rejects it with a code and a message, and
-//! it never panics. The API may reject a request earlier, but only the checks here are
-//! authoritative.
+//! [`State::apply`] applies every command or rejects it with a code and a message, and it never
+//! panics. The API may reject a request earlier, but only the checks here are authoritative.
 
 mod access;
 mod advance;
@@ -12,6 +11,7 @@ mod backup;
 mod balancer;
 mod base;
 mod build;
+mod build_step;
 mod certificate;
 mod checks;
 mod clock;
@@ -44,7 +44,6 @@ mod scaling;
 mod session;
 mod settings;
 mod snapshot;
-mod source;
 mod sql_script;
 mod ssh;
 mod status;
@@ -59,8 +58,9 @@ pub use backup::BackupResult;
 pub use balancer::MoveBalancerPort;
 pub(crate) use balancer::assigned_ports;
 pub use build::NewBuild;
+pub use build_step::{BuildReport, Built};
 pub use certificate::acme::{
-    Change as AcmeChange, Failed as AcmeFailed, NewManaged, NewPlaced as PlacedOrder,
+    Change as AcmeChange, FailedOrder as AcmeFailed, NewManaged, PlacedOrder,
 };
 pub use certificate::{Change as CertificateChange, NewCertificate};
 pub use entry::{Command, Entry};
@@ -81,7 +81,6 @@ pub use scaling::{AutoscalingChange, Rescale, TargetsChange};
 pub use session::NewSession;
 pub use settings::Setting;
 pub use snapshot::{ScheduleChange, SnapshotCommand, TransferStep};
-pub use source::{BuildReport, Built};
 pub use sql_script::SqlScriptChange;
 pub use ssh::KeyChange;
 pub use timer::TimerCommand;

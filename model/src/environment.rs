@@ -38,7 +38,7 @@ pub struct Environment {
     pub created: Time,
     #[wire(3)]
     pub updated: Time,
-    /// The one release that receives traffic on the environment's own host names.
+    /// The release that receives traffic on the environment's own host names.
     #[wire(4)]
     pub active: Option<ReleaseId>,
     #[wire(5)]
@@ -58,7 +58,7 @@ pub struct Environment {
     /// listens. No two balancers of the cluster listen on the same port.
     #[wire(2250)]
     pub balancer_ports: OrdMap<TransportPort, u16>,
-    /// Set while a clone waits for its data, and if it did not get it.
+    /// `Some` while a clone waits for its data, and after the cloning has failed.
     #[wire(2350)]
     pub cloning: Option<Cloning>,
     /// The environment is removed once all its releases are unloaded.

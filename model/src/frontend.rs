@@ -128,7 +128,7 @@ pub enum Phase {
     /// It exited unexpectedly or never became healthy.
     #[wire(8)]
     Failed,
-    /// The lease of its node expired. It may still be running.
+    /// Its node has stopped sending heartbeats. It may still be running.
     #[wire(9)]
     Lost,
 }
@@ -198,7 +198,8 @@ impl fmt::Display for Exit {
 }
 
 impl Frontend {
-    /// Whether it belongs in the route table and in the targets of links.
+    /// Whether it belongs in the route table and in the targets of links (connections by name from
+    /// other containers).
     #[must_use]
     pub fn routable(&self) -> bool {
         let may_respond = match self.observed.phase {

@@ -1,6 +1,7 @@
 //! Push to deploy: the branches of an app and the environments that track them (docs/deploying.md).
 //!
-//! Nothing here refers to a node or a time, so restores and clock steps need not adjust it.
+//! Nothing here refers to a node or a time, so neither a restore from a backup nor a correction of
+//! the clock needs to adjust this state.
 
 mod names;
 mod pushes;
@@ -19,12 +20,13 @@ use crate::ids::{BuildId, EnvironmentName, ReleaseId, RolloutId};
 pub const MAX_BRANCHES: usize = 50;
 /// The maximum number of pushes per branch whose builds are in progress.
 pub const MAX_PENDING: usize = 10;
+/// The maximum length of [`Commit::ancestors`].
 pub const MAX_ANCESTORS: usize = 50;
 
 /// The Git state of one app.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Repository {
-    /// Where webhooks fetch from.
+    /// The repository to fetch from after a webhook call.
     #[wire(2)]
     pub remote: Option<Remote>,
     /// The deploy key and the webhook secret are derived from the cluster key and these versions.
@@ -50,7 +52,7 @@ pub struct Branch {
     /// ended.
     #[wire(3)]
     pub fetch_request: Option<u64>,
-    /// What the remote had at the last fetch.
+    /// The tip of the branch on the remote at the last fetch.
     #[wire(4)]
     pub fetched: Option<CommitId>,
     /// Log index of the last push.
@@ -89,6 +91,7 @@ pub struct Tracker {
     /// The next build to start, and the user who pushed it. A newer one replaces it.
     #[wire(3)]
     pub queued: Option<(BuildId, Arc<str>)>,
+    /// The build that was started last, and the result.
     #[wire(4, with = last_attempt)]
     pub last: Option<(BuildId, Attempt)>,
     /// The release that [`Action::Load`] loaded last.
@@ -142,7 +145,8 @@ impl Repository {
         Some(&self.branches.get(branch)?.tip()?.id)
     }
 
-    /// Whether a build may still be started in an environment.
+    /// Whether a build belongs to a pending push or is queued, so that it may still be started in
+    /// this environment.
     #[must_use]
     pub fn awaits(&self, environment: &EnvironmentName, build: &BuildId) -> bool {
         let mut pending = self.branches.values().flat_map(|branch| &branch.pending);

@@ -31,7 +31,7 @@ pub enum Goal {
     Drained(NodeId),
     ResourceReady(ResourceKey),
     SnapshotVerified(EnvironmentKey, SnapshotId),
-    /// The data is restored, and the resources that have it accept connections.
+    /// The data is restored, and the restored resources accept connections.
     Restored(EnvironmentKey, RestoreId),
 }
 
@@ -126,23 +126,24 @@ fn drained(state: &State, id: NodeId) -> Progress {
     if !node.draining {
         return Progress::Failed(format!("node {} is no longer being drained", node.name));
     }
-    let left = drain::remaining(state, id);
-    let stays = |left: &&drain::Remaining| left.reason == drain::WaitReason::Data;
-    if left
+    let remaining = drain::remaining(state, id);
+    let stays_with_data =
+        |remaining: &&drain::Remaining| remaining.reason == drain::WaitReason::Data;
+    if remaining
         .iter()
-        .all(|left| left.reason == drain::WaitReason::Lost || stays(&left))
+        .all(|remaining| remaining.reason == drain::WaitReason::Lost || stays_with_data(&remaining))
     {
-        let staying: String = left
+        let staying: String = remaining
             .iter()
-            .filter(stays)
-            .map(|left| format!("; {left}"))
+            .filter(stays_with_data)
+            .map(|remaining| format!("; {remaining}"))
             .collect();
         return Progress::Reached(format!("node {} is drained{staying}", node.name));
     }
     Progress::Pending {
         phase: "draining",
         done: 0,
-        total: left.len() as u32,
+        total: remaining.len() as u32,
     }
 }
 
@@ -280,11 +281,11 @@ fn rollout(state: &State, rollout: &Rollout) -> Progress {
 }
 
 fn unloading(state: &State, key: &LoadedKey) -> Progress {
-    let left = state.frontends_of(key).count() as u32;
+    let remaining = state.frontends_of(key).count() as u32;
     Progress::Pending {
         phase: "unloading",
         done: 0,
-        total: left,
+        total: remaining,
     }
 }
 
@@ -292,18 +293,18 @@ fn count(state: &State, key: &LoadedKey) -> Progress {
     let Some(loaded) = state.loaded.get(key) else {
         return Progress::Failed("the release was unloaded".to_owned());
     };
-    let wanted: u32 = loaded.desired.values().sum();
+    let desired: u32 = loaded.desired.values().sum();
     let live = state.frontends_of(key).count() as u32;
     let progress = warm_up::of(state, key);
-    if progress.is_warm() && live == wanted {
+    if progress.is_warm() && live == desired {
         return Progress::Reached(format!(
-            "{wanted} frontends of {} are healthy",
+            "{desired} frontends of {} are healthy",
             state.release_label(&key.release)
         ));
     }
     Progress::Pending {
         phase: "scaling",
         done: progress.healthy,
-        total: wanted,
+        total: desired,
     }
 }

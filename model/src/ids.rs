@@ -115,7 +115,7 @@ macro_rules! letter_id {
             pub fn index(&self) -> u64 {
                 let digits = self.0.bytes().skip(1).map(|letter| u128::from(letter - b'A'));
                 let number = digits.fold(0, |number, digit| number * 26 + digit);
-                (number * UNSCATTER % ID_COUNT) as u64
+                (number * INVERSE_MULTIPLIER % ID_COUNT) as u64
             }
 
             /// Returns a value that sorts before every id, for range queries.
@@ -166,13 +166,13 @@ letter_id!(
 const ID_COUNT: u128 = 141_167_095_653_376;
 /// Odd and not a multiple of 13, hence coprime to 26^10. Multiplication by it is a bijection, so
 /// indexes below 26^10 have distinct ids, and adjacent indexes have dissimilar ones.
-const SCATTER: u128 = 87_244_560_871_353;
+const MULTIPLIER: u128 = 87_244_560_871_353;
 
-/// The multiplicative inverse of [`SCATTER`] modulo [`ID_COUNT`].
-const UNSCATTER: u128 = 41_917_120_787_081;
+/// The multiplicative inverse of [`MULTIPLIER`] modulo [`ID_COUNT`].
+const INVERSE_MULTIPLIER: u128 = 41_917_120_787_081;
 
 fn encode(prefix: char, index: u64) -> String {
-    let mut rest = u128::from(index) * SCATTER % ID_COUNT;
+    let mut rest = u128::from(index) * MULTIPLIER % ID_COUNT;
     let mut letters = ['A'; 10];
     for letter in letters.iter_mut().rev() {
         *letter = char::from(b'A' + (rest % 26) as u8);
@@ -201,7 +201,7 @@ number!(
     NodeId
 );
 number!(
-    /// A frontend or job. Ids are never reused: a replacement in the same slot has a new one.
+    /// A frontend or job. Ids are never reused: the replacement of a frontend has a new one.
     FrontendId
 );
 number!(
@@ -291,7 +291,7 @@ mod tests {
         assert!(ids.iter().all(|id| ReleaseId::parse(id.as_str()).is_some()));
         assert!(ids.iter().all(|id| id.as_str().len() == 11));
         // The multiplier must be coprime to 26^10.
-        const { assert!(!SCATTER.is_multiple_of(2) && !SCATTER.is_multiple_of(13)) };
+        const { assert!(!MULTIPLIER.is_multiple_of(2) && !MULTIPLIER.is_multiple_of(13)) };
         assert_eq!(ID_COUNT, 26_u128.pow(10));
     }
 

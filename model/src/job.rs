@@ -1,4 +1,4 @@
-//! Jobs: processes that run one command of a release to its end (docs/deploying.md).
+//! Jobs: processes that run one command of a release to completion (docs/deploying.md).
 //!
 //! A job starts at most once. Its worker first fetches the code and reports that it is ready, and
 //! starts the process only after that report is committed. Until then the job can move to another
@@ -216,7 +216,8 @@ impl Job {
         }
     }
 
-    /// Jobs of one group share a limit on their history.
+    /// Returns its group: its environment and timer. The jobs of one group share a limit on their
+    /// history.
     fn group(&self) -> (&EnvironmentKey, Option<&str>) {
         (&self.spec.environment, self.timer())
     }

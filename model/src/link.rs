@@ -1,7 +1,8 @@
-//! How a container reaches the other services of its release.
+//! How a container reaches the other services of its release. A link is a host name and port in the
+//! container whose connections are relayed to the frontends of another service.
 //!
 //! Every result here changes only together with the environment's entry in
-//! [`State::route_changes`], so a caller can keep it until then.
+//! [`State::route_changes`], so a caller can cache it until that entry changes.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +17,12 @@ use crate::{
     release::Variables,
 };
 
-/// The limit for the ports of other services that one container reaches.
+/// The maximum number of links of one container.
 const MAX_LINKS: usize = 256;
 
-/// The limit for the frontends of a service that the containers of one node use. It bounds the size
-/// of an assignment, and the number of nodes that one change of a large service concerns.
+/// The maximum number of frontends of a service to which the containers of one node connect. It
+/// bounds the size of an assignment, and the number of nodes that must be updated when one frontend
+/// of a large service changes.
 const MAX_TARGETS: usize = 100;
 
 /// The frontends, or the jobs, of one service on one node. They have the same links.
@@ -39,15 +41,15 @@ impl Clients {
     /// frontend would change the assignments of all others, even in an app with one service.
     #[must_use]
     pub fn links(&self, state: &State, build: &Build, manifest: &Manifest) -> Vec<Link> {
-        let own = manifest.services.get(&self.service);
-        let Some(own) = own.filter(|_| build.has_own_network(&self.service)) else {
+        let client_service = manifest.services.get(&self.service);
+        let Some(client_service) = client_service.filter(|_| build.has_own_network(&self.service))
+        else {
             return Vec::new();
         };
-        let unnamed = manifest
-            .services
-            .keys()
-            .filter(|name| !own.links.contains(*name) && (self.are_jobs || **name != self.service));
-        let services = own.links.iter().chain(unnamed);
+        let unlisted = manifest.services.keys().filter(|name| {
+            !client_service.links.contains(*name) && (self.are_jobs || **name != self.service)
+        });
+        let services = client_service.links.iter().chain(unlisted);
         let services = services.filter_map(|name| manifest.services.get_key_value(name));
         let links = services.flat_map(|(name, service)| {
             service.declared_ports().map(move |port| {
@@ -66,11 +68,12 @@ impl Clients {
                 }
             })
         });
-        let named = links.filter(|link| !link.hosts.is_empty());
-        named.take(MAX_LINKS).collect()
+        let with_hosts = links.filter(|link| !link.hosts.is_empty());
+        with_hosts.take(MAX_LINKS).collect()
     }
 
-    /// Returns the names that Convox gives a service.
+    /// Returns the host names of a service. They are the same as in Convox, whose manifests fleet
+    /// accepts.
     fn hosts(&self, state: &State, service: &ServiceName) -> Vec<String> {
         let (app, rack) = (&self.release.environment.app, &state.cluster.name);
         let qualified = format!("{service}.{app}.{rack}.local").to_ascii_lowercase();
@@ -139,27 +142,30 @@ pub fn variables(
     build: &Build,
     manifest: &Manifest,
     service: &ServiceName,
-    set: &Variables,
+    release_variables: &Variables,
 ) -> BTreeMap<String, String> {
-    let own = manifest.services.get(service);
-    let own = own.filter(|_| build.has_own_network(service));
-    let links = own.into_iter().flat_map(|own| own.link_variables());
+    let client_service = manifest.services.get(service);
+    let client_service = client_service.filter(|_| build.has_own_network(service));
+    let links = client_service
+        .into_iter()
+        .flat_map(|client_service| client_service.link_variables());
     links
-        .filter(|(_, variable)| !set.contains_key(variable.as_str()))
+        .filter(|(_, variable)| !release_variables.contains_key(variable.as_str()))
         .filter_map(|(name, variable)| {
             Some((variable, manifest.services.get(name)?.link_url(name)?))
         })
         .collect()
 }
 
-/// Rejects `links` of a service in the node's network, unless it gets the variable in another way.
-/// The ports of frontends change, so there is no address that such a process could keep.
-pub(crate) fn check_links(build: &Build, set: &Variables) -> Result<(), Rejection> {
+/// Rejects `links` of a service in the node's network, unless its `NAME_URL` variable is set
+/// explicitly. The ports of frontends change, so there is no address that such a process could
+/// keep.
+pub(crate) fn check_links(build: &Build, release_variables: &Variables) -> Result<(), Rejection> {
     for (name, service) in &build.manifest.services {
         if service.links.is_empty() || build.has_own_network(name) {
             continue;
         }
-        let variables = build.manifest.variables_of(name, set);
+        let variables = build.manifest.variables_of(name, release_variables);
         let mut links = service.link_variables();
         if let Some((target, variable)) = links.find(|(_, v)| !variables.contains_key(v)) {
             let kind = match service.agent {

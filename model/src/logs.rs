@@ -9,8 +9,8 @@ use crate::{Time, ids::ReleaseId, time::Millis};
 
 const DAY: u64 = 86_400;
 
-const KEEP: RangeInclusive<Millis> = Millis::seconds(60)..=Millis::seconds(3_650 * DAY);
-const SIZE: RangeInclusive<u64> = 1 << 20..=64 << 30;
+const RETENTION_RANGE: RangeInclusive<Millis> = Millis::seconds(60)..=Millis::seconds(3_650 * DAY);
+const SIZE_RANGE: RangeInclusive<u64> = 1 << 20..=64 << 30;
 
 /// Limit on the URL, certificates and headers of a collector together.
 const MAX_COLLECTOR_BYTES: usize = 16 * 1024;
@@ -19,6 +19,7 @@ pub const MAX_DELETED_RELEASES: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct LogSettings {
+    /// How long logs are kept.
     #[wire(1)]
     pub keep: Millis,
     /// The maximum size on each node, in bytes after compression.
@@ -46,7 +47,7 @@ pub struct Collector {
     #[wire(3)]
     pub sealed_headers: Arc<[u8]>,
     /// When forwarding was turned on; set by `apply`. Workers use it as the key of their forwarding
-    /// position, so a clock step does not change it.
+    /// position, so it is not shifted when the cluster's clock is corrected.
     #[wire(4)]
     pub since: Time,
 }
@@ -74,9 +75,9 @@ impl LogSettings {
     /// The first limit that these settings exceed.
     pub(crate) fn violation(&self) -> Option<&'static str> {
         let bytes = |c: &Collector| c.url.len() + c.ca_pem.len() + c.sealed_headers.len();
-        if !KEEP.contains(&self.keep) {
+        if !RETENTION_RANGE.contains(&self.keep) {
             Some("the time to keep logs must be between 1m and 3650d")
-        } else if !SIZE.contains(&self.size) {
+        } else if !SIZE_RANGE.contains(&self.size) {
             Some("the size of the logs must be between 1M and 64G")
         } else if self
             .collectors()

@@ -87,12 +87,12 @@ impl FromStr for Network {
     type Err = NetworkError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let form = || NetworkError::Malformed(text.to_owned());
+        let malformed = || NetworkError::Malformed(text.to_owned());
         let (address, bits) = match text.split_once('/') {
             None => (text, None),
             Some((address, bits)) => (address, Some(bits)),
         };
-        let address: IpAddr = address.parse().map_err(|_| form())?;
+        let address: IpAddr = address.parse().map_err(|_| malformed())?;
         let max_bits = if address.is_ipv4() { 32 } else { 128 };
         let digits = |bits: &&str| !bits.is_empty() && bits.bytes().all(|b| b.is_ascii_digit());
         let bits = match bits {
@@ -101,7 +101,7 @@ impl FromStr for Network {
                 .filter(digits)
                 .and_then(|bits| bits.parse().ok())
                 .filter(|bits| *bits <= max_bits)
-                .ok_or_else(form)?,
+                .ok_or_else(malformed)?,
         };
         let (address, bits) = unmapped(address, bits);
         let network = Self {
@@ -147,8 +147,8 @@ fn masked(address: IpAddr, bits: u8) -> IpAddr {
     }
 }
 
-/// Parses the whitelist of a manifest. `None` allows all clients. Invalid entries, which are rejected
-/// when the release is loaded, allow no client.
+/// Parses the whitelist of a manifest. `None` allows all clients. Invalid entries, which are
+/// rejected when the release is loaded, allow no client.
 pub(crate) fn whitelist(texts: &[String]) -> Option<Vec<Network>> {
     let networks = texts.iter().filter_map(|text| text.parse().ok());
     (!texts.is_empty()).then(|| networks.collect())

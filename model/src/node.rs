@@ -48,6 +48,7 @@ pub struct Node {
     /// [`Node::quarantined_until`].
     #[wire(64)]
     pub flap_count: u32,
+    /// When it last became ready after it had been lost.
     #[wire(65)]
     pub returned_at: Option<Time>,
     /// The worker's version, capacity and capabilities; `None` until it first connects.
@@ -154,10 +155,11 @@ pub const FLAP_RESET_AFTER: Millis = Millis::seconds(1_800);
 
 /// A worker without a heartbeat for this time is suspect. Workers send one every second.
 pub const SUSPECT_AFTER: Millis = Millis::seconds(3);
+/// A worker without a heartbeat for this time is lost.
 pub const LOST_AFTER: Millis = Millis::seconds(15);
 
-/// A worker without contact to a control node stops its singletons this long after its last
-/// confirmed heartbeat.
+/// A worker without contact to a control node stops its singletons (frontends that must never
+/// overlap with their replacement) this long after its last confirmed heartbeat.
 pub const SINGLETONS_STOP_AFTER: Millis = Millis::seconds(10);
 
 /// This long after its last confirmed heartbeat, a worker kills its remaining singletons,
@@ -176,6 +178,7 @@ const _: () = assert!(
 pub struct Facts {
     #[wire(1)]
     pub version: String,
+    /// The boot id of the machine, which changes with every reboot.
     #[wire(2)]
     pub boot: String,
     #[wire(3)]

@@ -74,9 +74,11 @@ pub enum Detail {
         release: ReleaseId,
         #[wire(2)]
         description: String,
+        /// The release that the change was based on, if that is not the active one.
         #[wire(3)]
         forked_inactive: Option<ReleaseId>,
     },
+    /// The ids of the new frontends or jobs.
     #[wire(8)]
     Placed(#[wire(1)] Vec<FrontendId>),
     /// The frontend or job of a session.

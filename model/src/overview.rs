@@ -35,14 +35,14 @@ pub struct Readiness {
 pub fn readiness(state: &State, environment: &Environment) -> Readiness {
     let rollout = state.rollouts.get(&environment.key);
     let rollout = rollout.filter(|rollout| !rollout.phase.has_ended());
-    let counts = |release: &ReleaseId| {
+    let is_counted = |release: &ReleaseId| {
         let rolling = rollout.iter().flat_map(|r| [&r.incoming, &r.outgoing]);
         let mut releases = rolling.chain([&environment.active]).flatten();
         releases.any(|id| id == release)
     };
     let mut sum = Readiness::default();
     for (key, loaded) in state.loaded_in(&environment.key) {
-        for (service, desired) in loaded.desired.iter().filter(|_| counts(&key.release)) {
+        for (service, desired) in loaded.desired.iter().filter(|_| is_counted(&key.release)) {
             if !standby::is_bypassed(state, key, service) {
                 sum.desired += desired;
                 sum.ready += state.group(key, service).map_or(0, Group::healthy);
@@ -121,8 +121,13 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
             problems.push(format!("volume {} {outage}", volume.name));
         }
     }
-    let blocked = |w: &&Waiting| w.environment.as_ref() == Some(key) && is_problem(&w.reason);
-    problems.extend(waiting.iter().filter(blocked).map(|w| w.reason.to_string()));
+    let is_blocking = |w: &&Waiting| w.environment.as_ref() == Some(key) && is_problem(&w.reason);
+    problems.extend(
+        waiting
+            .iter()
+            .filter(is_blocking)
+            .map(|w| w.reason.to_string()),
+    );
     let timers = timer::active(state, key);
     problems.extend(timers.filter_map(|timer| timer_failure(state, key, timer.name.as_str())));
     problems

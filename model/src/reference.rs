@@ -2,6 +2,9 @@
 //!
 //! The forms of a release reference are disjoint: an id (`R` and uppercase letters), lowercase hex,
 //! `active`, `previous`, or the name of a loaded release in its environment (`8ef9d2f-2`).
+//!
+//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
+//! Names must then be resolved exactly as in that version.
 
 use std::cmp::Reverse;
 
@@ -106,7 +109,7 @@ pub fn loaded(
         .filter(|(loaded_key, loaded)| {
             loaded.name == reference
                 || loaded_key.release.as_str() == reference
-                || is_hex(reference) && stem(&loaded.name).starts_with(reference)
+                || is_hex(reference) && without_suffix(&loaded.name).starts_with(reference)
         })
         .collect();
     let not_unloading =
@@ -118,7 +121,7 @@ pub fn loaded(
     // suffix or the release id is exact.
     let exact = |(loaded_key, loaded): &&(&LoadedKey, &Loaded)| {
         loaded_key.release.as_str() == reference
-            || loaded.name == reference && loaded.name != stem(&loaded.name)
+            || loaded.name == reference && loaded.name != without_suffix(&loaded.name)
     };
     match (matching.iter().find(exact), matching.as_slice()) {
         (Some((loaded_key, _)), _) | (None, [(loaded_key, _)]) => Ok((*loaded_key).clone()),
@@ -153,7 +156,8 @@ fn find_by_suffixed_name(
     found.map(|(key, _)| key.release.clone())
 }
 
-/// The argument of `load`: a release by id, or the newest build with a git name.
+/// The argument of `load`: a release by id, or the newest build with this git name (its short
+/// commit hash).
 #[derive(Debug)]
 pub enum Loadable<'a> {
     Release(ReleaseId),
@@ -343,17 +347,17 @@ pub fn only_build<'a>(
     reference: &str,
 ) -> Result<&'a Build, Rejection> {
     let found = build(state, app, reference)?;
-    let mut same = state.builds_newest_first(app);
-    same.retain(|other| other.name == found.name);
-    if same.len() == 1 || found.id.as_str() == reference || !state.has_format_level_2() {
+    let mut same_name = state.builds_newest_first(app);
+    same_name.retain(|other| other.name == found.name);
+    if same_name.len() == 1 || found.id.as_str() == reference || !state.has_format_level_2() {
         return Ok(found);
     }
-    let message = format!("{reference:?} was built {} times", same.len());
+    let message = format!("{reference:?} was built {} times", same_name.len());
     Err(Rejection::new(Code::Ambiguous, message)
         .hint(format!(
             "use the id of one build; fleet builds -a {app} lists them"
         ))
-        .candidates(same.iter().map(|build| build.id.to_string()).collect()))
+        .candidates(same_name.iter().map(|build| build.id.to_string()).collect()))
 }
 
 fn not_loaded(state: &State, environment: &Environment, reference: &str) -> Rejection {
@@ -381,9 +385,9 @@ fn ambiguous(reference: &str, candidates: Vec<String>) -> Rejection {
 }
 
 /// Returns the build name in the name of a loaded release: `8ef9d2f` for `8ef9d2f-2`.
-fn stem(name: &str) -> &str {
+fn without_suffix(name: &str) -> &str {
     match name.rsplit_once('-') {
-        Some((stem, number)) if number.bytes().all(|b| b.is_ascii_digit()) => stem,
+        Some((build_name, number)) if number.bytes().all(|b| b.is_ascii_digit()) => build_name,
         _ => name,
     }
 }
@@ -397,9 +401,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stem_of_a_loaded_name_is_its_build() {
-        assert_eq!(stem("8ef9d2f-2"), "8ef9d2f");
-        assert_eq!(stem("8ef9d2f"), "8ef9d2f");
-        assert_eq!(stem("my-dir"), "my-dir");
+    fn a_loaded_name_without_its_suffix_is_the_build_name() {
+        assert_eq!(without_suffix("8ef9d2f-2"), "8ef9d2f");
+        assert_eq!(without_suffix("8ef9d2f"), "8ef9d2f");
+        assert_eq!(without_suffix("my-dir"), "my-dir");
     }
 }

@@ -27,6 +27,7 @@ pub enum Reason {
         service: ServiceName,
         healthy: u32,
         wanted: u32,
+        /// Describes the oldest frontend that is not healthy.
         slowest: Option<String>,
     },
     /// The release command runs as this job.
@@ -49,9 +50,9 @@ pub enum Reason {
     /// A resource is not ready.
     Resource {
         resource: ResourceName,
-        /// The rest of the sentence.
+        /// The reason, worded to follow "resource NAME".
         why: String,
-        /// It is not merely starting or stopping.
+        /// `false` if the resource is only starting or stopping.
         is_failing: bool,
     },
     /// A frontend must stop before its replacement starts, but no node can take the replacement.
@@ -59,6 +60,7 @@ pub enum Reason {
     /// Many workers were lost at once, so replacements are throttled.
     MassFailure {
         failure: MassFailure,
+        /// The number of frontends that wait to be placed.
         held_back: u32,
     },
     /// A frontend failed, and the next start in its slot (its numbered position in the service) is
@@ -68,6 +70,7 @@ pub enum Reason {
         slot: u32,
         failures: u32,
         remaining: Millis,
+        /// The reason of the last failure.
         last: String,
     },
     /// The incoming release has not reached the count of the outgoing one.

@@ -1,8 +1,9 @@
 //! Resources: the databases and caches of an environment (docs/data.md).
 //!
-//! A resource belongs to its environment, not to a release. It is created when a release or job that
-//! declares it starts, and is removed only on request or with the environment. Its volume ties it to
-//! one node, so its process needs no singleton lease and keeps running without a quorum.
+//! A resource belongs to its environment, not to a release. It is created when a release or job
+//! that declares it starts, and is removed only on request or with the environment. Its volume ties
+//! it to one node, so a second instance cannot start elsewhere. Its process therefore needs no
+//! lease from the leader, and keeps running without a quorum.
 
 pub mod credentials;
 mod definition;
@@ -49,7 +50,7 @@ pub struct Resource {
     /// The last definition that worked. It applies again if a changed one fails to start.
     #[wire(14)]
     pub fallback: Option<Definition>,
-    /// It has been ready with its present volume, which may therefore have data of users.
+    /// It has been ready with its current volume, so the volume may contain user data.
     #[wire(15)]
     pub has_served: bool,
     /// Empty until the leader has generated it.
@@ -75,7 +76,8 @@ pub struct Resource {
     pub failures: u32,
     #[wire(10)]
     pub last_failure: Option<Failure>,
-    /// It exists only to verify a snapshot. Services and the API do not see it.
+    /// It exists only to load a snapshot, for a restore or a verification. Services and the API do
+    /// not see it.
     #[wire(11)]
     pub temporary: bool,
     /// Log index of the last change.
@@ -124,7 +126,7 @@ pub struct Process {
     /// Why it is being stopped. The next process starts when it has ended.
     #[wire(3)]
     pub stop_reason: Option<String>,
-    /// Its phase is never [`Phase::Lost`]; the lease of the node has that information.
+    /// Its phase is never [`Phase::Lost`]; the node's `lease` shows whether the node is lost.
     #[wire(4)]
     pub observed: Observed,
 }

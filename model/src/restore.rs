@@ -26,12 +26,12 @@ pub struct Restore {
     pub environment: EnvironmentKey,
     #[wire(3)]
     pub purpose: Purpose,
-    /// Never empty. They are loaded in this order.
+    /// The items in the order in which they are loaded. There is at least one.
     #[wire(4)]
     pub items: Vec<Item>,
     #[wire(5)]
     pub status: Status,
-    /// In the order in which they run. They are removed when the restore ends.
+    /// The SQL scripts in the order in which they run. They are removed when the restore ends.
     #[wire(6)]
     pub scripts: Vec<Script>,
 }
@@ -58,7 +58,7 @@ pub enum Status {
     Failed { reason: String },
 }
 
-/// One part of a snapshot.
+/// One part of a snapshot, that is, the data of one resource or volume.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Item {
     #[wire(1)]
@@ -67,11 +67,13 @@ pub struct Item {
     pub source: SourceName,
     #[wire(3)]
     pub stage: Stage,
-    /// It may replace only data that is lost or does not exist. That can change while it loads.
+    /// It may replace only data that is lost or does not exist. This is checked again after
+    /// loading, because a node can return in the meantime.
     #[wire(4)]
     pub only_if_lost: bool,
 }
 
+/// The progress of an [`Item`].
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Stage {
     #[wire(1)]
@@ -87,11 +89,11 @@ pub enum Stage {
         /// A temporary volume.
         #[wire(1)]
         volume: VolumeId,
-        /// For a resource: what can open the files.
+        /// For a resource: the definition and the password with which the files were written.
         #[wire(2)]
         resource: Option<(Definition, Password)>,
     },
-    /// Its volume has been discarded or put to use.
+    /// Its temporary volume has been discarded, or has replaced the environment's volume.
     #[wire(5)]
     Done,
 }

@@ -33,8 +33,8 @@ impl Retention {
         let used: BTreeSet<_> = state.releases.values().flat_map(|r| &r.build).collect();
         self.released.retain(|id| state.builds.contains_key(id));
         self.released.extend(used.iter().copied().cloned());
-        let kept = state.kept_builds().map(|(build, _)| build);
-        let used: BTreeSet<_> = used.into_iter().chain(kept).collect();
+        let with_needed_images = state.builds_with_needed_images().map(|(build, _)| build);
+        let used: BTreeSet<_> = used.into_iter().chain(with_needed_images).collect();
         let mut apps: BTreeMap<&AppName, Vec<&Build>> = BTreeMap::new();
         for build in state.builds.values() {
             apps.entry(&build.app).or_default().push(build);
@@ -64,8 +64,8 @@ impl Retention {
             }
             // A recent build is kept even after the environment in which it was tested is
             // destroyed.
-            let wanted = newer_builds < KEPT_BUILDS || !self.released.contains(&build.id);
-            if wanted && kept_count < KEPT_BUILDS {
+            let is_worth_keeping = newer_builds < KEPT_BUILDS || !self.released.contains(&build.id);
+            if is_worth_keeping && kept_count < KEPT_BUILDS {
                 kept_count += 1;
             } else {
                 expired.push(build);

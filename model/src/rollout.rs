@@ -109,7 +109,8 @@ pub struct RollingUpdate {
     /// take over its traffic. Empty at format level 1.
     #[wire(6)]
     pub standby: OrdMap<ServiceName, u32>,
-    /// A rollback to a release that ran well: it has no guard period.
+    /// Set for a rollback to a release that has been active and healthy before. Such a rollback has
+    /// no guard period.
     #[wire(7)]
     pub known_good: bool,
 }

@@ -98,14 +98,14 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
         options: BTreeMap::new(),
         balancers: balancer::routes(state, environment),
     };
-    let shared = state.sharing_rollout(key);
+    let promotion = state.promotion_sharing_traffic(key);
     for (loaded_key, loaded) in state.loaded_in(key) {
         let release = Some(&loaded_key.release);
-        let sharing = shared.is_some_and(|rollout| rollout.concerns(&loaded_key.release));
+        let sharing = promotion.is_some_and(|rollout| rollout.concerns(&loaded_key.release));
         if loaded.status == LoadedStatus::Unloading {
             continue;
         }
-        let mut bypassed = Vec::new();
+        let mut standby_services = Vec::new();
         let public = loaded
             .manifest
             .services
@@ -128,7 +128,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                 .insert(own_endpoint(state, key, loaded, name), target.clone());
             let active = environment.active.as_ref() == release;
             let on_standby = sharing && standby::is_bypassed(state, loaded_key, name);
-            bypassed.extend(on_standby.then_some(name));
+            standby_services.extend(on_standby.then_some(name));
             // A service that only the incoming release has is routed as soon as it is healthy.
             let routed = active || !on_standby && serves(state, loaded_key, name);
             let environment_target = match (sharing, routed) {
@@ -138,15 +138,15 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
             };
             if let Some(environment_target) = environment_target {
                 let host = endpoint(state, environment, name);
-                let own = service.domains.iter().cloned();
-                for host in own.chain([format!("*.{host}"), host]) {
+                let custom_domains = service.domains.iter().cloned();
+                for host in custom_domains.chain([format!("*.{host}"), host]) {
                     // A host that the incoming release gives to another service moves with the
                     // switch.
                     if active || !routes.hosts.contains_key(&host) {
                         routes.hosts.insert(host, environment_target.clone());
                     }
                 }
-                let takes_precedence = shared.is_none_or(|r| r.incoming.as_ref() == release);
+                let takes_precedence = promotion.is_none_or(|r| r.incoming.as_ref() == release);
                 let before = routes.options.remove(&environment_target);
                 let options = options.clone().merge(before, takes_precedence);
                 routes.options.insert(environment_target.clone(), options);
@@ -167,7 +167,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                     release: release.cloned(),
                     service: frontend.service.clone(),
                 };
-                let shares = sharing && !bypassed.contains(&&frontend.service);
+                let shares = sharing && !standby_services.contains(&&frontend.service);
                 let both = shares.then(|| target.for_both_releases());
                 for target in both.into_iter().chain([target]) {
                     if let Some(backends) = routes.backends.get_mut(&target) {
@@ -234,8 +234,9 @@ pub fn public_host(
     name: &ServiceName,
     service: &Service,
 ) -> String {
-    let own = service.domains.iter().find(|host| !host.starts_with('*'));
-    own.cloned()
+    let custom_domain = service.domains.iter().find(|host| !host.starts_with('*'));
+    custom_domain
+        .cloned()
         .unwrap_or_else(|| endpoint(state, environment, name))
 }
 
@@ -250,8 +251,8 @@ pub fn own_endpoint(
     format!("{service}.{}.{}", loaded.name, suffix(state, key))
 }
 
-/// The host name that an environment has for the main web service of a build: `web` or `www`, or else
-/// the first public one.
+/// The host name that an environment has for the main web service of a build: `web` or `www`, or
+/// else the first public one.
 #[must_use]
 pub fn main_endpoint(state: &State, key: &EnvironmentKey, build: Option<&Build>) -> String {
     let services = build.into_iter().flat_map(|build| &build.manifest.services);

@@ -114,8 +114,8 @@ impl<'a> Process<'a> {
     }
 }
 
-/// The environment for a request that names none. `fleet ps` lists the processes of all environments,
-/// so their names work without one.
+/// The environment for a request that names none. `fleet ps` lists the processes of all
+/// environments, so their names work without one.
 #[must_use]
 pub fn environment_for(state: &State, default: EnvironmentKey, name: &str) -> EnvironmentKey {
     match Process::by_name(state, name).map(Process::environment) {
@@ -151,8 +151,9 @@ pub fn resolve<'a>(
             }
         });
     }
-    let wanted = |frontend: &Frontend| name.is_empty() || frontend.service.as_str() == name;
-    select(state, key, wanted).ok_or_else(|| {
+    let matches_request =
+        |frontend: &Frontend| name.is_empty() || frontend.service.as_str() == name;
+    select(state, key, matches_request).ok_or_else(|| {
         let message = match name {
             "" => format!("{key} has no running frontend"),
             _ => format!("service {name} has no running frontend in {key}"),
@@ -189,15 +190,15 @@ pub struct Forward<'a> {
     pub port: u16,
 }
 
-/// Resolves a forwarded connection. If `host` is a service or process, the connection is local to it.
-/// Otherwise it is made from `via`.
+/// Resolves a forwarded connection. If `host` is a service or process, that process connects to
+/// `localhost`. Otherwise the service or process `source_name` connects to `host`.
 ///
 /// # Errors
 /// As [`resolve`].
 pub fn forward<'a>(
     state: &'a State,
     key: &'a EnvironmentKey,
-    via: &str,
+    source_name: &str,
     host: &str,
     port: u16,
 ) -> Result<Forward<'a>, Rejection> {
@@ -205,15 +206,15 @@ pub fn forward<'a>(
         let declared = service_of(state, frontend).and_then(|service| service.port.as_ref());
         declared.is_some_and(|declared| declared.number == port)
     };
-    let (via, host) = match services(state, key).contains(host)
+    let (source_name, host) = match services(state, key).contains(host)
         || Process::by_name_in(state, key, host).is_some()
     {
         true => (host, "localhost"),
-        false => (via, host),
+        false => (source_name, host),
     };
     let local = matches!(host, "localhost" | "127.0.0.1" | "::1");
-    let by_port = select(state, key, declares_port).filter(|_| local && via.is_empty());
-    let from = by_port.map_or_else(|| resolve(state, key, via), Ok)?;
+    let by_port = select(state, key, declares_port).filter(|_| local && source_name.is_empty());
+    let from = by_port.map_or_else(|| resolve(state, key, source_name), Ok)?;
     let assigned = match from {
         Process::Frontend(frontend) if local && declares_port(frontend) => {
             address_on_node(state, frontend)
@@ -248,7 +249,7 @@ fn address_on_node(state: &State, frontend: &Frontend) -> Option<SocketAddr> {
 fn select<'a>(
     state: &'a State,
     key: &'a EnvironmentKey,
-    wanted: impl Fn(&Frontend) -> bool,
+    matches_request: impl Fn(&Frontend) -> bool,
 ) -> Option<Process<'a>> {
     let active = state.environments.get(key)?.active.as_ref();
     let rollout = state.rollouts.get(key);
@@ -258,7 +259,7 @@ fn select<'a>(
             || rollout.is_some_and(|rollout| rollout.concerns(&loaded.release))
     });
     let frontends = serving.flat_map(|(loaded, _)| state.frontends_of(loaded));
-    let running = frontends.filter(|frontend| is_running(frontend) && wanted(frontend));
+    let running = frontends.filter(|frontend| is_running(frontend) && matches_request(frontend));
     let best = running.min_by_key(|&frontend| {
         let node = state.nodes.get(&frontend.node);
         (

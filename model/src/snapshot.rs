@@ -1,8 +1,9 @@
 //! Snapshots of the resources and volumes of an environment (docs/data.md). They are unrelated to
 //! Raft's snapshots, which contain the replicated state.
 //!
-//! The leader copies the parts of a snapshot into blobs, one after the other. The snapshot is
-//! available once the blobs are replicated, and is then verified by a [`crate::restore::Restore`].
+//! A snapshot has one part for each resource or volume. The leader copies the parts into blobs, one
+//! after the other. The snapshot is available once the blobs are replicated, and is then verified
+//! by a [`crate::restore::Restore`].
 
 pub(crate) mod due;
 pub(crate) mod retention;
@@ -25,7 +26,7 @@ use crate::{
 /// The maximum number of manual snapshots of an app.
 pub(crate) const MAX_MANUAL: usize = 100;
 
-/// The number of snapshots in progress at which an environment accepts no manual one.
+/// A manual snapshot is rejected while this many snapshots of the environment are in progress.
 pub(crate) const MAX_IN_PROGRESS: usize = 3;
 
 /// The maximum number of attempts to copy one part.
@@ -128,7 +129,7 @@ pub struct Transfer {
     /// Log index of the last change.
     #[wire(4)]
     pub revision: u64,
-    /// The part is ready, and waits only for the leader to finish others.
+    /// The part is ready, and waits only for the leader to finish copying other parts.
     #[wire(5)]
     pub queued: bool,
 }
@@ -300,8 +301,8 @@ impl Snapshot {
     /// Returns when it is deleted because its environment is gone.
     #[must_use]
     pub fn expires(&self) -> Option<Time> {
-        let stays = self.trigger == Trigger::Manual && self.is_available();
-        let orphaned = self.orphaned.filter(|_| !stays)?;
+        let never_expires = self.trigger == Trigger::Manual && self.is_available();
+        let orphaned = self.orphaned.filter(|_| !never_expires)?;
         Some(orphaned.plus(KEPT_AFTER_DESTRUCTION))
     }
 

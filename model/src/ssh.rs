@@ -27,6 +27,7 @@ pub struct SshKey {
     /// May run commands, copy files and forward ports.
     #[wire(4)]
     pub shell: bool,
+    /// May push with Git.
     #[wire(5)]
     pub push: bool,
     /// The allowed environments; `None` allows all. A destroyed environment is removed, so the set

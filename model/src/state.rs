@@ -251,8 +251,8 @@ impl State {
         default.is_some_and(|environment| environment.destroying)
     }
 
-    /// Whether an environment that is being destroyed can be removed. Those of an app that is being
-    /// deleted are removed together.
+    /// Whether an environment that is being destroyed can be removed. The environments of an app
+    /// that is being deleted are removed together.
     pub(crate) fn is_removable(&self, key: &EnvironmentKey) -> bool {
         match self.is_deleting(&key.app) {
             true => self
@@ -262,7 +262,7 @@ impl State {
         }
     }
 
-    /// Whether nothing runs in an environment, and its data needs no snapshot any more.
+    /// Whether nothing runs in an environment, and its data needs no further snapshot.
     pub(crate) fn is_disposable(&self, key: &EnvironmentKey) -> bool {
         self.is_unused(key) && !self.awaits_final_snapshot(key)
     }

@@ -37,9 +37,10 @@ pub struct Report {
     /// Its wall clock.
     pub clock: Time,
     pub disk: Option<Disk>,
-    /// Only agents set this.
+    /// Only a node's agent (its main fleetd process) sets this.
     pub upgrade: Upgrade,
-    /// Its own problems. The leader adds those that only it can detect.
+    /// Its own problems. The leader adds the problems of other nodes that only the leader can
+    /// detect.
     pub problems: Vec<Problem>,
 }
 
@@ -77,7 +78,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// The detail, after the name of the node.
+    /// Returns `detail`, prefixed with the name of the node.
     #[must_use]
     pub fn message(&self, state: &State) -> String {
         match self.node.and_then(|id| state.nodes.get(&id)) {

@@ -1,7 +1,8 @@
 //! Volumes: directories on a node that outlive processes and releases.
 //!
-//! A volume is bound to a node with its first user and never moves. Its directory is deleted only
-//! by an order that names its id, never because the state no longer lists it.
+//! The users of a volume are the frontends, jobs or resource that mount it. A volume is bound to a
+//! node when its first user is placed, and never moves. A worker deletes its directory only when
+//! the leader sends its id for deletion, never because the state no longer lists it.
 
 pub(crate) mod check;
 pub mod mounts;
@@ -17,11 +18,12 @@ use crate::{
 /// The name and path of the volume that `env nfs` adds to every service.
 pub const SHARED_DIRECTORY: &str = "/nfs/shared";
 
-/// The maximum number of names of volumes in an environment, without those of resources.
+/// The maximum number of distinct volume names in an environment, not counting the volumes of
+/// resources.
 pub const MAX_VOLUMES: usize = 100;
 
 /// The worker can export volumes, and mount them too. The detail of this capability is the
-/// directory that has them.
+/// directory in which it stores them.
 pub const NFS_SERVER_CAPABILITY: &str = "nfs server";
 
 /// The worker can mount the volumes of other nodes.
@@ -48,8 +50,8 @@ pub struct Volume {
     pub node_name: String,
     #[wire(7)]
     pub created: Time,
-    /// The detail of [`NFS_SERVER_CAPABILITY`] when a user was last placed. Once it is set, the
-    /// volume is exported and all its users mount it with NFS.
+    /// The directory in which its node stores volumes, as of the last placement of a user. Once it
+    /// is set, the volume is exported and all its users mount it with NFS.
     #[wire(8)]
     pub nfs_directory: Option<String>,
 }

@@ -1,5 +1,5 @@
 //! ACME renewal information (RFC 9773): the server suggests when to renew, for example before it
-//! revokes.
+//! revokes a certificate.
 
 use fleet_wire::Wire;
 
@@ -18,7 +18,7 @@ const MAX_INTERVAL: Millis = Millis::seconds(12 * 3_600);
 /// 4.3.3).
 const DEFAULT_INTERVAL: Millis = Millis::seconds(6 * 3_600);
 
-/// Temporary errors in a row that are retried with backoff.
+/// The number of consecutive temporary errors that are retried with backoff.
 const QUICK_RETRIES: u32 = 4;
 
 /// The minimum age of a certificate at renewal. Without it, a server that always suggests a time in

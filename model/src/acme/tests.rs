@@ -18,7 +18,7 @@ fn issued(begins: u64, ends: u64) -> Issued {
 
 #[test]
 fn renewals_are_spread_within_the_jitter_range() {
-    let days: BTreeSet<u64> = (0..200)
+    let quarter_days: BTreeSet<u64> = (0..200)
         .map(|number| {
             let at = renewal(&format!("shop-{number}"), &issued(0, 90 * DAY), Time(0)).0;
             assert!((60 * DAY..64 * DAY).contains(&at), "{number}: {at}");
@@ -26,7 +26,7 @@ fn renewals_are_spread_within_the_jitter_range() {
         })
         .collect();
     // The jitter spans 3.75 days, or 15 quarter days, and each of them is used.
-    assert_eq!(days.len(), 15);
+    assert_eq!(quarter_days.len(), 15);
     let again = renewal("shop", &issued(0, 90 * DAY), Time(0));
     assert_eq!(again, renewal("shop", &issued(0, 90 * DAY), Time(0)));
 }

@@ -26,16 +26,16 @@ pub struct Mount {
     pub path: String,
     #[wire(3)]
     pub read_only: bool,
-    /// The worker starts the frontend only while no other exclusive user of the volume has a
-    /// process. It is set for databases, which must never run twice on the same files.
+    /// The worker starts the frontend only while no other process has an exclusive mount of the
+    /// volume. This is set for databases, which must never run twice on the same files.
     #[wire(4)]
     pub exclusive: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Wire)]
 pub enum MountSource {
-    /// A volume of this node. Its first user creates it. If its directory is lost afterwards, its
-    /// users fail to start.
+    /// A volume of this node. Its directory is created when it is first mounted. If the directory
+    /// is lost afterwards, the processes that mount it fail to start.
     #[wire(1)]
     Volume(VolumeId),
     /// A directory that is empty at first, and is removed with the frontend.
@@ -60,7 +60,7 @@ pub enum MountSource {
         /// The host of that node, without a port.
         #[wire(1)]
         server: String,
-        /// The directory of that node that has its volumes.
+        /// The directory in which that node stores its volumes.
         #[wire(3)]
         directory: String,
         #[wire(2)]
@@ -100,7 +100,7 @@ impl Mount {
         }
     }
 
-    /// Returns the name of the variable in which the worker passes the place of the mount at
+    /// Returns the name of the variable in which the worker passes the location of the mount at
     /// `path`: `FLEET_MOUNT_VAR_DATA` for `/var/data`. In a container its value is `path`.
     #[must_use]
     pub fn variable(path: &str) -> String {

@@ -10,8 +10,9 @@ pub const PORTS_CAPABILITY: &str = "ports and links";
 
 /// A port of a resource or of another service that a container reaches by name.
 ///
-/// The names resolve to a loopback address in the container, where the keeper listens on `port` and
-/// relays to a target. Links with the same first name share one address.
+/// The names resolve to a loopback address in the container, where the keeper (the fleetd process
+/// that runs the container) listens on `port` and relays to a target. Links with the same first
+/// name share one address.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Link {
     /// The host names. There is at least one.
@@ -20,7 +21,8 @@ pub struct Link {
     /// The port to which the container connects.
     #[wire(2)]
     pub port: TransportPort,
-    /// The `host:port` addresses on nodes, used in turn. Without one, connections are reset.
+    /// The `host:port` addresses on nodes, used round-robin. If there is none, connections are
+    /// reset.
     ///
     /// Unlike the rest of an assignment, they may change while the frontend runs. A change applies
     /// to new connections.

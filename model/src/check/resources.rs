@@ -28,14 +28,17 @@ pub(super) fn are_consistent(state: &State, problems: &mut Vec<String>) {
             continue;
         };
         let id = process.id;
-        let taken = state.frontends.contains_key(&id) || state.jobs.get(id).is_some();
-        let is_unique = id.0 < state.next_frontend && !taken && processes.insert(id);
+        let is_id_in_use = state.frontends.contains_key(&id) || state.jobs.get(id).is_some();
+        let is_unique = id.0 < state.next_frontend && !is_id_in_use && processes.insert(id);
         require(is_unique, "has a process id that is not unique");
         require(state.nodes.contains_key(&process.node), "has no node");
         require(!resource.needs_password(), "runs without a password");
-        let with_data = data.is_none_or(|volume| volume.node == Some(process.node));
+        let is_on_data_node = data.is_none_or(|volume| volume.node == Some(process.node));
         let stopping = process.stop_reason.is_some();
-        require(with_data || stopping, "runs on a node without its data");
+        require(
+            is_on_data_node || stopping,
+            "runs on a node without its data",
+        );
     }
     for (key, loaded) in &state.loaded {
         let declared = loaded

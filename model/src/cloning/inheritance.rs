@@ -21,7 +21,7 @@ const DATA_SCHEMES: [&str; 9] = [
 #[derive(Debug)]
 pub struct Inheritance<'a> {
     pub source: &'a Environment,
-    /// The build of its active release, or else of its next one.
+    /// The build of its active release, or else of its newest release.
     pub build: Option<&'a Build>,
 }
 
@@ -35,15 +35,15 @@ impl<'a> Inheritance<'a> {
         Self { source, build }
     }
 
-    /// Returns the settings of the clone `name`. Those that give the source its role are reset, so
-    /// that a clone receives none of its pushes, and sends nothing to its log collectors.
+    /// Returns the settings of the clone `name`. Settings that are specific to the source are
+    /// reset, so that the clone does not track the source's branches or send to its log collectors.
     pub(crate) fn settings(&self, name: &EnvironmentName) -> Settings {
         let (source, initial) = (&self.source.settings, Settings::initial(name));
         Settings {
             protected: initial.protected,
             maintenance: initial.maintenance,
             tracked_branches: initial.tracked_branches,
-            // It was issued for the hosts of the source.
+            // The source's certificate covers only the source's hosts.
             certificate: initial.certificate,
             logs: LogSettings {
                 keep: source.logs.keep,

@@ -124,7 +124,7 @@ fn create(state: &mut State, name: &Arc<str>, actor: &Arc<str>) -> Result<Detail
 
 fn destroy(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rejection> {
     writable_whitelist(state, name)?;
-    let users: Vec<String> = state
+    let environments: Vec<String> = state
         .environments_with_whitelist(name)
         .map(ToString::to_string)
         .collect();
@@ -133,7 +133,7 @@ fn destroy(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Re
             "assign another whitelist: fleet env whitelist {} WHITELIST -a {}",
             first.name, first.app
         );
-        let message = format!("whitelist {name} is used by {}", users.join(", "));
+        let message = format!("whitelist {name} is used by {}", environments.join(", "));
         return Err(Rejection::new(Code::InUse, message).hint(hint));
     }
     state.whitelists.remove(name);
@@ -233,8 +233,9 @@ fn check_exists(state: &State, name: &str) -> Result<(), Rejection> {
 
 /// Updates the routes of the environments that use a whitelist, and records the event.
 fn publish_change(state: &mut State, name: &str, message: String, actor: &Arc<str>) {
-    let users: Vec<EnvironmentKey> = state.environments_with_whitelist(name).cloned().collect();
-    for key in &users {
+    let environments: Vec<EnvironmentKey> =
+        state.environments_with_whitelist(name).cloned().collect();
+    for key in &environments {
         state.reroute(key);
     }
     state.record(Kind::Whitelist, actor, None, name, message);

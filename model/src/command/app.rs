@@ -1,4 +1,7 @@
 //! Creates, locks and deletes apps.
+//!
+//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
+//! Commands must then have exactly the same results as in that version.
 
 use std::sync::Arc;
 
@@ -96,7 +99,7 @@ pub(super) fn delete(
     }
     let keys: Vec<_> = state.environments_of(name).map(|e| e.key.clone()).collect();
     for key in &keys {
-        super::snapshot::lifecycle::require_final(state, key)?;
+        super::snapshot::lifecycle::require_final_snapshot(state, key)?;
     }
     if keys.iter().all(|key| state.is_disposable(key)) {
         remove(state, name, actor);
@@ -164,8 +167,9 @@ pub(super) fn set_default_environment(
     Ok(Detail::Done)
 }
 
-/// Removes a destroyed environment that is now empty, and its app if that is being deleted. The
-/// leader's planner proposes this; `expected_revision` is the environment's revision at that time.
+/// Removes a destroyed environment that is now empty. If its app is being deleted, removes the app
+/// too. The leader's planner proposes this; `expected_revision` is the environment's revision at
+/// that time.
 pub(super) fn remove_environment(
     state: &mut State,
     key: &EnvironmentKey,

@@ -1,9 +1,9 @@
 //! Applies commands: returns the cached response to a retry, or dispatches to the command's module.
 
 use super::{
-    Command, Detail, Entry, Outcome, Rejection, access, app, backup, build, certificate, clock,
-    cluster, environment, frontend, load, node, promotion, recovery, registry, release, rollout,
-    scale, scaling, settings, source, trust, variables,
+    Command, Detail, Entry, Outcome, Rejection, access, app, backup, build, build_step,
+    certificate, clock, cluster, environment, frontend, load, node, promotion, recovery, registry,
+    release, rollout, scale, scaling, settings, trust, variables,
 };
 use crate::{State, state::RequestFingerprint};
 
@@ -29,12 +29,12 @@ impl State {
     ) -> Result<Outcome, Rejection> {
         self.index = entry.index;
         self.now = self.now.max(entry.time);
-        if let Some(answered) = entry
+        if let Some(cached) = entry
             .request
             .as_ref()
             .and_then(|id| self.cached_responses.get(id))
         {
-            return answered.repeat(fingerprint);
+            return cached.response_to_retry(fingerprint);
         }
         let request = entry.request.clone();
         // Takes the existing events out, so that the clone below does not copy them. Commands only
@@ -42,11 +42,11 @@ impl State {
         let earlier_events = std::mem::take(&mut self.events);
         // Keeps a copy to restore if the command is rejected. Cloning costs O(1).
         let before = self.clone();
-        let answer = self.dispatch(entry).map(|detail| Outcome {
+        let response = self.dispatch(entry).map(|detail| Outcome {
             index: self.index,
             detail,
         });
-        if answer.is_err() {
+        if response.is_err() {
             *self = before;
         } else {
             // Drops the copy early: while it exists, every insert into the state has to copy the
@@ -54,11 +54,11 @@ impl State {
             drop(before);
         }
         self.prepend_events(earlier_events);
-        let answer = answer.map_err(|rejection| self.stored_rejection(rejection));
+        let response = response.map_err(|rejection| self.stored_rejection(rejection));
         if let Some(request) = request {
-            self.remember(request, fingerprint, &answer);
+            self.cache_response(request, fingerprint, &response);
         }
-        answer
+        response
     }
 
     fn dispatch(&mut self, entry: Entry) -> Result<Detail, Rejection> {
@@ -103,13 +103,13 @@ impl State {
                 build,
                 expected_revision,
                 node,
-            } => source::assign(self, &build, expected_revision, node),
+            } => build_step::assign(self, &build, expected_revision, node),
             Command::FailBuild {
                 build,
                 expected_revision,
                 reason,
-            } => source::fail(self, &build, expected_revision, &reason),
-            Command::ReportBuild(report) => source::report(self, report),
+            } => build_step::fail(self, &build, expected_revision, &reason),
+            Command::ReportBuild(report) => build_step::report(self, report),
             Command::DestroyBuild { app, reference } => {
                 build::destroy(self, &app, &reference, actor)
             }
@@ -219,7 +219,9 @@ impl State {
                 expected_revision,
             } => frontend::relocate(self, frontend, expected_revision),
             Command::SetClock { to } => Ok(clock::set(self, to)),
-            Command::SetRebalanceRate { per_minute } => cluster::set_moves(self, per_minute, actor),
+            Command::SetRebalanceRate { per_minute } => {
+                cluster::set_rebalance_rate(self, per_minute, actor)
+            }
             Command::Step(steps) => frontend::step(self, steps),
             Command::Observe { node, reports } => super::observe::observe(self, node, reports),
         }

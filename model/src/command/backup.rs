@@ -139,10 +139,10 @@ fn trim(state: &mut State) {
         .schedule
         .as_ref()
         .map_or(MAX_KEPT, |schedule| schedule.keep);
-    let taken = &mut state.backups.retained;
+    let backups = &mut state.backups.retained;
     let mut count_per_node = std::collections::BTreeMap::<NodeId, u32>::new();
     let mut retained: Vec<BackupFile> = Vec::new();
-    for backup in taken.drain(..).rev() {
+    for backup in backups.drain(..).rev() {
         let count = count_per_node.entry(backup.node).or_default();
         *count += 1;
         if *count <= keep && retained.len() < MAX_KEPT as usize {
@@ -150,5 +150,5 @@ fn trim(state: &mut State) {
         }
     }
     retained.reverse();
-    *taken = retained;
+    *backups = retained;
 }

@@ -2,8 +2,9 @@
 //!
 //! All environments share the ingresses, so a port that a manifest requests may be taken. The
 //! balancer then gets another one, because an app must be deployable to several environments with
-//! one manifest. An environment keeps a port while one of its loaded releases requests it. Ports
-//! never change by themselves: clients would reach another environment.
+//! one manifest. An environment keeps a port while one of its loaded releases requests it. An
+//! assigned port never changes automatically, because its clients could then reach another
+//! environment.
 
 use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
 
@@ -23,7 +24,8 @@ use crate::{
 const SUBSTITUTES: RangeInclusive<u16> = 30_000..=32_767;
 
 /// The defaults of `http_listen`, `https_listen`, `ssh_listen` and `frontend_ports`. The state does
-/// not have the settings of nodes, so an ingress reports a conflict with other values.
+/// not contain the settings of nodes. If a node uses other values, its ingress reports any
+/// conflict.
 const DEFAULT_TCP_LISTENERS: [u16; 3] = [80, 443, 2222];
 const DEFAULT_FRONTEND_PORTS: RangeInclusive<u16> = 20_000..=29_999;
 
@@ -48,9 +50,11 @@ pub(super) fn assign_ports(state: &mut State, key: &EnvironmentKey) -> Result<()
     let Some(environment) = state.environments.get_mut(key) else {
         return Ok(());
     };
-    let kept = environment.balancer_ports.iter();
-    let kept = kept.filter(|(port, _)| requested.contains(port));
-    environment.balancer_ports = kept.map(|(port, number)| (*port, *number)).collect();
+    let still_requested = environment.balancer_ports.iter();
+    let still_requested = still_requested.filter(|(port, _)| requested.contains(port));
+    environment.balancer_ports = still_requested
+        .map(|(port, number)| (*port, *number))
+        .collect();
     let assigned = environment.balancer_ports.clone();
     for &port in requested
         .iter()
@@ -73,14 +77,14 @@ fn substitute(
     port: TransportPort,
     requested: &BTreeSet<TransportPort>,
 ) -> Result<u16, Rejection> {
-    let taken: BTreeSet<_> = assigned_ports(state).map(|(_, port)| port).collect();
-    // The search starts at a varying port, so that one that was just freed is rarely reused while
-    // its old clients still connect.
+    let assigned: BTreeSet<_> = assigned_ports(state).map(|(_, port)| port).collect();
+    // The search starts at a varying port, so that a port that was just freed is rarely reused
+    // while its old clients still connect.
     let start = (state.index % SUBSTITUTES.len() as u64) as usize;
     let mut candidates = SUBSTITUTES.skip(start).chain(SUBSTITUTES.take(start));
     let is_free = |&number: &u16| {
         let candidate = TransportPort { number, ..port };
-        !taken.contains(&candidate) && !requested.contains(&candidate)
+        !assigned.contains(&candidate) && !requested.contains(&candidate)
     };
     candidates.find(is_free).ok_or_else(|| {
         let (first, last) = SUBSTITUTES.into_inner();

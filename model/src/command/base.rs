@@ -2,8 +2,8 @@
 //! were not promoted yet (docs/deploying.md).
 //!
 //! This base is stored as `Environment::variables` and the build of `Environment::newest_release`.
-//! While the cluster still uses the data format of fleet 0.1.0 (`has_format_level_2` is false), the base is
-//! always the release that was created last, so nothing here has an effect.
+//! While the cluster still uses the data format of fleet 0.1.0 (`has_format_level_2` is false), the
+//! base is always the release that was created last, so nothing here has an effect.
 
 use crate::{
     State,
@@ -31,8 +31,9 @@ pub(super) fn activate(state: &mut State, incoming: &ReleaseId) {
         .and_then(|e| current_release(state, e).cloned());
     if let (Some(environment), Some(old)) = (environment, old.filter(|old| old.id != new.id)) {
         rebase(state, &environment, &old, &new);
-        let older = new.known_good_at.is_some() && new.id.index() < old.id.index();
-        if older || new.rollback_of.is_some() && new.activated.is_none() {
+        let is_return_to_older_release =
+            new.known_good_at.is_some() && new.id.index() < old.id.index();
+        if is_return_to_older_release || new.rollback_of.is_some() && new.activated.is_none() {
             set_outcome(state, &old.id, Outcome::Reverted);
         }
     }
@@ -66,6 +67,7 @@ pub(super) fn clear_failure(state: &mut State, id: &ReleaseId) {
     }
 }
 
+/// Moves the pending changes from `old`, the release that was active, on top of `new`.
 fn rebase(state: &mut State, environment: &Environment, old: &Release, new: &Release) {
     let Some(newest) = newest(state, environment) else {
         return;
@@ -83,7 +85,7 @@ fn rebase(state: &mut State, environment: &Environment, old: &Release, new: &Rel
     }
     let mut variables = new.variables.clone();
     for name in differing(&old.variables, &environment.variables) {
-        copy(&mut variables, &environment.variables, name);
+        copy_variable(&mut variables, &environment.variables, name);
     }
     let build_source = if newest.build == old.build {
         new
@@ -96,7 +98,7 @@ fn rebase(state: &mut State, environment: &Environment, old: &Release, new: &Rel
 
 /// Records that a release failed or was reverted, and takes its changes out of the base.
 pub(super) fn discard(state: &mut State, id: &ReleaseId, outcome: Outcome) {
-    let Some(bad) = state
+    let Some(discarded) = state
         .releases
         .get(id)
         .filter(|_| state.has_format_level_2())
@@ -104,41 +106,44 @@ pub(super) fn discard(state: &mut State, id: &ReleaseId, outcome: Outcome) {
     else {
         return;
     };
-    // Cancelling a switch back to a release that has served well does not mark that release as bad.
+    // If the user cancels a switch back to a known good release, that release gets no outcome. It
+    // stays a rollback target.
     if outcome == Outcome::Failed
-        || bad.known_good_at.is_none()
-        || bad.deactivated == Some(state.now)
+        || discarded.known_good_at.is_none()
+        || discarded.deactivated == Some(state.now)
     {
         set_outcome(state, id, outcome);
     }
-    let Some(environment) = state.environments.get(&bad.environment) else {
+    let Some(environment) = state.environments.get(&discarded.environment) else {
         return;
     };
-    // Without a good release, keep the failed code as the base so that a variable can fix it.
-    let (Some(good), Some(newest)) = (
+    // If there is no release to return to, keep the failed code as the base, so that the user can
+    // fix it by changing a variable.
+    let (Some(current), Some(newest)) = (
         current_release(state, environment),
         newest(state, environment),
     ) else {
         return;
     };
-    let preset_variables = variables_before_build(state, &bad).filter(|_| bad.build != good.build);
+    let preset_variables =
+        variables_before_build(state, &discarded).filter(|_| discarded.build != current.build);
     let mut variables = environment.variables.clone();
-    for name in differing(&good.variables, &bad.variables) {
-        let value = bad.variables.get(name);
+    for name in differing(&current.variables, &discarded.variables) {
+        let value = discarded.variables.get(name);
         let changed_since = environment.variables.get(name) != value;
         if !changed_since
             && preset_variables.is_none_or(|preset_variables| preset_variables.get(name) != value)
         {
-            copy(&mut variables, &good.variables, name);
+            copy_variable(&mut variables, &current.variables, name);
         }
     }
-    let build_source = if newest.build == bad.build {
-        good
+    let build_source = if newest.build == discarded.build {
+        current
     } else {
         newest
     };
     let build_source = build_source.clone();
-    set_base(state, &bad.environment, &build_source, variables);
+    set_base(state, &discarded.environment, &build_source, variables);
 }
 
 /// The variables that were already set when the new build of a release was made. They were set on
@@ -217,7 +222,7 @@ fn set_outcome(state: &mut State, id: &ReleaseId, outcome: Outcome) {
     }
 }
 
-fn copy(to: &mut Variables, from: &Variables, name: &std::sync::Arc<str>) {
+fn copy_variable(to: &mut Variables, from: &Variables, name: &std::sync::Arc<str>) {
     match from.get(name) {
         Some(value) => to.insert(name.clone(), value.clone()),
         None => to.remove(name),

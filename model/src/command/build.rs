@@ -1,4 +1,7 @@
 //! Creates and destroys builds, and records their replicas.
+//!
+//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
+//! Commands must then have exactly the same results as in that version.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -78,7 +81,7 @@ pub(super) fn create(
     };
     let id = BuildId::from_index(state.index);
     let default_description = describe(&new.name, &new.message);
-    let step = !new.manifest.source_steps().is_empty()
+    let needs_step = !new.manifest.source_steps().is_empty()
         || new.images.iter().any(|image| image.image.is_none());
     let layers = layers_of(state, &new.images, &new.layers, new.stored_on)?;
     let build = Build {
@@ -90,7 +93,7 @@ pub(super) fn create(
         size: new.size,
         manifest: new.manifest,
         status: BuildStatus::Running,
-        step: step.then(BuildStep::default),
+        step: needs_step.then(BuildStep::default),
         log: None,
         replicas: imbl::OrdSet::unit(new.stored_on),
         images: new.images,
@@ -105,7 +108,7 @@ pub(super) fn create(
     let digest = build.digest.clone();
     state.builds.insert(id.clone(), build);
     complete(state, &id);
-    revive(state, &digest, new.stored_on);
+    restore_lost_builds(state, &digest, new.stored_on);
     for (layer, _) in &new.layers {
         add_copy(state, layer, new.stored_on);
     }
@@ -181,12 +184,15 @@ pub(super) fn complete_all(state: &mut State) {
 
 /// Marks a build AVAILABLE once no worker has to work on it and enough nodes store it.
 pub(super) fn complete(state: &mut State, id: &BuildId) {
-    let wanted = copies::required_replicas(state);
+    let required_replicas = copies::required_replicas(state);
     let (now, index) = (state.now, state.index);
     let Some(build) = state.builds.get_mut(id) else {
         return;
     };
-    if build.status == BuildStatus::Running && build.step.is_none() && build.copies() >= wanted {
+    if build.status == BuildStatus::Running
+        && build.step.is_none()
+        && build.copies() >= required_replicas
+    {
         build.status = BuildStatus::Complete;
         build.updated = now;
         build.revision = index;
@@ -203,7 +209,7 @@ pub(super) fn complete(state: &mut State, id: &BuildId) {
 
 /// Restores the builds that failed because no node had this blob any more. They then wait for more
 /// replicas.
-fn revive(state: &mut State, digest: &Digest, replica: NodeId) {
+fn restore_lost_builds(state: &mut State, digest: &Digest, replica: NodeId) {
     let lost = |build: &&Build| {
         build.content().any(|(part, ..)| part == digest)
             && build.pending_images().next().is_none()
@@ -250,7 +256,7 @@ pub(super) fn add_copy(state: &mut State, digest: &Digest, node: NodeId) -> u32 
         .filter(|build| build.blobs().any(|(blob, ..)| blob == digest))
         .map(|build| build.id.clone())
         .collect();
-    revive(state, digest, node);
+    restore_lost_builds(state, digest, node);
     for id in &ids {
         if let Some(build) = state.builds.get_mut(id) {
             add_replica(build, digest, node);
@@ -281,7 +287,10 @@ pub(super) fn destroy(
     let jobs = state.jobs.active();
     let users = jobs.filter(|job| job.build(state).is_some_and(|used| used.id == build.id));
     refuse_if_used_by_jobs(users, "release")?;
-    if let Some((_, user)) = state.kept_builds().find(|(id, _)| **id == build.id) {
+    if let Some((_, user)) = state
+        .builds_with_needed_images()
+        .find(|(id, _)| **id == build.id)
+    {
         let message = format!("{user} needs the software in release {}", build.name);
         return Err(Rejection::new(Code::InUse, message)
             .hint("the release is deleted automatically when nothing needs it"));

@@ -52,7 +52,7 @@ pub enum Change {
         #[wire(3)]
         expected_route_version: u64,
     },
-    /// From the leader: the next session ticket key.
+    /// From the leader: the next session ticket key, encrypted ("sealed") with the cluster key.
     #[wire(4)]
     Ticket {
         #[wire(1)]
@@ -108,8 +108,8 @@ pub(super) fn change(
         } => self_signed(state, &domain, issued, expected_route_version),
         Change::Ticket {
             sealed,
-            expected_newest_key_id: expected_route_version,
-        } => ticket(state, sealed, expected_route_version),
+            expected_newest_key_id,
+        } => ticket(state, sealed, expected_newest_key_id),
         Change::Warn {
             name,
             days,
@@ -133,10 +133,10 @@ fn add(state: &mut State, new: NewCertificate, actor: &Arc<str>) -> Result<Detai
     };
     let days = days_until(new.issued.earliest_expiry(), state.now);
     let message = format!("certificate {name} {verb}: {}", describe_expiry(days));
-    let is_first_content = has_no_content(state, &name);
+    let is_first_issue = is_not_issued_yet(state, &name);
     put(state, &name, new.issued);
-    if is_first_content {
-        reroute_users(state, &name);
+    if is_first_issue {
+        reroute_environments_using(state, &name);
     }
     state.record(Kind::Certificate, actor, None, &*name, message);
     Ok(Detail::Done)
@@ -168,19 +168,19 @@ pub(super) fn check_can_add(
 }
 
 /// Whether a certificate exists but has not been issued yet.
-pub(super) fn has_no_content(state: &State, name: &str) -> bool {
-    let exists = state.certificates.get(name);
-    exists.is_some_and(|certificate| certificate.issued.is_none())
+pub(super) fn is_not_issued_yet(state: &State, name: &str) -> bool {
+    let existing = state.certificates.get(name);
+    existing.is_some_and(|certificate| certificate.issued.is_none())
 }
 
 /// Updates the routes of the environments that are assigned the certificate `name`. Until it was
 /// issued, they served the self-signed certificate.
-pub(super) fn reroute_users(state: &mut State, name: &str) {
-    let users: Vec<_> = state
+pub(super) fn reroute_environments_using(state: &mut State, name: &str) {
+    let environments: Vec<_> = state
         .environments_with_certificate(name)
         .map(|e| e.key.clone())
         .collect();
-    for key in users {
+    for key in environments {
         state.reroute(&key);
     }
 }
@@ -295,7 +295,7 @@ fn remove(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rej
         return Err(self_signed_is_read_only("be removed"));
     }
     check_exists(state, name)?;
-    let users: Vec<String> = state
+    let environments: Vec<String> = state
         .environments_with_certificate(name)
         .map(|e| e.key.to_string())
         .collect();
@@ -307,7 +307,7 @@ fn remove(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rej
         );
         return Err(Rejection::new(
             Code::InUse,
-            format!("certificate {name} serves {}", users.join(", ")),
+            format!("certificate {name} serves {}", environments.join(", ")),
         )
         .hint(hint));
     }
@@ -393,14 +393,17 @@ fn warn(
         return Err(stale());
     }
     certificate.last_warning_days = Some(days);
-    let users: Vec<String> = state
+    let environments: Vec<String> = state
         .environments_with_certificate(name)
         .map(|e| e.key.to_string())
         .collect();
-    let left = describe_expiry(days_until(issued.earliest_expiry(), state.now));
-    let message = match users.is_empty() {
-        true => format!("certificate {name}: {left}; it serves no environment"),
-        false => format!("certificate {name}: {left}; it serves {}", users.join(", ")),
+    let expiry = describe_expiry(days_until(issued.earliest_expiry(), state.now));
+    let message = match environments.is_empty() {
+        true => format!("certificate {name}: {expiry}; it serves no environment"),
+        false => format!(
+            "certificate {name}: {expiry}; it serves {}",
+            environments.join(", ")
+        ),
     };
     state.record(Kind::Certificate, &system_actor(), None, name, message);
     Ok(Detail::Done)

@@ -1,4 +1,7 @@
 //! Preconditions and rejections that several commands share.
+//!
+//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
+//! Commands must then have exactly the same results as in that version.
 
 use super::{Code, Rejection};
 use crate::{
@@ -35,7 +38,7 @@ pub(super) fn refuse_if_destroying(environment: &Environment) -> Result<(), Reje
     ))
 }
 
-/// A clone can neither run nor provide anything before it has its data.
+/// Until a clone has its data, it can neither run a release nor be the source of another clone.
 pub(super) fn refuse_if_cloning(environment: &Environment) -> Result<(), Rejection> {
     if environment.cloning.is_none() {
         return Ok(());

@@ -16,11 +16,11 @@ use crate::{
 pub(super) fn set(state: &mut State, to: Time) -> Detail {
     let from = std::mem::replace(&mut state.now, to);
     let shift = Shift { from, to };
-    shift_timers(state, shift);
+    shift_timeouts(state, shift);
     let direction = if to < from {
         shift_schedules(state, shift);
-        keep_order(state);
-        super::timer::rewind(state);
+        move_future_builds_and_releases_back(state);
+        super::timer::rewind_cursors(state);
         "back"
     } else {
         shift_build_deadlines(state, shift);
@@ -51,7 +51,7 @@ impl Shift {
 
 /// Shifts the times that measure a duration, such as deadlines and delays. They move with a step in
 /// either direction.
-fn shift_timers(state: &mut State, shift: Shift) {
+fn shift_timeouts(state: &mut State, shift: Shift) {
     shift.apply([&mut state.balance.not_before]);
     update(&mut state.nodes, |node| {
         shift.apply([&mut node.lease_since]);
@@ -84,7 +84,8 @@ fn shift_timers(state: &mut State, shift: Shift) {
         shift.apply(build.step.as_mut().map(|step| &mut step.since));
     });
     update(&mut state.snapshots, |snapshot| {
-        // A clock that is wrongly set forward must not delete final snapshots.
+        // The snapshots of a destroyed environment expire a fixed time after `orphaned`. A clock
+        // that is wrongly set forward must not delete them.
         shift.apply(&mut snapshot.orphaned);
         if let snapshot::Status::Creating(transfer) = &mut snapshot.status {
             shift.apply([&mut transfer.since]);
@@ -177,9 +178,9 @@ fn shift_schedules(state: &mut State, shift: Shift) {
     });
 }
 
-/// Rollback and retention order builds and releases by time. Those that are now in the future move
-/// to just before the present, in the same order.
-fn keep_order(state: &mut State) {
+/// Rollbacks and the deletion of old releases sort builds and releases by time. So this moves the
+/// times that are now in the future to just before the present, and keeps their order.
+fn move_future_builds_and_releases_back(state: &mut State) {
     let mut times = BTreeSet::new();
     times.extend(state.builds.values().map(|build| build.created));
     for release in state.releases.values() {

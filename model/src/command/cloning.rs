@@ -49,7 +49,7 @@ pub(super) fn create(
         own_snapshot,
         phase: ClonePhase::Waiting { items, scripts },
     };
-    set(state, &key, Some(cloning));
+    set_cloning(state, &key, Some(cloning));
     Ok(Detail::Done)
 }
 
@@ -87,19 +87,20 @@ fn inherit(
     Ok(())
 }
 
-/// Returns the parts of snapshots to load, and the snapshot that it has begun for them, if any.
+/// Returns the parts of snapshots to load, and the id of the new snapshot if one was started for
+/// this clone.
 fn select_data(
     state: &mut State,
     NewClone { app, origin, .. }: &NewClone,
     source: Option<&Environment>,
     actor: &Arc<str>,
 ) -> Result<(Vec<Item>, Option<SnapshotId>), Rejection> {
-    let only = |kind| Filter {
+    let filter_by_kind = |kind| Filter {
         kind: Some(kind),
         names: Vec::new(),
     };
     let filter = match origin.no_volumes || origin.volume_snapshot.is_some() {
-        true => only(SourceKind::Resource),
+        true => filter_by_kind(SourceKind::Resource),
         false => Filter::default(),
     };
     let (mut items, mut own_snapshot) = (Vec::new(), None);
@@ -114,7 +115,7 @@ fn select_data(
     if let Some(name) = &origin.volume_snapshot {
         items.extend(parts(
             state.snapshot_named(app, name)?,
-            &only(SourceKind::Volume),
+            &filter_by_kind(SourceKind::Volume),
         )?);
     }
     Ok((items, own_snapshot))
@@ -158,19 +159,21 @@ fn parts(snapshot: &Snapshot, filter: &Filter) -> Result<Vec<Item>, Rejection> {
 /// From the planner: a phase has ended.
 pub(super) fn advance(state: &mut State, key: &EnvironmentKey) -> Result<Detail, Rejection> {
     let environment = state.environments.get(key);
-    let due = environment.and_then(|e| Some((transition(state, e)?, e.cloning.clone()?)));
-    let (due, cloning) = due.ok_or_else(|| Rejection::stale(format_args!("environment {key}")))?;
+    let next_transition =
+        environment.and_then(|e| Some((transition(state, e)?, e.cloning.clone()?)));
+    let (next_transition, cloning) =
+        next_transition.ok_or_else(|| Rejection::stale(format_args!("environment {key}")))?;
     let (actor, name) = (system_actor(), &key.name);
-    match due {
+    match next_transition {
         Transition::Restore(items, scripts) => {
             restore::begin(state, key, Purpose::Clone, items, scripts, &actor)?;
             let phase = ClonePhase::Restoring;
-            set(state, key, Some(Cloning { phase, ..cloning }));
+            set_cloning(state, key, Some(Cloning { phase, ..cloning }));
         }
         Transition::Complete => {
-            restore::release_own_snapshot(state, key);
-            set(state, key, None);
-            // A clone has had no writes that the restore could have lost.
+            restore::delete_clone_snapshot(state, key);
+            set_cloning(state, key, None);
+            // Clear the records of writes that a restore has lost: a new clone has had no writes.
             snapshot::lifecycle::history(state, key).restored.clear();
             settings::record(
                 state,
@@ -180,21 +183,21 @@ pub(super) fn advance(state: &mut State, key: &EnvironmentKey) -> Result<Detail,
             );
         }
         Transition::Fail(reason) => {
-            restore::release_own_snapshot(state, key);
-            // Nothing is left to protect.
+            restore::delete_clone_snapshot(state, key);
+            // A failed clone has no data, so the user must be able to destroy it.
             settings::change(state, key, |settings| settings.protected = false)?;
             settings::record(state, key, format!("environment {name} is FAILED"), &actor);
             let failed = Cloning {
                 own_snapshot: None,
                 phase: ClonePhase::Failed { reason },
             };
-            set(state, key, Some(failed));
+            set_cloning(state, key, Some(failed));
         }
     }
     Ok(Detail::Done)
 }
 
-fn set(state: &mut State, key: &EnvironmentKey, cloning: Option<Cloning>) {
+fn set_cloning(state: &mut State, key: &EnvironmentKey, cloning: Option<Cloning>) {
     if let Some(environment) = state.environments.get_mut(key) {
         environment.cloning = cloning;
     }

@@ -74,7 +74,7 @@ pub(super) fn raise_format_level(
 /// The maximum rebalancing rate per minute. A larger value is probably a typo.
 const MAX_MOVES_PER_MINUTE: u32 = 600;
 
-pub(super) fn set_moves(
+pub(super) fn set_rebalance_rate(
     state: &mut State,
     per_minute: u32,
     actor: &Arc<str>,

@@ -13,7 +13,7 @@ use crate::{
 /// The maximum number of configs that are set in an environment.
 const MAX_CONFIGS: usize = 32;
 
-/// Sets a config, or with `None` returns to the value of the manifest.
+/// Sets the content of a config. `None` unsets it, so that the manifest's value applies again.
 pub(super) fn set(
     state: &mut State,
     key: &EnvironmentKey,

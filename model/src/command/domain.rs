@@ -16,9 +16,9 @@ pub(super) fn refuse_if_taken(
     key: &EnvironmentKey,
     manifest: &Manifest,
 ) -> Result<(), Rejection> {
-    let wanted: Vec<_> = domains(manifest).collect();
-    for (index, (service, domain)) in wanted.iter().enumerate() {
-        let duplicate = wanted[..index]
+    let requested: Vec<_> = domains(manifest).collect();
+    for (index, (service, domain)) in requested.iter().enumerate() {
+        let duplicate = requested[..index]
             .iter()
             .find(|(_, earlier)| earlier == domain);
         if let Some((first, _)) = duplicate.filter(|(first, _)| first != service) {

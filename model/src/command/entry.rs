@@ -29,7 +29,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub index: u64,
-    /// Stamped by the leader that proposed it.
+    /// The time at which the leader proposed it.
     pub time: Time,
     /// The idempotency key. `None` for commands that fleet itself issues: a repeated one is
     /// rejected because the revision that it expects has changed.
@@ -42,7 +42,9 @@ pub struct Entry {
 /// A change of the state.
 ///
 /// A `reference` is the text that the user typed. It is resolved against the committed state, so
-/// all nodes resolve it in the same way.
+/// all nodes resolve it in the same way. An `expected_revision` is the log index of the object's
+/// last change when the command was planned. If the object has changed since, the command is
+/// rejected as stale.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Command {
     // Cluster and nodes.
@@ -94,7 +96,8 @@ pub enum Command {
         #[wire(flatten)]
         change: NodeChange,
     },
-    /// From the planner: a worker missed its heartbeats, or reconnected.
+    /// From the planner: a worker missed its heartbeats or reconnected, so its liveness status
+    /// (`Lease`) changes.
     #[wire(14)]
     MarkNode {
         #[wire(1)]
@@ -107,7 +110,7 @@ pub enum Command {
         #[wire(80)]
         expected_revision: u64,
     },
-    /// From a worker, when it connects.
+    /// From a worker, when it connects: its version, capacity and capabilities.
     #[wire(15)]
     RecordFacts {
         #[wire(1)]
@@ -217,7 +220,7 @@ pub enum Command {
     CloneEnvironment {
         #[wire(1)]
         clone: Box<NewClone>,
-        /// They override the settings of the source.
+        /// These options override the settings of the source.
         #[wire(2)]
         options: EnvironmentOptions,
     },
@@ -271,7 +274,7 @@ pub enum Command {
         #[wire(3)]
         unset: BTreeSet<Arc<str>>,
     },
-    /// Sets the content of a config, or with `None` returns to that of the manifest.
+    /// Sets the content of a config. `None` unsets it, so that the manifest's value applies again.
     #[wire(2102)]
     SetConfig {
         #[wire(1)]
@@ -316,6 +319,7 @@ pub enum Command {
         environment: EnvironmentKey,
         #[wire(2)]
         reference: String,
+        /// Switches traffic without waiting for the release to be scaled up and healthy.
         #[wire(3)]
         now: bool,
     },
@@ -379,6 +383,7 @@ pub enum Command {
     Place(#[wire(1)] Vec<Placement>),
     #[wire(51)]
     Step(#[wire(1)] Vec<Step>),
+    /// Loading or unloading of a release has ended.
     #[wire(52)]
     SettleLoaded {
         #[wire(1)]

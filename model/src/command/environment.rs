@@ -1,4 +1,7 @@
 //! Creates and destroys environments.
+//!
+//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
+//! Commands must then have exactly the same results as in that version.
 
 use std::sync::Arc;
 
@@ -138,7 +141,7 @@ pub(super) fn destroy(
         let message = format!("{} is the default environment of {app}", key.name);
         return Err(Rejection::new(Code::InUse, message).hint(hint));
     }
-    super::snapshot::lifecycle::require_final(state, key)?;
+    super::snapshot::lifecycle::require_final_snapshot(state, key)?;
     unload_all(state, key, actor);
     if state.is_disposable(key) {
         forget(state, key);
@@ -168,13 +171,13 @@ pub(super) fn unload_all(state: &mut State, key: &EnvironmentKey, actor: &Arc<st
     );
     super::job::stop_all(state, key, "its environment is being destroyed");
     super::restore::cancel(state, key, "its environment is being destroyed");
-    super::restore::release_own_snapshot(state, key);
+    super::restore::delete_clone_snapshot(state, key);
 }
 
 /// Removes an environment and everything that belongs only to it.
 pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
     super::restore::forget_environment(state, key);
-    super::restore::release_own_snapshot(state, key);
+    super::restore::delete_clone_snapshot(state, key);
     super::git::forget_environment(state, key);
     let releases: Vec<_> = state
         .releases

@@ -1,7 +1,9 @@
 //! Places, withdraws, stops and removes frontends.
 //!
 //! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
-//! incarnation counts the frontends that were placed in it.
+//! incarnation counts the frontends that were placed in it. A revision is the log index of an
+//! object's last change. A singleton is a service whose old frontend must have stopped before its
+//! replacement starts.
 
 use fleet_wire::Wire;
 
@@ -113,9 +115,10 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
 /// Returns the frontend for a placement, or `None` if the placement is stale.
 fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
     let loaded: &Loaded = state.loaded.get(&placement.loaded)?;
-    let wanted = loaded.desired.get(&placement.service).copied().unwrap_or(0);
-    let fresh = loaded.revision == placement.expected_revision && loaded.status.wants_frontends();
-    let in_range = (1..=wanted).contains(&placement.slot);
+    let desired_count = loaded.desired.get(&placement.service).copied().unwrap_or(0);
+    let is_current =
+        loaded.revision == placement.expected_revision && loaded.status.wants_frontends();
+    let in_range = (1..=desired_count).contains(&placement.slot);
     let restarted = loaded.restarts.get(&placement.service);
     let being_replaced = |frontend: &Frontend| {
         let node = state.nodes.get(&frontend.node);
@@ -125,16 +128,17 @@ fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
     };
     // Check the node again, because it may have been lost since the plan. A frontend placed on it
     // would never be marked as lost, and would block its slot permanently.
-    let admits = placement::admits(state, &placement.loaded, &placement.service, placement.node);
+    let node_admits_it =
+        placement::admits(state, &placement.loaded, &placement.service, placement.node);
     let occupied = state
         .group(&placement.loaded, &placement.service)
         .into_iter()
         .flat_map(|group| group.in_slot(placement.slot))
         .filter_map(|id| state.frontends.get(&id))
         .any(|frontend| frontend.holds_slot() && !being_replaced(frontend));
-    let blocked =
+    let singleton_still_runs =
         placement::singleton_is_live(state, &placement.loaded, &placement.service, placement.slot);
-    if !fresh || !in_range || occupied || blocked || !admits {
+    if !is_current || !in_range || occupied || singleton_still_runs || !node_admits_it {
         return None;
     }
     let slot = loaded
@@ -171,8 +175,8 @@ pub(super) fn relocate(
     };
     let frontend = current.filter(movable).cloned();
     let interval = state.balance.interval();
-    let due = state.balance.not_before <= state.now;
-    let (Some(frontend), Some(interval), true) = (frontend, interval, due) else {
+    let may_move_now = state.balance.not_before <= state.now;
+    let (Some(frontend), Some(interval), true) = (frontend, interval, may_move_now) else {
         return Err(Rejection::stale("the frontend that was to move"));
     };
     state.balance.moving = Some(id);

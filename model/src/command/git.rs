@@ -1,4 +1,5 @@
-//! Changes of an app's branches, trackers and remote.
+//! Changes an app's Git branches, its remote, and its trackers (the environments that follow a
+//! branch).
 
 mod start;
 
@@ -42,7 +43,7 @@ pub enum GitChange {
     RotateKey,
     #[wire(8)]
     RotateSecret,
-    /// Moves a branch if its tip is still `expected`. Without `push`, deletes it.
+    /// Moves a branch if its tip is still `expected`. If `push` is `None`, deletes the branch.
     #[wire(9)]
     Update {
         #[wire(1)]
@@ -60,6 +61,7 @@ pub enum GitChange {
     Fetched {
         #[wire(1)]
         branch: BranchName,
+        /// The branch's `fetch_request` when the fetch began.
         #[wire(2)]
         request: u64,
         #[wire(flatten, with = fetch_result)]
@@ -146,7 +148,7 @@ pub(super) fn change(
             start::start(edit.state, &key, &mut edit.repository)?;
         }
     }
-    evict(&mut edit.repository);
+    evict_oldest_untracked_branch(&mut edit.repository);
     edit.state.repositories.insert(app.clone(), edit.repository);
     Ok(Detail::Done)
 }
@@ -154,13 +156,13 @@ pub(super) fn change(
 pub(super) fn forget_environment(state: &mut State, key: &EnvironmentKey) {
     if let Some(repository) = state.repositories.get_mut(&key.app) {
         repository.trackers.remove(&key.name);
-        evict(repository);
+        evict_oldest_untracked_branch(repository);
     }
 }
 
 /// Removes the oldest untracked branch if there are too many. One is enough, because a command adds
 /// at most one.
-fn evict(repository: &mut Repository) {
+fn evict_oldest_untracked_branch(repository: &mut Repository) {
     let oldest = repository
         .untracked()
         .min_by_key(|(_, branch)| branch.revision);
@@ -317,8 +319,9 @@ impl Edit<'_> {
         }
     }
 
-    /// The newest push that succeeded becomes `last_built`. Older ones are dropped even if their builds
-    /// still run, so they can never be deployed after it.
+    /// Removes the pending pushes whose builds have ended. The newest push that succeeded becomes
+    /// `last_built`. Older pushes are dropped even if their builds still run, so they can never be
+    /// deployed after the newer one.
     fn settle(&mut self, name: &BranchName) -> Result<(), Rejection> {
         let stale = || Rejection::stale(format_args!("branch {name}"));
         let branch = self.repository.branches.get_mut(name).ok_or_else(stale)?;

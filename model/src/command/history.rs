@@ -20,12 +20,12 @@ use crate::{
 impl CachedResponse {
     /// Returns the response to a later request with the same id. The fingerprints (hashes of the
     /// requests) must match; if either is missing, the request counts as a retry.
-    pub(super) fn repeat(
+    pub(super) fn response_to_retry(
         &self,
         fingerprint: Option<RequestFingerprint>,
     ) -> Result<Outcome, Rejection> {
         match (self.fingerprint, fingerprint) {
-            (Some(first), Some(now)) if first != now => {
+            (Some(first), Some(current)) if first != current => {
                 let message = format!(
                     "the request id was already used for a different request (log index {})",
                     self.index
@@ -39,7 +39,7 @@ impl CachedResponse {
 }
 
 impl State {
-    pub(super) fn remember(
+    pub(super) fn cache_response(
         &mut self,
         request: RequestId,
         fingerprint: Option<RequestFingerprint>,

@@ -80,8 +80,8 @@ fn resolve_release(
     let environment = reference::environment(state, key)?;
     if name.is_empty() {
         let releases = state.releases.values().filter(|r| r.environment == *key);
-        let built = releases.filter(|release| release.build.is_some());
-        return match built.max_by_key(|release| release.id.index()) {
+        let with_build = releases.filter(|release| release.build.is_some());
+        return match with_build.max_by_key(|release| release.id.index()) {
             Some(newest)
                 if environment.active.is_none() && environment.previous == Previous::Never =>
             {
@@ -100,7 +100,8 @@ fn resolve_release(
     }
 }
 
-/// Adds a pending job. If its release is running, a failure changes nothing.
+/// Adds a pending job. If its release is running, an error leaves the state unchanged. Otherwise,
+/// resources may have been created before the error.
 pub(super) fn create(
     state: &mut State,
     mut spec: JobSpec,
@@ -208,7 +209,8 @@ fn stop_process(state: &mut State, id: FrontendId, actor: &Arc<str>) -> Result<D
     Ok(Detail::Done)
 }
 
-/// A job that has not started ends at once. Any other ends when its worker reports the exit.
+/// A job that has not started ends at once. A job that has started ends when its worker reports the
+/// exit.
 pub(super) fn stop(state: &mut State, id: FrontendId, reason: &str) {
     let Some(mut job) = active(state, id).filter(|job| job.stop_reason.is_none()) else {
         return;

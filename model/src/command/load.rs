@@ -1,8 +1,11 @@
 //! Loads and unloads releases. A loaded release runs frontends in an environment, whether or not it
 //! receives traffic.
 //!
-//! `expected_revision` is the revision on which the sender based a command. If it has changed, the
-//! command is rejected as stale.
+//! `expected_revision` is the revision (log index of the last change) on which the sender based a
+//! command. If it has changed, the command is rejected as stale.
+//!
+//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
+//! Commands must then have exactly the same results as in that version.
 
 use std::sync::Arc;
 
@@ -11,7 +14,7 @@ use fleet_wire::Wire;
 use super::{
     Code, Detail, Rejection, balancer, base,
     checks::{refuse_if_destroying, refuse_if_protected, refuse_if_rolling},
-    prepare::{first_counts, prepare, release_of, without_failures},
+    prepare::{initial_counts, prepare, release_of, without_failures},
     rollout,
     status::{change_status, set_status, touch},
 };
@@ -67,8 +70,8 @@ pub(super) fn load(
     };
     super::resource::declare(state, key, &loaded)?;
     let name = loaded.name.clone();
-    let fresh = Loaded {
-        desired: first_counts(state, &loaded, &environment),
+    let loading = Loaded {
+        desired: initial_counts(state, &loaded, &environment),
         status: LoadedStatus::Loading,
         slots: without_failures(&loaded.slots),
         failures: 0,
@@ -77,7 +80,7 @@ pub(super) fn load(
         revision: state.index,
         ..loaded
     };
-    state.loaded.insert(loaded_key.clone(), fresh);
+    state.loaded.insert(loaded_key.clone(), loading);
     super::release_command::start(state, &loaded_key, actor)?;
     balancer::assign_ports(state, key)?;
     touch(state, key);
@@ -186,7 +189,7 @@ pub(super) fn unload(
     let loaded = loaded.ok_or_else(|| Rejection::stale("the release"))?;
     let (name, build) = (loaded.name.clone(), loaded.build.clone());
     // Stop basing new releases on this build. Otherwise the next change of a variable would deploy
-    // code that was only tried out.
+    // code that the user loaded only to test it.
     base::remove_build(state, key, &build);
     let label = state.stored_label(&loaded_key.release, &name);
     let message = format!("release {label} is being unloaded from {}", key.name);
@@ -211,13 +214,13 @@ pub(super) fn settle(
         .ok_or_else(|| Rejection::stale(format_args!("release {}", key.release)))?;
     let (name, from) = (loaded.name.clone(), loaded.status.clone());
     let environment = &key.environment;
-    let due = match verdict {
+    let is_expected = match verdict {
         LoadResult::Running | LoadResult::Failed { .. } => from == LoadedStatus::Loading,
         LoadResult::Gone => {
             from == LoadedStatus::Unloading && state.frontends_of(key).next().is_none()
         }
     };
-    if !due {
+    if !is_expected {
         return Err(Rejection::stale(format_args!("release {name}")));
     }
     let label = state.stored_label(&key.release, &name);

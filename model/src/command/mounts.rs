@@ -1,5 +1,5 @@
-//! Checks that the cluster can provide the mounts of a release, and creates its volumes with their
-//! first users.
+//! Checks that the cluster can provide the mounts of a release, and creates each volume when the
+//! first frontend or job that mounts it is placed.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ pub(super) fn check(
             );
             return Err(Rejection::new(Code::Unsupported, message));
         }
-        refuse_if_apart(state, key, name, service)?;
+        refuse_if_volumes_on_different_nodes(state, key, name, service)?;
     }
     let volumes = manifest.services.values().flat_map(Service::volumes);
     let mut names: BTreeSet<&str> = volumes.map(|(name, _)| name).collect();
@@ -57,30 +57,30 @@ pub(super) fn check(
 }
 
 /// Rejects a service that would have to run on two nodes at once.
-fn refuse_if_apart(
+fn refuse_if_volumes_on_different_nodes(
     state: &State,
     key: &EnvironmentKey,
     name: &ServiceName,
     service: &Service,
 ) -> Result<(), Rejection> {
-    let tied = service.volumes();
-    let tied = tied.filter(|(name, kind)| ties_to_node(state, key, name, *kind));
-    let mut volumes = tied.filter_map(|(name, _)| state.named_volume(key, name));
+    let node_bound = service.volumes();
+    let node_bound = node_bound.filter(|(name, kind)| ties_to_node(state, key, name, *kind));
+    let mut volumes = node_bound.filter_map(|(name, _)| state.named_volume(key, name));
     let Some(first) = volumes.next() else {
         return Ok(());
     };
     let Some(other) = volumes.find(|volume| volume.node != first.node) else {
         return Ok(());
     };
-    let place = |volume: &Volume| format!("{} on node {}", volume.name, volume.node_name);
-    let (first, other) = (place(first), place(other));
+    let describe = |volume: &Volume| format!("{} on node {}", volume.name, volume.node_name);
+    let (first, other) = (describe(first), describe(other));
     let message = format!("service {name} cannot use both volume {first} and volume {other}");
     let hint = "volumes stay on their node; to move one, restore a snapshot (docs/data.md)";
     Err(Rejection::new(Code::InvalidValue, message).hint(hint))
 }
 
-/// Creates the missing volumes of a frontend or job that is placed on `node`, and has the
-/// shared ones exported.
+/// Creates the missing volumes of a frontend or job that is placed on `node`, and marks the shared
+/// ones for export with NFS.
 pub(super) fn attach(
     state: &mut State,
     key: &EnvironmentKey,
@@ -110,13 +110,14 @@ fn create(
     state: &mut State,
     key: &EnvironmentKey,
     (name, kind): (&str, Kind),
-    user: NodeId,
+    client_node: NodeId,
 ) -> VolumeId {
-    let serves = |node: &Node| node.supports(NFS_SERVER_CAPABILITY);
-    let node = match kind == Kind::Shared && !state.nodes.get(&user).is_some_and(serves) {
-        true => nfs_server(state).map_or(user, |server| server.id),
-        false => user,
-    };
+    let has_nfs_server = |node: &Node| node.supports(NFS_SERVER_CAPABILITY);
+    let node =
+        match kind == Kind::Shared && !state.nodes.get(&client_node).is_some_and(has_nfs_server) {
+            true => nfs_server(state).map_or(client_node, |server| server.id),
+            false => client_node,
+        };
     let id = state.create_volume(key, name, kind);
     state.bind_volume(id, node);
     let node = state.nodes.get(&node).map_or("", |node| &node.name);

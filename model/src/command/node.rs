@@ -112,7 +112,7 @@ pub(super) fn register(
         revision: state.index,
     };
     state.nodes.insert(id, node);
-    state.settle_balance();
+    state.postpone_rebalancing();
     Ok(Detail::Node(id))
 }
 
@@ -134,7 +134,8 @@ fn validate(requested: &Registration) -> Result<(), Rejection> {
 /// Changes a worker's lease. The frontends of a lost worker are marked as lost.
 ///
 /// A delayed command is rejected because the node's revision is no longer `expected_revision`: the
-/// worker may have become ready since, and have been allowed to keep its singletons running.
+/// worker may have become ready since. It may then have been allowed to keep running its singletons
+/// (frontends that must never overlap with their replacement).
 pub(super) fn mark(
     state: &mut State,
     id: NodeId,
@@ -158,7 +159,7 @@ pub(super) fn mark(
         count_flap(node, from, now);
     }
     if to == Lease::Ready && from != Lease::Suspect {
-        state.settle_balance();
+        state.postpone_rebalancing();
     }
     if to == Lease::Lost {
         let ids: Vec<_> = state.frontends_on(id).map(|frontend| frontend.id).collect();

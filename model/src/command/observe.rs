@@ -32,7 +32,7 @@ impl Report {
 }
 
 /// Applies a worker's reports. Reports about frontends that are not assigned to the node are
-/// ignored; the session sends the worker its current assignments.
+/// ignored; the leader sends the worker its current assignments anyway.
 pub(super) fn observe(
     state: &mut State,
     node: NodeId,
@@ -138,7 +138,8 @@ fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
         }
         (Phase::Failed, Desired::Stop) => format!("{name} ended while being stopped"),
         (Phase::Failed, _) => format!("{name} failed: {reason}"),
-        // For example, a singleton whose lease was not confirmed.
+        // For example, a worker stops a singleton when the leader no longer confirms its
+        // heartbeats.
         (Phase::Stopped, Desired::Run) if !reason.is_empty() => {
             format!("{name} was stopped by its worker: {reason}")
         }
@@ -170,7 +171,7 @@ fn is_being_promoted(state: &State, frontend: &Frontend) -> bool {
 
 fn record_failure(state: &mut State, before: &Frontend, after: &Frontend) {
     let now = state.now;
-    let stable =
+    let was_stable =
         before.observed.phase == Phase::Healthy && now.since(before.observed.since) >= STABLE_AFTER;
     let Some(loaded) = state.loaded.get_mut(&after.loaded) else {
         return;
@@ -180,7 +181,11 @@ fn record_failure(state: &mut State, before: &Frontend, after: &Frontend) {
         .entry((after.service.clone(), after.slot))
         .or_default();
     let before = slot.failures;
-    slot.failures = if stable { 1 } else { before.saturating_add(1) };
+    slot.failures = if was_stable {
+        1
+    } else {
+        before.saturating_add(1)
+    };
     loaded.failures = loaded.failures.saturating_sub(before) + slot.failures;
     let reason = &after.observed.reason;
     slot.last_failure = Some(Failure {

@@ -2,8 +2,8 @@
 //!
 //! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod. Its
 //! incarnation counts the frontends that were placed in it. The format level is the version of the
-//! stored format and of the rules for applying commands. Level 1 (`!has_format_level_2()`) must behave exactly
-//! like fleet 0.1.0.
+//! stored format and of the rules for applying commands. Level 1 (`!has_format_level_2()`) must
+//! behave exactly like fleet 0.1.0.
 
 use std::sync::Arc;
 
@@ -94,7 +94,7 @@ pub(super) fn prepare(
     Ok(Loaded {
         release: id.clone(),
         build: build.id.clone(),
-        name: free_name(state, &environment.key, &build.name),
+        name: unused_name(state, &environment.key, &build.name),
         status: LoadedStatus::Loading,
         loaded: state.now,
         updated: state.now,
@@ -199,10 +199,10 @@ fn check_gpus(
             Rejection::new(Code::Unsupported, message).hint("give it a Dockerfile or an image")
         );
     }
-    let most = state.nodes.values().map(Node::gpus).max().unwrap_or(0);
-    if most < gpus {
+    let max_gpus = state.nodes.values().map(Node::gpus).max().unwrap_or(0);
+    if max_gpus < gpus {
         let message =
-            format!("service {service} has gpu: {gpus}, but no node has more than {most}");
+            format!("service {service} has gpu: {gpus}, but no node has more than {max_gpus}");
         return Err(Rejection::new(Code::Unsupported, message)
             .hint("add a worker with GPUs; fleet node describe shows them (docs/containers.md)"));
     }
@@ -211,11 +211,11 @@ fn check_gpus(
 
 /// Returns the build's name, such as `8ef9d2f`. If this environment already uses it, returns the
 /// first free one of `8ef9d2f-2`, `8ef9d2f-3` and so on.
-fn free_name(state: &State, key: &EnvironmentKey, build: &str) -> String {
-    let taken = |name: &str| state.loaded_in(key).any(|(_, loaded)| loaded.name == name);
+fn unused_name(state: &State, key: &EnvironmentKey, build: &str) -> String {
+    let is_in_use = |name: &str| state.loaded_in(key).any(|(_, loaded)| loaded.name == name);
     std::iter::once(build.to_owned())
         .chain((2_u32..).map(|number| format!("{build}-{number}")))
-        .find(|name| !taken(name))
+        .find(|name| !is_in_use(name))
         .unwrap_or_else(|| build.to_owned())
 }
 
@@ -233,7 +233,7 @@ pub(super) fn without_failures(slots: &Slots) -> Slots {
 }
 
 /// Returns the initial counts of a release.
-pub(super) fn first_counts(
+pub(super) fn initial_counts(
     state: &State,
     loaded: &Loaded,
     environment: &Environment,

@@ -3,6 +3,9 @@
 //! The guard period is the time after a rolling update in which a failure still causes a rollback.
 //! Standby frontends are those of the old release that keep running without traffic, for a fast
 //! rollback.
+//!
+//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
+//! Commands must then have exactly the same results as in that version.
 
 mod reverse;
 mod steps;
@@ -19,7 +22,7 @@ use super::{
     Code, Detail, Rejection,
     checks::{refuse_if_destroying, refuse_if_rolling},
     domain::refuse_if_taken,
-    prepare::{first_counts, prepare, release_of, without_failures},
+    prepare::{initial_counts, prepare, release_of, without_failures},
     release,
     rollout::begin,
     status::touch,
@@ -187,8 +190,8 @@ fn start(
             release: release.clone(),
         })
     });
-    let first = first_counts(state, &loaded, environment);
-    let targets = targets(&loaded, outgoing, &environment.settings, &first);
+    let initial = initial_counts(state, &loaded, environment);
+    let targets = targets(&loaded, outgoing, &environment.settings, &initial);
     if let Some(outgoing) = outgoing {
         refuse_if_stuck(&loaded, &targets, outgoing)?;
     }
@@ -216,7 +219,7 @@ fn start(
     // A rollback does not repeat the release command: the schema may be newer than its code.
     let is_new = previous_counts.is_none() && !roll.known_good;
     let name = loaded.name.clone();
-    let fresh = Loaded {
+    let activating = Loaded {
         desired: previous_counts.unwrap_or_else(zeros),
         status: LoadedStatus::Activating,
         slots: without_failures(&loaded.slots),
@@ -227,7 +230,7 @@ fn start(
         revision: state.index,
         ..loaded
     };
-    state.loaded.insert(incoming.clone(), fresh);
+    state.loaded.insert(incoming.clone(), activating);
     if is_new {
         super::release_command::start(state, &incoming, actor)?;
     }
@@ -274,10 +277,10 @@ fn inherited_history(
     let mut scaling = loaded.scaling.clone();
     for (service, history) in outgoing.into_iter().flat_map(|outgoing| &outgoing.scaling) {
         if loaded.manifest.services.contains_key(service) {
-            let own = scaling.entry(service.clone()).or_default();
-            own.grew = own.grew.max(history.grew);
-            own.shrank = own.shrank.max(history.shrank);
-            own.manually_set_at = own.manually_set_at.max(history.manually_set_at);
+            let inherited = scaling.entry(service.clone()).or_default();
+            inherited.grew = inherited.grew.max(history.grew);
+            inherited.shrank = inherited.shrank.max(history.shrank);
+            inherited.manually_set_at = inherited.manually_set_at.max(history.manually_set_at);
         }
     }
     scaling
@@ -328,17 +331,17 @@ fn refuse_if_stuck(
     Ok(())
 }
 
-/// Returns the longest time that replacements may wait for frontends of the `ending` release to
-/// stop. It is added to the deadline. The `deployment` bounds are those of the incoming release,
+/// Returns the longest time that replacements may wait for the frontends of the release `stopping`
+/// to stop. It is added to the deadline. The `deployment` bounds are those of the incoming release,
 /// also in a rollback.
 fn max_stop_time(
     incoming: &Loaded,
     targets: &OrdMap<ServiceName, u32>,
-    ending: Option<&Loaded>,
+    stopping: Option<&Loaded>,
     settings: &Settings,
 ) -> Millis {
     let service_stop_time = |(name, count): (&ServiceName, &u32)| {
-        let old = ending?.manifest.services.get(name)?;
+        let old = stopping?.manifest.services.get(name)?;
         let deployment = incoming.manifest.services.get(name)?.deployment;
         let drain = old.drain.unwrap_or(settings.drain);
         let time_per_round = drain.0.saturating_add(old.termination_grace.0);

@@ -1,5 +1,5 @@
-//! Starts a new Raft log, with a higher log epoch: restores a backup, or recovers from the last
-//! control node.
+//! Starts a new Raft log, with a higher log epoch (the number of restores and recoveries so far):
+//! restores a backup, or recovers from the last control node.
 //!
 //! Either command is the first of its log. It removes the former control nodes, because they may
 //! have continued the old log, which must not mix with the new one.
@@ -79,7 +79,8 @@ pub struct Recovered {
 }
 
 /// A recovery advances these counters by this amount: log indexes (the source of node, build and
-/// release ids), frontend ids, incarnations, route versions and event numbers.
+/// release ids), frontend ids, incarnations (the count of frontends placed in one position of a
+/// service), route versions and event numbers.
 ///
 /// The lost nodes may have assigned numbers that the survivor never received, and a worker must not
 /// see them reused. The gap covers almost three hours at 100 commands per second.
@@ -93,7 +94,7 @@ pub(super) fn restore(state: &mut State, restored: Restored) -> Result<Detail, R
         first_node,
         artefacts,
     } = restored;
-    refuse_if_begun(state, log_epoch)?;
+    refuse_if_epoch_has_begun(state, log_epoch)?;
     let origin = Origin {
         cluster: std::mem::replace(&mut state.cluster.id, id),
         index: state.index,
@@ -127,7 +128,7 @@ pub(super) fn restore(state: &mut State, restored: Restored) -> Result<Detail, R
     for digest in &artefacts {
         build::record_copy(state, digest, first_node)?;
     }
-    lose_artefacts(state);
+    fail_builds_without_replicas(state);
     build::complete_all(state);
     Ok(Detail::Node(first_node))
 }
@@ -141,7 +142,7 @@ pub(super) fn recover(
         log_epoch,
         survivor,
     } = *recovered;
-    refuse_if_begun(state, log_epoch)?;
+    refuse_if_epoch_has_begun(state, log_epoch)?;
     let Some(node) = state.nodes.get(&survivor) else {
         return Err(unknown_node(survivor));
     };
@@ -176,7 +177,7 @@ pub(super) fn recover(
     );
     super::job::cancel_pending(state);
     node::forget(state, &others);
-    lose_artefacts(state);
+    fail_builds_without_replicas(state);
     build::complete_all(state);
     Ok(Detail::Node(survivor))
 }
@@ -189,11 +190,11 @@ fn advance_counters(state: &mut State) {
     let loaded: Vec<_> = state.loaded.keys().cloned().collect();
     for key in &loaded {
         if let Some(loaded) = state.loaded.get_mut(key) {
-            let slots = loaded.slots.iter().map(|(place, slot)| {
+            let slots = loaded.slots.iter().map(|(slot_key, slot)| {
                 let incarnation = slot.incarnation + RECOVERY_ID_GAP;
                 let slot = slot.clone();
                 (
-                    place.clone(),
+                    slot_key.clone(),
                     Slot {
                         incarnation,
                         ..slot
@@ -206,7 +207,7 @@ fn advance_counters(state: &mut State) {
 }
 
 /// Rejects an epoch that has already begun, for example when the command is repeated after a crash.
-fn refuse_if_begun(state: &State, log_epoch: u64) -> Result<(), Rejection> {
+fn refuse_if_epoch_has_begun(state: &State, log_epoch: u64) -> Result<(), Rejection> {
     if state.cluster.id.is_empty() {
         return Err(Rejection::new(
             Code::NotInitialised,
@@ -220,7 +221,7 @@ fn refuse_if_begun(state: &State, log_epoch: u64) -> Result<(), Rejection> {
 }
 
 /// Marks builds without a replica as failed. An upload of the same content restores them.
-fn lose_artefacts(state: &mut State) {
+fn fail_builds_without_replicas(state: &mut State) {
     let (now, index) = (state.now, state.index);
     let lost: Vec<_> = state
         .builds

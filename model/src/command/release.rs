@@ -1,4 +1,7 @@
 //! Creates, copies and deletes releases.
+//!
+//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
+//! Commands must then have exactly the same results as in that version.
 
 use std::sync::Arc;
 
@@ -158,14 +161,14 @@ pub(super) fn delete_old(state: &mut State, key: &EnvironmentKey) {
         releases.sort();
         let surplus = releases.len().saturating_sub(KEPT_RELEASES);
         for (_, _, release) in releases.into_iter().take(surplus) {
-            if !referenced(state, key, &release) {
+            if !is_in_use(state, key, &release) {
                 state.releases.remove(&release);
             }
         }
     }
 }
 
-fn referenced(state: &State, key: &EnvironmentKey, release: &ReleaseId) -> bool {
+fn is_in_use(state: &State, key: &EnvironmentKey, release: &ReleaseId) -> bool {
     let by_environment = state.environments.get(key).is_some_and(|environment| {
         environment.active.as_ref() == Some(release)
             || environment.newest_release.as_ref() == Some(release)

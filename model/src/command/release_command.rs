@@ -1,4 +1,5 @@
-//! Runs the `release` command of a manifest as a job, before the first frontend of a release starts.
+//! Runs the `release` command of a manifest as a job, before the first frontend of a release
+//! starts.
 
 use std::sync::Arc;
 
@@ -10,8 +11,9 @@ use crate::{
     job::{Job, JobOptions, JobSpec, Origin},
 };
 
-/// Call it after the release has been added to the loaded ones. It is refused while the command of
-/// an earlier attempt is active, so that two migrations never run at the same time.
+/// Starts the release command, if the manifest has one. The release must already be in
+/// `state.loaded`. Returns an error while an earlier release command still runs, so that two
+/// migrations never run at the same time.
 pub(super) fn start(state: &mut State, key: &LoadedKey, actor: &Arc<str>) -> Result<(), Rejection> {
     let Some(loaded) = state.loaded.get(key) else {
         return Ok(());

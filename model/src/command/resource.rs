@@ -38,7 +38,8 @@ pub enum ResourceCommand {
         #[wire(2)]
         expected_revision: u64,
     },
-    /// From the planner: takes a process off a lost or draining node that does not have its data.
+    /// From the planner: moves a process away from a lost or draining node, unless the resource's
+    /// data is on that node.
     #[wire(4)]
     Evict { expected_revision: u64 },
     #[wire(5)]
@@ -55,7 +56,7 @@ pub(super) fn apply(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let stale = || Rejection::stale(format_args!("resource {}", key.name));
-    let planned = |state: &State, revision: u64| {
+    let resource_at_revision = |state: &State, revision: u64| {
         let resource = state.resources.get(key);
         resource.filter(|r| r.revision == revision).cloned()
     };
@@ -74,12 +75,14 @@ pub(super) fn apply(
         ResourceCommand::Place {
             node,
             expected_revision,
-        } => planned(state, expected_revision)
+        } => resource_at_revision(state, expected_revision)
             .and_then(|resource| process::place(state, resource, node))
             .ok_or_else(stale)?,
-        ResourceCommand::Evict { expected_revision } => planned(state, expected_revision)
-            .and_then(|resource| process::evict(state, &resource))
-            .ok_or_else(stale)?,
+        ResourceCommand::Evict { expected_revision } => {
+            resource_at_revision(state, expected_revision)
+                .and_then(|resource| process::evict(state, &resource))
+                .ok_or_else(stale)?
+        }
         ResourceCommand::Restart => restart(state, key, actor)?,
         ResourceCommand::Destroy { force } => destroy(state, key, force, actor)?,
     }
@@ -135,10 +138,10 @@ fn reset(state: &mut State, key: &ResourceKey, volume: Option<VolumeId>) {
     if let Some(volume) = old.volume {
         state.discard_volume(volume);
     }
-    let bound = volume.and_then(|id| state.volumes.get(&id)?.node);
+    let volume_node = volume.and_then(|id| state.volumes.get(&id)?.node);
     let resource = Resource {
         volume,
-        has_served: bound.is_some(),
+        has_served: volume_node.is_some(),
         fallback: None,
         ..old
     };
@@ -147,7 +150,7 @@ fn reset(state: &mut State, key: &ResourceKey, volume: Option<VolumeId>) {
 }
 
 /// Starts a resource again without its data.
-fn empty(state: &mut State, key: &ResourceKey) {
+fn restart_without_data(state: &mut State, key: &ResourceKey) {
     let resource = state.resources.get(key);
     let keeps_data = resource.is_some_and(|r| r.definition.keeps_data());
     let volume = keeps_data.then(|| new_volume(state, key));
@@ -188,7 +191,7 @@ fn destroy(
         }
         Some(_) if force => {
             record_as(state, &resource, actor, "is replaced by an empty instance");
-            empty(state, key);
+            restart_without_data(state, key);
         }
         Some(user) => {
             let message = format!("{user} uses resource {name}");

@@ -1,4 +1,5 @@
-//! Begins, advances and ends restores.
+//! Begins, advances and ends restores. A restore loads items, each of which is the data of one
+//! resource or volume in a snapshot. The stage of an item is its progress.
 
 mod node;
 mod stage;
@@ -64,9 +65,9 @@ pub(super) fn verify(state: &mut State, snapshot: &Snapshot) -> Result<(), Rejec
     begin(state, key, Purpose::Verify, items, Vec::new(), &actor).map(drop)
 }
 
-/// Deletes the snapshot that was taken for a clone, whose restore must have ended. If another
-/// restore reads it, it becomes an ordinary snapshot.
-pub(super) fn release_own_snapshot(state: &mut State, clone: &EnvironmentKey) {
+/// Deletes the snapshot that was taken for a clone. The clone's restore must have ended. If another
+/// restore reads the snapshot, it is kept as an ordinary snapshot.
+pub(super) fn delete_clone_snapshot(state: &mut State, clone: &EnvironmentKey) {
     let environment = state.environments.get_mut(clone);
     let id = environment.and_then(|e| e.cloning.as_mut()?.own_snapshot.take());
     let Some(snapshot) = id.and_then(|id| state.snapshots.get(&id)).cloned() else {
@@ -78,7 +79,7 @@ pub(super) fn release_own_snapshot(state: &mut State, clone: &EnvironmentKey) {
     }
 }
 
-/// The current item has been loaded.
+/// Records that the current item has been loaded, and continues with the next.
 pub(super) fn item_loaded(state: &mut State, id: RestoreId) {
     change_current(state, id, |state, restore, item| {
         let loaded = stage::keep(state, &restore.environment, item);

@@ -1,4 +1,7 @@
 //! Activation and deactivation: one log entry changes the active release.
+//!
+//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
+//! Commands must then have exactly the same results as in that version.
 
 use std::sync::Arc;
 
@@ -56,13 +59,13 @@ pub(super) fn activate(
     state: &mut State,
     key: &EnvironmentKey,
     requested: &str,
-    now: bool,
+    skip_warm_up: bool,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?.clone();
     refuse_if_destroying(&environment)?;
     let incoming = reference::loaded(state, &environment, requested)?;
-    if let Some(detail) = join_or_replace(state, &incoming, now)? {
+    if let Some(detail) = join_or_replace(state, &incoming, skip_warm_up)? {
         return Ok(detail);
     }
     refuse_if_rolling(state, key)?;
@@ -76,7 +79,7 @@ pub(super) fn activate(
     let name = loaded.name.clone();
     let outgoing = environment.active.clone();
     let before = loaded.desired.clone();
-    if !now {
+    if !skip_warm_up {
         warm_up(state, &incoming, outgoing.as_ref());
     }
     let id = begin(
@@ -94,7 +97,7 @@ pub(super) fn activate(
     state.record(Kind::Rollout, actor, Some(key), name.clone(), message);
     // If all frontends of the release are healthy, traffic switches in this log entry. If it is
     // still loading, the activation continues in `loading_ended`.
-    if !loading && (now || warm_up::of(state, &incoming).is_warm()) {
+    if !loading && (skip_warm_up || warm_up::of(state, &incoming).is_warm()) {
         switch(state, key)?;
     } else if !loading {
         change_status(state, &incoming, LoadedStatus::Activating)?;
@@ -108,11 +111,11 @@ pub(super) fn activate(
 
 /// Handles an activation that is still in progress. A request for the same release joins it. A
 /// request for its outgoing release replaces it, so that switching back is never refused. Returns
-/// the result if nothing is left to do.
+/// the result of the command, or `None` if the caller must begin a new activation.
 fn join_or_replace(
     state: &mut State,
     incoming: &LoadedKey,
-    now: bool,
+    skip_warm_up: bool,
 ) -> Result<Option<Detail>, Rejection> {
     let (key, release) = (&incoming.environment, incoming.release.clone());
     let earlier = state
@@ -126,7 +129,7 @@ fn join_or_replace(
     };
     let (name, status) = (loaded.name.clone(), loaded.status.clone());
     if earlier.incoming.as_ref() == Some(&release) {
-        if now && status == LoadedStatus::Activating {
+        if skip_warm_up && status == LoadedStatus::Activating {
             switch(state, key)?;
         }
         let (id, release) = (earlier.id, Some(release));
@@ -208,6 +211,7 @@ fn refuse_unless_ready(
     }
 }
 
+/// Scales the incoming release up so that it can take over the load of the outgoing one.
 fn warm_up(state: &mut State, incoming: &LoadedKey, outgoing: Option<&ReleaseId>) {
     let counts = warm_up::counts(state, incoming, outgoing);
     let index = state.index;

@@ -59,7 +59,7 @@ pub(super) fn scale(
     let before = environment.settings.scale.get(&service).copied();
     let bounds = loaded.bounds(&service, &environment.settings);
     let scaling = new_scaling(&scale, before.unwrap_or_default(), bounds)?;
-    let resized = before.map_or((None, None), |b| (b.cpu_millicores, b.memory_bytes))
+    let resources_changed = before.map_or((None, None), |b| (b.cpu_millicores, b.memory_bytes))
         != (scaling.cpu_millicores, scaling.memory_bytes);
     let (now, index) = (state.now, state.index);
     if let Some(environment) = state.environments.get_mut(key) {
@@ -89,7 +89,7 @@ pub(super) fn scale(
             }
         }
         // New resource limits take effect only in new processes.
-        if resized && loaded.desired.contains_key(&service) {
+        if resources_changed && loaded.desired.contains_key(&service) {
             loaded.restarts.insert(service.clone(), now);
         }
     }

@@ -142,22 +142,22 @@ fn apply(
             format!("autoscaling thresholds {down_percent}/{up_percent} % -> {down}/{up} %")
         }
         AutoscalingChange::Rates {
-            remove: less,
-            add_percent: more,
+            remove: new_remove,
+            add_percent: new_add_percent,
         } => {
-            if less == 0 || more == 0 || more > MAX_PERCENT {
+            if new_remove == 0 || new_add_percent == 0 || new_add_percent > MAX_PERCENT {
                 return refuse(
                     format!(
-                        "rates of {less} frontends and {more} % are invalid: the first \
+                        "rates of {new_remove} frontends and {new_add_percent} % are invalid: the first \
                          must be at least 1, the second 1 to {MAX_PERCENT}"
                     ),
                     "rates ENV REMOVE ADD",
                 );
             }
             let before = *step;
-            (step.remove, step.add_percent) = (less, more);
+            (step.remove, step.add_percent) = (new_remove, new_add_percent);
             format!(
-                "autoscaling rates -{}/+{} % -> -{less}/+{more} %",
+                "autoscaling rates -{}/+{} % -> -{new_remove}/+{new_add_percent} %",
                 before.remove, before.add_percent
             )
         }
@@ -177,7 +177,7 @@ fn apply(
             let before = std::mem::replace(policy, kind);
             format!("autoscaling policy {before} -> {kind}")
         }
-        AutoscalingChange::Targets(changes) => retarget(target, changes, &usage_hint)?,
+        AutoscalingChange::Targets(changes) => change_targets(target, changes, &usage_hint)?,
         AutoscalingChange::Cooldown(cooldown) => {
             if cooldown > MAX_COOLDOWN {
                 return refuse(
@@ -191,12 +191,12 @@ fn apply(
     })
 }
 
-/// More than ten times the request is probably a typo.
+/// More than ten times the requested CPU or memory is probably a typo.
 const MAX_PERCENT: u32 = 1000;
 /// A higher request rate or concurrency per frontend is probably a typo.
 const MAX_REQUESTS: u32 = 1_000_000;
 
-fn retarget(
+fn change_targets(
     target: &mut Target,
     requested: TargetsChange,
     usage_hint: &dyn Fn(&str) -> String,
@@ -291,15 +291,15 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
         None => loaded.desired.get(&service),
     };
     let rolling = rollout.is_some();
-    let possible = bounds.clamp(to) == to && loaded.status.wants_frontends();
-    if count != Some(&from) || to != from && !possible || to < from && rolling {
+    let is_allowed = bounds.clamp(to) == to && loaded.status.wants_frontends();
+    if count != Some(&from) || to != from && !is_allowed || to < from && rolling {
         return None;
     }
-    let (name, promoted) = (loaded.name.clone(), promotion.is_some());
-    if to != from && promoted {
-        grow_promotion(state, &key, &service, to - from);
+    let (name, is_in_promotion) = (loaded.name.clone(), promotion.is_some());
+    if to != from && is_in_promotion {
+        scale_up_promotion(state, &key, &service, to - from);
     } else if to != from {
-        grow_warming(state, &key, &service, to);
+        scale_up_incoming_release(state, &key, &service, to);
         let loaded = state.loaded.get_mut(&key)?;
         loaded.desired.insert(service.clone(), to);
         loaded.revision = index;
@@ -314,7 +314,7 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
 
 /// Raises the target counts of a promotion and of its rollback. The number of frontends that the
 /// promotion keeps healthy and waits for does not change ([`crate::rollout::AutoscaledCounts`]).
-fn grow_promotion(state: &mut State, key: &LoadedKey, service: &ServiceName, more: u32) {
+fn scale_up_promotion(state: &mut State, key: &LoadedKey, service: &ServiceName, increase: u32) {
     let index = state.index;
     let Some(rollout) = state.rollouts.get(&key.environment) else {
         return;
@@ -338,7 +338,7 @@ fn grow_promotion(state: &mut State, key: &LoadedKey, service: &ServiceName, mor
         let Some(count) = counts.get_mut(service) else {
             continue;
         };
-        let added = more.min(max.saturating_sub(*count));
+        let added = increase.min(max.saturating_sub(*count));
         *count += added;
         let autoscaled = autoscaled.entry(service.clone()).or_default();
         *autoscaled = autoscaled.saturating_add(added);
@@ -363,7 +363,7 @@ fn max_count(state: &State, key: &LoadedKey, service: &ServiceName) -> Option<u3
 
 /// Scales the incoming release of an activation up with the outgoing one, whose load it will take
 /// over.
-fn grow_warming(state: &mut State, key: &LoadedKey, service: &ServiceName, to: u32) {
+fn scale_up_incoming_release(state: &mut State, key: &LoadedKey, service: &ServiceName, to: u32) {
     let index = state.index;
     let incoming = state
         .rollouts

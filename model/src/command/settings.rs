@@ -103,7 +103,7 @@ pub(super) fn limits(
     for loaded_key in affected {
         clamp_desired(state, &loaded_key);
     }
-    clamp_targets(state, key);
+    clamp_promotion_counts(state, key);
     state.record(
         Kind::Scaling,
         actor,
@@ -135,7 +135,7 @@ fn clamp_desired(state: &mut State, key: &LoadedKey) {
 }
 
 /// Applies the new bounds to the counts of a promotion in progress.
-fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
+fn clamp_promotion_counts(state: &mut State, key: &EnvironmentKey) {
     let Some(settings) = state.environments.get(key).map(|e| e.settings.clone()) else {
         return;
     };
@@ -150,8 +150,8 @@ fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
     let Strategy::RollingUpdate(mut roll) = rollout.strategy.clone() else {
         return;
     };
-    let of = |key: Option<LoadedKey>| key.and_then(|key| state.loaded.get(&key));
-    if let Some(incoming) = of(rollout.incoming_key()) {
+    let loaded_of = |key: Option<LoadedKey>| key.and_then(|key| state.loaded.get(&key));
+    if let Some(incoming) = loaded_of(rollout.incoming_key()) {
         let targets = clamped(incoming, &settings, &roll.targets);
         roll.autoscaled.targets =
             autoscaled_part(&roll.autoscaled.targets, &roll.targets, &targets);
@@ -160,7 +160,7 @@ fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
             .incoming
             .map(|counts| clamped(incoming, &settings, &counts));
     }
-    if let Some(outgoing) = of(rollout.outgoing_key()) {
+    if let Some(outgoing) = loaded_of(rollout.outgoing_key()) {
         let counts = clamped(outgoing, &settings, &roll.outgoing);
         roll.autoscaled.outgoing =
             autoscaled_part(&roll.autoscaled.outgoing, &roll.outgoing, &counts);
@@ -180,12 +180,14 @@ fn autoscaled_part(
     before: &OrdMap<ServiceName, u32>,
     after: &OrdMap<ServiceName, u32>,
 ) -> OrdMap<ServiceName, u32> {
-    let of = |counts: &OrdMap<ServiceName, u32>, service: &ServiceName| {
+    let count_of = |counts: &OrdMap<ServiceName, u32>, service: &ServiceName| {
         counts.get(service).copied().unwrap_or(0)
     };
     let remaining = |(service, autoscaled): (&ServiceName, &u32)| {
-        let began = of(before, service).saturating_sub(*autoscaled);
-        let remaining = of(after, service).saturating_sub(began).min(*autoscaled);
+        let initial = count_of(before, service).saturating_sub(*autoscaled);
+        let remaining = count_of(after, service)
+            .saturating_sub(initial)
+            .min(*autoscaled);
         (service.clone(), remaining)
     };
     autoscaled.iter().map(remaining).collect()

@@ -1,4 +1,7 @@
 //! The commands of snapshots and restores.
+//!
+//! A snapshot has one part for each resource or volume. A final snapshot is taken before an
+//! environment is destroyed. A transfer is the copying of one part.
 
 pub(super) mod lifecycle;
 mod transfer;
@@ -46,7 +49,7 @@ pub enum SnapshotCommand {
         app: AppName,
         #[wire(2)]
         name: SnapshotName,
-        /// The snapshot must have no other parts.
+        /// If set, the command is rejected unless all parts of the snapshot are of this kind.
         #[wire(3)]
         kind: Option<SourceKind>,
     },
@@ -122,7 +125,7 @@ pub(super) fn apply(
         }
         SnapshotCommand::DestroyEnvironment(key) => {
             reference::environment(state, &key)?;
-            skip_final(state, &key);
+            skip_final_snapshot(state, &key);
             environment::destroy(state, &key, actor)?;
         }
         SnapshotCommand::DeleteApp(name) => {
@@ -130,7 +133,7 @@ pub(super) fn apply(
                 .environments_of(&name)
                 .map(|e| e.key.clone())
                 .collect();
-            keys.iter().for_each(|key| skip_final(state, key));
+            keys.iter().for_each(|key| skip_final_snapshot(state, key));
             app::delete(state, &name, actor)?;
         }
         SnapshotCommand::BeginDue(key, trigger) => {
@@ -257,7 +260,7 @@ fn set_schedule(
     Ok(())
 }
 
-fn skip_final(state: &mut State, key: &EnvironmentKey) {
+fn skip_final_snapshot(state: &mut State, key: &EnvironmentKey) {
     let history = lifecycle::history(state, key);
     (history.final_snapshot, history.failure) = (Some(FinalSnapshot::Done), None);
 }

@@ -135,7 +135,8 @@ fn fire(
     Ok(Detail::Done)
 }
 
-/// Whether a job exists for this scheduled time. A time can become due again after [`rewind`].
+/// Whether a job exists for this scheduled time. A time can become due again after
+/// [`rewind_cursors`].
 fn has_run(state: &State, key: &EnvironmentKey, name: &TimerName, time: Time) -> bool {
     state.jobs.all().any(|job| {
         matches!(job.spec.origin, Origin::Timer { scheduled, .. } if scheduled == Some(time))
@@ -240,7 +241,8 @@ fn record(state: &mut State, key: &EnvironmentKey, name: &TimerName, what: &str,
 }
 
 /// Updates the timers just before `incoming` becomes the active release. A timer with the same name
-/// and schedule continues, so a deploy neither repeats nor drops a run. The others start now.
+/// and schedule continues, so a deploy neither repeats nor drops a run. For a new or changed timer,
+/// the schedule starts at the current time.
 pub(super) fn activate(state: &mut State, incoming: &LoadedKey) {
     let key = &incoming.environment;
     let Some(loaded) = state.loaded.get(incoming) else {
@@ -269,7 +271,7 @@ pub(super) fn activate(state: &mut State, incoming: &LoadedKey) {
 
 /// Resets the cursors that are far in the future after the clock was set back. Otherwise a clock
 /// that was a month ahead would stop timers for a month.
-pub(super) fn rewind(state: &mut State) {
+pub(super) fn rewind_cursors(state: &mut State) {
     reset_cursors(state, |cursor, now| cursor.since(now) > MAX_PAUSE);
 }
 

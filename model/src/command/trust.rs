@@ -208,7 +208,7 @@ fn create_token(
     if requested.ttl.0 == 0 || requested.ttl > MAX_TOKEN_TTL {
         return invalid("a join token is valid for at most 168h".to_owned());
     }
-    forget_old_tokens(state);
+    remove_old_tokens(state);
     if state.trust.tokens.len() >= MAX_TOKENS {
         return Err(Rejection::new(
             Code::LimitReached,
@@ -236,7 +236,7 @@ fn create_token(
     Ok(Detail::Done)
 }
 
-fn forget_old_tokens(state: &mut State) {
+fn remove_old_tokens(state: &mut State) {
     let now = state.now;
     let old: Vec<_> = state
         .trust

@@ -50,17 +50,17 @@ pub(super) fn set(
     change: &VariableChange,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let fork = Fork::new(state, key, change)?;
+    let diff = VariableDiff::new(state, key, change)?;
     // Fleet 0.1.0 (format level 1) has no such limit, and log entries of that level must have the
     // same result on every version.
     if state.has_format_level_2() {
-        fork.check_size(key)?;
+        diff.check_size(key)?;
     }
-    let Fork {
+    let VariableDiff {
         base,
         before,
         after,
-    } = fork;
+    } = diff;
     let description = describe(&before, &after);
     let build = base
         .as_ref()
@@ -91,18 +91,18 @@ impl VariableChange {
     /// # Errors
     /// The new release would exceed the limit.
     pub fn check_size(&self, state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
-        Fork::new(state, key, self).map_or(Ok(()), |fork| fork.check_size(key))
+        VariableDiff::new(state, key, self).map_or(Ok(()), |diff| diff.check_size(key))
     }
 }
 
 /// The variables of a release before and after a valid change.
-struct Fork {
+struct VariableDiff {
     base: Option<ReleaseId>,
     before: Variables,
     after: Variables,
 }
 
-impl Fork {
+impl VariableDiff {
     fn new(
         state: &State,
         key: &EnvironmentKey,
@@ -117,13 +117,13 @@ impl Fork {
             base,
         } = change;
         check(change)?;
-        let forked = match base {
+        let base_id = match base {
             Some(base) => Some(reference::release(state, environment, base)?),
             None => environment.newest_release.clone(),
         };
-        let named = forked.as_ref().filter(|_| base.is_some());
-        let fork = named.and_then(|id| state.releases.get(id));
-        let before = fork.map_or(&environment.variables, |release| &release.variables);
+        let explicit_base = base_id.as_ref().filter(|_| base.is_some());
+        let base_release = explicit_base.and_then(|id| state.releases.get(id));
+        let before = base_release.map_or(&environment.variables, |release| &release.variables);
         let mut after = if *replace {
             Variables::new()
         } else {
@@ -144,7 +144,7 @@ impl Fork {
             ));
         }
         Ok(Self {
-            base: forked,
+            base: base_id,
             before: before.clone(),
             after,
         })

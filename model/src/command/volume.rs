@@ -92,8 +92,8 @@ fn destroy(
     Ok(())
 }
 
-/// Makes a [`Kind::Temporary`] volume the volume of its name. The previous one is discarded, and
-/// the planner replaces its frontends.
+/// Replaces a volume with the [`Kind::Temporary`] volume of the same name. The previous volume is
+/// discarded, and the planner replaces the frontends that mounted it.
 pub(super) fn adopt(state: &mut State, id: VolumeId, kind: Kind) {
     let Some(volume) = state.volumes.get(&id).cloned() else {
         return;
@@ -108,8 +108,9 @@ pub(super) fn adopt(state: &mut State, id: VolumeId, kind: Kind) {
     }
 }
 
-/// Users refer to a volume by name, so those on a lost node must stop too. When it returns, they
-/// would write to a directory that is about to be deleted.
+/// Stops the frontends and jobs that mount a volume. They refer to it by name, so those on a lost
+/// node must stop too. Otherwise, when the node returns, they would write to a directory that is
+/// about to be deleted.
 fn stop_users(state: &mut State, key: &EnvironmentKey, name: &str, what: &str) {
     let why = format!("volume {name} {what}");
     let frontends = frontends_using(state, key, name).filter(|f| f.desired < Desired::Stop);
@@ -157,7 +158,7 @@ fn jobs_using<'a>(
 /// Checks that removing a node loses no data.
 ///
 /// # Errors
-/// If the node has a volume other than those of agents, which belong to their node.
+/// If the node has a volume other than those of agent services, whose data is specific to the node.
 pub fn refuse_if_node_has_volumes(state: &State, node: NodeId) -> Result<(), Rejection> {
     let mut volumes = state.volumes_on(node).filter(|v| v.kind != Kind::PerNode);
     let Some(first) = volumes.next() else {
@@ -174,8 +175,9 @@ pub fn refuse_if_node_has_volumes(state: &State, node: NodeId) -> Result<(), Rej
     )))
 }
 
-/// Drops the volumes of agents and the deletion orders of removed nodes. Other volumes stay, so
-/// that their users wait instead of starting without their data.
+/// For removed nodes, drops the volumes of agent services (one frontend per node) and the pending
+/// deletions. Other volumes stay, so that the services that mount them wait instead of starting
+/// without their data.
 pub(super) fn forget_nodes(state: &mut State, nodes: &BTreeSet<NodeId>) {
     let all = state.volumes.clone();
     let of_agents = all.values().filter(|volume| volume.kind == Kind::PerNode);

@@ -7,7 +7,7 @@ use crate::{
     restore::{Item, Script},
 };
 
-/// The state of a clone that does not have its data.
+/// The state of a clone that does not have its data yet, or has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Cloning {
     /// The snapshot that was taken for this clone. It is deleted afterwards.

@@ -236,7 +236,7 @@ impl Loaded {
                 max: MAX_FRONTENDS,
             };
         }
-        let own = match spec.and_then(|service| service.scale) {
+        let configured = match spec.and_then(|service| service.scale) {
             Some(scale) => Limits {
                 min: scale.min,
                 max: scale.max,
@@ -244,10 +244,10 @@ impl Loaded {
             None => settings.limits,
         };
         let manual = settings.scale.get(service).copied().unwrap_or_default();
-        let min = manual.min.unwrap_or(own.min);
+        let min = manual.min.unwrap_or(configured.min);
         Limits {
             min,
-            max: manual.max.unwrap_or(own.max).max(min),
+            max: manual.max.unwrap_or(configured.max).max(min),
         }
     }
 
@@ -256,14 +256,14 @@ impl Loaded {
     #[must_use]
     pub fn limits(&self, service: &ServiceName, settings: &Settings) -> Resources {
         let spec = self.manifest.services.get(service);
-        let own = spec.map(|service| service.limits).unwrap_or_default();
+        let configured = spec.map(|service| service.limits).unwrap_or_default();
         let manual = settings.scale.get(service).copied().unwrap_or_default();
         Resources {
-            cpu_millicores: own
+            cpu_millicores: configured
                 .cpu_millicores
                 .map(|cpu| manual.cpu_millicores.unwrap_or(cpu)),
-            memory_bytes: manual.memory_bytes.or(own.memory_bytes),
-            ..own
+            memory_bytes: manual.memory_bytes.or(configured.memory_bytes),
+            ..configured
         }
     }
 
@@ -271,17 +271,17 @@ impl Loaded {
     #[must_use]
     pub fn requests(&self, service: &ServiceName, settings: &Settings) -> Resources {
         let spec = self.manifest.services.get(service);
-        let own = spec.map(|service| service.requests).unwrap_or_default();
+        let configured = spec.map(|service| service.requests).unwrap_or_default();
         let manual = settings.scale.get(service).copied().unwrap_or_default();
         Resources {
-            cpu_millicores: manual.cpu_millicores.or(own.cpu_millicores),
-            memory_bytes: manual.memory_bytes.or(own.memory_bytes),
-            ..own
+            cpu_millicores: manual.cpu_millicores.or(configured.cpu_millicores),
+            memory_bytes: manual.memory_bytes.or(configured.memory_bytes),
+            ..configured
         }
     }
 
-    /// Whether a service can be autoscaled: it is not an agent, and its minimum is below its
-    /// maximum.
+    /// Whether a service can be autoscaled: it is not an agent service (one frontend per node), and
+    /// its minimum is below its maximum.
     #[must_use]
     pub fn is_elastic(&self, service: &ServiceName, settings: &Settings) -> bool {
         let Limits { min, max } = self.bounds(service, settings);

@@ -1,7 +1,7 @@
 //! The wording of events and rejections at format level 1.
 //!
-//! These messages are part of the state, so a cluster that can contain nodes of fleet 0.1.0 must store
-//! them exactly as that version does. The rest of the model has only the current wording.
+//! These messages are part of the state, so a cluster that can contain nodes of fleet 0.1.0 must
+//! store them exactly as that version does. The rest of the model has only the current wording.
 
 use std::sync::LazyLock;
 
@@ -18,7 +18,7 @@ static TEMPLATES: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
     pairs.filter_map(|pair| pair.split_once('\n')).collect()
 });
 
-/// How deeply messages are nested in other messages.
+/// The maximum depth to which messages are nested in other messages.
 const MAX_DEPTH: u32 = 3;
 
 /// Returns `message` as fleet 0.1.0 words it.

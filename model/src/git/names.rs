@@ -64,7 +64,7 @@ pub struct CommitId(Arc<str>);
 text_value!(CommitId, |id| id.0, |text| Self::parse(text));
 
 impl CommitId {
-    /// Git's spelling of "no commit".
+    /// The id that Git uses for "no commit".
     pub const NONE: &str = "0000000000000000000000000000000000000000";
 
     #[must_use]
@@ -125,7 +125,7 @@ fn consists_of(text: &str, punctuation: &str) -> bool {
 
 /// Excludes local paths, remote helpers, passwords and anything that looks like an option.
 fn is_url(url: &str) -> bool {
-    let (ssh, parts) = match url.split_once("://") {
+    let (is_ssh, parts) = match url.split_once("://") {
         None => (true, url.split_once(':')),
         Some(("ssh", rest)) => (true, rest.split_once('/')),
         Some(("https" | "http" | "git", rest)) => (false, rest.split_once('/')),
@@ -133,7 +133,7 @@ fn is_url(url: &str) -> bool {
     };
     let (authority, path) = parts.unwrap_or_default();
     let host = match authority.split_once('@') {
-        Some((user, host)) if ssh && consists_of(user, "._-") => host,
+        Some((user, host)) if is_ssh && consists_of(user, "._-") => host,
         _ => authority,
     };
     url.len() <= MAX_URL && consists_of(host, "._-:[]") && consists_of(path, "._-/~%+")

@@ -1,4 +1,4 @@
-//! Decides when a push can advance.
+//! Decides when the builds of a push have ended, and when an environment can load or deploy one.
 
 use super::{Push, Tracker};
 use crate::{State, build::BuildStatus, ids::EnvironmentKey};

@@ -90,8 +90,9 @@ fn loading(phase: &'static str, restore: &Restore) -> Progress {
     }
 }
 
-/// Returns the failure of a final snapshot that prevents the removal of an environment. Those of an
-/// app that is being deleted are removed together.
+/// Returns the failure of a final snapshot (the one taken before destruction) that prevents the
+/// removal of an environment. The environments of an app that is being deleted are removed
+/// together, so a failure in any of them counts.
 pub(super) fn final_failure(state: &State, key: &EnvironmentKey) -> Option<Progress> {
     let (failed, history) = state.snapshot_histories.iter().find(|(other, history)| {
         history.final_snapshot == Some(FinalSnapshot::Failed)

@@ -38,7 +38,7 @@ pub struct BuildInput<'a> {
     pub options: &'a BuildOptions,
 }
 
-/// What the command line adds to the manifest.
+/// The build options from the command line.
 #[derive(Clone, Debug, Default)]
 pub struct BuildOptions {
     pub args: BTreeMap<String, String>,
@@ -177,7 +177,7 @@ impl Selector<'_> {
 
     fn reference(&self, template: &str) -> Result<ImageSource, Rejection> {
         self.require(names_in(template), &format!("image {template}"))?;
-        let reference = self.fill_in(template);
+        let reference = self.interpolate(template);
         Ok(ImageSource::Registry { reference })
     }
 
@@ -217,7 +217,7 @@ impl Selector<'_> {
         if build.manifest == NO_DOCKERFILE {
             return plain("build.manifest is none");
         }
-        let file = format!("./{context}/{}", self.fill_in(&build.manifest));
+        let file = format!("./{context}/{}", self.interpolate(&build.manifest));
         let file = source_path(&file).ok_or_else(|| outside("build.manifest", &build.manifest))?;
         if !self.input.tree.is_file(&file) {
             let missing = format!("the source has no file {file}");
@@ -232,13 +232,16 @@ impl Selector<'_> {
             args: self.args(build),
             secrets: build.secrets.clone(),
             environment: self.input.environment.name.clone(),
-            target: build.target.as_deref().map(|target| self.fill_in(target)),
+            target: build
+                .target
+                .as_deref()
+                .map(|target| self.interpolate(target)),
             no_cache: self.input.options.no_cache,
         }))
     }
 
     fn context(&self, build: &Build) -> Result<String, Rejection> {
-        let path = source_path(&self.fill_in(&build.path));
+        let path = source_path(&self.interpolate(&build.path));
         let path = path.ok_or_else(|| outside("build.path", &build.path))?;
         if path.is_empty() || self.input.tree.is_directory(&path) {
             return Ok(path);
@@ -254,7 +257,7 @@ impl Selector<'_> {
         for (name, value) in &build.args {
             // As in Docker, a name without a value and without a variable keeps the default of ARG.
             if *value != format!("${{{name}}}") || self.variable(name).is_some() {
-                args.insert(name.clone(), self.fill_in(value));
+                args.insert(name.clone(), self.interpolate(value));
             }
         }
         args.extend(self.input.options.args.clone());
@@ -282,18 +285,22 @@ impl Selector<'_> {
         environment.variables.get(name).map(|value| &**value)
     }
 
-    fn fill_in(&self, text: &str) -> String {
+    fn interpolate(&self, text: &str) -> String {
         interpolated(text, |name| self.variable(name))
     }
 
-    fn require<'n>(&self, names: impl Iterator<Item = &'n str>, by: &str) -> Result<(), Rejection> {
+    fn require<'n>(
+        &self,
+        names: impl Iterator<Item = &'n str>,
+        needed_by: &str,
+    ) -> Result<(), Rejection> {
         let missing: Vec<_> = names.filter(|name| self.variable(name).is_none()).collect();
         let Some(first) = missing.first() else {
             return Ok(());
         };
         let EnvironmentKey { app, name } = self.input.environment;
         let message = format!(
-            "{by} needs variables that are not set: {}",
+            "{needed_by} needs variables that are not set: {}",
             missing.join(", ")
         );
         Err(Rejection::new(Code::MissingVariables, message)
@@ -304,10 +311,15 @@ impl Selector<'_> {
         let selection = &mut self.selection;
         let mut workers = self.state.nodes_with(Role::Worker);
         // A worker that has only just joined has not reported yet.
-        let is_allowed = workers.any(|it| it.facts.is_none() || it.supports(PRIVILEGED_CAPABILITY));
+        let is_allowed =
+            workers.any(|node| node.facts.is_none() || node.supports(PRIVILEGED_CAPABILITY));
         let services = selection.manifest.services.iter_mut();
         for (name, service) in services.filter(|(_, service)| service.runtime.privileged) {
-            if !selection.images.iter().any(|it| it.services.contains(name)) {
+            if !selection
+                .images
+                .iter()
+                .any(|image| image.services.contains(name))
+            {
                 service.runtime.privileged = false;
                 let notice =
                     format!("service {name}: privileged has no effect without a container");

@@ -13,7 +13,7 @@ use crate::{
 /// The maximum number of ports of all balancers of a manifest.
 pub const MAX_BALANCER_PORTS: usize = 100;
 
-/// TCP or UDP ports of the ingress that lead to a service.
+/// TCP or UDP ports of the ingress that are forwarded to a service.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Balancer {
     #[wire(1)]

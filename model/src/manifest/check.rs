@@ -11,10 +11,10 @@ pub type Requirement = &'static str;
 /// # Errors
 /// The violated rule.
 pub fn health_path(path: &str) -> Result<(), Requirement> {
-    let plain = path
+    let has_valid_bytes = path
         .bytes()
         .all(|byte| byte.is_ascii_graphic() && byte != b'#' && byte != b'\\');
-    if !path.starts_with('/') || path.starts_with("//") || !plain || path.len() > 1024 {
+    if !path.starts_with('/') || path.starts_with("//") || !has_valid_bytes || path.len() > 1024 {
         return Err("must begin with one / and hold no blanks, #, \\ or letters beyond ASCII");
     }
     Ok(())
@@ -35,10 +35,13 @@ pub fn domain(name: &str) -> Result<(), Requirement> {
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
-    let plain = name.strip_prefix("*.").unwrap_or(name);
-    let address = |last: &str| last.bytes().all(|b| b.is_ascii_digit());
-    let labels = plain.contains('.') && plain.split('.').all(label);
-    if name.len() > 253 || !labels || plain.rsplit('.').next().is_some_and(address) {
+    let without_wildcard = name.strip_prefix("*.").unwrap_or(name);
+    let is_numeric = |last: &str| last.bytes().all(|b| b.is_ascii_digit());
+    let has_valid_labels = without_wildcard.contains('.') && without_wildcard.split('.').all(label);
+    if name.len() > 253
+        || !has_valid_labels
+        || without_wildcard.rsplit('.').next().is_some_and(is_numeric)
+    {
         return Err("must be a host name in lowercase, as shop.example.org or *.example.org");
     }
     Ok(())
@@ -49,8 +52,8 @@ pub fn domain(name: &str) -> Result<(), Requirement> {
 ///
 /// # Errors
 /// The violated rule.
-pub fn cluster_domain(typed: &str) -> Result<String, Requirement> {
-    let domain = typed.strip_suffix('.').unwrap_or(typed);
+pub fn cluster_domain(input: &str) -> Result<String, Requirement> {
+    let domain = input.strip_suffix('.').unwrap_or(input);
     let domain = domain.to_ascii_lowercase();
     match self::domain(&format!("app.{domain}")) {
         Ok(()) => Ok(domain),

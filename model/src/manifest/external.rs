@@ -26,7 +26,8 @@ pub enum MetricSource {
     Url(String),
 }
 
-/// The largest value or target. The sums over time of larger ones could overflow.
+/// The largest value or target. Larger values could overflow when the autoscaler sums them over
+/// time.
 pub const MAX_EXTERNAL_VALUE: u64 = 1_000_000_000;
 
 /// Parses a decimal number from 0 to [`MAX_EXTERNAL_VALUE`] into thousandths. Further decimal

@@ -64,7 +64,7 @@ impl Manifest {
 pub fn interpolated<'a>(text: &str, value: impl Fn(&str) -> Option<&'a str>) -> String {
     let mut result = String::with_capacity(text.len());
     let mut rest = text;
-    while let Some((before, name, after)) = next(rest) {
+    while let Some((before, name, after)) = split_at_variable(rest) {
         result.push_str(before);
         result.push_str(value(name).unwrap_or_default());
         rest = after;
@@ -77,14 +77,14 @@ pub fn interpolated<'a>(text: &str, value: impl Fn(&str) -> Option<&'a str>) -> 
 pub fn names_in(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = text;
     std::iter::from_fn(move || {
-        let (_, name, after) = next(rest)?;
+        let (_, name, after) = split_at_variable(rest)?;
         rest = after;
         Some(name)
     })
 }
 
 /// Splits `text` at the next `${NAME}` into the prefix, the name and the suffix.
-fn next(text: &str) -> Option<(&str, &str, &str)> {
+fn split_at_variable(text: &str) -> Option<(&str, &str, &str)> {
     let mut from = 0;
     loop {
         let begin = from + text[from..].find("${")?;

@@ -34,6 +34,7 @@ pub enum Storage {
     Empty {
         #[wire(1)]
         name: String,
+        /// It is a tmpfs.
         #[wire(2)]
         memory: bool,
         /// In bytes.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use fleet_wire::Wire;
 
-/// The text of a number, and the rules that its key has for the value.
+/// The text of a number, such as `${MEMORY}`, and the rules for its value. `low` and `high` are
+/// inclusive bounds.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NumberTemplate {
     #[wire(1)]
@@ -21,6 +22,6 @@ pub struct NumberTemplate {
     pub offset: u32,
 }
 
-/// The templates of a service by key, such as `scale.memory`. If there is any, the keys without
-/// variables are included, because they override the defaults that other keys imply.
+/// The templates of a service by key, such as `scale.memory`. If any key has a variable, the keys
+/// without variables are stored too, because they override the defaults that other keys imply.
 pub type NumberTemplates = BTreeMap<String, NumberTemplate>;

@@ -18,7 +18,8 @@ const COUNT_KEYS: [&str; 6] = [
     "scale.max",
 ];
 
-/// A key comes after those that set its default.
+/// The setters run in this order. A key comes after the keys that set its default, so that it
+/// overrides them.
 const SETTERS: [(&str, Setter); 27] = [
     ("port", set_port),
     ("port.port", set_port),
@@ -53,13 +54,13 @@ const SETTERS: [(&str, Setter); 27] = [
     ("health.timeout", |s, n| s.health.timeout = seconds(n)),
     ("health.grace", |s, n| s.health.start_deadline = seconds(n)),
     ("liveness.grace", |s, n| {
-        both_checks(s, |t| t.grace = seconds(n))
+        set_liveness_and_startup(s, |t| t.grace = seconds(n))
     }),
     ("liveness.interval", |s, n| {
-        both_checks(s, |t| t.interval = seconds(n))
+        set_liveness_and_startup(s, |t| t.interval = seconds(n))
     }),
     ("liveness.timeout", |s, n| {
-        both_checks(s, |t| t.timeout = seconds(n))
+        set_liveness_and_startup(s, |t| t.timeout = seconds(n))
     }),
     ("startupProbe.grace", |s, n| {
         startup(s, |t| t.grace = seconds(n))
@@ -76,7 +77,7 @@ const SETTERS: [(&str, Setter); 27] = [
 ];
 
 impl NumberTemplate {
-    /// Whether the number of this key of a service may have variables.
+    /// Whether this numeric key of a service may contain variables.
     #[must_use]
     pub fn is_allowed(key: &str) -> bool {
         COUNT_KEYS.contains(&key) || SETTERS.iter().any(|(known, _)| *known == key)
@@ -148,7 +149,7 @@ fn set_port(service: &mut Service, number: u32) {
 }
 
 /// The timings of the liveness check are the defaults of the startup check.
-fn both_checks(service: &mut Service, set: impl Fn(&mut Timings)) {
+fn set_liveness_and_startup(service: &mut Service, set: impl Fn(&mut Timings)) {
     if let Some(liveness) = &mut service.liveness {
         set(&mut liveness.timings);
         startup(service, set);

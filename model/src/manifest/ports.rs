@@ -1,4 +1,5 @@
-//! The ports of a service, and the variables of its `links`.
+//! The ports of a service, and the variables of its `links`, the other services that it connects to
+//! by name.
 
 use std::collections::BTreeSet;
 
@@ -21,24 +22,24 @@ impl Service {
     /// Returns the ports besides `port` that need a port on the node, including those of checks.
     #[must_use]
     pub fn extra_ports(&self) -> BTreeSet<TransportPort> {
-        let checked = self
+        let check_ports = self
             .check_ports()
             .map(|port| TransportPort::tcp(port.number));
-        let all = self.ports.iter().copied().chain(checked);
+        let all = self.ports.iter().copied().chain(check_ports);
         all.filter(|port| Some(*port) != self.main_port()).collect()
     }
 
     /// Returns the number of a check's port, unless it is the service's `port`.
     #[must_use]
-    pub fn extra_port_number(&self, checked: Option<&Port>) -> Option<u16> {
-        let number = checked.map(|port| port.number);
+    pub fn extra_port_number(&self, check_port: Option<&Port>) -> Option<u16> {
+        let number = check_port.map(|port| port.number);
         number.filter(|number| Some(TransportPort::tcp(*number)) != self.main_port())
     }
 
-    /// Whether a check uses TLS. `checked` is its own port, if it has one.
+    /// Whether a check uses TLS. `check_port` is its own port, if it has one.
     #[must_use]
-    pub fn checks_with_tls(&self, checked: Option<&Port>) -> bool {
-        let port = checked.or(self.port.as_ref());
+    pub fn checks_with_tls(&self, check_port: Option<&Port>) -> bool {
+        let port = check_port.or(self.port.as_ref());
         port.is_some_and(|port| port.scheme.uses_tls())
     }
 

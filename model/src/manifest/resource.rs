@@ -40,7 +40,8 @@ pub struct ResourceSpec {
     /// The data directory of a custom type. The default is the first volume of its image.
     #[wire(8)]
     pub path: Option<String>,
-    /// It runs the packages of a node instead of an image. Set when the build is created.
+    /// It runs from the distribution packages that are installed on a node, instead of an image.
+    /// Set when the build is created.
     #[wire(9)]
     pub packages: bool,
 }
@@ -87,7 +88,7 @@ pub enum Credential {
 }
 
 impl Credential {
-    /// Each with the end of the name of its variable.
+    /// Each credential with the suffix of its variable name.
     const SUFFIXES: [(Self, &str); 6] = [
         (Self::Url, "URL"),
         (Self::User, "USER"),

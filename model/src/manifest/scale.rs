@@ -48,7 +48,7 @@ pub struct Resources {
     pub cpu_millicores: Option<u32>,
     #[wire(2)]
     pub memory_bytes: Option<u64>,
-    /// Whole devices. Only requests have them.
+    /// Whole devices. This is set only in resource requests, never in limits.
     #[wire(2400)]
     pub gpus: Option<u32>,
 }

@@ -139,7 +139,8 @@ mod inline_command {
 /// processes or to containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct RuntimeOptions {
-    /// Where in the artefact a plain process starts; `None` is the root. Set when the build is created.
+    /// Where in the artefact a plain process starts; `None` is the root. Set when the build is
+    /// created.
     #[wire(1)]
     pub directory: Option<String>,
     /// `initContainer.image`.
@@ -303,8 +304,8 @@ impl Service {
     /// Whether its node selector matches these labels.
     #[must_use]
     pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
-        let mut wanted = self.node_selector.iter();
-        wanted.all(|(label, value)| labels.get(label) == Some(value))
+        let mut required = self.node_selector.iter();
+        required.all(|(label, value)| labels.get(label) == Some(value))
     }
 
     /// Whether its frontends use HTTP/2.

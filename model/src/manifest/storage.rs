@@ -4,7 +4,8 @@ use super::{Manifest, Service, ServiceMount, Storage};
 use crate::volume::{Kind, SHARED_DIRECTORY};
 
 impl Service {
-    /// Returns the name of the volume that `storage` refers to, and its kind if it is new.
+    /// Returns the name of the volume that `storage` refers to, and the kind that the volume gets
+    /// when it is created.
     pub(crate) fn volume_of<'a>(&self, storage: &'a Storage) -> Option<(&'a str, Kind)> {
         match storage {
             Storage::Volume(name) if self.agent => Some((name, Kind::PerNode)),
@@ -46,7 +47,8 @@ impl Service {
 }
 
 impl Manifest {
-    /// Adds the shared directory of the environment to every service that leaves its path free.
+    /// Adds the shared directory of the environment to every service that has no other mount at
+    /// that path.
     pub(crate) fn mount_shared_directory(&mut self) {
         for service in self.services.values_mut() {
             let mounts = &mut service.runtime.mounts;

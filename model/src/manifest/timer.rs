@@ -16,8 +16,8 @@ pub struct Timer {
     pub schedule: Schedule,
     #[wire(2)]
     pub command: Run,
-    /// Whether `${NAME}` in the words of the command is replaced. A crontab leaves that to its
-    /// shell.
+    /// Whether `${NAME}` in the words of the command is replaced. It is `false` for a crontab,
+    /// because the shell expands variables there.
     #[wire(7)]
     pub expand_variables: bool,
     /// The service that provides the code, variables, limits and placement rules.

@@ -31,8 +31,8 @@ impl Manifest {
     }
 
     /// Returns the variables of a service: the declared ones with their defaults, and those that
-    /// its commands (as `${NAME}`) or its `links` refer to. The worker adds the system variables. An unknown service
-    /// gets none.
+    /// its commands (as `${NAME}`) or its `links` refer to. The worker adds the system variables.
+    /// An unknown service gets none.
     #[must_use]
     pub fn variables_of(
         &self,

@@ -3,7 +3,8 @@
 use super::{Resource, engine::Engine};
 use crate::manifest::Credential;
 
-/// It does not implement `Debug`, because it contains a password.
+/// The URL of a resource and its parts. This type does not implement `Debug`, because it contains a
+/// password.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
     pub url: String,
@@ -87,7 +88,7 @@ fn percent_decoded(text: &str) -> String {
 }
 
 impl Resource {
-    /// Returns the credentials for a container, which reaches it by name through a link.
+    /// Returns the credentials for a container, which reaches the resource by its host name.
     #[must_use]
     pub fn credentials_by_name(&self) -> Credentials {
         self.credentials(&format!("{}:{}", self.service_name(), self.definition.port))

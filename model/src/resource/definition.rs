@@ -1,5 +1,5 @@
-//! Resolves the entry of a manifest to a [`Definition`], and decides which changes of it the data
-//! survives.
+//! Resolves the entry of a manifest to a [`Definition`], and decides whether a changed definition
+//! can use the existing data.
 
 use super::{Definition, ResourceName, engine::Engine};
 use crate::{Rejection, build::Build, manifest::ResourceSpec, rejection::Code};
@@ -98,15 +98,15 @@ impl Definition {
     }
 
     /// Whether the two would start the same process.
-    pub(crate) fn runs_like(&self, other: &Self) -> bool {
+    pub(crate) fn runs_same_process_as(&self, other: &Self) -> bool {
         self.software() == other.software()
             && (&self.kind, self.limits) == (&other.kind, other.limits)
             && (self.port, &self.path) == (other.port, &other.path)
     }
 
     /// Whether it may be started on the files that `older` wrote. If a version is unknown, as with
-    /// the tag `latest`, the server decides.
-    pub(crate) fn opens_data_of(&self, older: &Self) -> bool {
+    /// the tag `latest`, returns `true` and leaves the check to the database server.
+    pub(crate) fn can_open_data_of(&self, older: &Self) -> bool {
         if self.kind != older.kind || self.image.is_some() != older.image.is_some() {
             return false;
         }

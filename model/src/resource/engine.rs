@@ -44,12 +44,12 @@ pub enum Runtime<'a> {
 /// A command that runs beside the server, through `exec`. It exits with a non-zero status at the
 /// first error, which it writes to stderr.
 ///
-/// With an SQL engine, all tools but `Dump` and `Restore` take the name of a database as an optional
-/// last argument.
+/// With an SQL engine, all tools but `Dump` and `Restore` take the name of a database as an
+/// optional last argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tool {
-    /// The interactive client. Without a terminal it executes stdin. Those of Redis and Memcached
-    /// continue after an error.
+    /// The interactive client. Without a terminal it executes stdin. The clients of Redis and
+    /// Memcached continue after an error.
     Console,
     /// Executes the SQL on stdin.
     Sql,
@@ -92,8 +92,8 @@ impl Engine {
         }
     }
 
-    /// Returns the reference of the official image. The default versions must not change: a manifest
-    /// without a version would get a server that cannot read its data.
+    /// Returns the reference of the official image. The default versions must not change: a
+    /// manifest without a version would get a server that cannot read its data.
     #[must_use]
     pub fn image(self, version: Option<&str>) -> String {
         let (repository, default) = match self {
@@ -223,14 +223,14 @@ impl Engine {
     #[must_use]
     pub fn is_installed(self, node: &Node, version: Option<&str>) -> bool {
         let capability = node.capability(self.packages_capability());
-        capability.is_some_and(|found| found.enforced && self.offers(&found.detail, version))
+        capability.is_some_and(|found| found.enforced && self.has_version(&found.detail, version))
     }
 
-    fn offers(self, installed: &str, version: Option<&str>) -> bool {
-        let wanted = version.map_or("", |version| self.series(version));
+    fn has_version(self, installed: &str, version: Option<&str>) -> bool {
+        let series = version.map_or("", |version| self.series(version));
         installed.split(", ").any(|installed| {
-            let rest = installed.strip_prefix(wanted);
-            wanted.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+            let rest = installed.strip_prefix(series);
+            series.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         })
     }
 
@@ -299,7 +299,11 @@ mod tests {
             (Engine::Redis, "7.0.15", Some("7"), true),
             (Engine::Redis, "7.0.15", Some("7.2"), false),
         ] {
-            assert_eq!(engine.offers(installed, version), offered, "{version:?}");
+            assert_eq!(
+                engine.has_version(installed, version),
+                offered,
+                "{version:?}"
+            );
         }
     }
 

@@ -40,7 +40,7 @@ impl Resource {
         }
     }
 
-    /// Whether its users may start.
+    /// Whether the services and jobs that use it may start.
     #[must_use]
     pub fn is_ready(&self, state: &State) -> bool {
         self.status(state) == Status::Running

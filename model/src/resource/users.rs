@@ -1,4 +1,5 @@
-//! The resources of a release, and the variables and links that its services receive for them.
+//! The resources of a release, and the variables and links that its services receive for them. A
+//! link is a host name in a container whose connections are relayed to the resource.
 
 use std::collections::BTreeMap;
 
@@ -54,8 +55,8 @@ impl<'a> Dependencies<'a> {
         })
     }
 
-    /// Returns the variables of the resources that a service uses. `by_name` is set for a container,
-    /// which has links.
+    /// Returns the variables of the resources that a service uses. `by_name` is set for a
+    /// container, which reaches a resource by host name instead of by address.
     #[must_use]
     pub fn variables(
         self,
@@ -78,8 +79,8 @@ impl<'a> Dependencies<'a> {
             };
             for (variable, credential) in binding.variables() {
                 // With an external database, the user can set the other values too.
-                let own = external.and(self.variables.get(variable.as_str()));
-                let value = own.map_or(credentials.get(credential), |own| own);
+                let user_value = external.and(self.variables.get(variable.as_str()));
+                let value = user_value.map_or(credentials.get(credential), |user_value| user_value);
                 variables.insert(variable, value.to_owned());
             }
         }

@@ -1,4 +1,4 @@
-//! The routes of balancers.
+//! The routes of balancers: TCP or UDP ports of the ingress that are forwarded to a service.
 
 use std::collections::BTreeMap;
 
@@ -21,16 +21,16 @@ pub struct BalancerRoute {
     pub backends: BTreeMap<FrontendId, String>,
     /// How long a connection may continue after its frontend has left `backends`.
     pub drain: Millis,
-    /// Those of the balancer and of its service. A client must match each of these and the
+    /// The whitelists of the balancer and of its service. A client must match each of these and the
     /// environment's whitelist.
     pub whitelists: Vec<Vec<Network>>,
 }
 
 /// Returns the routes by the port on which the ingress listens.
 ///
-/// A port leads to the active release, and during a promotion to both releases. The whitelists of
-/// both then apply. The ports of other loaded releases are open but have no backends, so that a
-/// port that cannot be opened is reported before the release gets traffic.
+/// A port is forwarded to the active release, and during a promotion to both releases. The
+/// whitelists of both then apply. The ports of other loaded releases are open but have no backends,
+/// so that a port that cannot be opened is reported before the release gets traffic.
 pub(super) fn routes(
     state: &State,
     environment: &Environment,
@@ -39,11 +39,12 @@ pub(super) fn routes(
     if environment.balancer_ports.is_empty() {
         return routes;
     }
-    let shared = state.sharing_rollout(&environment.key);
+    let promotion = state.promotion_sharing_traffic(&environment.key);
     let is_active = |key: &LoadedKey| environment.active.as_ref() == Some(&key.release);
-    let is_sharing = |key: &LoadedKey| shared.is_some_and(|rollout| rollout.concerns(&key.release));
+    let is_sharing =
+        |key: &LoadedKey| promotion.is_some_and(|rollout| rollout.concerns(&key.release));
     let is_incoming =
-        |key: &LoadedKey| shared.is_some_and(|r| r.incoming.as_ref() == Some(&key.release));
+        |key: &LoadedKey| promotion.is_some_and(|r| r.incoming.as_ref() == Some(&key.release));
     let releases = state.loaded_in(&environment.key);
     let releases = releases.filter(|(_, loaded)| loaded.status != LoadedStatus::Unloading);
     let mut releases: Vec<_> = releases.collect();
@@ -69,6 +70,7 @@ pub(super) fn routes(
             route
                 .whitelists
                 .extend(lists.into_iter().filter_map(|texts| whitelist(texts)));
+            // Old frontends that are kept only for a fast rollback (on standby) get no connections.
             if !(is_sharing(key) && standby::is_bypassed(state, key, name)) {
                 route.backends.extend(backends(state, key, loaded, port));
             }

@@ -1,13 +1,14 @@
-//! When snapshots begin and expire by themselves.
+//! When automated and final snapshots begin, and when snapshots expire. A final snapshot is taken
+//! before an environment is destroyed.
 
 use super::{Snapshot, Trigger};
 use crate::{State, Time, environment::Environment};
 
-/// Returns the snapshot that an environment must begin.
+/// Returns the kind of snapshot that an environment must begin now, if any.
 pub(crate) fn trigger(state: &State, environment: &Environment, now: Time) -> Option<Trigger> {
     let key = &environment.key;
     if environment.destroying {
-        // Once nothing runs, the snapshot misses no write.
+        // Wait until nothing runs, so that the snapshot contains every write.
         let is_due = state.final_snapshot(key).is_none()
             && state.is_unused(key)
             && state.awaits_final_snapshot(key);
@@ -21,7 +22,8 @@ pub(crate) fn trigger(state: &State, environment: &Environment, now: Time) -> Op
     if is_done || state.snapshots_of(key).any(Snapshot::is_in_progress) {
         return None;
     }
-    // New data waits for the next scheduled time.
+    // A volume that was created after the scheduled time does not trigger a snapshot until the next
+    // one.
     let mut sources = state.snapshot_sources(key).into_iter();
     let has_data = sources.any(|source| {
         let volume = state.volumes.get(&source.volume);

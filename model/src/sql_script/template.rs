@@ -78,7 +78,7 @@ fn tag(text: &str) -> Option<(Tag<'_>, &str)> {
 }
 
 fn enclosed<'a>(text: &'a str, open: &str, close: &str) -> Option<(&'a str, &'a str)> {
-    // Jinja's marks for whitespace control make no difference in SQL.
+    // Jinja's `-` for whitespace control makes no difference in SQL.
     let is_padding = |c: char| c.is_whitespace() || c == '-';
     let inner = text.strip_prefix(open)?.trim_start_matches(is_padding);
     if !inner.starts_with(|c: char| c.is_ascii_alphabetic()) {

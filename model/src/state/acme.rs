@@ -39,13 +39,16 @@ impl State {
     pub fn wanted_names<'a>(
         &'a self,
         certificate: &Certificate,
-        users: impl Iterator<Item = &'a Environment>,
+        environments: impl Iterator<Item = &'a Environment>,
     ) -> BTreeSet<String> {
         let configured = certificate.managed.as_deref().map(|m| &m.domains);
         if let Some(configured) = configured.filter(|configured| !configured.is_empty()) {
             return configured.clone();
         }
-        names_that_fit(self.active_domains(users), certificate.issued.as_deref())
+        names_that_fit(
+            self.active_domains(environments),
+            certificate.issued.as_deref(),
+        )
     }
 
     /// Returns the last error of a certificate, or a warning if its environments have more domains
@@ -70,9 +73,9 @@ impl State {
     /// Returns the domains of the active releases, without wildcards.
     fn active_domains<'a>(
         &'a self,
-        users: impl Iterator<Item = &'a Environment>,
+        environments: impl Iterator<Item = &'a Environment>,
     ) -> BTreeSet<&'a String> {
-        let active = users.flat_map(|environment| {
+        let active = environments.flat_map(|environment| {
             let of_active = |release| environment.active.as_ref() == Some(release);
             self.loaded_in(&environment.key)
                 .filter(move |(key, _)| of_active(&key.release))
@@ -85,20 +88,20 @@ impl State {
     }
 
     /// Returns the hosts for the next order. Hosts that failed validation are left out if they
-    /// would block the certificate for the others. A host that is already covered is kept until the
-    /// certificate is about to expire, because its failure may be temporary.
+    /// would block the certificate for the remaining hosts. A host that is already covered is kept
+    /// until the certificate is about to expire, because its failure may be temporary.
     #[must_use]
     pub(crate) fn names_to_order(&self, certificate: &Certificate) -> BTreeSet<String> {
         let Some(managed) = certificate.managed.as_deref() else {
             return BTreeSet::new();
         };
-        let wanted = self.wanted_names(
+        let required = self.wanted_names(
             certificate,
             self.environments_with_certificate(&certificate.name),
         );
-        let valid = &wanted - &managed.failed_hosts;
+        let valid = &required - &managed.failed_hosts;
         if valid.is_empty() {
-            return wanted;
+            return required;
         }
         let Some(issued) = &certificate.issued else {
             return valid;
@@ -106,12 +109,12 @@ impl State {
         let covers_all = |hosts: &BTreeSet<String>| hosts.iter().all(|host| issued.covers(host));
         let renewal_due = managed.replace_at(certificate, issued) <= self.now;
         let blocks_others = renewal_due || !covers_all(&valid);
-        let drops_covered_host = wanted
+        let drops_covered_host = required
             .intersection(&managed.failed_hosts)
             .any(|host| issued.covers(host));
         match blocks_others && (!drops_covered_host || issued.expires_soon(self.now)) {
             true => valid,
-            false => wanted,
+            false => required,
         }
     }
 
@@ -129,19 +132,19 @@ impl State {
     pub(crate) fn order_due_for<'a>(
         &'a self,
         certificate: &Certificate,
-        users: impl Iterator<Item = &'a Environment>,
+        environments: impl Iterator<Item = &'a Environment>,
     ) -> Option<Time> {
         let managed = certificate.managed.as_deref()?;
         if managed.order.is_some() {
             return None;
         }
-        let wanted = self.wanted_names(certificate, users);
-        if wanted.is_empty() {
+        let required = self.wanted_names(certificate, environments);
+        if required.is_empty() {
             return None;
         }
         let account = self.acme_accounts.get(&managed.directory)?;
-        let covered = |issued: &&Arc<Issued>| wanted.iter().all(|name| issued.covers(name));
-        let needed = certificate
+        let covered = |issued: &&Arc<Issued>| required.iter().all(|name| issued.covers(name));
+        let replace_at = certificate
             .issued
             .as_ref()
             .filter(covered)
@@ -149,7 +152,7 @@ impl State {
                 managed.replace_at(certificate, issued)
             });
         Some(
-            needed
+            replace_at
                 .max(managed.not_before)
                 .max(account.next_order_allowed_at()),
         )

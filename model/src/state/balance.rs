@@ -2,7 +2,7 @@
 
 use crate::{
     State,
-    balance::SETTLE_TIME,
+    balance::PAUSE_AFTER_NODE_CHANGE,
     frontend::{Desired, Frontend},
 };
 
@@ -16,8 +16,8 @@ impl State {
     }
 
     /// Postpones rebalancing after a node has become available.
-    pub(crate) fn settle_balance(&mut self) {
-        let settled = self.now.plus(SETTLE_TIME);
-        self.balance.not_before = self.balance.not_before.max(settled);
+    pub(crate) fn postpone_rebalancing(&mut self) {
+        let resume_at = self.now.plus(PAUSE_AFTER_NODE_CHANGE);
+        self.balance.not_before = self.balance.not_before.max(resume_at);
     }
 }

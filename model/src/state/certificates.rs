@@ -16,17 +16,17 @@ impl State {
         }
         let hosts = route::environment(self, key)?.hosts;
         let hosts = hosts.into_keys().filter(|host| !host.starts_with("*."));
-        let (generated, own): (Vec<_>, Vec<_>) =
+        let (generated, custom): (Vec<_>, Vec<_>) =
             hosts.partition(|host| self.is_under_cluster_domain(host));
-        match own.is_empty() {
-            false => own.into_iter().find(|host| !issued.covers(host)),
+        match custom.is_empty() {
+            false => custom.into_iter().find(|host| !issued.covers(host)),
             true if generated.iter().any(|host| issued.covers(host)) => None,
             true => generated.into_iter().next(),
         }
     }
 
     /// Returns the name of the certificate that serves an environment: the configured one, or the
-    /// self-signed one until that is issued.
+    /// self-signed one until the configured one is issued.
     #[must_use]
     pub fn certificate_of<'a>(&self, environment: &'a Environment) -> &'a str {
         let configured = environment.settings.certificate.as_str();
@@ -50,8 +50,8 @@ impl State {
         if self.cluster.id.is_empty() {
             return false;
         }
-        let own = self.certificates.get(SELF_SIGNED);
-        let Some(issued) = own.and_then(|own| own.issued.as_deref()) else {
+        let certificate = self.certificates.get(SELF_SIGNED);
+        let Some(issued) = certificate.and_then(|certificate| certificate.issued.as_deref()) else {
             return true;
         };
         let lifetime = issued.expires.since(issued.begins);

@@ -24,7 +24,7 @@ pub struct Group {
     /// The number of all frontends, wanted or not.
     members: u32,
     live: u32,
-    kept: u32,
+    live_wanted: u32,
     healthy: u32,
 }
 
@@ -36,7 +36,7 @@ impl Group {
         if frontend.desired != Desired::Run {
             return;
         }
-        self.kept += u32::from(frontend.is_live());
+        self.live_wanted += u32::from(frontend.is_live());
         self.slots
             .entry(frontend.slot)
             .or_default()
@@ -55,7 +55,7 @@ impl Group {
         if frontend.desired != Desired::Run {
             return;
         }
-        self.kept -= u32::from(frontend.is_live());
+        self.live_wanted -= u32::from(frontend.is_live());
         if let Some(occupants) = self.slots.get_mut(&frontend.slot) {
             occupants.remove(&frontend.id);
             if occupants.is_empty() {
@@ -87,7 +87,7 @@ impl Group {
     /// Returns the number of live frontends that are wanted.
     #[must_use]
     pub fn kept(&self) -> u32 {
-        self.kept
+        self.live_wanted
     }
 
     /// Returns the number of healthy frontends that are wanted.
@@ -122,26 +122,26 @@ impl Group {
         self.unsettled.iter().copied()
     }
 
-    /// Returns the occupied slots above `wanted`, in order.
-    pub fn beyond(&self, wanted: u32) -> impl DoubleEndedIterator<Item = u32> {
-        self.slots.range(wanted + 1..).map(|(slot, _)| *slot)
+    /// Returns the occupied slots above `count`, in order.
+    pub fn beyond(&self, count: u32) -> impl DoubleEndedIterator<Item = u32> {
+        self.slots.range(count + 1..).map(|(slot, _)| *slot)
     }
 
-    /// Returns the empty slots from 1 to `wanted`, in order. In the usual case without gaps, the
+    /// Returns the empty slots from 1 to `count`, in order. In the usual case without gaps, the
     /// cost is proportional to the result.
     #[must_use]
-    pub fn vacant(&self, wanted: u32) -> Vec<u32> {
-        let beyond = self.beyond(wanted).count();
+    pub fn vacant(&self, count: u32) -> Vec<u32> {
+        let beyond = self.beyond(count).count();
         let occupied = (self.slots.len() - beyond) as u32;
-        if occupied == wanted {
+        if occupied == count {
             return Vec::new();
         }
-        let last = self.slots.range(..=wanted).next_back();
+        let last = self.slots.range(..=count).next_back();
         let last = last.map_or(0, |(slot, _)| *slot);
         if last == occupied {
-            return (occupied + 1..=wanted).collect();
+            return (occupied + 1..=count).collect();
         }
-        (1..=wanted)
+        (1..=count)
             .filter(|slot| !self.slots.contains_key(slot))
             .collect()
     }

@@ -36,7 +36,8 @@ impl State {
         (newest.variables == environment.variables).then_some(newest)
     }
 
-    /// The git name of a release: its name in the environment while it is loaded, else its build's.
+    /// The git name of a release, such as `8ef9d2f`: its name in the environment while it is
+    /// loaded, or else the name of its build.
     #[must_use]
     pub fn release_name(&self, id: &ReleaseId) -> Option<&str> {
         let release = self.releases.get(id)?;

@@ -100,7 +100,7 @@ impl State {
     }
 
     /// Returns the builds that must be kept for their images, each with a description of its user.
-    pub(crate) fn kept_builds(&self) -> impl Iterator<Item = (&BuildId, String)> {
+    pub(crate) fn builds_with_needed_images(&self) -> impl Iterator<Item = (&BuildId, String)> {
         let of_snapshots = self.builds_of_snapshots();
         let of_snapshots = of_snapshots.map(|(id, s)| (id, format!("snapshot {}", s.name)));
         let of_resources = self.resources.values().flat_map(|resource| {

@@ -4,8 +4,8 @@ use crate::{State, ids::EnvironmentKey, rollout::Rollout, time::Millis};
 
 impl State {
     /// Returns the promotion whose two releases share the traffic of an environment. The first
-    /// release of an environment gets traffic only when it is complete.
-    pub(crate) fn sharing_rollout(&self, key: &EnvironmentKey) -> Option<&Rollout> {
+    /// release of an environment gets traffic only when its rolling update is complete.
+    pub(crate) fn promotion_sharing_traffic(&self, key: &EnvironmentKey) -> Option<&Rollout> {
         let rollout = self.rollouts.get(key);
         rollout.filter(|rollout| rollout.phase.shares_traffic() && rollout.outgoing.is_some())
     }

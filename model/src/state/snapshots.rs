@@ -47,9 +47,13 @@ impl State {
     /// Returns the newest snapshot of a resource or volume that can be restored. One whose
     /// verification has failed is returned only if there is no other.
     #[must_use]
-    pub fn last_good_snapshot(&self, key: &EnvironmentKey, of: &SourceName) -> Option<&Snapshot> {
+    pub fn last_good_snapshot(
+        &self,
+        key: &EnvironmentKey,
+        source: &SourceName,
+    ) -> Option<&Snapshot> {
         let owned = |s: &&Snapshot| s.environment == *key && s.orphaned.is_none();
-        let usable = |s: &&Snapshot| s.is_usable() && s.part(of).is_some();
+        let usable = |s: &&Snapshot| s.is_usable() && s.part(source).is_some();
         let candidates = self.snapshots.values().filter(owned).filter(usable);
         candidates.max_by_key(|snapshot| {
             let failed = matches!(
@@ -61,7 +65,7 @@ impl State {
     }
 
     /// Returns the resources and volumes of an environment that have data, by name. The volumes of
-    /// agents are left out, because each belongs to its node.
+    /// agent services (one frontend per node) are left out, because each belongs to its node.
     #[must_use]
     pub fn snapshot_sources(&self, key: &EnvironmentKey) -> Vec<Source> {
         let source = |kind, name: &str, volume: &Volume, content| {
@@ -121,7 +125,8 @@ impl State {
         found.filter(|_| source.kind == SourceKind::Resource)
     }
 
-    /// Whether the data of an environment must be kept until a final snapshot has been verified.
+    /// Whether the data of an environment must be kept until a final snapshot (the one taken before
+    /// destruction) has been verified.
     #[must_use]
     pub fn awaits_final_snapshot(&self, key: &EnvironmentKey) -> bool {
         self.final_snapshot(key) != Some(FinalSnapshot::Done)

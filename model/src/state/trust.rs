@@ -15,15 +15,15 @@ impl State {
         self.nodes.contains_key(&node) || node.0 > self.index
     }
 
-    /// Whether the owner of `key` may replace an expired certificate of `node`. Keys that the node
-    /// has replaced since do not count.
+    /// Whether the owner of `key` may replace an expired certificate of `node`. Only the key of the
+    /// node's newest certificate is accepted.
     #[must_use]
     pub fn may_renew_expired(&self, node: NodeId, key: &Digest) -> bool {
         let certificate = self.trust.node_certificates.get(&node);
         certificate.is_some_and(|certificate| certificate.key == *key)
     }
 
-    /// Returns the live nodes that have not confirmed the current stage of a rotation.
+    /// Returns the live nodes that have not confirmed the current stage of a CA rotation.
     #[must_use]
     pub fn rotation_awaits(&self) -> Vec<NodeId> {
         let Some(rotation) = &self.trust.rotation else {

@@ -64,7 +64,8 @@ impl State {
         Some(format!("has its only copy on node {node}, which {problem}"))
     }
 
-    /// Returns the detail of [`NFS_SERVER_CAPABILITY`] if a volume can be exported now.
+    /// Returns the directory in which a volume's node stores its volumes, if the volume can be
+    /// exported with NFS now.
     pub(crate) fn export_directory(&self, volume: &Volume) -> Option<&String> {
         let node = self.nodes.get(&volume.node?)?;
         let server = node.capability(NFS_SERVER_CAPABILITY)?;
@@ -78,7 +79,8 @@ impl State {
         name: &str,
         kind: Kind,
     ) -> VolumeId {
-        // A recovery advances this counter, so no id of a directory on a worker is reused.
+        // Volumes share the id counter of frontends. A recovery of the cluster advances that
+        // counter, so a new volume never gets the id of an old directory on a worker.
         let id = VolumeId(self.next_frontend);
         self.next_frontend += 1;
         let volume = Volume {

@@ -18,7 +18,7 @@ const REPORT_LIFETIME: Millis = Millis::seconds(10);
 
 /// A problem that disappears and returns within this time keeps its age. That happens, for example,
 /// during a change of leader.
-const RECURRENCE: Millis = Millis::seconds(10);
+const RECURRENCE_WINDOW: Millis = Millis::seconds(10);
 
 /// A clock that is off by this much is a problem. It is far more than the error of NTP or the
 /// transit time of a report.
@@ -74,7 +74,7 @@ impl Monitor {
     #[must_use]
     pub fn report(&self, node: NodeId, source: Source, now: Millis) -> Option<Report> {
         let (report, received) = self.reports.get(&(node, source))?;
-        let elapsed = between(*received, now);
+        let elapsed = elapsed_between(*received, now);
         let mut report = (elapsed < REPORT_LIFETIME).then(|| report.clone())?;
         report.clock = report.clock.plus(elapsed);
         for problem in &mut report.problems {
@@ -96,9 +96,9 @@ impl Monitor {
             .or_else(|| self.report(node, Source::Agent, now))
     }
 
-    /// Returns the milliseconds by which each clock is ahead of the median. With the median, a
-    /// wrong local clock does not make the others look wrong. Of two medians, the one nearer to the
-    /// leader's clock counts.
+    /// Returns the milliseconds by which each clock is ahead of the median. The median is used so
+    /// that a wrong local clock does not make the other clocks look wrong. With an even number of
+    /// clocks, the middle value that is nearer to the leader's clock is used.
     #[must_use]
     pub fn clock_offsets(&self, state: &State, view: &View, now: Millis) -> BTreeMap<NodeId, i64> {
         let clock = |id: &NodeId| {
@@ -120,7 +120,8 @@ impl Monitor {
         clocks
     }
 
-    /// The current problems, by node and kind. The call interval limits the precision of ages.
+    /// The current problems, by node and kind. Their ages are only as precise as the interval
+    /// between two calls.
     pub fn problems(&mut self, state: &State, view: &View, now: Millis) -> Vec<Problem> {
         let mut found = self.reported(state, view, now);
         if view.leader.is_none() {
@@ -144,7 +145,7 @@ impl Monitor {
                 found.extend(self.replication(node, view, now));
             } else if is_peer && leaderless && self.report(node.id, Source::Control, now).is_none()
             {
-                found.push(not_following(node, &self.why_silent(node, now)));
+                found.push(not_following(node, &self.unresponsive_reason(node, now)));
             }
             if is_leader && node.has(Role::Ingress) && !view.ingresses.contains(&node.id) {
                 let detail = "its ingress is not connected to the leader";
@@ -159,7 +160,7 @@ impl Monitor {
         let offsets = self.clock_offsets(state, view, now).into_iter();
         found.extend(offsets.filter_map(|(node, offset)| wrong_clock(node, offset)));
         found.extend(failed_snapshots(state));
-        self.past_grace(found, now)
+        self.filter_past_grace_period(found, now)
     }
 
     /// Returns the problems in the received reports. Only the leader may report problems of other
@@ -181,7 +182,7 @@ impl Monitor {
         let (lag, age) = self.progress.check(node.id, follower, now)?;
         let (matched, behind) = (follower.matched, follower.entries_behind);
         let reason = match lag {
-            Lag::Silent => self.why_silent(node, now),
+            Lag::Silent => self.unresponsive_reason(node, now),
             Lag::Stalled => format!("it responds, but stays at entry {matched}, {behind} behind"),
             Lag::Slow => format!("it is {behind} entries behind"),
         };
@@ -189,7 +190,7 @@ impl Monitor {
         Some(Problem { age, ..problem })
     }
 
-    fn why_silent(&self, node: &Node, now: Millis) -> String {
+    fn unresponsive_reason(&self, node: &Node, now: Millis) -> String {
         let address = &node.address;
         if self.report(node.id, Source::Control, now).is_some() {
             format!("its control process runs, but does not respond to the leader at {address}")
@@ -221,15 +222,15 @@ impl Monitor {
     }
 
     /// Updates the ages, and keeps the conditions that have outlasted their grace period.
-    fn past_grace(&mut self, mut found: Vec<Problem>, now: Millis) -> Vec<Problem> {
+    fn filter_past_grace_period(&mut self, mut found: Vec<Problem>, now: Millis) -> Vec<Problem> {
         found.sort_by_key(|problem| (problem.node, problem.kind));
         found.dedup_by_key(|problem| (problem.node, problem.kind));
         let mut previous = std::mem::take(&mut self.ages);
-        previous.retain(|_, (_, last_seen)| between(*last_seen, now) < RECURRENCE);
+        previous.retain(|_, (_, last_seen)| elapsed_between(*last_seen, now) < RECURRENCE_WINDOW);
         for problem in &mut found {
             let key = (problem.node, problem.kind);
             if let Some((age, last_seen)) = previous.remove(&key) {
-                let age = Millis(age.0.saturating_add(between(last_seen, now).0));
+                let age = Millis(age.0.saturating_add(elapsed_between(last_seen, now).0));
                 problem.age = problem.age.max(age);
             }
             self.ages.insert(key, (problem.age, now));
@@ -241,7 +242,7 @@ impl Monitor {
     }
 }
 
-fn between(earlier: Millis, later: Millis) -> Millis {
+fn elapsed_between(earlier: Millis, later: Millis) -> Millis {
     Millis(later.0.saturating_sub(earlier.0))
 }
 

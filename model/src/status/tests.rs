@@ -12,7 +12,7 @@ const EPOCH: u64 = 1_800_000_000_000;
 struct Cluster {
     state: State,
     view: View,
-    /// What is sent every second. Clocks are those at second 0.
+    /// The reports that the processes send every second. Their clocks have the values at second 0.
     reports: BTreeMap<(u64, Source), Report>,
     monitor: Monitor,
     now: Millis,
@@ -69,7 +69,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn only(&mut self, seconds: u64, node: u64, text: &str) -> Problem {
+    fn expect_one_problem(&mut self, seconds: u64, node: u64, text: &str) -> Problem {
         let mut problems = self.run(seconds);
         assert_eq!(problems.len(), 1, "{problems:?}");
         let problem = problems.remove(0);
@@ -110,11 +110,14 @@ fn nodes_of_a_version_without_reports_are_no_problem() {
 fn a_silent_member_is_reported_with_reason_and_age() {
     let mut cluster = Cluster::new(3);
     cluster.follower(3).silent_for = Some(Millis::seconds(40));
-    cluster.only(1, 3, "does not respond to the leader at n3:7400");
+    cluster.expect_one_problem(1, 3, "does not respond to the leader at n3:7400");
     cluster.stop(3, Source::Control);
-    cluster.only(1, 3, "its agent runs");
+    cluster.expect_one_problem(1, 3, "its agent runs");
     cluster.stop(3, Source::Agent);
-    assert_eq!(cluster.only(1, 3, "down").age, Millis::seconds(42));
+    assert_eq!(
+        cluster.expect_one_problem(1, 3, "down").age,
+        Millis::seconds(42)
+    );
     cluster.node(3).leaving = true;
     assert_eq!(cluster.run(1), []);
 }
@@ -140,7 +143,7 @@ fn a_member_that_responds_must_make_progress() {
         }
         assert_eq!(cluster.kinds(1), expected);
     }
-    cluster.only(5, 2, "stays at entry 27, 30 behind");
+    cluster.expect_one_problem(5, 2, "stays at entry 27, 30 behind");
 }
 
 #[test]
@@ -166,12 +169,15 @@ fn only_the_leader_reports_on_others_and_ages_survive_it() {
     cluster.report(2, Source::Agent).problems = vec![problem.clone()];
     assert_eq!(cluster.run(1), []);
     cluster.report(2, Source::Control).problems = vec![problem];
-    cluster.only(1, 3, "relayed");
+    cluster.expect_one_problem(1, 3, "relayed");
     cluster.view.leader = Some(NodeId(4));
     assert_eq!(cluster.run(2), []);
     cluster.view.leader = Some(NodeId(1));
     cluster.follower(3).silent_for = None;
-    assert_eq!(cluster.only(1, 3, "respond").age, Millis::seconds(903));
+    assert_eq!(
+        cluster.expect_one_problem(1, 3, "respond").age,
+        Millis::seconds(903)
+    );
 }
 
 #[test]
@@ -185,7 +191,7 @@ fn the_node_with_the_wrong_clock_is_named() {
     ] {
         let mut cluster = Cluster::new(count);
         cluster.report(wrong, Source::Control).clock = Time(EPOCH.saturating_add_signed(offset));
-        cluster.only(6, wrong, text);
+        cluster.expect_one_problem(6, wrong, text);
         cluster.report(wrong, Source::Control).clock = Time(EPOCH + 4_000);
         assert_eq!(cluster.run(1), []);
     }

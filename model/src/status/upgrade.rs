@@ -1,4 +1,5 @@
-//! Decides the next step of a rolling upgrade of the cluster's nodes.
+//! Decides the next step of a rolling upgrade of the cluster's nodes. The agent is the main fleetd
+//! process of a node, and the supervisor starts all its other processes.
 
 use super::{Problem, ProblemKind, Report, Source};
 use crate::{
@@ -7,10 +8,10 @@ use crate::{
     node::{Lease, Node, Role},
 };
 
-/// How the processes of a node relate to the program that is installed on it.
+/// Whether the processes of a node run the `fleetd` program that is installed on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Upgrade {
-    /// All of them run it.
+    /// All processes run the installed program.
     #[default]
     Complete,
     /// A program of this version is installed and can run, but the agent runs another one.
@@ -67,20 +68,28 @@ impl UpgradeView<'_> {
                 }
                 Some(Upgrade::Installed(version)) => pending.push((node.id, version)),
                 Some(Upgrade::InProgress) => {
-                    let obstacle = self.obstacle(node);
-                    let obstacle = obstacle.as_deref().unwrap_or("replacing its processes");
-                    return UpgradeStep::Wait(format!("node {name}: {obstacle}"));
+                    let unready_reason = self.unready_reason(node);
+                    let unready_reason = unready_reason
+                        .as_deref()
+                        .unwrap_or("replacing its processes");
+                    return UpgradeStep::Wait(format!("node {name}: {unready_reason}"));
                 }
                 Some(Upgrade::Complete | Upgrade::Incomplete(_)) | None => {}
             }
         }
-        let of_node = |node: &Node| Some(format!("node {}: {}", node.name, self.obstacle(node)?));
-        let obstacle = state.nodes.values().find_map(of_node);
+        let of_node = |node: &Node| {
+            Some(format!(
+                "node {}: {}",
+                node.name,
+                self.unready_reason(node)?
+            ))
+        };
+        let unready_reason = state.nodes.values().find_map(of_node);
         // A failed snapshot concerns one app, and can last for a day.
         let mut problems = self.problems.iter();
         let problem = problems.find(|problem| problem.kind != ProblemKind::SnapshotFailed);
-        if let Some(obstacle) = obstacle.or_else(|| Some(problem?.message(state))) {
-            return UpgradeStep::Wait(obstacle);
+        if let Some(unready_reason) = unready_reason.or_else(|| Some(problem?.message(state))) {
+            return UpgradeStep::Wait(unready_reason);
         }
         let next = pending.into_iter().min_by_key(|(id, _)| *id == self.leader);
         next.map_or(UpgradeStep::Done, |(id, version)| {
@@ -90,7 +99,7 @@ impl UpgradeView<'_> {
 
     /// Returns why a node does not work in all its roles. Unlike the problems of the cluster, this
     /// includes conditions that have only just begun.
-    fn obstacle(&self, node: &Node) -> Option<String> {
+    fn unready_reason(&self, node: &Node) -> Option<String> {
         let is_control = node.has(Role::Control);
         let sources = [
             (Source::Agent, "agent"),

@@ -14,7 +14,7 @@ const MAX_LENGTH: usize = 512;
 const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 /// The start of the search that checks whether a schedule is ever due. The croner crate searches up
 /// to the year 5000, so a late start quickly detects a date that does not exist.
-const LAST_CENTURY: DateTime = datetime(4900, 1, 1, 0, 0, 0, 0);
+const VALIDATION_SEARCH_START: DateTime = datetime(4900, 1, 1, 0, 0, 0, 0);
 const FIELDS: [&str; 5] = [
     "minute (0-59)",
     "hour (0-23)",
@@ -64,7 +64,9 @@ impl Schedule {
             }
             _ => Err(InvalidSchedule::FieldCount),
         }?;
-        let occurs = cron.find_next_occurrence(&LAST_CENTURY, true).is_ok();
+        let occurs = cron
+            .find_next_occurrence(&VALIDATION_SEARCH_START, true)
+            .is_ok();
         Ok(Self {
             text: text.to_owned(),
             cron: occurs.then(|| Arc::new(cron)),

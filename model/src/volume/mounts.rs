@@ -10,7 +10,8 @@ use crate::{
 
 /// Returns the mounts of a frontend or job on `node`, parents before the mounts inside them.
 ///
-/// A volume that was destroyed or replaced on another node is left out. Its users are stopping.
+/// A volume that was destroyed or replaced on another node is left out. The frontends and jobs that
+/// mount it are already stopping.
 #[must_use]
 pub fn resolve(
     state: &State,
@@ -60,7 +61,8 @@ pub fn resolve(
 fn volume_source(state: &State, volume: &Volume, node: NodeId) -> Option<MountSource> {
     let server = state.nodes.get(&volume.node?)?;
     match &volume.nfs_directory {
-        // Also on the server, so that all users have the same owner and permissions.
+        // The NFS server itself also mounts with NFS, so that all frontends see the same owner and
+        // permissions.
         Some(directory) => Some(MountSource::Nfs {
             server: server.host().to_owned(),
             directory: directory.clone(),

@@ -6,7 +6,7 @@ mod change;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-pub use self::change::{Change, Failed, NewManaged, NewPlaced};
+pub use self::change::{Change, FailedOrder, NewManaged, PlacedOrder};
 use crate::{
     State, Time,
     acme::{
@@ -166,11 +166,13 @@ fn check_domain(domain: &str) -> Result<(), Rejection> {
 }
 
 fn begin(state: &mut State, name: &Arc<str>) -> Result<Detail, Rejection> {
-    let due = state
+    let due_at = state
         .certificates
         .get(name)
         .and_then(|certificate| state.order_due(certificate));
-    if due.is_none_or(|due| due > state.now) || state.orders().count() >= MAX_CONCURRENT_ORDERS {
+    if due_at.is_none_or(|due_at| due_at > state.now)
+        || state.orders().count() >= MAX_CONCURRENT_ORDERS
+    {
         return Err(stale(name));
     }
     let (now, id) = (state.now, state.index);
@@ -210,8 +212,8 @@ fn order<'a>(state: &'a mut State, name: &str, id: u64) -> Result<&'a mut Order,
         .ok_or_else(|| stale(name))
 }
 
-fn place(state: &mut State, name: &str, id: u64, new: NewPlaced) -> Result<Detail, Rejection> {
-    let NewPlaced {
+fn place(state: &mut State, name: &str, id: u64, new: PlacedOrder) -> Result<Detail, Rejection> {
+    let PlacedOrder {
         url,
         sealed_key,
         challenges,
@@ -271,9 +273,11 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
     updated.needs_reissue = false;
     updated.renewal_window = None;
     let certificate = state.certificates.get(name).ok_or_else(|| stale(name))?;
-    let wanted = state.wanted_names(certificate, state.environments_with_certificate(name));
-    let refused = &updated.failed_hosts & &wanted;
-    let omitted_host = refused.iter().find(|host| !issued.covers(host));
+    let required_hosts = state.wanted_names(certificate, state.environments_with_certificate(name));
+    let failed_required_hosts = &updated.failed_hosts & &required_hosts;
+    let omitted_host = failed_required_hosts
+        .iter()
+        .find(|host| !issued.covers(host));
     match omitted_host {
         // The certificate omits a host that failed validation. Order all hosts again later, with
         // the same backoff as after a failure.
@@ -286,21 +290,21 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
         }
     }
     let omitted_host = omitted_host.map_or(String::new(), |host| format!(" without {host}"));
-    let first = certificate::has_no_content(state, name);
-    let verb = if first { "issued" } else { "renewed" };
+    let is_first_issue = certificate::is_not_issued_yet(state, name);
+    let verb = if is_first_issue { "issued" } else { "renewed" };
     let days = crate::certificate::days_until(issued.earliest_expiry(), now);
     let expiry = certificate::describe_expiry(days);
     let message = format!("certificate {name} {verb}{omitted_host}: {expiry}");
     certificate::put(state, name, issued);
-    *managed_of(state, name)? = Some(Arc::new(updated));
-    if first {
-        certificate::reroute_users(state, name);
+    *acme_state_field(state, name)? = Some(Arc::new(updated));
+    if is_first_issue {
+        certificate::reroute_environments_using(state, name);
     }
     state.record(Kind::Certificate, &system_actor(), None, &**name, message);
     Ok(Detail::Done)
 }
 
-fn managed_of<'a>(
+fn acme_state_field<'a>(
     state: &'a mut State,
     name: &str,
 ) -> Result<&'a mut Option<Arc<Managed>>, Rejection> {
@@ -310,8 +314,8 @@ fn managed_of<'a>(
         .ok_or_else(|| stale(name))
 }
 
-fn fail(state: &mut State, failed: Failed) -> Result<Detail, Rejection> {
-    let Failed {
+fn fail(state: &mut State, failed: FailedOrder) -> Result<Detail, Rejection> {
+    let FailedOrder {
         name,
         order: id,
         problem,

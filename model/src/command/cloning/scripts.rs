@@ -12,8 +12,9 @@ use crate::{
     sql_script::{SqlScript, Values},
 };
 
-/// Returns the scripts in the order of their names. A script is left out only if the clone gets no
-/// data that it could be meant for.
+/// Returns the scripts in the order of their names. If the clone gets neither an SQL database nor a
+/// resource of a custom type, no script runs. Otherwise, a selected script without a matching
+/// database is an error.
 pub(super) fn select(
     state: &State,
     new: &NewClone,

@@ -85,6 +85,7 @@ fn attempt(
     }
 }
 
+/// Runs `change`, and restores the state if it fails.
 fn atomically<T>(
     state: &mut State,
     change: impl FnOnce(&mut State) -> Result<T, Rejection>,

@@ -89,7 +89,7 @@ pub(in crate::command) fn change(
         NodeChange::Address(address) if address == node.address => return Ok(Detail::Done),
         NodeChange::Address(address) => set_address(state, &node, address)?,
         NodeChange::Leave => leave(state, &node)?,
-        NodeChange::Unreachable(silent) => set_unreachable(state, &node, silent)?,
+        NodeChange::Unreachable(unresponsive) => set_unreachable(state, &node, unresponsive)?,
         NodeChange::Duplicate { boot } => format!(
             "another machine (boot {boot}) uses the identity of node {} and is refused, \
              because its disk is a copy; on that machine, run: fleet node leave --force, then fleet node join",
@@ -134,12 +134,16 @@ fn drain(state: &mut State, node: &Node, deadline: Option<Millis>) -> String {
     let limit = deadline.map_or_else(String::new, |deadline| {
         format!("; remaining frontends are stopped after {deadline}")
     });
-    let staying = drain::remaining(state, node.id).into_iter();
-    let staying = staying.filter(|left| left.reason == drain::WaitReason::Data);
-    let staying: String = staying.map(|left| format!("; {left}")).collect();
+    let remaining_data = drain::remaining(state, node.id).into_iter();
+    let remaining_data = remaining_data.filter(|process| process.reason == drain::WaitReason::Data);
+    let remaining_data: String = remaining_data
+        .map(|process| format!("; {process}"))
+        .collect();
     match state.frontends_on(node.id).count() + state.jobs.active_on(node.id).count() {
-        0 => format!("node {name} is drained: it has no frontends and gets no new ones{staying}"),
-        _ => format!("node {name} is being drained{limit}{staying}"),
+        0 => format!(
+            "node {name} is drained: it has no frontends and gets no new ones{remaining_data}"
+        ),
+        _ => format!("node {name} is being drained{limit}{remaining_data}"),
     }
 }
 
@@ -155,7 +159,7 @@ fn undrain(state: &mut State, node: &Node) -> Result<String, Rejection> {
         node.draining = false;
         node.drain_until = None;
     });
-    state.settle_balance();
+    state.postpone_rebalancing();
     Ok(format!("node {} takes frontends again", node.name))
 }
 
@@ -239,8 +243,14 @@ fn label(
 
 fn leave(state: &mut State, node: &Node) -> Result<String, Rejection> {
     let name = &node.name;
-    let others = |other: &&Node| other.id != node.id && !other.leaving;
-    if node.has(Role::Control) && state.nodes_with(Role::Control).filter(others).count() == 0 {
+    let is_other_member = |other: &&Node| other.id != node.id && !other.leaving;
+    if node.has(Role::Control)
+        && state
+            .nodes_with(Role::Control)
+            .filter(is_other_member)
+            .count()
+            == 0
+    {
         return Err(Rejection::new(
             Code::InUse,
             format!("node {name} is the last control node; removing it would delete the cluster"),
@@ -262,18 +272,22 @@ fn leave(state: &mut State, node: &Node) -> Result<String, Rejection> {
     Ok(format!("node {name} is leaving"))
 }
 
-fn set_unreachable(state: &mut State, node: &Node, silent: bool) -> Result<String, Rejection> {
+fn set_unreachable(
+    state: &mut State,
+    node: &Node,
+    unresponsive: bool,
+) -> Result<String, Rejection> {
     let name = &node.name;
-    if node.unreachable_since.is_some() == silent {
+    if node.unreachable_since.is_some() == unresponsive {
         return Err(Rejection::stale(format_args!(
             "the reachability of node {name}"
         )));
     }
     let now = state.now;
     edit(state, node.id, |node| {
-        node.unreachable_since = silent.then_some(now)
+        node.unreachable_since = unresponsive.then_some(now)
     });
-    if !silent {
+    if !unresponsive {
         return Ok(format!("the control process of node {name} responds again"));
     }
     // The membership change is logged separately. This event only suggests a remedy.
@@ -327,11 +341,11 @@ fn remove(
 /// may return at any moment, so it needs `force`.
 fn refuse_if_in_use(state: &State, node: &Node, force: bool) -> Result<(), Rejection> {
     let running = state.frontends_on(node.id).filter(|f| f.is_live()).count();
-    let silent = node.lease == Lease::Lost || force && node.lease == Lease::Suspect;
-    if running == 0 && !silent {
+    let unresponsive = node.lease == Lease::Lost || force && node.lease == Lease::Suspect;
+    if running == 0 && !unresponsive {
         refuse_if_used_by_jobs(state.jobs.active_on(node.id), "node")?;
     }
-    if running == 0 || silent {
+    if running == 0 || unresponsive {
         return Ok(());
     }
     let name = &node.name;
@@ -378,8 +392,8 @@ fn refuse_if_it_may_vote_alone(state: &State, node: &Node, force: bool) -> Resul
     )))
 }
 
-/// Rejects the removal of a node with the only replica of a build or snapshot, unless the node is
-/// lost and that can no longer be copied.
+/// Rejects the removal of a node with the only replica of a build or snapshot, unless `force` is
+/// set or the node is lost, so that the replica can no longer be copied.
 fn refuse_if_it_has_the_only_copy(
     state: &State,
     node: &Node,

@@ -1,4 +1,7 @@
 //! The commands `rollback` and `cancel`.
+//!
+//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
+//! Commands must then have exactly the same results as in that version.
 
 use std::sync::Arc;
 
@@ -26,7 +29,7 @@ pub(in crate::command) fn rollback(
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?.clone();
     refuse_if_destroying(&environment)?;
-    if let Some((promotion, outgoing)) = reversible(state, &environment, requested) {
+    if let Some((promotion, outgoing)) = promotion_to_revert(state, &environment, requested) {
         let reason = format!("rolled back by {actor}");
         revert(state, key, &promotion, reason, Outcome::Reverted)?;
         return Ok(Detail::RolledBack {
@@ -53,8 +56,9 @@ pub(in crate::command) fn rollback(
     })
 }
 
-/// The promotion in progress and its outgoing release, if the requested rollback is to revert it.
-fn reversible(
+/// The promotion in progress and its outgoing release, if the requested rollback should revert that
+/// promotion instead of starting a new one.
+fn promotion_to_revert(
     state: &State,
     environment: &Environment,
     requested: Option<&str>,
@@ -87,7 +91,7 @@ fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Reje
     };
     let all = || state.releases.values().filter(|r| r.environment == *key);
     // If a release was rolled back, also skip earlier releases with the same build and variables.
-    let rejected = |release: &Release| {
+    let was_rolled_back_later = |release: &Release| {
         all().any(|later| {
             later.outcome == Some(Outcome::Reverted)
                 && later.id.index() > release.id.index()
@@ -95,7 +99,7 @@ fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Reje
         })
     };
     all()
-        .filter(|release| release.outcome.is_none() && !rejected(release))
+        .filter(|release| release.outcome.is_none() && !was_rolled_back_later(release))
         .filter(|release| active.is_none_or(|active| !has_same_content(release, active)))
         .filter_map(|release| Some((release.known_good_at?, release.created, &release.id)))
         .max()

@@ -1,8 +1,12 @@
-//! Applies the planner's steps of a promotion: roll, settle, complete and revert.
+//! Applies the planner's steps of a promotion: replacing frontends (`roll`), making the new release
+//! active (`settle`), completing the promotion, and rolling it back (`revert`).
 //!
 //! The guard period is the time after a rolling update in which a failure still causes a rollback.
 //! Standby frontends are those of the old release that keep running without traffic, for a fast
 //! rollback.
+//!
+//! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
+//! Commands must then have exactly the same results as in that version.
 
 use imbl::OrdMap;
 
@@ -184,12 +188,12 @@ pub(super) fn revert(
     }
     touch(state, key);
     state.reroute(key);
-    record_reversal(state, rollout, &reason);
+    record_rollback_event(state, rollout, &reason);
     record_app_status(state, key, "Updating", "Rollback");
     Ok(())
 }
 
-fn record_reversal(state: &mut State, rollout: &Rollout, reason: &str) {
+fn record_rollback_event(state: &mut State, rollout: &Rollout, reason: &str) {
     let Some(incoming) = &rollout.incoming else {
         return;
     };
@@ -216,7 +220,8 @@ fn rollback_stop_time(state: &State, rollout: &Rollout) -> Millis {
     ) else {
         return Millis::default();
     };
-    let stop_time = |ending| max_stop_time(incoming, &roll.outgoing, ending, &environment.settings);
+    let stop_time =
+        |stopping| max_stop_time(incoming, &roll.outgoing, stopping, &environment.settings);
     stop_time(Some(incoming)).max(stop_time(loaded(rollout.outgoing_key())))
 }
 
@@ -228,11 +233,11 @@ fn keep_remaining_frontends(state: &mut State, rollout: &Rollout) {
     };
     let index = state.index;
     for (service, before) in &roll.outgoing {
-        let left = state.group(&outgoing, service).map_or(0, Group::kept);
+        let remaining = state.group(&outgoing, service).map_or(0, Group::kept);
         if let Some(loaded) = state.loaded.get_mut(&outgoing)
             && let Some(count) = loaded.desired.get_mut(service)
         {
-            *count = left.clamp(*count, (*before).max(*count));
+            *count = remaining.clamp(*count, (*before).max(*count));
             loaded.revision = index;
         }
     }

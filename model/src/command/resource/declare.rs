@@ -3,7 +3,7 @@
 //! A resource follows the newest build that has declared it. An older build, as in a rollback,
 //! leaves it unchanged.
 
-use super::{create, empty, put, record, stop};
+use super::{create, put, record, restart_without_data, stop};
 use crate::{
     State,
     build::Build,
@@ -61,7 +61,7 @@ fn update(
     mut new: Definition,
 ) -> Result<(), Rejection> {
     let (key, old) = (resource.key.clone(), resource.definition.clone());
-    // The release gets all start attempts, whatever has failed before it.
+    // Reset the failures, so that earlier ones do not use up the start attempts of this release.
     resource.failures = 0;
     if new.kind == old.kind && new.build.index() < resource.declared_by.index() {
         put(state, resource);
@@ -71,7 +71,7 @@ fn update(
     if keeps_software(state, &resource, spec, &new) {
         (new.image, new.build) = (old.image.clone(), old.build.clone());
     }
-    let (unchanged, compatible) = (new.runs_like(&old), new.opens_data_of(&old));
+    let (unchanged, compatible) = (new.runs_same_process_as(&old), new.can_open_data_of(&old));
     if resource.has_served && old.keeps_data() && !compatible {
         return Err(incompatible(&resource, &new));
     }
@@ -87,8 +87,8 @@ fn update(
     match (unchanged, has_served && compatible) {
         (true, _) => {}
         (false, true) => stop(state, &key, "its definition has changed"),
-        // No user has written to it, and a failed start may have left files behind.
-        (false, false) => empty(state, &key),
+        // The resource has no data to keep, and a failed start may have left files behind.
+        (false, false) => restart_without_data(state, &key),
     }
     Ok(())
 }
@@ -111,7 +111,8 @@ fn keeps_software(
     let (Some(before), Some(after)) = (&old.image, &new.image) else {
         return spec.image.is_none() && old.image != new.image;
     };
-    // If the content is the same, the new build takes over, so that the old one can be deleted.
+    // If the content is the same, the resource refers to the new build, so that the old build can
+    // be deleted.
     let pulled = state.builds.get(&new.build);
     let pulled = pulled.and_then(|build| build.pulled_image(after));
     before == after && pulled.map(|i| &i.id) != resource.image(state).map(|i| &i.id)

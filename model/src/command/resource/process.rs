@@ -66,8 +66,8 @@ pub(super) fn evict(state: &mut State, resource: &Resource) -> Option<()> {
     Some(())
 }
 
-/// Stops the process, if there is one. The planner then starts the next, which gets all start
-/// attempts.
+/// Stops the process, if there is one. The planner then starts a new one, with the count of
+/// failures reset.
 pub(in crate::command) fn stop(state: &mut State, key: &ResourceKey, reason: &str) {
     let Some(mut resource) = state.resources.get(key).cloned() else {
         return;
@@ -120,10 +120,10 @@ pub(in crate::command) fn observe(state: &mut State, mut resource: Resource, rep
     if before.phase == Phase::Healthy && state.now.since(before.since) >= STABLE_AFTER {
         resource.failures = 0;
     }
-    let expected = process.stop_reason.is_some();
+    let stop_requested = process.stop_reason.is_some();
     let what = match report.phase {
         phase if phase == before.phase => None,
-        Phase::Failed if !expected => Some(format!("failed: {}", report.reason)),
+        Phase::Failed if !stop_requested => Some(format!("failed: {}", report.reason)),
         Phase::Failed | Phase::Stopped => Some("stopped".to_owned()),
         Phase::Healthy => Some("is ready".to_owned()),
         Phase::Unhealthy => Some(format!("is unhealthy: {}", report.reason)),
@@ -132,7 +132,7 @@ pub(in crate::command) fn observe(state: &mut State, mut resource: Resource, rep
     if let Some(what) = what {
         record(state, &resource, &what);
     }
-    if report.phase == Phase::Failed && !expected {
+    if report.phase == Phase::Failed && !stop_requested {
         resource.failures = resource.failures.saturating_add(1);
         resource.last_failure = Some(Failure {
             at: state.now,
@@ -141,7 +141,7 @@ pub(in crate::command) fn observe(state: &mut State, mut resource: Resource, rep
         });
     } else if !report.phase.has_ended() {
         process.observed = observed(state, before, &report);
-        if report.phase == Phase::Healthy && !expected {
+        if report.phase == Phase::Healthy && !stop_requested {
             became_ready(state, &mut resource, &process);
         }
         resource.process = Some(process);
@@ -159,15 +159,16 @@ fn became_ready(state: &mut State, resource: &mut Resource, process: &Process) {
     resource.port = port.and_then(|(_, port)| port.parse().ok());
     let before = resource.address.replace(address.clone());
     if before.is_some_and(|before| before != *address) {
-        // Links are sent again when the routes of their environment change.
+        // Containers reach the resource through a link (a host name that is relayed to its
+        // address). The leader sends links again when the routes of their environment change.
         state.reroute(&resource.key.environment);
-        restart_users_of_address(state, &resource.key);
+        restart_frontends_with_old_address(state, &resource.key);
     }
 }
 
 /// Replaces the frontends that have the old address in their variables. Containers need no restart,
 /// because their links follow the address.
-fn restart_users_of_address(state: &mut State, key: &ResourceKey) {
+fn restart_frontends_with_old_address(state: &mut State, key: &ResourceKey) {
     let before = state.clone();
     for (loaded_key, service) in before.services_using(key) {
         if !before.has_own_network(loaded_key, service)

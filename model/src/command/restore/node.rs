@@ -12,21 +12,27 @@ use crate::{
     volume::{Kind, NFS_SERVER_CAPABILITY},
 };
 
-fn stays(node: &Node) -> bool {
+fn is_usable(node: &Node) -> bool {
     node.lease != Lease::Lost && !node.draining && !node.leaving
 }
 
-/// Returns the node that has a resource or volume now, unless that node is lost or being emptied.
+/// Returns the node that has a resource or volume now, unless that node is lost, draining or
+/// leaving.
 pub(super) fn current(state: &State, key: &EnvironmentKey, name: &SourceName) -> Option<NodeId> {
     let mut sources = state.snapshot_sources(key).into_iter();
     let node = sources.find(|source| source.name == *name)?.node;
-    state.nodes.get(&node).is_some_and(stays).then_some(node)
+    state
+        .nodes
+        .get(&node)
+        .is_some_and(is_usable)
+        .then_some(node)
 }
 
-/// Chooses the node for an archive. It prefers the node that the archive came from, and then the one
-/// with most volumes of the environment, because a service with several volumes needs them together.
+/// Chooses the node for an archive. It prefers the node that the archive came from, and then the
+/// one with most volumes of the environment, because a service with several volumes needs them
+/// together.
 pub(super) fn choose(state: &State, key: &EnvironmentKey, source: &Source) -> Option<NodeId> {
-    let needs = match source.content {
+    let capability = match source.content {
         Content::VolumeFiles(Kind::Shared) => NFS_SERVER_CAPABILITY,
         _ => CONTAINERS_CAPABILITY,
     };
@@ -35,21 +41,23 @@ pub(super) fn choose(state: &State, key: &EnvironmentKey, source: &Source) -> Op
         loaded.flat_map(|(_, loaded)| loaded.manifest.services.values())
     };
     let rank = |node: &&Node| {
-        let has = |(label, value): (&String, &String)| node.labels.get(label) == Some(value);
-        let excluded = services().filter(|service| !service.node_selector.iter().all(has));
-        let neighbours = state.volumes_of(key);
-        let neighbours = neighbours.filter(|v| v.node == Some(node.id) && v.kind != Kind::Resource);
+        let has_label = |(label, value): (&String, &String)| node.labels.get(label) == Some(value);
+        let excluded_services =
+            services().filter(|service| !service.node_selector.iter().all(has_label));
+        let environment_volumes = state.volumes_of(key);
+        let environment_volumes =
+            environment_volumes.filter(|v| v.node == Some(node.id) && v.kind != Kind::Resource);
         (
-            !stays(node),
+            !is_usable(node),
             node.id != source.node,
-            excluded.count(),
-            !node.supports(needs),
-            Reverse(neighbours.count()),
+            excluded_services.count(),
+            !node.supports(capability),
+            Reverse(environment_volumes.count()),
             state.volumes_on(node.id).count(),
             node.id,
         )
     };
     let workers = state.nodes_with(Role::Worker);
-    let able = workers.filter(|n| n.lease != Lease::Lost && n.supports(VOLUMES_CAPABILITY));
-    able.min_by_key(rank).map(|node| node.id)
+    let candidates = workers.filter(|n| n.lease != Lease::Lost && n.supports(VOLUMES_CAPABILITY));
+    candidates.min_by_key(rank).map(|node| node.id)
 }

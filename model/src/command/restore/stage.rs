@@ -1,4 +1,6 @@
-//! Creates the temporary instances and volumes of restores, and discards them or puts them to use.
+//! Creates the temporary instances and volumes of restores, and later discards them or makes them
+//! the environment's data. An item is the data of one resource or volume in a snapshot, and its
+//! stage is its progress.
 
 use super::node;
 use crate::{
@@ -17,7 +19,7 @@ fn resource_key(environment: &EnvironmentKey, name: ResourceName) -> ResourceKey
     ResourceKey { environment, name }
 }
 
-/// Creates what an item is loaded into.
+/// Creates the temporary resource or volume that an item is loaded into.
 pub(super) fn prepare(state: &mut State, restore: &Restore, item: &Item) -> Result<Stage, String> {
     let key = &restore.environment;
     let part = state.part_of(item).ok_or("the snapshot was destroyed")?;
@@ -62,12 +64,12 @@ pub(super) fn keep(state: &mut State, key: &EnvironmentKey, item: &Item) -> Stag
         },
         Stage::LoadingDump(name) => {
             let temporary = resource_key(key, name.clone());
-            let kept = state.resources.get_mut(&temporary).and_then(|instance| {
+            let loaded = state.resources.get_mut(&temporary).and_then(|instance| {
                 let resource = (instance.definition.clone(), instance.password.clone());
                 Some((instance.volume.take()?, Some(resource)))
             });
             resource::remove(state, &temporary);
-            let Some((volume, resource)) = kept else {
+            let Some((volume, resource)) = loaded else {
                 return Stage::Waiting;
             };
             if let Some(volume) = state.volumes.get_mut(&volume) {
@@ -100,7 +102,7 @@ pub(super) fn is_outdated(state: &State, key: &EnvironmentKey, item: &Item) -> b
     let current = state.source_resource(key, &item.source);
     definition.engine().is_some()
         && current.is_some_and(|current| {
-            current.password != *password || !current.definition.opens_data_of(definition)
+            current.password != *password || !current.definition.can_open_data_of(definition)
         })
 }
 
@@ -124,7 +126,9 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
             resource::create(state, target.clone(), definition.clone());
         }
         if let Some(resource) = state.resources.get_mut(&target) {
-            // Files need the image that wrote them. A dump must not undo a later deploy.
+            // Restored files need the image that wrote them, so their definition is restored too.
+            // With a dump, the resource keeps its definition, which a later deploy may have
+            // changed.
             if definition.engine().is_none() && resource.definition != *definition {
                 resource.declared_by = definition.build.clone();
                 resource.definition = definition.clone();
@@ -139,7 +143,8 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
     let name = &snapshot.name;
     let message = format!("{} is restored from snapshot {name}", item.source);
     state.record_system(event::Kind::Snapshot, key, name.as_str(), message);
-    // A clone has had no writes that could be missing.
+    // The record below tells the user which writes the restore has lost. A new clone has had no
+    // writes.
     if purpose == Purpose::Clone {
         return;
     }

@@ -1,4 +1,5 @@
-//! Begins, ends and removes snapshots.
+//! Begins, ends and removes snapshots. A final snapshot is the one that is taken before an
+//! environment is destroyed.
 
 use std::sync::Arc;
 
@@ -14,8 +15,8 @@ use crate::{
     },
 };
 
-/// Begins a snapshot of the matching resources and volumes. Unless it is a final one, it leaves out
-/// those on lost nodes, so that the others are still saved.
+/// Begins a snapshot of the matching resources and volumes. Resources and volumes on lost nodes are
+/// left out, so that the rest is still saved. A final snapshot leaves out nothing.
 pub(in crate::command) fn begin(
     state: &mut State,
     key: &EnvironmentKey,
@@ -114,7 +115,7 @@ pub(super) fn record(state: &mut State, snapshot: &Snapshot, what: &str, actor: 
     state.record(Kind::Snapshot, actor, Some(key), name.as_str(), message);
 }
 
-/// Ends a snapshot that is being created. Its blobs are collected.
+/// Ends a snapshot that is being created. Its blobs are later garbage collected.
 pub(in crate::command) fn fail(state: &mut State, id: SnapshotId, reason: String) {
     if let Some(snapshot) = state.snapshots.get_mut(&id) {
         snapshot.parts.iter_mut().for_each(|part| part.data = None);
@@ -157,7 +158,8 @@ fn end(state: &mut State, id: SnapshotId, status: Status) {
     if snapshot.trigger == Trigger::Automated && !snapshot.is_available() {
         history.retry_at = Some(retry_at);
     }
-    // The user who took a manual snapshot sees its failure.
+    // `history.failure` is reported as a problem of the cluster. A failed manual snapshot does not
+    // set it, because the user who took the snapshot sees the error.
     if snapshot.trigger != Trigger::Manual || (failure.is_none() && is_complete) {
         history.failure = failure;
     }
@@ -199,9 +201,9 @@ pub(in crate::command) fn orphan(state: &mut State, key: &EnvironmentKey) {
     state.snapshot_histories.remove(key);
 }
 
-/// Prepares the final snapshot of an environment that a user destroys, or one that has failed for
-/// another attempt.
-pub(in crate::command) fn require_final(
+/// Checks that an environment that a user destroys can get its final snapshot. If an earlier final
+/// snapshot has failed, clears the failure so that the planner tries again.
+pub(in crate::command) fn require_final_snapshot(
     state: &mut State,
     key: &EnvironmentKey,
 ) -> Result<(), Rejection> {

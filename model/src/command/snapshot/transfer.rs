@@ -1,4 +1,5 @@
-//! Records the progress of copying the parts of snapshots and restores.
+//! Records the progress of copying the parts of snapshots and restores. A part is the data of one
+//! resource or volume, and `Work` identifies the snapshot or restore.
 
 use fleet_wire::Wire;
 use imbl::OrdSet;
@@ -38,10 +39,10 @@ pub enum TransferStep {
     Interrupted { reason: String },
     #[wire(5)]
     Failed { reason: String },
-    /// The current part is ready, but the leader is busy with others.
+    /// The current part is ready, but the leader is busy copying other parts.
     #[wire(6)]
     Queued,
-    /// A queued part is no longer ready. Its wait for the endpoint begins now.
+    /// A queued part is no longer ready. Its start deadline counts from now.
     #[wire(7)]
     Dequeued,
 }

@@ -23,10 +23,10 @@ impl Selector<'_> {
         name: &ResourceName,
         template: &ResourceSpec,
     ) -> Result<(), Rejection> {
-        let version = template.version.as_ref().map(|text| self.fill_in(text));
+        let version = template.version.as_ref().map(|text| self.interpolate(text));
         let mut spec = ResourceSpec {
-            kind: self.fill_in(&template.kind),
-            image: template.image.as_ref().map(|text| self.fill_in(text)),
+            kind: self.interpolate(&template.kind),
+            image: template.image.as_ref().map(|text| self.interpolate(text)),
             version: version.filter(|version| !version.is_empty()),
             ..template.clone()
         };
@@ -40,7 +40,9 @@ impl Selector<'_> {
         let official = engine.map(|engine| engine.image(spec.version.as_deref()));
         let reference = official.or(spec.image.clone()).filter(|_| !spec.packages);
         self.selection.manifest.resources.insert(name.clone(), spec);
-        if self.is_external(name) && (runnable.is_err() || !self.is_wanted_elsewhere(name)) {
+        if self.is_external(name)
+            && (runnable.is_err() || !self.can_run_in_another_environment(name))
+        {
             return Ok(());
         }
         runnable?;
@@ -51,8 +53,8 @@ impl Selector<'_> {
         Ok(())
     }
 
-    /// An existing resource stays with what it runs. A new one uses the packages if an operator has
-    /// enabled them on a worker.
+    /// Whether the resource runs packages instead of an image. An existing resource keeps its
+    /// choice. A new one uses the packages if an operator has enabled them on a worker.
     fn uses_packages(&self, name: &ResourceName, engine: Engine, spec: &ResourceSpec) -> bool {
         let existing = self.state.resources.get(&ResourceKey {
             environment: self.input.environment.clone(),
@@ -65,13 +67,14 @@ impl Selector<'_> {
         workers.any(|node| engine.is_installed(node, spec.version.as_deref()))
     }
 
+    /// Whether the user has set the URL of an external database in place of this resource.
     fn is_external(&self, name: &ResourceName) -> bool {
         let environment = self.state.environments.get(self.input.environment);
         environment.is_some_and(|environment| name.external_url(&environment.variables).is_some())
     }
 
     /// Whether another environment could run the image, if the build is loaded there.
-    fn is_wanted_elsewhere(&self, name: &ResourceName) -> bool {
+    fn can_run_in_another_environment(&self, name: &ResourceName) -> bool {
         let mut environments = self.state.environments_of(&self.input.environment.app);
         let mut workers = self.state.nodes_with(Role::Worker);
         environments.any(|environment| name.external_url(&environment.variables).is_none())

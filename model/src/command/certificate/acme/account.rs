@@ -13,7 +13,7 @@ use crate::{
 pub(super) fn upsert(state: &mut State, new: &NewManaged) -> Result<(), Rejection> {
     let before = state.acme_accounts.get(&new.directory).cloned();
     if before.is_none() && state.acme_accounts.len() >= MAX_ACCOUNTS {
-        forget_unused(state);
+        remove_unused(state);
     }
     if before.is_none() && state.acme_accounts.len() >= MAX_ACCOUNTS {
         return Err(Rejection::new(
@@ -22,7 +22,7 @@ pub(super) fn upsert(state: &mut State, new: &NewManaged) -> Result<(), Rejectio
         )
         .hint("use one of those: fleet cert list"));
     }
-    let fresh = Account {
+    let new_account = Account {
         directory: new.directory.clone(),
         email: String::new(),
         roots: Vec::new(),
@@ -31,7 +31,7 @@ pub(super) fn upsert(state: &mut State, new: &NewManaged) -> Result<(), Rejectio
         window_start: Time::default(),
         orders_in_window: 0,
     };
-    let mut account = before.unwrap_or(fresh);
+    let mut account = before.unwrap_or(new_account);
     let email = new.email.clone().filter(|email| *email != account.email);
     let email_changed = email.is_some();
     account.email = email.unwrap_or(account.email);
@@ -47,7 +47,7 @@ pub(super) fn upsert(state: &mut State, new: &NewManaged) -> Result<(), Rejectio
 }
 
 /// Removes the accounts that no certificate uses.
-fn forget_unused(state: &mut State) {
+fn remove_unused(state: &mut State) {
     let used: BTreeSet<_> = state
         .acme_certificates()
         .map(|(_, managed)| managed.directory.clone())

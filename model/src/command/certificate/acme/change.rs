@@ -21,6 +21,7 @@ pub enum Change {
     Register {
         #[wire(1)]
         directory: Arc<str>,
+        /// The account URL and key, encrypted with the cluster key.
         #[wire(2)]
         sealed: Arc<[u8]>,
         /// The account's revision when the registration began. If it has changed, the command is
@@ -39,7 +40,7 @@ pub enum Change {
         #[wire(2)]
         order: u64,
         #[wire(flatten)]
-        placed: NewPlaced,
+        placed: PlacedOrder,
     },
     /// From the planner: all ingresses have the challenge responses, so validation may begin.
     #[wire(5)]
@@ -61,7 +62,7 @@ pub enum Change {
     },
     /// From the leader or the planner: an order failed.
     #[wire(7)]
-    Fail(Failed),
+    Fail(FailedOrder),
     /// From the leader: the ACME server suggests another renewal window. Needs format level 2,
     /// because fleet 0.1.0 cannot decode it.
     #[wire(8)]
@@ -105,9 +106,10 @@ pub struct NewManaged {
 
 /// An order as the ACME server accepted it.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct NewPlaced {
+pub struct PlacedOrder {
     #[wire(3)]
     pub url: String,
+    /// The key of the new certificate, encrypted with the cluster key.
     #[wire(4)]
     pub sealed_key: Arc<[u8]>,
     #[wire(5)]
@@ -116,7 +118,7 @@ pub struct NewPlaced {
 
 /// A failed order.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Failed {
+pub struct FailedOrder {
     #[wire(1)]
     pub name: Arc<str>,
     #[wire(2)]

@@ -1,8 +1,8 @@
 //! Assigns build steps to workers and records their results. The step of a build is the work that a
 //! worker does for it: running build commands, and building or pulling images.
 //!
-//! `expected_revision` is the revision on which the sender based a command. If it has changed, the
-//! command is rejected as stale.
+//! `expected_revision` is the revision (log index of the last change) on which the sender based a
+//! command. If it has changed, the command is rejected as stale.
 
 use fleet_wire::Wire;
 
@@ -90,8 +90,10 @@ pub(super) fn assign(
     if attempt > STEP_ATTEMPTS {
         return Err(stale(build));
     }
-    let lost = step.node.map(|node| name_of(state, node));
-    let retry_reason = lost.map_or_else(String::new, |lost| format!(", because {lost} was lost"));
+    let lost_node = step.node.map(|node| name_of(state, node));
+    let retry_reason = lost_node.map_or_else(String::new, |lost_node| {
+        format!(", because {lost_node} was lost")
+    });
     let message = format!(
         "build step of {} runs on {}{retry_reason}",
         build.name, worker.name

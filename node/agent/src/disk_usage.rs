@@ -53,7 +53,7 @@ pub(super) fn measure(root: &Path) -> io::Result<v1::DiskUsageResponse> {
 fn allocated_by_kind(root: &Path) -> io::Result<BTreeMap<&'static str, u64>> {
     let device = fs::metadata(root)?.dev();
     let mut used = BTreeMap::new();
-    let mut linked = BTreeSet::new();
+    let mut counted_inodes = BTreeSet::new();
     let mut directories = vec![root.to_owned()];
     while let Some(directory) = directories.pop() {
         // Files are removed while the node runs, so errors are skipped.
@@ -64,7 +64,7 @@ fn allocated_by_kind(root: &Path) -> io::Result<BTreeMap<&'static str, u64>> {
             let path = entry.path();
             if file.is_dir() {
                 directories.push(path.clone());
-            } else if file.nlink() > 1 && !linked.insert(file.ino()) {
+            } else if file.nlink() > 1 && !counted_inodes.insert(file.ino()) {
                 continue;
             }
             if let Some(kind) = path.strip_prefix(root).ok().and_then(kind_of) {
@@ -92,7 +92,7 @@ mod tests {
     fn the_kinds_match_the_directory_layout() {
         let paths = Paths::new("");
         for (path, kind) in [
-            (paths.raft_of(2), "raft-log"),
+            (paths.raft_of_epoch(2), "raft-log"),
             (paths.raft_snapshots(), "raft-snapshots"),
             (paths.blobs(), "builds"),
             (paths.access_log(), "logs"),

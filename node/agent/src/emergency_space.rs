@@ -36,8 +36,8 @@ pub(super) fn adjust(paths: &Paths) {
 
 fn try_adjust(paths: &Paths) -> io::Result<()> {
     let (path, space) = (paths.emergency_space(), space::measure(&paths.run_dir())?);
-    // Uploads are refused when less than `space.reserve()` is free. The file is smaller than that,
-    // so uploads cannot use the released space.
+    // Uploads are refused when less than `space.reserve()` bytes are free. The file is smaller than
+    // that reserve, so uploads cannot use the released space.
     let size = (space.reserve() / 2).min(MAX_BYTES);
     let allocated = fs::metadata(&path).map_or(0, |file| file.blocks() * 512);
     if allocated > 0 && space.free_bytes < size / 4 {

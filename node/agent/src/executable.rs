@@ -11,11 +11,11 @@ use std::{
 /// Returns the path of this binary, which stays valid after an upgrade has replaced the file.
 pub(super) fn path() -> anyhow::Result<PathBuf> {
     let exe = std::env::current_exe().context("failed finding the path of this binary")?;
-    Ok(without_deleted(exe))
+    Ok(strip_deleted_suffix(exe))
 }
 
 /// Removes what the kernel appends to the path of a program whose file was replaced.
-pub(super) fn without_deleted(exe: PathBuf) -> PathBuf {
+pub(super) fn strip_deleted_suffix(exe: PathBuf) -> PathBuf {
     let text = exe.to_string_lossy();
     let original = text.strip_suffix(" (deleted)").map(PathBuf::from);
     original.unwrap_or(exe)

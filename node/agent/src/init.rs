@@ -37,10 +37,10 @@ pub(super) async fn init(
     let domain = or_default(domain, &settings.domain);
     let domain = check::cluster_domain(&domain).map_err(|_| MembershipError::Domain(domain))?;
     if let Some(node) = agent.node.borrow().clone() {
-        let same = node.identity.node_id == FIRST_NODE
+        let is_repeated_call = node.identity.node_id == FIRST_NODE
             && node.identity.name == name
             && node.identity.domain == domain;
-        return if same {
+        return if is_repeated_call {
             Ok(node)
         } else {
             Err(already_member(&node))

@@ -108,6 +108,7 @@ pub(super) async fn join(
         name,
         domain: response.domain,
         roles: roles.iter().map(|role| role.as_str().to_owned()).collect(),
+        // The number of times that a restore or recovery has started a new Raft log.
         log_epoch: response.generation,
     };
     let mut control: Vec<Endpoint> = response
@@ -206,7 +207,7 @@ async fn register_at(
     Ok(client.register(request).await?.into_inner())
 }
 
-/// Accepts only a server certificate from the CA that the token pins.
+/// Accepts only a server certificate from the CA whose fingerprint is in the token.
 async fn connect(address: &Endpoint, token: &JoinToken) -> Result<Channel, Status> {
     let config = pinned(&[token.authority]).map_err(|error| Status::internal(error.to_string()))?;
     let transport = Transport::from_shared(address.uri())

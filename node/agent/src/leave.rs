@@ -12,8 +12,8 @@ use tonic::{
 
 use super::{Agent, membership::MembershipError, progress::Progress};
 
-/// Long enough for the cluster to move the frontends (up to 300 s) and to copy the artefacts that
-/// only this node has (up to 200 s).
+/// Long enough for the cluster to move the frontends (up to 300 s) and to copy the artefacts
+/// (stored builds and snapshots) that only this node has (up to 200 s).
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(530);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -71,7 +71,7 @@ async fn request_removal(node: &Node, request_id: String) -> Result<(), Membersh
     for address in Peers::read(&node.paths()).control {
         let mut request = Request::new(request.clone());
         request.set_timeout(LEAVE_TIMEOUT);
-        let result = match membership(node, &address).await {
+        let result = match membership_client(node, &address).await {
             Ok(mut client) => client.leave(request).await.map(drop),
             Err(status) => Err(status),
         };
@@ -86,7 +86,10 @@ async fn request_removal(node: &Node, request_id: String) -> Result<(), Membersh
     Err(MembershipError::Unreachable(errors.join("; ")))
 }
 
-async fn membership(node: &Node, address: &Endpoint) -> Result<MembershipClient<Channel>, Status> {
+async fn membership_client(
+    node: &Node,
+    address: &Endpoint,
+) -> Result<MembershipClient<Channel>, Status> {
     let failed = |error: tonic::transport::Error| Status::unavailable(error.to_string());
     let transport = Transport::from_shared(address.uri()).map_err(failed)?;
     let transport = transport.connect_timeout(CONNECT_TIMEOUT);
@@ -105,7 +108,8 @@ async fn stop_frontends(agent: &Agent) -> Result<(), MembershipError> {
 /// Deletes the identity last, so that an interrupted call can be repeated.
 fn delete_data(paths: &Paths, log_epoch: u64) -> Result<(), MembershipError> {
     // Each restore or recovery starts a new Raft log (epoch) and leaves the earlier ones on disk.
-    let logs = (0..=log_epoch).flat_map(|e| [paths.raft_of(e), paths.raft_snapshots_of(e)]);
+    let logs =
+        (0..=log_epoch).flat_map(|e| [paths.raft_of_epoch(e), paths.raft_snapshots_of_epoch(e)]);
     for directory in logs.chain([paths.blobs(), paths.git(), paths.worker(), paths.trust()]) {
         remove(&directory, |path| std::fs::remove_dir_all(path))?;
     }

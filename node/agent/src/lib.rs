@@ -61,8 +61,8 @@ struct Agent {
     upgrades: Upgrades,
     /// `None` while the node is not a cluster member.
     node: watch::Sender<Option<Arc<Node>>>,
-    /// The reason why the cluster currently rejects this node.
-    refused: watch::Sender<Option<String>>,
+    /// Why the cluster currently rejects this node, if it does.
+    refusal_reason: watch::Sender<Option<String>>,
     /// Serializes init, join, leave, restore and recover.
     membership_lock: Mutex<()>,
 }
@@ -91,12 +91,12 @@ async fn run_agent(settings: Settings) -> anyhow::Result<End> {
     let supervisor = fleet_supervisor::Client::connect_or_start(&settings.data_dir, &exe)
         .await
         .context("failed starting the supervisor")?;
-    let replaced = upgrade::replace_supervisor(&supervisor, &paths).await;
+    let supervisor_replaced = upgrade::replace_supervisor(&supervisor, &paths).await;
     let node = match Identity::read(&paths)? {
         Some(_) => Some(Arc::new(Node::load(settings.clone())?)),
         None => None,
     };
-    let upgrade = match replaced {
+    let upgrade = match supervisor_replaced {
         Ok(()) if node.is_some() => Upgrade::InProgress,
         Ok(()) => Upgrade::Complete,
         Err(error) => {
@@ -112,7 +112,7 @@ async fn run_agent(settings: Settings) -> anyhow::Result<End> {
         paths,
         supervisor,
         node: watch::Sender::new(node),
-        refused: watch::Sender::default(),
+        refusal_reason: watch::Sender::default(),
         membership_lock: Mutex::default(),
         alarms: Alarms::default(),
     });
@@ -127,7 +127,7 @@ async fn run_agent(settings: Settings) -> anyhow::Result<End> {
             tracing::info!("the agent is stopping; the other processes keep running");
             Ok(End::Stopped)
         }
-        () = agent.upgrades.restart_due() => {
+        () = agent.upgrades.wait_for_restart_request() => {
             tracing::info!("the agent is restarting with the installed program");
             Ok(End::Upgrade(exe))
         }
@@ -170,12 +170,12 @@ async fn run_node(agent: &Agent) -> anyhow::Result<()> {
             cluster = node.identity.cluster_id, node = node.identity.node_id,
             name = node.identity.name, roles = %node.settings.roles, "this node"
         );
-        agent.refused.send_replace(None);
+        agent.refusal_reason.send_replace(None);
         tokio::select! {
             changed = identity.changed() => changed?,
             ended = agent.processes.keep_running(&node, &agent.alarms, &agent.upgrades) => ended?,
             () = status::publish(&node, &agent.alarms, &agent.upgrades) => {}
-            () = trust::sync_with_cluster(&node, &agent.refused) => {}
+            () = trust::sync_with_cluster(&node, &agent.refusal_reason) => {}
             () = fleet_local::ssh::relay(&node) => {}
             ended = run_worker(agent, &node) => ended?,
         }
@@ -186,8 +186,8 @@ async fn run_worker(agent: &Agent, node: &Node) -> anyhow::Result<()> {
     if !node.settings.roles.has(Role::Worker) {
         return std::future::pending().await;
     }
-    let refused = agent.refused.clone();
-    fleet_worker::run_processes(node, &agent.supervisor, executable::path()?, refused)
+    let refusal_reason = agent.refusal_reason.clone();
+    fleet_worker::run_processes(node, &agent.supervisor, executable::path()?, refusal_reason)
         .await
         .context("the worker failed")
 }

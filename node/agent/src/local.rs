@@ -139,9 +139,9 @@ impl Local for Service {
             response.addresses = addresses(&node);
             response.operator_token = read_operator_token(&agent.paths).unwrap_or_default();
             response.authorities = authorities(&node);
-            response.certificate_expires = expires(&node);
+            response.certificate_expires = certificate_expiry(&node);
             response.problems = agent.alarms.details();
-            response.refused = agent.refused.borrow().clone().unwrap_or_default();
+            response.refused = agent.refusal_reason.borrow().clone().unwrap_or_default();
         }
         Ok(Response::new(response))
     }
@@ -168,12 +168,14 @@ impl Local for Service {
         let restored_cluster = restored.map_err(status)?;
         wait_ready(&restored_cluster.node).await;
         Ok(Response::new(v1::RestoreResponse {
+            // The new cluster, and this node in it.
             founded: Some(init_response(&restored_cluster.node)),
             restored_from: restored_cluster.restored_from,
             index: restored_cluster.restored.new_log.index,
             taken_ms: restored_cluster.taken_ms,
             state_hash: restored_cluster.restored.new_log.state_hash,
             artefacts: restored_cluster.restored.artefacts,
+            // The builds whose artefact is not in the backup.
             lost: restored_cluster.restored.builds_without_artefact,
         }))
     }
@@ -200,6 +202,7 @@ impl Local for Service {
             lost_entries: damage.lost_entries,
             index: recovered.new_log.index,
             state_hash: recovered.new_log.state_hash,
+            // The number of times that a restore or recovery has started a new Raft log.
             generation: identity.log_epoch,
             removed: recovered
                 .removed
@@ -256,7 +259,7 @@ impl Local for Service {
     }
 }
 
-/// Streams the progress of `work`, which completes even if the client disconnects.
+/// Streams the progress of `work`. The work completes even if the client disconnects.
 fn stream_progress<F>(work: impl FnOnce(Progress) -> F) -> Response<ProgressStream>
 where
     F: Future<Output = Result<(), Status>> + Send + 'static,
@@ -299,7 +302,7 @@ fn authorities(node: &Node) -> Vec<String> {
         .collect()
 }
 
-fn expires(node: &Node) -> Option<v1::Instant> {
+fn certificate_expiry(node: &Node) -> Option<v1::Instant> {
     let (_, expires) = node.trust.validity();
     let since = expires.duration_since(std::time::UNIX_EPOCH).ok()?;
     let unix_ms = u64::try_from(since.as_millis()).ok()?;

@@ -30,9 +30,9 @@ impl Lock {
             source,
         };
         let mut file = open(path).map_err(failed)?;
-        if !lock(&file).map_err(failed)? {
+        if !try_lock(&file).map_err(failed)? {
             return Err(LockError::Taken {
-                pid: pid_in(&mut file),
+                pid: read_pid(&mut file),
             });
         }
         // The pid is for operators and `fleetd stop`. Only the lock provides exclusion.
@@ -57,11 +57,11 @@ impl Lock {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened.map_err(failed)?,
         };
-        if lock(&file).map_err(failed)? {
+        if try_lock(&file).map_err(failed)? {
             return Ok(None);
         }
         let no_pid = || failed(io::Error::other("it is locked but contains no pid"));
-        pid_in(&mut file).ok_or_else(no_pid).map(Some)
+        read_pid(&mut file).ok_or_else(no_pid).map(Some)
     }
 }
 
@@ -75,7 +75,8 @@ fn open(path: &Path) -> io::Result<File> {
         .open(path)
 }
 
-fn lock(file: &File) -> io::Result<bool> {
+/// Returns false if another process holds the lock.
+fn try_lock(file: &File) -> io::Result<bool> {
     match flock(file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(true),
         Err(rustix::io::Errno::WOULDBLOCK) => Ok(false),
@@ -83,7 +84,7 @@ fn lock(file: &File) -> io::Result<bool> {
     }
 }
 
-fn pid_in(file: &mut File) -> Option<u32> {
+fn read_pid(file: &mut File) -> Option<u32> {
     let mut text = String::new();
     file.rewind().ok()?;
     file.read_to_string(&mut text).ok()?;

@@ -51,7 +51,7 @@ pub(super) enum MembershipError {
     NewLog(#[source] anyhow::Error),
     #[error("this node has no control role and no copy of the cluster state")]
     NoControl,
-    #[error("{}", quorum(responding, *voters))]
+    #[error("{}", quorum_message(responding, *voters))]
     Quorum {
         responding: Vec<String>,
         voters: usize,
@@ -73,7 +73,7 @@ pub(super) enum MembershipError {
     },
 }
 
-fn quorum(responding: &[String], voters: usize) -> String {
+fn quorum_message(responding: &[String], voters: usize) -> String {
     if responding.is_empty() {
         return "this node is the only voter: it has a quorum by itself".to_owned();
     }

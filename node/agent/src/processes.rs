@@ -1,5 +1,6 @@
 //! Keeps the managed processes (the control process and the ingress) running with the current
-//! settings and binary. The supervisor, `fleetd hold`, is their parent process.
+//! settings and binary. The control process is the node's Raft member and API server. The
+//! supervisor, `fleetd hold`, is their parent process.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,7 +30,7 @@ const INGRESS_GRACE: Duration = Duration::from_secs(35);
 const INGRESS_RETIRE_GRACE: Duration = Duration::from_secs(62 * 60);
 
 /// The time for a new ingress to receive a route table and start serving.
-const INGRESS_READY: Duration = Duration::from_secs(30);
+const INGRESS_READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The CPU weight of the ingress and the control process. It is ten times that of a frontend,
 /// because all requests pass through the ingress, and a slow Raft leader loses its leadership.
@@ -39,8 +40,8 @@ const CPU_WEIGHT: u32 = 10 * Limits::CPU_WEIGHT;
 const HTTP: &str = "http";
 const HTTPS: &str = "https";
 
-const CONTROL: &str = "control";
-const INGRESS: &str = "ingress-";
+const CONTROL_ID: &str = "control";
+const INGRESS_ID_PREFIX: &str = "ingress-";
 
 /// The delay after a failed request to the supervisor.
 const RETRY: Duration = Duration::from_secs(1);
@@ -73,7 +74,7 @@ impl ManagedProcesses {
             // when the supervisor exits, and the next request starts a new supervisor.
             match self.supervisor.events().await {
                 Ok(mut events) => {
-                    let follow = async {
+                    let record_events = async {
                         while let Some(event) = events.recv().await {
                             log_event(&event);
                             super::status::record(alarms, &event);
@@ -85,14 +86,14 @@ impl ManagedProcesses {
                         // Keep recording events while waiting, because other processes can fail
                         // too.
                         let _ = tokio::join!(
-                            tokio::time::timeout(RETRY, follow),
+                            tokio::time::timeout(RETRY, record_events),
                             tokio::time::sleep(RETRY)
                         );
                         continue;
                     }
                     alarms.clear(ProblemKind::StartFailed);
                     upgrades.processes_are_current();
-                    follow.await;
+                    record_events.await;
                     tracing::warn!("lost the connection to the supervisor; reconnecting");
                 }
                 Err(error) => {
@@ -127,7 +128,7 @@ impl ManagedProcesses {
             self.ensure_ingress(node)
                 .await
                 .context("failed starting the ingress")?;
-            self.close_unused(node).await;
+            self.close_unused_https_port(node).await;
         }
         Ok(())
     }
@@ -146,7 +147,7 @@ impl ManagedProcesses {
         let started =
             started.context("the new ingress did not become ready; the old one keeps serving")?;
         self.forget_exited().await;
-        self.close_unused(node).await;
+        self.close_unused_https_port(node).await;
         Ok(started)
     }
 
@@ -156,8 +157,8 @@ impl ManagedProcesses {
         let processes = self.supervisor.list().await?;
         let stops = processes.iter().filter_map(|process| {
             let grace = match process.id.as_str() {
-                CONTROL => CONTROL_GRACE,
-                id if id.starts_with(INGRESS) => INGRESS_GRACE,
+                CONTROL_ID => CONTROL_GRACE,
+                id if id.starts_with(INGRESS_ID_PREFIX) => INGRESS_GRACE,
                 _ => return None,
             };
             Some(async move {
@@ -175,7 +176,7 @@ impl ManagedProcesses {
         let processes = self.supervisor.list().await?;
         for process in processes
             .iter()
-            .filter(|process| process.id.as_str() == CONTROL)
+            .filter(|process| process.id.as_str() == CONTROL_ID)
         {
             self.supervisor.stop(&process.id, CONTROL_GRACE).await?;
             self.supervisor.forget(&process.id).await?;
@@ -187,14 +188,14 @@ impl ManagedProcesses {
     pub(super) async fn list(&self) -> Result<Vec<ProcessInfo>, fleet_supervisor::Error> {
         let processes = self.supervisor.list().await?;
         let is_listed = |process: &ProcessInfo| {
-            process.id.as_str() == CONTROL || (is_ingress(process) && process.is_alive())
+            process.id.as_str() == CONTROL_ID || (is_ingress(process) && process.is_alive())
         };
         Ok(processes.into_iter().filter(is_listed).collect())
     }
 
     async fn ensure_control(&self, node: &Node) -> anyhow::Result<()> {
-        let spec = self.spec(node, CONTROL, "control", CONTROL_GRACE)?;
-        if !self.start_or_check(spec.clone()).await? {
+        let spec = self.spec(node, CONTROL_ID, "control", CONTROL_GRACE)?;
+        if !self.start_and_check_current(spec.clone()).await? {
             tracing::info!("restarting control because its binary or settings changed");
             self.supervisor.stop(&spec.id, CONTROL_GRACE).await?;
             self.supervisor.forget(&spec.id).await?;
@@ -213,7 +214,7 @@ impl ManagedProcesses {
             return Ok(());
         };
         let current_spec = self.ingress_spec(node, number(old).unwrap_or_default())?;
-        if !self.start_or_check(current_spec).await? {
+        if !self.start_and_check_current(current_spec).await? {
             tracing::info!("replacing the ingress because its binary or settings changed");
             let next = self.ingress_spec(node, next_number(&processes))?;
             self.supervisor.replace(&old.id, next).await?;
@@ -223,7 +224,10 @@ impl ManagedProcesses {
 
     /// Starts a process unless it is running. Returns whether the process has this spec and runs
     /// the same binary as the agent.
-    async fn start_or_check(&self, spec: ProcessSpec) -> Result<bool, fleet_supervisor::Error> {
+    async fn start_and_check_current(
+        &self,
+        spec: ProcessSpec,
+    ) -> Result<bool, fleet_supervisor::Error> {
         match self.supervisor.start(spec).await {
             Ok(process) => Ok(!runs_other_build(process.pid).await),
             Err(error) if error.refusal() == Some(Refusal::Conflict) => Ok(false),
@@ -245,7 +249,7 @@ impl ManagedProcesses {
     }
 
     /// Closes a port that is no longer served, so that its clients are refused instead of waiting.
-    async fn close_unused(&self, node: &Node) {
+    async fn close_unused_https_port(&self, node: &Node) {
         if node.settings.https_listen.is_none()
             && let Err(error) = self.supervisor.close_listener(HTTPS).await
         {
@@ -267,7 +271,7 @@ impl ManagedProcesses {
     fn ingress_spec(&self, node: &Node, number: u64) -> anyhow::Result<ProcessSpec> {
         let mut spec = self.spec(
             node,
-            &format!("{INGRESS}{number}"),
+            &format!("{INGRESS_ID_PREFIX}{number}"),
             "ingress",
             INGRESS_GRACE,
         )?;
@@ -275,7 +279,7 @@ impl ManagedProcesses {
         let https = node.settings.https_listen.map(|_| HTTPS.to_owned());
         spec.listeners.extend(https);
         spec.notify = true;
-        spec.ready_within = INGRESS_READY;
+        spec.ready_within = INGRESS_READY_TIMEOUT;
         spec.retire_grace = Some(INGRESS_RETIRE_GRACE);
         Ok(spec)
     }
@@ -332,11 +336,17 @@ fn environment(settings: &str) -> BTreeMap<String, String> {
 }
 
 pub(super) fn is_ingress(process: &ProcessInfo) -> bool {
-    process.id.as_str().starts_with(INGRESS)
+    process.id.as_str().starts_with(INGRESS_ID_PREFIX)
 }
 
+/// Returns N for the process `ingress-N`. Each new ingress gets a higher number.
 fn number(process: &ProcessInfo) -> Option<u64> {
-    process.id.as_str().strip_prefix(INGRESS)?.parse().ok()
+    process
+        .id
+        .as_str()
+        .strip_prefix(INGRESS_ID_PREFIX)?
+        .parse()
+        .ok()
 }
 
 /// Returns the newest ingress that is alive and not stopping.
@@ -366,7 +376,7 @@ fn next_number(processes: &[ProcessInfo]) -> u64 {
 
 fn log_event(event: &ProcessEvent) {
     let id = event.process.id.as_str();
-    if id != CONTROL && !id.starts_with(INGRESS) {
+    if id != CONTROL_ID && !id.starts_with(INGRESS_ID_PREFIX) {
         return;
     }
     let (process, pid) = (id, event.process.pid);

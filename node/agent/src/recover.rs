@@ -23,7 +23,7 @@ pub(super) struct Recovered {
     pub(super) new_log: NewLog,
     pub(super) last_index: u64,
     pub(super) damage: Option<Damage>,
-    /// The voters that are no longer members.
+    /// The ids and addresses of the voters that are no longer members.
     pub(super) removed: Vec<(u64, String)>,
     pub(super) old_directories: Vec<std::path::PathBuf>,
 }
@@ -43,12 +43,13 @@ pub(super) async fn recover(agent: &Agent) -> Result<Recovered, MembershipError>
     if !node.settings.roles.has(Role::Control) {
         return Err(MembershipError::NoControl);
     }
-    // Check all known control nodes first, before anything is stopped.
+    // The list of voters can be read only after the control process has stopped. So first check the
+    // quorum with all known control nodes, before anything is stopped.
     let own = &node.settings.advertise;
     let known = Peers::read(&node.paths()).control;
     let others = known.into_iter().filter(|address| address != own);
-    let intact = ready::can_vote(&node.trust, own).await;
-    ensure_quorum_is_lost(&node.trust, others.collect(), 1, intact).await?;
+    let own_log_is_intact = ready::can_vote(&node.trust, own).await;
+    ensure_quorum_is_lost(&node.trust, others.collect(), 1, own_log_is_intact).await?;
     // Clearing the identity ends the task that would restart the control process.
     agent.node.send_replace(None);
     let result = start_new_epoch(agent, &node).await;
@@ -80,11 +81,11 @@ async fn start_new_epoch(agent: &Agent, node: &Arc<Node>) -> Result<Recovered, M
     let addresses = others
         .iter()
         .filter_map(|(_, address)| address.parse().ok());
-    let votes = usize::from(log.voters.contains_key(&own));
+    let own_voters = usize::from(log.voters.contains_key(&own));
     ensure_quorum_is_lost(
         &node.trust,
         addresses.collect(),
-        votes,
+        own_voters,
         log.damage.is_none(),
     )
     .await?;
@@ -112,21 +113,22 @@ async fn start_new_epoch(agent: &Agent, node: &Arc<Node>) -> Result<Recovered, M
     })
 }
 
-/// Fails if a majority of the voters responds. `others` are checked over the network, and the `own`
-/// votes of this node count if its log is `intact`. A voter with a damaged log does not count.
+/// Fails if a majority of the voters responds. `others` are checked over the network. `own_voters`
+/// is 1 if this node is a voter, and otherwise 0. A voter with a damaged log does not count as
+/// responding.
 async fn ensure_quorum_is_lost(
     trust: &Trust,
     others: Vec<Endpoint>,
-    own: usize,
-    intact: bool,
+    own_voters: usize,
+    own_log_is_intact: bool,
 ) -> Result<(), MembershipError> {
-    let voters = others.len() + own;
+    let voters = others.len() + own_voters;
     let checks = others.iter().map(|address| async move {
         let can_vote = ready::can_vote(trust, address).await;
         can_vote.then(|| address.to_string())
     });
     let responding: Vec<String> = join_all(checks).await.into_iter().flatten().collect();
-    let own_votes = if intact { own } else { 0 };
+    let own_votes = if own_log_is_intact { own_voters } else { 0 };
     if responding.len() + own_votes > voters / 2 {
         return Err(MembershipError::Quorum { responding, voters });
     }

@@ -24,7 +24,9 @@ use super::{
 
 pub(super) struct RestoredCluster {
     pub(super) node: Arc<Node>,
+    /// The id of the cluster that the backup is from.
     pub(super) restored_from: String,
+    /// When the backup was taken, in milliseconds since 1970.
     pub(super) taken_ms: u64,
     pub(super) restored: Restored,
 }
@@ -109,14 +111,21 @@ async fn create_cluster(
         .map_err(|error| MembershipError::NewLog(error.into()))??;
     let control = vec![agent.settings.advertise.clone()];
     let log_epoch = identity.log_epoch;
-    let first = FirstStart::Recovery { log_epoch };
+    let first_start = FirstStart::Recovery { log_epoch };
     // The new cluster has its own id and CA, so it trusts no node of the old one. If the operator
     // has copied the old cluster key here, it is kept, because it decrypts the certificate keys in
     // the backup.
     let cluster_key = read_cluster_key(&agent.paths).unwrap_or_else(|_| ClusterKey::generate());
     let (certificate, authority) = create_credentials(agent, &identity, &cluster_key)?;
     let authorities = [authority.certificate().clone()];
-    let node = become_member(agent, identity, &certificate, &authorities, control, first)?;
+    let node = become_member(
+        agent,
+        identity,
+        &certificate,
+        &authorities,
+        control,
+        first_start,
+    )?;
     Ok(RestoredCluster {
         node,
         restored_from: header.cluster_id,

@@ -1,4 +1,4 @@
-//! Finds the nodes on this machine that run this program, whatever their settings are.
+//! Finds the nodes on this machine that run this program, regardless of their settings.
 
 use std::{
     collections::BTreeSet,
@@ -20,7 +20,7 @@ pub fn running_nodes() -> anyhow::Result<Vec<Paths>> {
     let exe = executable::path()?;
     let mut roots = BTreeSet::new();
     for process in fs::read_dir("/proc")?.flatten().map(|entry| entry.path()) {
-        let program = fs::read_link(process.join("exe")).map(executable::without_deleted);
+        let program = fs::read_link(process.join("exe")).map(executable::strip_deleted_suffix);
         if program.is_ok_and(|program| program == exe) && has_same_root(&process) {
             let descriptors = fs::read_dir(process.join("fd")).into_iter().flatten();
             let files = descriptors.filter_map(|fd| fs::read_link(fd.ok()?.path()).ok());
@@ -30,7 +30,8 @@ pub fn running_nodes() -> anyhow::Result<Vec<Paths>> {
     Ok(roots.iter().map(Paths::new).collect())
 }
 
-/// A process in another container or chroot can have the same path for another program.
+/// Whether `process` has the same root directory as this one. In another container or chroot, the
+/// same path can name another program.
 fn has_same_root(process: &Path) -> bool {
     let id = |path: PathBuf| path.metadata().ok().map(|root| (root.dev(), root.ino()));
     id(process.join("root")) == id("/".into())

@@ -1,5 +1,5 @@
-//! Upgrades of a node. The agent executes the installed program in its own process, and the new
-//! agent replaces the supervisor, control and the ingress.
+//! Upgrades of a node. The agent replaces itself with the installed `fleetd` binary (exec). The new
+//! agent then replaces the supervisor, the control process and the ingress.
 
 mod command;
 mod installed;

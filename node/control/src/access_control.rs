@@ -6,8 +6,8 @@
 //! duration are limited.
 //!
 //! A certificate grants only the roles that its node has in the current state, so removing a node
-//! or a role takes effect at once. A node id in metadata is verified here, and one in a message by
-//! [`super::sessions`].
+//! or a role takes effect at once. This module verifies a node id in the metadata of a call, and
+//! [`super::sessions`] verifies a node id in a message.
 
 use std::{
     sync::Arc,
@@ -78,8 +78,8 @@ where
         if let Err(status) = super::replica::admit(&self.context.consensus, path) {
             return Either::Right(ready(Ok(status.into_http())).boxed());
         }
-        let open = matches!(access_for(path), Access::Anonymous);
-        let anonymous = caller.filter(|caller| open && caller.peer.is_none());
+        let allows_anonymous = matches!(access_for(path), Access::Anonymous);
+        let anonymous = caller.filter(|caller| allows_anonymous && caller.peer.is_none());
         match anonymous.map(|caller| caller.anonymous_calls.clone()) {
             None => {
                 let user = user::from_headers(request.headers());
@@ -145,6 +145,7 @@ fn access_for(path: &str) -> Access {
     }
 }
 
+/// `has_state` is whether `state` is that of this node's cluster; see [`Context::is_own_cluster`].
 fn authorize(
     state: &State,
     has_state: bool,
@@ -160,8 +161,8 @@ fn authorize(
             check_claimed_id(peer, headers)
         }
         Access::Operators(roles) => {
-            let offered = headers.get(AUTHORIZATION).map(http::HeaderValue::as_bytes);
-            if has_state && is_operator(state, offered.unwrap_or_default()) {
+            let presented = headers.get(AUTHORIZATION).map(http::HeaderValue::as_bytes);
+            if has_state && is_operator(state, presented.unwrap_or_default()) {
                 return Ok(());
             }
             match peer {
@@ -180,12 +181,12 @@ fn authorize(
 
 /// Returns whether a header carries the operator token. Compares digests in constant time.
 fn is_operator(state: &State, header: &[u8]) -> bool {
-    let Some(known) = &state.trust.operator else {
+    let Some(expected) = &state.trust.operator else {
         return false;
     };
-    let offered = header.strip_prefix(b"Bearer ").unwrap_or_default();
-    let offered = digest(offered);
-    let pairs = known.as_str().bytes().zip(offered.as_str().bytes());
+    let presented = header.strip_prefix(b"Bearer ").unwrap_or_default();
+    let presented = digest(presented);
+    let pairs = expected.as_str().bytes().zip(presented.as_str().bytes());
     let difference = pairs.fold(0, |bits, (a, b)| bits | (a ^ b));
     std::hint::black_box(difference) == 0
 }

@@ -1,8 +1,9 @@
 //! The ACME client (RFC 8555), which runs on the leader. It creates accounts, places orders, starts
 //! the validation once every ingress has the challenge responses, and downloads certificates.
 //!
-//! The model decides what to order, and each step is committed before the next one starts. If the
-//! leader fails, the next leader continues the order, or the CA is left with an unused order.
+//! The replicated state (`fleet_model`) determines what to order, and each step is committed before
+//! the next one starts. If the leader fails, the next leader continues the order, or the CA is left
+//! with an unused order.
 
 mod account;
 mod error;
@@ -29,7 +30,7 @@ use crate::{context::Context, errors::CommandError, periodic::RETRY_DELAY};
 struct AcmeClient {
     context: Arc<Context>,
     /// Held while an account is created, so that concurrent orders share one account.
-    accounts: Mutex<()>,
+    account_lock: Mutex<()>,
 }
 
 /// An order that needs an action by the leader.
@@ -43,7 +44,7 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
     let run_term = || async {
         let client = Arc::new(AcmeClient {
             context: context.clone(),
-            accounts: Mutex::new(()),
+            account_lock: Mutex::new(()),
         });
         tokio::select! {
             () = process_orders(client.clone()) => {}
@@ -76,7 +77,7 @@ async fn process_orders(client: Arc<AcmeClient>) {
             changed = state.changed() => if changed.is_err() { return },
             Some(ended) = tasks.join_next() => match ended {
                 Ok(order) => drop(running.remove(&order)),
-                // The order is not retried in this Raft term. The model times it out.
+                // The order is not retried in this Raft term. It fails when its timeout expires.
                 Err(error) => tracing::error!(%error, "the task of an ACME order panicked"),
             },
         }
@@ -166,11 +167,12 @@ impl AcmeClient {
 
     async fn step(&self, pending: &PendingOrder) -> Result<(), AcmeError> {
         // A quorum read, so that a deposed leader does not contact the CA.
-        let state = self.context.read(false).await;
+        let state = self.context.quorum_read().await;
         let state = state.map_err(|error| AcmeError::Local(error.to_string()))?;
         let mut orders = state.orders();
-        let found =
-            orders.find(|(one, _, order)| one.name == pending.name && order.id == pending.order);
+        let found = orders.find(|(certificate, _, order)| {
+            certificate.name == pending.name && order.id == pending.order
+        });
         let (certificate, managed, order) = found.ok_or(AcmeError::Outdated)?;
         let change = match &order.placed {
             None => self.place(certificate, managed, order).await?,

@@ -1,8 +1,8 @@
 //! The public API, package `fleet.v1`. Handlers turn requests into commands or reads.
 //!
-//! Handlers validate only the form of a request; the model decides whether a command is allowed.
-//! Every control node serves the API: Raft forwards commands to the leader, and reads wait until
-//! the node has applied the leader's commit index.
+//! Handlers validate only the form of a request; the Raft state machine (`fleet_model`) decides
+//! whether a command is allowed. Every control node serves the API: Raft forwards commands to the
+//! leader, and reads wait until the node has applied the leader's commit index.
 
 mod apps;
 mod autoscaling;
@@ -71,7 +71,7 @@ impl Api {
 
     /// Reads the current state and resolves the app of a mutation.
     async fn target_app(&self, app: &str) -> Result<(State, AppName), Status> {
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let app = resolve::app(&state, app)?;
         Ok((state, app))
     }
@@ -82,7 +82,7 @@ impl Api {
         app: &str,
         name: &str,
     ) -> Result<(State, EnvironmentKey), Status> {
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let key = resolve::environment_or_default(&state, app, name)?;
         Ok((state, key))
     }

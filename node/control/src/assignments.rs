@@ -1,5 +1,8 @@
 //! Derives the assignments of a worker from the state. An assignment contains everything that the
 //! worker needs to run one frontend or job.
+//!
+//! An artefact is a stored archive that the worker downloads. A link lets a container reach another
+//! service or a resource by host name.
 
 mod job;
 mod links;
@@ -53,7 +56,8 @@ impl Instruction {
     fn for_frontend(frontend: &Frontend) -> Self {
         match frontend.desired {
             frontend::Desired::Stop => Self::Stop,
-            // A withdrawn frontend keeps running. It is only removed from the route table.
+            // `Withdrawn` only removes a frontend from the route table, so the frontend keeps
+            // running.
             frontend::Desired::Run | frontend::Desired::Withdrawn { .. } => Self::Run,
         }
     }
@@ -103,16 +107,21 @@ impl SentAssignments {
 
     fn update(&mut self, state: &State, node: NodeId) -> AssignmentDelta {
         let before = std::mem::replace(&mut self.instructions, instructions(state, node));
-        let (now, relinked) = (&self.instructions, self.links.update(state, node));
-        let is_changed = |id: &&FrontendId| before.get(id) != now.get(id) || relinked.contains(id);
+        let (current, changed_links) = (&self.instructions, self.links.update(state, node));
+        let is_changed =
+            |id: &&FrontendId| before.get(id) != current.get(id) || changed_links.contains(id);
         let encode = |id: &FrontendId| {
             let mut assignment = assignment(state, *id)?;
             assignment.links.extend(self.links.of(state, *id));
             Some(Bytes::from(assignment.encode()))
         };
-        let removed = before.keys().filter(|id| !now.contains_key(*id));
+        let removed = before.keys().filter(|id| !current.contains_key(*id));
         AssignmentDelta {
-            upserts: now.keys().filter(is_changed).filter_map(encode).collect(),
+            upserts: current
+                .keys()
+                .filter(is_changed)
+                .filter_map(encode)
+                .collect(),
             removals: removed.map(|id| id.0).collect(),
         }
     }
@@ -154,6 +163,8 @@ fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {
     Some(Assignment {
         id,
         release_name: loaded.name.clone(),
+        // The number of the frontend within its service. `incarnation` counts the frontends that
+        // have had that number.
         slot: frontend.slot,
         incarnation: u32::try_from(frontend.incarnation).unwrap_or(u32::MAX),
         desired: Instruction::for_frontend(frontend).desired(),
@@ -175,14 +186,14 @@ fn service_assignment(
     let artefact = artefact(state, &build.digest, build.size, &build.replicas);
     let assigned = |image| assigned_image(state, build, image);
     let environment = state.environments.get(&key.environment);
-    let mut passed = manifest.variables_of(name, variables);
-    passed.extend(link::variables(build, manifest, name, variables));
+    let mut process_variables = manifest.variables_of(name, variables);
+    process_variables.extend(link::variables(build, manifest, name, variables));
     let release = Dependencies {
         environment: &key.environment,
         manifest,
         variables,
     };
-    passed.extend(release.variables(state, name, build.has_own_network(name)));
+    process_variables.extend(release.variables(state, name, build.has_own_network(name)));
     Some(Assignment {
         app: key.environment.app.to_string(),
         environment: key.environment.name.to_string(),
@@ -190,7 +201,7 @@ fn service_assignment(
         release_id: key.release.to_string(),
         service: name.to_string(),
         command: service.command.clone(),
-        variables: passed,
+        variables: process_variables,
         wants_port: service.port.is_some(),
         health: image
             .and_then(|image| image_health_check(service, image))
@@ -237,7 +248,8 @@ fn service_assignment(
 }
 
 /// Describes a blob and where a worker can download it. Lists all control nodes, starting with
-/// those known to have the blob. The others may have copied it by the time the worker asks.
+/// those known to have the blob. The other control nodes may have copied the blob by the time the
+/// worker asks for it.
 pub(super) fn artefact(
     state: &State,
     digest: &Digest,
@@ -292,6 +304,7 @@ fn image_health_check(service: &Service, image: &Image) -> Option<HealthCheck> {
 fn health_check(service: &Service) -> HealthCheck {
     let health = &service.health;
     let (kind, path) = match (health.port.as_ref().or(service.port.as_ref()), &health.path) {
+        // Without a port, the process counts as healthy after it has run for a moment.
         (None, _) => (CheckKind::Settle, None),
         (Some(_), _) if health.grpc => (CheckKind::Grpc, None),
         (Some(_), Some(path)) => (CheckKind::Http, Some(path)),

@@ -1,4 +1,5 @@
-//! Backup files: the state at one log index and, optionally, the artefacts (docs/operating.md).
+//! Backup files: the state at one log index and, optionally, the artefacts (the stored files of
+//! builds and data snapshots). See docs/operating.md.
 //!
 //! A backup is read twice before it is used: first to verify its checksums, then to decode the
 //! state and compare its hash with the header. Secrets that are encrypted in the state stay
@@ -34,6 +35,7 @@ pub struct BackupHeader {
     /// The node that wrote the backup.
     #[prost(uint64, tag = "5")]
     pub node_id: u64,
+    /// When the backup was taken, in milliseconds since 1970.
     #[prost(uint64, tag = "6")]
     pub taken_ms: u64,
     /// The SHA-256 of the records of the state.

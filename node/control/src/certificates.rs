@@ -1,7 +1,8 @@
 //! The TLS keys of the ingress. They are stored encrypted in the state and decrypted for ingresses.
 //!
 //! The leader also generates the self-signed certificate and the session ticket keys here when the
-//! model reports them as due. The planner cannot do that, because it needs randomness.
+//! current ones must be replaced. The planner (`fleet_model::plan`) cannot do that, because it must
+//! be deterministic and keys need randomness.
 
 use std::{sync::Arc, time::Duration};
 
@@ -95,7 +96,7 @@ impl KeyDecryptor {
             name: certificate.name.to_string(),
             chain: issued.chain.iter().map(|der| der.to_vec().into()).collect(),
             key: self
-                .open(TLS_KEY_PURPOSE, &issued.sealed_key, &certificate.name)?
+                .decrypt(TLS_KEY_PURPOSE, &issued.sealed_key, &certificate.name)?
                 .into(),
             // If set, the ingress uses this certificate as a CA for the hosts below the domain.
             own_domain: match self_signed {
@@ -108,7 +109,7 @@ impl KeyDecryptor {
     fn tickets(&self, state: &State) -> TicketKeys {
         let tickets = &state.tls.tickets;
         let key = |key: &fleet_model::certificate::TicketKey| {
-            let secret = self.open(TICKET_KEY_PURPOSE, &key.sealed, "tickets")?;
+            let secret = self.decrypt(TICKET_KEY_PURPOSE, &key.sealed, "tickets")?;
             Some(TicketKey {
                 id: key.id,
                 secret: secret.into(),
@@ -123,9 +124,9 @@ impl KeyDecryptor {
     }
 
     /// A key that cannot be decrypted is omitted, so that the ingress still gets its routes.
-    fn open(&self, purpose: &str, sealed: &[u8], name: &str) -> Option<Vec<u8>> {
-        let opened = self.0.as_ref()?.open(purpose, sealed);
-        opened
+    fn decrypt(&self, purpose: &str, sealed: &[u8], name: &str) -> Option<Vec<u8>> {
+        let decrypted = self.0.as_ref()?.open(purpose, sealed);
+        decrypted
             .inspect_err(|error| tracing::error!(%error, name, "cannot decrypt a key"))
             .ok()
     }
@@ -144,14 +145,15 @@ fn challenge_responses(state: &State) -> Vec<AcmeAnswer> {
 
 /// Generates the self-signed certificate and ticket keys on the leader when they are due.
 pub(super) async fn run(context: Arc<Context>, stopped: watch::Receiver<bool>) {
-    periodic::run_when_due(context, stopped, due, commit_due_change).await;
+    periodic::run_when_due(context, stopped, next_change_at, commit_due_change).await;
 }
 
-fn due(state: &State, now: Time) -> Option<Time> {
+/// Returns when the next certificate or ticket key must be generated.
+fn next_change_at(state: &State, now: Time) -> Option<Time> {
     if state.cluster.id.is_empty() {
         return None;
     }
-    match state.self_signed_due(date(now)) {
+    match state.self_signed_due(certificate_time(now)) {
         true => Some(now),
         false => Some(state.tls.tickets.next_rotation_at()),
     }
@@ -159,7 +161,7 @@ fn due(state: &State, now: Time) -> Option<Time> {
 
 /// Returns the wall clock time for certificate dates, or `now` if it is unavailable. Clients check
 /// a certificate against their wall clock, and cluster time (`now`) can be ahead of it.
-fn date(now: Time) -> Time {
+fn certificate_time(now: Time) -> Time {
     fleet_local::clock::wall().unwrap_or(now)
 }
 
@@ -200,7 +202,7 @@ fn due_change(
     now: Time,
 ) -> Result<Option<CertificateChange>, GenerateError> {
     let cluster_key = context.cluster_key()?;
-    let date = date(now);
+    let date = certificate_time(now);
     if state.self_signed_due(date) {
         let domain = state.cluster.domain.clone();
         let self_signed = SelfSignedIssuer::generate(

@@ -1,8 +1,8 @@
 //! Keeps this node's cluster time (the clock that timestamps Raft entries) in line with the log
 //! and, on the leader, with the wall clock. A step is a jump of cluster time to the wall clock.
 //!
-//! Only the reconciler changes the time, between two plans, so no plan compares a time from before
-//! a step with one from after it.
+//! Only the reconciler changes the time, and only between two runs of the planner. So the planner
+//! never compares a time from before a step with one from after it.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the leader checks whether it must raise the format level (the version of the
 /// replicated data format). Level 1 cannot set cluster time back.
-const LEVEL_INTERVAL: Duration = Duration::from_secs(20);
+const FORMAT_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Sets the clock from the leader's entries, so that time is continuous if this node is elected.
 pub(super) async fn follow(context: &Context) {
@@ -33,11 +33,11 @@ pub(super) async fn follow(context: &Context) {
     let mut state = context.state.clone();
     // Start from the later time, so that a backward step during the wait above counts as a change.
     let mut last = state.borrow().now.max(before);
-    while let Ok(stamp) = state.wait_for(|s| s.now != last).await.map(|s| s.now) {
+    while let Ok(entry_time) = state.wait_for(|s| s.now != last).await.map(|s| s.now) {
         context
             .clock
-            .set(rules::follower_time(stamp, clock::wall()));
-        last = stamp;
+            .set(rules::follower_time(entry_time, clock::wall()));
+        last = entry_time;
     }
 }
 
@@ -45,7 +45,7 @@ pub(super) async fn follow(context: &Context) {
 /// waits for every control node. Never returns.
 pub(super) async fn enable_backward_steps(context: &Context) {
     loop {
-        tokio::time::sleep(LEVEL_INTERVAL).await;
+        tokio::time::sleep(FORMAT_CHECK_INTERVAL).await;
         let state = context.local_state();
         if clock::wall().is_some_and(|wall| rules::needs_level_2(&state, context.now(), wall))
             && let Err(error) = raise(context, &state, "fleet", FormatLevel::V2).await
@@ -96,7 +96,8 @@ async fn step(context: &Context, to: Time) {
     commit(context, no_op).await;
     if target.now() < context.now() {
         context.clock.set(target.now());
-        // Lets proposals that already have their timestamp reach the log first.
+        // This second no-op lets proposals that already have a timestamp from the old clock reach
+        // the log before the step.
         commit(context, no_op).await;
     }
     commit(context, || Command::SetClock { to: target.now() }).await;

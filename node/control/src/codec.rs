@@ -116,7 +116,7 @@ pub fn decode_command(
 
 /// Encodes the result of a command.
 #[must_use]
-pub fn encode_answer(result: &Result<Outcome, Rejection>) -> Bytes {
+pub fn encode_result(result: &Result<Outcome, Rejection>) -> Bytes {
     let envelope = ResultEnvelope {
         version: RESULT_VERSION,
         result: result.clone(),
@@ -125,7 +125,7 @@ pub fn encode_answer(result: &Result<Outcome, Rejection>) -> Bytes {
 }
 
 /// Decodes the result of a command.
-pub fn decode_answer(bytes: &[u8]) -> Result<Result<Outcome, Rejection>, DecodeError> {
+pub fn decode_result(bytes: &[u8]) -> Result<Result<Outcome, Rejection>, DecodeError> {
     match Versioned::decode(bytes)?.version {
         RESULT_VERSION => Ok(ResultEnvelope::decode(bytes)?.result),
         found => Err(DecodeError::Version {

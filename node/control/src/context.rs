@@ -143,19 +143,24 @@ impl Context {
         self.state.borrow().clone()
     }
 
-    /// Returns a state that includes every command committed before the call. With `stale`, returns
-    /// the local state at once.
-    pub(crate) async fn read(&self, stale: bool) -> Result<State, NoQuorum> {
-        if !stale {
-            self.consensus.read_barrier().await?;
-        }
+    /// Returns a state that includes every command committed before the call (Raft's ReadIndex).
+    pub(crate) async fn quorum_read(&self) -> Result<State, NoQuorum> {
+        self.consensus.read_barrier().await?;
         Ok(self.local_state())
+    }
+
+    /// Like [`Self::quorum_read`], but with `stale` it returns the local state at once.
+    pub(crate) async fn read(&self, stale: bool) -> Result<State, NoQuorum> {
+        match stale {
+            true => Ok(self.local_state()),
+            false => self.quorum_read().await,
+        }
     }
 
     /// Reads the state for the response to a committed command. Falls back to the local state
     /// without a quorum, because an error would tell the client that nothing has changed.
     pub(crate) async fn read_after_commit(&self) -> State {
-        let read = self.read(false).await;
+        let read = self.quorum_read().await;
         read.unwrap_or_else(|_| self.local_state())
     }
 
@@ -175,7 +180,7 @@ impl Context {
         let fingerprint = key.and_then(fingerprint::Key::current);
         let payload = codec::encode_request(request, fingerprint, actor, command);
         let applied = self.consensus.propose(payload, PROPOSAL_TIMEOUT).await?;
-        let Outcome { index, detail } = codec::decode_answer(&applied.answer)??;
+        let Outcome { index, detail } = codec::decode_result(&applied.answer)??;
         Ok(CommandOutcome {
             index,
             detail,
@@ -183,12 +188,13 @@ impl Context {
         })
     }
 
-    /// Returns cluster time.
+    /// Returns cluster time, the clock with which the leader timestamps Raft entries.
     pub(crate) fn now(&self) -> fleet_model::Time {
         self.clock.now()
     }
 
     /// Returns the fencing token for a message to a worker or ingress that is derived from `state`.
+    /// The receiver rejects a message whose token is lower than one that it has already accepted.
     pub(crate) fn fence(&self, state: &State) -> Fence {
         let (term, index) = (self.term(), state.index);
         Fence { term, index }

@@ -1,5 +1,6 @@
-//! Replicates artefacts: fetches the copies that this node must store, replaces lost ones, and
-//! deletes unreferenced objects.
+//! Replicates the blob store, whose objects (artefacts) are the files of builds and data snapshots.
+//! This module fetches the copies that this node must store, replaces lost ones, and deletes
+//! unreferenced objects.
 
 use std::{
     collections::BTreeSet,
@@ -20,12 +21,12 @@ use tokio::sync::watch;
 use crate::{context::Context, forward, periodic::RETRY_DELAY};
 
 /// The delay before a failed fetch is repeated.
-const RETRY: Duration = Duration::from_secs(1);
+const FETCH_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often the store is compared with the state, starting at startup. This needs a timer, because
 /// neither an unused upload nor a damaged copy changes the state.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
 /// An unreferenced upload younger than this is kept, because a build may still be created from it.
-const GRACE: Duration = Duration::from_secs(3600);
+const UPLOAD_GRACE_PERIOD: Duration = Duration::from_secs(3600);
 
 /// Snapshots have a queue of their own, so that a deploy never waits for the copy of a large one.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,11 +56,11 @@ async fn serve(queue: Queue, context: Arc<Context>, mut stopped: watch::Receiver
     loop {
         let current = state.borrow_and_update().clone();
         let full_disks = context.monitor.full_disks(&current);
-        let mut due = missing_copies.due(&current, context.id(), &full_disks, context.now());
-        due.retain(|digest| queue.has(&current, digest));
+        let mut to_fetch = missing_copies.due(&current, context.id(), &full_disks, context.now());
+        to_fetch.retain(|digest| queue.has(&current, digest));
         // Also poll while another node lacks a copy, because that copy can be reassigned to this
         // node.
-        let missing = fetch_all(&context, &current, due).await || !missing_copies.is_empty();
+        let missing = fetch_all(&context, &current, to_fetch).await || !missing_copies.is_empty();
         // Replace lost copies one at a time, so that the copies of new builds are not delayed.
         if let Some(digest) = lost.pop() {
             replace(&context, &current, &digest).await;
@@ -68,7 +69,7 @@ async fn serve(queue: Queue, context: Arc<Context>, mut stopped: watch::Receiver
         tokio::select! {
             _ = stopped.changed() => return,
             changed = state.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(RETRY), if missing => {}
+            () = tokio::time::sleep(FETCH_RETRY_DELAY), if missing => {}
             _ = compare.tick() => match self::compare(&context, queue).await {
                 Some(found) => lost = found,
                 None => compare.reset_after(RETRY_DELAY),
@@ -77,10 +78,10 @@ async fn serve(queue: Queue, context: Arc<Context>, mut stopped: watch::Receiver
     }
 }
 
-/// Fetches and records the copies in `due`. Returns whether any is still missing.
-async fn fetch_all(context: &Context, state: &State, due: BTreeSet<Digest>) -> bool {
+/// Fetches and records the copies of `digests`. Returns whether any is still missing.
+async fn fetch_all(context: &Context, state: &State, digests: BTreeSet<Digest>) -> bool {
     let mut missing = false;
-    for digest in due {
+    for digest in digests {
         match fetch(context, state, &digest).await {
             Ok(()) => {
                 let command = Command::RecordCopy {
@@ -173,7 +174,7 @@ pub(super) enum CopyError {
 /// Deletes unreferenced objects and returns the lost ones, or `None` without a quorum. It needs a
 /// quorum read, because a partitioned node would delete the objects of newer builds.
 async fn compare(context: &Context, queue: Queue) -> Option<Vec<Digest>> {
-    let state = context.read(false).await.ok()?;
+    let state = context.quorum_read().await.ok()?;
     if queue == Queue::Builds {
         collect(context, &state).await;
     }
@@ -201,7 +202,7 @@ async fn collect(context: &Context, state: &State) {
     let referenced = copies::referenced(state);
     let store = context.blobs.clone();
     let collected = tokio::task::spawn_blocking(move || {
-        store.collect_garbage(&referenced, GRACE, SystemTime::now())
+        store.collect_garbage(&referenced, UPLOAD_GRACE_PERIOD, SystemTime::now())
     })
     .await;
     match collected {

@@ -1,5 +1,9 @@
-//! The leader's task that copies data for snapshots and restores of resources and volumes. The model
-//! decides what is copied. (Raft's snapshots are in `fleet_raft`.)
+//! The leader's task that copies data for snapshots and restores of resources and volumes.
+//! `fleet_model` decides what is copied. (Raft's snapshots are in `fleet_raft`.)
+//!
+//! `Work` identifies a snapshot or restore in progress. It has one part for each resource or
+//! volume, and its `Transfer` is the progress of copying the current part. A revision is the log
+//! index of the transfer's last change; the state machine rejects a step that names an older one.
 
 mod copy;
 mod tool;
@@ -18,10 +22,10 @@ use tokio::{task::JoinSet, time::sleep};
 use crate::{context::Context, errors::CommandError, periodic::RETRY_DELAY};
 
 pub(super) async fn run(context: Arc<Context>) {
-    context.while_leader(|| lead(&context)).await;
+    context.while_leader(|| run_transfers(&context)).await;
 }
 
-async fn lead(context: &Arc<Context>) {
+async fn run_transfers(context: &Arc<Context>) {
     let mut states = context.state.clone();
     let (mut attempts, mut active) = (JoinSet::new(), BTreeSet::new());
     loop {
@@ -32,7 +36,7 @@ async fn lead(context: &Arc<Context>) {
             }
             let context = context.clone();
             if transfer.running {
-                // Another leader began it, or this one could not record the result.
+                // Another leader began this transfer, or this leader could not record its result.
                 let reason = "the leader changed or lost its quorum".to_owned();
                 let step = TransferStep::Interrupted { reason };
                 attempts.spawn(async move {
@@ -100,8 +104,8 @@ async fn commit(context: &Context, work: Work, revision: u64, step: TransferStep
     };
     match context.propose(&command.into()).await {
         Ok(outcome) => return Some(outcome.index),
-        // The next attempt needs the state that has made this one stale.
-        Err(CommandError::Rejected(_)) => drop(context.read(false).await),
+        // The local state is outdated. Catch up, so that the next attempt has the new revision.
+        Err(CommandError::Rejected(_)) => drop(context.quorum_read().await),
         Err(error) => {
             tracing::warn!(%error, ?work, "cannot record the progress of a snapshot or restore");
             sleep(RETRY_DELAY).await;

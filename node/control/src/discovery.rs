@@ -37,9 +37,9 @@ pub(super) async fn run(context: Arc<Context>) {
     let own = context.node.settings.advertise.to_string();
     let consensus = &context.consensus;
     loop {
-        let recorded = consensus.members().address(context.id().0) == Some(&own);
+        let own_address_is_recorded = consensus.members().address(context.id().0) == Some(&own);
         // A follower remembers its last leader, so only a read shows whether it is connected.
-        if !recorded || consensus.read_barrier().await.is_err() {
+        if !own_address_is_recorded || consensus.read_barrier().await.is_err() {
             let peers = Peers::read(&context.node.paths()).control;
             let mut targets: BTreeSet<_> = peers.iter().map(ToString::to_string).collect();
             targets.extend(consensus.addresses().into_values());

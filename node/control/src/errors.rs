@@ -13,7 +13,7 @@ use crate::codec;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CommandError {
-    /// `apply` rejected the command.
+    /// The Raft state machine rejected the command.
     #[error(transparent)]
     Rejected(#[from] Rejection),
     /// The command was not committed, or its outcome is unknown.

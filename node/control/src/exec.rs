@@ -44,12 +44,13 @@ pub(super) struct Request {
     /// A service, frontend or job. Empty selects a service.
     pub(super) target: String,
     /// The protocol (`ssh`) to name in the event that records the session. Empty for the API.
-    pub(super) via: &'static str,
+    pub(super) protocol: &'static str,
     /// A random id. Requests with the same id and command are recorded as one event.
     pub(super) id: String,
 }
 
-/// Runs a command until it exits. Closing `input` or `output` hangs it up.
+/// Runs a command until it exits. Closing `input` or `output` ends the command, like a terminal
+/// hangup.
 pub(super) async fn run(
     context: &Arc<Context>,
     request: Request,
@@ -57,7 +58,7 @@ pub(super) async fn run(
     input: mpsc::Receiver<Input>,
     output: mpsc::Sender<Output>,
 ) -> Result<SessionExit, Status> {
-    let transport = Tunnel {
+    let transport = TunnelTransport {
         context: context.clone(),
         request: Some(request),
         process: None,
@@ -73,7 +74,7 @@ pub(super) async fn run_unrecorded(
     input: mpsc::Receiver<Input>,
     output: mpsc::Sender<Output>,
 ) -> Result<SessionExit, Status> {
-    let transport = Tunnel {
+    let transport = TunnelTransport {
         context: context.clone(),
         request: None,
         process: Some(locate(&context.local_state(), process).map_err(rejected)?),
@@ -82,7 +83,7 @@ pub(super) async fn run_unrecorded(
 }
 
 async fn run_through(
-    transport: Tunnel,
+    transport: TunnelTransport,
     start: SessionCommand,
     streams: Streams,
 ) -> Result<SessionExit, Status> {
@@ -92,14 +93,14 @@ async fn run_through(
     Ok(result?)
 }
 
-struct Tunnel {
+struct TunnelTransport {
     context: Arc<Context>,
     /// `None` if the cluster runs the command itself; `process` is then known from the start.
     request: Option<Request>,
     process: Option<ExecProcess>,
 }
 
-impl Transport for Tunnel {
+impl Transport for TunnelTransport {
     async fn connect(
         &mut self,
         mut open: SessionOpen,
@@ -108,7 +109,7 @@ impl Transport for Tunnel {
         if let Some(request) = &self.request
             && (self.process.is_none() || starts_command(&open))
         {
-            self.context.read(false).await?;
+            self.context.quorum_read().await?;
             self.process = Some(admit(&self.context, request, &mut open).await?);
         }
         let process = self.process.as_ref();
@@ -121,6 +122,7 @@ pub(super) fn starts_command(open: &SessionOpen) -> bool {
     matches!(open.mode, Some(Mode::Start(_)))
 }
 
+/// Returns the built-in helper (for file copies and port forwards) that a session starts, if any.
 pub(super) fn tool(open: &SessionOpen) -> Option<Tool> {
     match &open.mode {
         Some(Mode::Start(command)) if command.tool => Tool::parse(&command.argv),
@@ -129,15 +131,15 @@ pub(super) fn tool(open: &SessionOpen) -> Option<Tool> {
 }
 
 /// Selects the frontend or job of a new session, and records the session as an event. The caller
-/// has brought the local state up to date.
+/// must first do a quorum read, so that the local state is current.
 pub(super) async fn admit(
     context: &Context,
     request: &Request,
     open: &mut SessionOpen,
 ) -> Result<ExecProcess, Status> {
     let mut action = action(open)?;
-    if !request.via.is_empty() {
-        action = format!("{} {action}", request.via);
+    if !request.protocol.is_empty() {
+        action = format!("{} {action}", request.protocol);
     }
     let state = context.local_state();
     let process = select(&state, request, open)?;
@@ -148,7 +150,7 @@ pub(super) async fn admit(
     let detail = match state
         .cached_responses
         .get(&id)
-        .map(|known| known.result.clone())
+        .map(|cached| cached.result.clone())
     {
         // Reusing the result saves a log entry for each further connection of a port forward.
         Some(Ok(outcome)) => outcome.detail,
@@ -202,8 +204,9 @@ pub(super) fn locate(state: &State, id: FrontendId) -> Result<ExecProcess, Rejec
 /// Derives the request id. It includes the command, so that reusing an id cannot hide a session
 /// from the events.
 fn request_id(request: &Request, open: &SessionOpen, selected: FrontendId) -> RequestId {
-    // Only the id of a port forward includes the frontend, so that it switches to another frontend
-    // when its own is replaced. A command must not switch, because it could run twice.
+    // Only the id of a port forward includes the frontend, so that the forward switches to another
+    // frontend when the first one is replaced. A command must not switch, because it could run
+    // twice.
     let frontend = matches!(tool(open), Some(Tool::Connect { .. })).then_some(selected);
     let mut fields = Vec::new();
     if let Some(mode) = &open.mode {
@@ -268,7 +271,7 @@ pub(super) async fn connect(
     // Turns a broken tunnel into UNAVAILABLE, so that the client connects again.
     let relayed = |status: Status| Status::from(Error::from(status));
     let mut worker = NodeExecClient::new(channel);
-    // Unboxed, the compiler cannot prove that the callers are `Send`.
+    // Without `boxed`, the compiler cannot prove that the callers are `Send`.
     let responses = worker.session(requests).boxed().await;
     Ok(responses
         .map_err(relayed)?

@@ -39,7 +39,8 @@ struct Reader {
     _task: AbortOnDropHandle<()>,
 }
 
-/// Records the last value of each metric once per second, like the other signals.
+/// Records the last value of each metric once per second, the rate at which the autoscaler's other
+/// inputs arrive.
 pub(super) async fn run(context: Arc<Context>) {
     let mut readers: BTreeMap<ServiceKey, Reader> = BTreeMap::new();
     let mut leadership = context.consensus.leadership();
@@ -54,9 +55,9 @@ pub(super) async fn run(context: Arc<Context>) {
             }
         }
         let state = context.local_state();
-        let mut before = std::mem::take(&mut readers);
+        let mut previous_readers = std::mem::take(&mut readers);
         for (key, metric) in external_metrics(&state) {
-            let reader = before.remove(&key);
+            let reader = previous_readers.remove(&key);
             let reader = reader.unwrap_or_else(|| Reader::start(&context, &key, &metric.source));
             let last = reader.last.borrow().clone();
             if let Some(reading) = last {

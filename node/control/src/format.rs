@@ -1,5 +1,5 @@
-//! Raises the cluster's format level (the version of the replicated data format), and then excludes
-//! nodes that run older versions of fleet.
+//! Raises the cluster's format level (the version of the replicated data format), and then prevents
+//! nodes that run older versions of fleet from replicating the log.
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,7 +31,7 @@ pub(super) async fn raise_for(
     actor: &str,
     command: &Command,
 ) -> Result<(), CommandError> {
-    let state = context.read(false).await.map_err(|error| {
+    let state = context.quorum_read().await.map_err(|error| {
         let reason = error.to_string();
         ProposeError::Unavailable { reason }
     })?;
@@ -77,8 +77,8 @@ async fn supported_level(context: &Context, node: &Node) -> Option<(NodeId, Form
     if node.id == context.id() {
         return Some((node.id, FormatLevel::LATEST));
     }
-    // Prefer Raft's address. A changed address is recorded only from level 2 on, so the state may
-    // still have the old one.
+    // Prefer Raft's address. A changed address is recorded only from level 2 on, so the replicated
+    // state may still have the old one.
     let addresses = context.consensus.addresses();
     let address = addresses.get(&node.id.0).unwrap_or(&node.address);
     let call = async {

@@ -27,8 +27,8 @@ use crate::{context::Context, errors::describe, exec};
 pub(super) use self::push::receive_pack;
 
 /// How long a call is retried. Long enough for the election of a new leader.
-const RETRY_FOR: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time limit for receiving or fetching a commit and packing it.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -38,7 +38,7 @@ pub(super) async fn run(context: Arc<Context>) {
 }
 
 async fn read(context: &Context) -> anyhow::Result<State> {
-    retry(|| async { context.read(false).await.map_err(Status::from) }).await
+    retry(|| async { context.quorum_read().await.map_err(Status::from) }).await
 }
 
 /// Commits a change, and returns its log index.
@@ -67,13 +67,13 @@ fn request_id() -> RequestId {
 async fn retry<T, F: Future<Output = Result<T, Status>>>(
     call: impl Fn() -> F,
 ) -> anyhow::Result<T> {
-    let deadline = Instant::now() + RETRY_FOR;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
         match call().await {
             Err(status) if is_transient(&status) && Instant::now() < deadline => {}
             result => return result.map_err(|status| anyhow::anyhow!(describe(&status))),
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -15,6 +15,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 /// Expired windows are dropped when this many addresses are tracked.
 const MAX_ADDRESSES: usize = 4096;
 
+/// For each address, the start of its current window and the attempts in that window.
 #[derive(Debug, Default)]
 pub(super) struct JoinRateLimit(Mutex<HashMap<IpAddr, (Instant, u32)>>);
 

@@ -1,7 +1,9 @@
 //! The control process: Raft, the replicated state, the API and the sessions of other nodes.
 //!
-//! This crate does the I/O. It feeds reports and API calls into `fleet_model`, whose `apply` and
-//! `plan` make all decisions. It then sends the results to workers, ingresses and API clients.
+//! This crate does the I/O. It feeds reports and API calls into `fleet_model`, which makes all
+//! decisions: its `apply` is the Raft state machine, and its `plan` (the planner) proposes the
+//! commands that move the cluster towards the desired state. It then sends the results to workers,
+//! ingresses and API clients.
 
 mod access_control;
 mod acme;
@@ -87,7 +89,7 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
         .context("failed restricting the permissions of the log and the artefacts")?;
     let (mut machine, state) = state_machine::ReplicatedState::new();
     machine.limit_wakeups();
-    let (consensus, first) = start::open(node, machine, state.clone(), &clock).await?;
+    let (consensus, first_start) = start::open(node, machine, state.clone(), &clock).await?;
     let blobs = fleet_blobs::Store::open(&paths.blobs(), fleet_blobs::MAX_ARTEFACT_BYTES)
         .with_context(|| {
             format!(
@@ -101,7 +103,7 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
     let (stop, stopped) = watch::channel(false);
     let listener = server::bind(&context).await?;
     let mut server = tokio::spawn(server::run(context.clone(), listener, stopped.clone()));
-    start::finish(&context, first).await?;
+    start::finish(&context, first_start).await?;
     let tasks = [
         tokio::spawn(reconciler::run(context.clone(), stopped.clone())),
         tokio::spawn(membership::run(context.clone(), stopped.clone())),
@@ -142,7 +144,8 @@ async fn run_control(node: &config::Node) -> anyhow::Result<()> {
 
 /// Restricts directories that an earlier version, or the agent during a restore, has created.
 fn restrict_permissions(paths: &config::Paths, log_epoch: u64) -> io::Result<()> {
-    let logs = (0..=log_epoch).flat_map(|e| [paths.raft_of(e), paths.raft_snapshots_of(e)]);
+    let logs =
+        (0..=log_epoch).flat_map(|e| [paths.raft_of_epoch(e), paths.raft_snapshots_of_epoch(e)]);
     for directory in logs.chain([paths.blobs()]) {
         match fs::set_permissions(&directory, Permissions::from_mode(0o700)) {
             // Owned by another user, as a mounted volume can be.
@@ -167,8 +170,8 @@ mod tests {
         let secret = [
             paths.raft(),
             paths.raft_snapshots(),
-            paths.raft_of(2),
-            paths.raft_snapshots_of(2),
+            paths.raft_of_epoch(2),
+            paths.raft_snapshots_of_epoch(2),
             paths.blobs(),
         ];
         // Frontends must be able to traverse this directory.

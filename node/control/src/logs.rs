@@ -1,4 +1,8 @@
 //! The leader sends the log settings of all environments to every worker.
+//!
+//! The settings are the retention limits and the collectors, which are the external servers that
+//! logs are forwarded to. They are sent through the tunnel that each worker keeps open to this
+//! node.
 
 use std::{error::Error as _, sync::Arc, time::Duration};
 
@@ -13,7 +17,8 @@ use tonic::{Response, Status, transport::Channel};
 
 use crate::{context::Context, periodic::RETRY_DELAY, workers::Connected};
 
-const PURPOSE: &str = "fleet log collector headers";
+/// A value that is encrypted with this string can be decrypted only with the same string.
+const ENCRYPTION_PURPOSE: &str = "fleet log collector headers";
 
 /// The shortest time between two checks for changed settings. Each check reads all environments.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -29,7 +34,7 @@ async fn distribute(context: &Context) {
     let (mut current, mut up_to_date) = (Settings::default(), Connected::new());
     loop {
         // Workers delete the logs of unlisted environments, so a quorum must confirm the state.
-        let confirmed = context.read(false).await.ok();
+        let confirmed = context.quorum_read().await.ok();
         let Some(state) = confirmed.filter(|state| context.is_own_cluster(state)) else {
             sleep(RETRY_DELAY).await;
             continue;
@@ -136,7 +141,9 @@ pub(super) fn encrypt_headers(context: &Context, headers: &[String]) -> anyhow::
         return Ok(Arc::default());
     }
     let key = context.cluster_key()?;
-    Ok(key.seal(PURPOSE, headers.join("\n").as_bytes()).into())
+    Ok(key
+        .seal(ENCRYPTION_PURPOSE, headers.join("\n").as_bytes())
+        .into())
 }
 
 /// Fails after a restore without the cluster key.
@@ -148,6 +155,6 @@ pub(super) fn decrypt_headers(
         return Ok(Vec::new());
     }
     let key = context.cluster_key()?;
-    let text = String::from_utf8(key.open(PURPOSE, &collector.sealed_headers)?)?;
+    let text = String::from_utf8(key.open(ENCRYPTION_PURPOSE, &collector.sealed_headers)?)?;
     Ok(text.lines().map(str::to_owned).collect())
 }

@@ -1,4 +1,4 @@
-//! Applies the Raft membership changes that the model plans, on the leader.
+//! Applies the Raft membership changes that `fleet_model` plans, on the leader.
 
 use std::{sync::Arc, time::Duration};
 
@@ -56,11 +56,11 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
 }
 
 /// Makes at most one change. Returns whether another one may be due soon.
-async fn step(context: &Context, since: Instant) -> bool {
+async fn step(context: &Context, leader_since: Instant) -> bool {
     if let Err(error) = context.consensus.commit_addresses().await {
         tracing::warn!(%error, "could not commit the changed address of a member");
     }
-    let members = current(context, since);
+    let members = current(context, leader_since);
     let state = context.local_state();
     for command in membership::reachability_changes(&state, &members) {
         if let Err(error) = context.propose(&command).await {

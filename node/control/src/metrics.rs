@@ -38,7 +38,7 @@ const FSYNCS: Family = Family::new(
     &[],
     "number of times that the log was synced to disk",
 );
-const GENERATION: Family = Family::new(
+const ROUTE_VERSION: Family = Family::new(
     Kind::Gauge,
     "fleet_control_route_generation",
     &[],
@@ -65,7 +65,7 @@ const PHASES: [Phase; 9] = [
 
 /// The Raft values on the metrics page.
 #[derive(Clone, Debug, Default)]
-struct Consensus {
+struct RaftMetrics {
     leadership: Leadership,
     applied: u64,
     snapshot: Option<u64>,
@@ -89,7 +89,7 @@ pub(super) async fn run(context: Arc<Context>) {
     let alarms = context.alarms.clone();
     let page = move || {
         let consensus = &context.consensus;
-        let values = Consensus {
+        let values = RaftMetrics {
             leadership: consensus.leadership().borrow().clone(),
             applied: *consensus.applied().borrow(),
             snapshot: consensus.snapshot_index(),
@@ -100,14 +100,14 @@ pub(super) async fn run(context: Arc<Context>) {
     fleet_metrics::serve(address(ingress), page, move || alarms.details()).await;
 }
 
-fn page(consensus: &Consensus, state: &State, process: &Process) -> String {
+fn page(consensus: &RaftMetrics, state: &State, process: &Process) -> String {
     let mut page = Page::new();
     page.one(&TERM, consensus.leadership.term);
     page.one(&LEADER, u64::from(consensus.leadership.is_self));
     page.one(&APPLIED, consensus.applied);
     page.one(&SNAPSHOT, consensus.snapshot.unwrap_or_default());
     page.one(&FSYNCS, consensus.fsyncs);
-    page.one(&GENERATION, state.route_version);
+    page.one(&ROUTE_VERSION, state.route_version);
     let mut counts = BTreeMap::from(PHASES.map(|phase| (phase, 0_u64)));
     for frontend in state.frontends.values() {
         *counts.entry(frontend.observed.phase).or_insert(0) += 1;
@@ -128,12 +128,22 @@ mod tests {
 
     /// The metrics of the control process, without those that every process has.
     const CONTROL: [Family; 7] = [
-        TERM, LEADER, APPLIED, SNAPSHOT, FSYNCS, GENERATION, FRONTENDS,
+        TERM,
+        LEADER,
+        APPLIED,
+        SNAPSHOT,
+        FSYNCS,
+        ROUTE_VERSION,
+        FRONTENDS,
     ];
 
     #[test]
     fn every_family_is_shown_and_documented() {
-        let text = page(&Consensus::default(), &State::default(), &Process::start());
+        let text = page(
+            &RaftMetrics::default(),
+            &State::default(),
+            &Process::start(),
+        );
         let read = fleet_metrics::read(&text).unwrap();
         let path = "../../docs/metrics.md";
         let manual = std::fs::read_to_string(path).unwrap();

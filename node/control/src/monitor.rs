@@ -20,7 +20,7 @@ use crate::context::Context;
 pub(super) use self::service::service;
 
 /// Pause after a failed quorum read.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Reports to the other control nodes and checks the quorum, until dropped.
 pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
@@ -53,12 +53,12 @@ pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
     }
 }
 
-/// Raises an alarm while quorum reads fail. Knowing a leader is not enough, because it may be dead
-/// or partitioned. A quorum read proves that a majority responds and that this node applies the
-/// log.
+/// Raises an alarm while quorum reads fail. Knowing a leader is not enough, because that leader may
+/// be dead or partitioned. A quorum read proves that a majority responds and that this node applies
+/// the log.
 async fn check_quorum(context: &Context) {
     loop {
-        let pause = match context.read(false).await {
+        let pause = match context.quorum_read().await {
             Ok(_) => {
                 context.alarms.clear(ProblemKind::NoQuorum);
                 status::INTERVAL
@@ -66,7 +66,7 @@ async fn check_quorum(context: &Context) {
             Err(error) => {
                 let detail = format!("quorum reads fail: {error}");
                 context.alarms.raise(ProblemKind::NoQuorum, detail);
-                RETRY
+                RETRY_DELAY
             }
         };
         tokio::time::sleep(pause).await;
@@ -102,7 +102,7 @@ fn view(context: &Context, state: &State) -> View {
         (NodeId(*id), follower)
     };
     let connected =
-        |id: &NodeId| matches!(context.observations.ingress_facts(*id), Some((_, true)));
+        |id: &NodeId| matches!(context.observations.ingress_status(*id), Some((_, true)));
     View {
         local_node: context.id(),
         leader: leadership.leader.map(|peer| NodeId(peer.id)),

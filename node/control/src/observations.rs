@@ -1,5 +1,8 @@
 //! The reports of workers and ingresses, in the leader's memory. They are never committed, and a
 //! new leader starts without them.
+//!
+//! The planner is the leader's function that derives commands from the state and these
+//! observations. An ingress process is identified by its node and a random number (`process`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -76,7 +79,8 @@ impl ObservationStore {
         };
     }
 
-    /// Called after cluster time has jumped; see [`Observations::restart`]. Sessions stay open.
+    /// Called after cluster time (the leader's clock for log entries) has jumped; see
+    /// [`Observations::restart`]. Sessions stay open.
     pub(crate) fn restart(&self, now: Time) {
         self.lock().data.restart(now);
     }
@@ -86,7 +90,7 @@ impl ObservationStore {
     }
 
     /// Returns the observations for a planner run at `now`. Only the first call after a new
-    /// measurement marks it as due for autoscaling.
+    /// measurement makes the autoscaler evaluate the measured service.
     pub(crate) fn take_for_plan(&self, now: Time) -> Observations {
         let mut reports = self.lock();
         let signals = reports.data.signals.snapshot(now);
@@ -254,7 +258,7 @@ impl ObservationStore {
         // mark, can be detected after this session has begun.
         connected.insert((node, process));
         let processes = data.ingresses.entry(node).or_default();
-        let known = processes.len();
+        let count_before = processes.len();
         processes.retain(|other, last| {
             let is_connected = connected.contains(&(node, *other));
             let keep = is_connected || observation.last_seen.since(last.last_seen) < LOST_AFTER;
@@ -263,7 +267,7 @@ impl ObservationStore {
             }
             keep
         });
-        let dropped = processes.len() < known;
+        let dropped = processes.len() < count_before;
         let before = processes.insert(process, observation.clone());
         drop(reports);
         let heartbeat_only = before.is_some_and(|before| {
@@ -327,8 +331,9 @@ impl ObservationStore {
 
     /// Records the end of an ingress session. A process that stopped with no requests in flight is
     /// dropped. Otherwise its last status stays for `LOST_AFTER`, or until a new process of the
-    /// node connects. A known process that reconnects does not cause the drop, because during an
-    /// ingress replacement the old process keeps serving and may have lost only its connection.
+    /// node connects. A known process that reconnects does not remove the status of another
+    /// process, because during an ingress replacement the old process keeps serving and may have
+    /// lost only its connection.
     pub(crate) fn ingress_closed(&self, node: NodeId, process: u64, clean_exit: bool) {
         let mut reports = self.lock();
         reports.connected.remove(&(node, process));
@@ -342,7 +347,7 @@ impl ObservationStore {
     }
 
     /// Returns the last status of a node's ingress and whether it is connected.
-    pub(crate) fn ingress_facts(&self, node: NodeId) -> Option<(IngressObservation, bool)> {
+    pub(crate) fn ingress_status(&self, node: NodeId) -> Option<(IngressObservation, bool)> {
         let reports = self.lock();
         let processes = reports.data.ingresses.get(&node)?;
         let (process, observation) = processes

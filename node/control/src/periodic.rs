@@ -14,12 +14,13 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// suspended.
 const MAX_SLEEP: Duration = Duration::from_secs(20);
 
-/// Runs `task` whenever it is due while this node is the leader. `due` returns when it is due next.
-/// `task` gets a state that a quorum has confirmed, and returns the delay before the next check.
+/// Runs `task` on a schedule while this node is the leader. `next_run_at` returns the time of the
+/// next run, or `None` if no run is scheduled. `task` gets a state that a quorum has confirmed, and
+/// returns the delay before the next check.
 pub(super) async fn run_when_due(
     context: Arc<Context>,
     mut stopped: watch::Receiver<bool>,
-    due: impl Fn(&State, Time) -> Option<Time>,
+    next_run_at: impl Fn(&State, Time) -> Option<Time>,
     task: impl AsyncFn(&Context, State, Time) -> Duration,
 ) {
     let mut leadership = context.consensus.leadership();
@@ -32,11 +33,11 @@ pub(super) async fn run_when_due(
             }
         }
         let now = context.now();
-        let next = due(&state.borrow_and_update(), now);
+        let next = next_run_at(&state.borrow_and_update(), now);
         let pause = match next {
             // The quorum read stops a leader that has been deposed without noticing.
-            Some(at) if at <= now => match context.read(false).await {
-                Ok(state) if due(&state, now).is_some_and(|at| at <= now) => {
+            Some(at) if at <= now => match context.quorum_read().await {
+                Ok(state) if next_run_at(&state, now).is_some_and(|at| at <= now) => {
                     task(&context, state, now).await
                 }
                 Ok(_) => Duration::ZERO,

@@ -3,6 +3,9 @@
 //!
 //! Load measurements arrive constantly and rarely change a frontend count. They trigger only the
 //! autoscaler, at most once per second, and only if a service is autoscaled.
+//!
+//! The planner (`plan`) is a pure function that returns the commands that move the cluster towards
+//! the desired state. Observations are the reports of workers and ingresses in the leader's memory.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,8 +15,8 @@ use tokio::{sync::watch, time::Instant};
 
 use crate::{cluster_time, context::Context, errors::CommandError};
 
-/// The delay after a plan whose commands all failed, so that a disagreement between `plan` and
-/// `apply` does not cause a busy loop.
+/// The delay after a plan whose commands all failed, so that a disagreement between the planner and
+/// the Raft state machine does not cause a busy loop.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The shortest interval between autoscaler runs. Agents and ingresses report once per second.

@@ -53,7 +53,7 @@ pub struct SurvivingLog {
 }
 
 /// Creates the store for the new log epoch of `identity` from a backup, and imports the artefacts
-/// of the backup. Blocks.
+/// (stored files of builds and data snapshots) of the backup. Blocks.
 ///
 /// # Errors
 /// If the backup is damaged or a write fails. No manual cleanup is needed.
@@ -166,7 +166,10 @@ fn write_and_verify(
 }
 
 fn clear(paths: &Paths, log_epoch: u64) -> io::Result<()> {
-    for directory in [paths.raft_of(log_epoch), paths.raft_snapshots_of(log_epoch)] {
+    for directory in [
+        paths.raft_of_epoch(log_epoch),
+        paths.raft_snapshots_of_epoch(log_epoch),
+    ] {
         match std::fs::remove_dir_all(&directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -175,8 +178,9 @@ fn clear(paths: &Paths, log_epoch: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the identity of the first node of a restored cluster. Its id is the index of the new
-/// leader's own first entry, so no other node can get the same id.
+/// Returns the identity of the first node of a restored cluster. Node ids are log indexes. This
+/// node's id is the index of the empty entry that the new leader appends first, so no other node
+/// can get the same id.
 pub fn first_node_identity(
     backup: &Backup,
     cluster_id: String,
@@ -198,5 +202,8 @@ pub fn first_node_identity(
 /// Returns the directories of the log epoch of `node`, which are unused after a recovery.
 pub fn log_directories(node: &Node) -> Vec<PathBuf> {
     let (paths, epoch) = (node.paths(), node.identity.log_epoch);
-    vec![paths.raft_of(epoch), paths.raft_snapshots_of(epoch)]
+    vec![
+        paths.raft_of_epoch(epoch),
+        paths.raft_snapshots_of_epoch(epoch),
+    ]
 }

@@ -9,7 +9,8 @@ use fleet_model::{
 
 use crate::context::Context;
 
-const PURPOSE: &str = "fleet registry password";
+/// A value that is encrypted with this string can be decrypted only with the same string.
+const ENCRYPTION_PURPOSE: &str = "fleet registry password";
 
 pub(super) fn encrypt(
     context: &Context,
@@ -19,7 +20,7 @@ pub(super) fn encrypt(
     let key = context.cluster_key()?;
     Ok(Login {
         username,
-        sealed_password: key.seal(PURPOSE, password.as_bytes()).into(),
+        sealed_password: key.seal(ENCRYPTION_PURPOSE, password.as_bytes()).into(),
     })
 }
 
@@ -46,6 +47,6 @@ pub(super) fn access(context: &Context, state: &State) -> Vec<RegistryAccess> {
 
 fn decrypt(context: &Context, login: &Login) -> anyhow::Result<(String, String)> {
     let key = context.cluster_key()?;
-    let password = key.open(PURPOSE, &login.sealed_password)?;
+    let password = key.open(ENCRYPTION_PURPOSE, &login.sealed_password)?;
     Ok((login.username.clone(), String::from_utf8(password)?))
 }

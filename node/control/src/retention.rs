@@ -1,5 +1,5 @@
-//! Deletes expired builds (on the leader) and the objects of deleted builds and snapshots (on
-//! every node).
+//! Deletes expired builds (on the leader) and the objects in the blob store that belonged to
+//! deleted builds and snapshots (on every node).
 
 use std::{
     collections::BTreeSet,
@@ -18,7 +18,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An object that was uploaded or looked up this recently is kept, because a new build may be about
 /// to use it.
-const GRACE: Duration = Duration::from_secs(120);
+const GRACE_PERIOD: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut states = context.state.clone();
@@ -30,11 +30,12 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
         let state = context.local_state();
         let referenced = copies::referenced(&state);
         objects.retain(|digest| referenced.contains(digest) || context.blobs.has(digest));
-        let pending = !retention.expired(&state).is_empty() || !objects.is_subset(&referenced);
+        let needs_cleanup =
+            !retention.expired(&state).is_empty() || !objects.is_subset(&referenced);
         objects.extend(referenced);
         // Use a quorum read, because a node that is behind would delete objects that newer builds
         // use.
-        if pending && let Ok(confirmed) = context.read(false).await {
+        if needs_cleanup && let Ok(confirmed) = context.quorum_read().await {
             delete_builds(&context, &confirmed, &mut retention).await;
             delete_objects(&context, &objects - &copies::referenced(&confirmed)).await;
         }
@@ -47,7 +48,7 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
         tokio::select! {
             _ = stopped.changed() => return,
             new = states.wait_for(changed) => if new.is_err() { return },
-            () = sleep(RETRY_DELAY), if pending => {}
+            () = sleep(RETRY_DELAY), if needs_cleanup => {}
         }
     }
 }
@@ -71,7 +72,7 @@ async fn delete_builds(context: &Context, state: &State, retention: &mut Retenti
 async fn delete_objects(context: &Context, unused: BTreeSet<Digest>) {
     for digest in unused {
         let store = context.blobs.clone();
-        let removed = blocking(move || store.remove_aged(&digest, GRACE, SystemTime::now()));
+        let removed = blocking(move || store.remove_aged(&digest, GRACE_PERIOD, SystemTime::now()));
         if let Err(error) = removed.await {
             tracing::warn!(%error, "could not remove an object of a deleted build");
         }

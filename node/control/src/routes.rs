@@ -1,4 +1,7 @@
 //! Derives the route table of the ingress from the state.
+//!
+//! The wire format calls the version of the table its `generation`. A balancer is a set of TCP or
+//! UDP ports that the ingress forwards to a service.
 
 use bytes::Bytes;
 use fleet_model::{
@@ -148,8 +151,8 @@ fn balancer((port, route): (TransportPort, route::BalancerRoute)) -> BalancerRou
     }
 }
 
-/// Adapts routes to an ingress of version 0.1.0, which would reject all of them because of one
-/// unknown protocol. It ignores balancers.
+/// Adapts routes to an ingress of version 0.1.0, which would reject all routes if one backend had a
+/// protocol that it does not know. That version ignores balancers, so they need no change.
 pub(super) fn without_tls_backends(mut routes: Routes) -> Routes {
     let environments = match &mut routes {
         Routes::Full(table) => &mut table.environments,

@@ -1,4 +1,4 @@
-//! Takes scheduled backups on the leader. The model decides when one is due and which files to
+//! Takes scheduled backups on the leader. `fleet_model` decides when one is due and which files to
 //! delete.
 
 use std::{

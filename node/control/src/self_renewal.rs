@@ -19,13 +19,13 @@ use crate::{authority, context::Context};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(context: Arc<Context>) {
-    let mut logged = String::new();
+    let mut last_logged_error = String::new();
     loop {
         if let Err(error) = renew_if_invalid(&context) {
             let error = format!("{error:#}");
-            if logged != error {
+            if last_logged_error != error {
                 tracing::error!(error, "could not replace the expired node certificate");
-                logged = error;
+                last_logged_error = error;
             }
         }
         tokio::time::sleep(INTERVAL).await;

@@ -1,7 +1,7 @@
 //! The sessions of workers and ingresses with the leader.
 //!
-//! A session lasts at most for one term. A node that loses leadership ends its sessions with an
-//! error that names the new leader, if it is known.
+//! A session is a bidirectional gRPC stream, and lasts at most for one Raft term. A node that loses
+//! leadership ends its sessions with an error that names the new leader, if it is known.
 
 mod frontend_reports;
 mod ingress;
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The number of messages buffered for a slow worker or ingress.
-const QUEUE: usize = 16;
+const QUEUE_CAPACITY: usize = 16;
 
 /// A worker's first report lists all its frontends, each failed one with up to 24 KiB of output.
 const MAX_WORKER_REPORT_BYTES: usize = 64 << 20;

@@ -1,4 +1,4 @@
-//! Accepts SSH connections, on the node's own port and from relays.
+//! Accepts SSH connections, on the node's own port and from ingress nodes that relay them.
 
 mod connection;
 mod session;

@@ -35,7 +35,7 @@ const MAX_ARTEFACTS_PER_COMMAND: usize = 10_000;
 /// Opens the log of this node, or creates it on the first start.
 ///
 /// # Errors
-/// See [`fleet_raft::OpenError`]. A wiped disk or that of another node is rejected.
+/// See [`fleet_raft::OpenError`]. A wiped disk, or the disk of another node, is rejected.
 pub(super) async fn open(
     node: &config::Node,
     machine: ReplicatedState,
@@ -43,12 +43,13 @@ pub(super) async fn open(
     clock: &clock::ClusterClock,
 ) -> anyhow::Result<(Consensus, Option<FirstStart>)> {
     let paths = node.paths();
-    let mut first = FirstStart::pending(&paths).context("failed reading the first-start marker")?;
-    if matches!(first, Some(FirstStart::Recovery { log_epoch }) if log_epoch != node.identity.log_epoch)
+    let mut first_start =
+        FirstStart::pending(&paths).context("failed reading the first-start marker")?;
+    if matches!(first_start, Some(FirstStart::Recovery { log_epoch }) if log_epoch != node.identity.log_epoch)
     {
         // The marker belongs to a recovery that was interrupted before it wrote the new identity.
         FirstStart::finish(&paths).context("failed removing the first-start marker")?;
-        first = None;
+        first_start = None;
     }
     let (clock, trust) = (clock.clone(), node.trust.clone());
     let options = Options {
@@ -61,14 +62,14 @@ pub(super) async fn open(
         }),
         ..options(node)
     };
-    let consensus = match first {
+    let consensus = match first_start {
         Some(FirstStart::Bootstrap | FirstStart::Join) => {
             Consensus::create(options, machine).await?
         }
         // After a restore or recovery, the agent has already written the new log.
         Some(FirstStart::Recovery { .. }) | None => Consensus::open(options, machine).await?,
     };
-    Ok((consensus, first))
+    Ok((consensus, first_start))
 }
 
 fn options(node: &config::Node) -> Options {
@@ -91,8 +92,8 @@ fn options(node: &config::Node) -> Options {
 pub(super) fn store_options(settings: &Settings, identity: &Identity) -> Options {
     let paths = settings.paths();
     Options::new(
-        paths.raft_of(identity.log_epoch),
-        paths.raft_snapshots_of(identity.log_epoch),
+        paths.raft_of_epoch(identity.log_epoch),
+        paths.raft_snapshots_of_epoch(identity.log_epoch),
         identity.raft_cluster_id(),
         identity.node_id,
         settings.advertise.to_string(),
@@ -104,9 +105,14 @@ pub(super) fn store_options(settings: &Settings, identity: &Identity) -> Options
 ///
 /// # Errors
 /// If a step cannot be committed.
-pub(super) async fn finish(context: &Context, first: Option<FirstStart>) -> anyhow::Result<()> {
-    let Some(first) = first else { return Ok(()) };
-    match first {
+pub(super) async fn finish(
+    context: &Context,
+    first_start: Option<FirstStart>,
+) -> anyhow::Result<()> {
+    let Some(first_start) = first_start else {
+        return Ok(());
+    };
+    match first_start {
         FirstStart::Bootstrap => create_cluster(context).await?,
         FirstStart::Recovery { .. } => start_new_epoch(context).await?,
         FirstStart::Join => {}
@@ -187,7 +193,7 @@ async fn commit_authority(context: &Context) -> anyhow::Result<()> {
 /// restored cluster has a new id, and a recovered cluster keeps its id.
 async fn start_new_epoch(context: &Context) -> anyhow::Result<()> {
     wait_for_leadership(context).await?;
-    let state = context.read(false).await?;
+    let state = context.quorum_read().await?;
     let (identity, log_epoch) = (&context.node.identity, context.node.identity.log_epoch);
     let needed = state.cluster.log_epoch < log_epoch;
     if state.cluster.id == identity.cluster_id {

@@ -1,5 +1,5 @@
-//! Implements Raft's [`StateMachine`] with the model: decodes entries, applies them and encodes the
-//! results.
+//! Implements Raft's [`StateMachine`] with `fleet_model`: decodes entries, applies them and encodes
+//! the results.
 //!
 //! A batch of committed entries is applied to a working copy and published once, so readers never
 //! see a partly applied entry.
@@ -55,8 +55,8 @@ impl ReplicatedState {
         } = *committed;
         let result = match codec::decode_command(payload, index, time_ms) {
             Ok((entry, fingerprint)) => self.state.apply_request(entry, fingerprint),
-            // A known command with an invalid value is rejected by every node alike. Stopping here
-            // would let one bad request stop the whole cluster.
+            // A known command with an invalid value is rejected in the same way by every node.
+            // Stopping here would let one bad request stop the whole cluster.
             Err(DecodeError::Wire(error)) if error.is_invalid_value() => {
                 tracing::error!(
                     index,
@@ -72,7 +72,7 @@ impl ReplicatedState {
                 return Err(ApplyError { index, reason });
             }
         };
-        Ok(codec::encode_answer(&result))
+        Ok(codec::encode_result(&result))
     }
 }
 

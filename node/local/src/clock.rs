@@ -49,15 +49,16 @@ pub fn unix_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The wall clock, unless it is evidently not set, as on a machine that boots without a hardware clock.
+/// The wall clock, unless it is evidently not set, as on a machine that boots without a hardware
+/// clock.
 pub fn wall() -> Option<Time> {
     const START_OF_2025: Time = Time(1_735_689_600_000);
     Some(Time(unix_ms())).filter(|now| *now >= START_OF_2025)
 }
 
-/// This node's copy of the cluster time, with which the leader stamps log entries. It is the time
-/// it was last set to, advanced by the monotonic clock. Until it is first set, it reads the wall
-/// clock. Clones share the time.
+/// This node's copy of the cluster time, with which the leader stamps log entries. It reads as the
+/// last value that was set, plus the time since then on the monotonic clock. Until it is first set,
+/// it reads the wall clock. Clones share the time.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterClock {
     last_set: Arc<Mutex<Option<(Time, Instant)>>>,

@@ -43,7 +43,7 @@ use fleet_model::node::Role;
 
 use crate::trust::{Trust, TrustError};
 
-/// A node that belongs to a cluster. The control and ingress processes run with one.
+/// A node that belongs to a cluster. The control process and the ingress need this value to start.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub settings: Settings,

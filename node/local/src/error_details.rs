@@ -1,6 +1,8 @@
-//! Rewrites `grpc-status-details-bin` of the public API into the format that the client can read (docs/api.md).
+//! Rewrites `grpc-status-details-bin` of the public API into the format that the client can read
+//! (docs/api.md).
 //!
-//! Handlers attach a bare [`ErrorDetail`], which is what 0.1.0 sent. gRPC libraries expect a `google.rpc.Status`.
+//! Handlers attach a bare [`ErrorDetail`], which is what 0.1.0 sent. gRPC libraries expect a
+//! `google.rpc.Status`.
 
 mod encode;
 #[cfg(test)]
@@ -33,7 +35,8 @@ enum Format {
     Standard,
     /// A `Status` that also parses as an `ErrorDetail` with the right reason.
     Combined,
-    /// Two values. Python's `grpc_status` reads the first, and `dict(error.trailing_metadata())` keeps the last.
+    /// Two values of the header: `Combined`, then `Bare`. Python's `grpc_status` reads the first,
+    /// and `dict(error.trailing_metadata())` keeps the last.
     CombinedThenBare,
 }
 
@@ -105,7 +108,8 @@ fn shorten(text: &str, max_bytes: usize) -> String {
     }
 }
 
-/// The layer of a server. It must be the outermost, to see the errors of other layers.
+/// The tower layer that rewrites errors. It must be the server's outermost layer, to see the errors
+/// of other layers.
 #[derive(Clone)]
 pub struct ErrorDetailsLayer;
 

@@ -1,4 +1,5 @@
-//! Reports the status of this process to the control nodes. Used by the agent and by control.
+//! Reports the status of this process to the control nodes. Used by the agent and the control
+//! process.
 
 mod alarms;
 mod publish;

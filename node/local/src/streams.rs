@@ -66,8 +66,8 @@ impl Connection {
         self.channel.clone()
     }
 
-    /// Takes the result of a call. After an error, the next call uses a new connection, which
-    /// presents the certificate that may have been renewed since.
+    /// Handles the result of a call. After an error, the next call uses a new connection, because
+    /// this node's certificate may have been renewed since the old connection was opened.
     pub fn call_ended(&mut self, name: &str, result: Result<(), Status>) {
         // Keep the connection after `Unimplemented`: the control node runs version 0.1.0, which
         // lacks the service, so reconnecting would not help.

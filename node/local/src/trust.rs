@@ -1,4 +1,4 @@
-//! This node's certificate, its trusted authorities, and the connections that use them.
+//! This node's certificate, its trusted certificate authorities, and the connections that use them.
 //!
 //! All processes of a node share one certificate. The agent renews it ([`sync_with_cluster`]). Each
 //! process polls the files and uses new ones for new connections. `fleet_trust` implements TLS, and
@@ -40,15 +40,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// This node's TLS identity. Clones share renewals.
 #[derive(Clone)]
-pub struct Trust(Arc<ArcSwap<Loaded>>);
+pub struct Trust(Arc<ArcSwap<LoadedCredentials>>);
 
-struct Loaded {
+struct LoadedCredentials {
     credentials: Arc<Credentials>,
     begins: SystemTime,
     expires: SystemTime,
     certificate: CertificateDer<'static>,
-    /// The state of the files before they were read.
-    stamp: files::Stamp,
+    /// The versions of the files, taken before they were read.
+    file_versions: files::FileVersions,
 }
 
 impl Trust {
@@ -57,7 +57,9 @@ impl Trust {
     /// # Errors
     /// If there is none, or no trusted authority has signed it.
     pub fn load(paths: &Paths) -> Result<Self, TrustError> {
-        Ok(Self(Arc::new(ArcSwap::from_pointee(Loaded::read(paths)?))))
+        Ok(Self(Arc::new(ArcSwap::from_pointee(
+            LoadedCredentials::read(paths)?,
+        ))))
     }
 
     /// Returns the current credentials.
@@ -81,21 +83,24 @@ impl Trust {
             || loaded.credentials.accepts(&loaded.certificate, now)
     }
 
-    /// Uses `certified` in this process until the files change.
+    /// Uses `certificate_with_key` in this process until the files change.
     ///
     /// # Errors
     /// When no trusted authority has signed it.
-    pub fn use_temporarily(&self, certified: CertificateWithKey) -> Result<(), TrustError> {
+    pub fn use_temporarily(
+        &self,
+        certificate_with_key: CertificateWithKey,
+    ) -> Result<(), TrustError> {
         let current = self.0.load_full();
         let authorities = current.credentials.authorities().to_vec();
-        let next = Loaded::new(certified, authorities, current.stamp)?;
+        let next =
+            LoadedCredentials::new(certificate_with_key, authorities, current.file_versions)?;
         // If the files were reloaded meanwhile, the reloaded credentials stay in use.
         self.0.compare_and_swap(&current, Arc::new(next));
         Ok(())
     }
 
-    /// A connection without this node's certificate, which may have expired. The server is
-    /// verified.
+    /// Connects without this node's certificate, which may have expired. The server is verified.
     ///
     /// # Errors
     /// As [`Trust::connect`].
@@ -135,17 +140,17 @@ impl Trust {
 
     /// Reads the files again. After an error, the previous credentials stay in use.
     pub fn reload(&self, paths: &Paths) -> Result<(), TrustError> {
-        self.0.store(Arc::new(Loaded::read(paths)?));
+        self.0.store(Arc::new(LoadedCredentials::read(paths)?));
         Ok(())
     }
 
     /// Reloads the files whenever they change, until dropped.
     pub async fn watch(self, paths: Paths) {
-        let mut last_stamp = self.0.load().stamp;
+        let mut last_versions = self.0.load().file_versions;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let now = files::stamp(&paths);
-            if now == last_stamp {
+            let versions = files::file_versions(&paths);
+            if versions == last_versions {
                 continue;
             }
             match self.reload(&paths) {
@@ -153,7 +158,7 @@ impl Trust {
                 // The two files are written one after the other, so they can briefly mismatch.
                 Err(error) => tracing::warn!(%error, "the certificate cannot be used yet"),
             }
-            last_stamp = now;
+            last_versions = versions;
         }
     }
 
@@ -169,31 +174,35 @@ impl std::fmt::Debug for Trust {
     }
 }
 
-impl Loaded {
+impl LoadedCredentials {
     fn read(paths: &Paths) -> Result<Self, TrustError> {
-        let stamp = files::stamp(paths);
-        let certified = CertificateWithKey::read(paths)?;
-        Self::new(certified, files::read_authorities(paths)?, stamp)
+        let file_versions = files::file_versions(paths);
+        let certificate_with_key = CertificateWithKey::read(paths)?;
+        Self::new(
+            certificate_with_key,
+            files::read_authorities(paths)?,
+            file_versions,
+        )
     }
 
     fn new(
-        certified: CertificateWithKey,
+        certificate_with_key: CertificateWithKey,
         authorities: Vec<CertificateDer<'static>>,
-        stamp: files::Stamp,
+        file_versions: files::FileVersions,
     ) -> Result<Self, TrustError> {
         let CertificateWithKey {
             certificate,
             key,
             begins,
             expires,
-        } = certified;
+        } = certificate_with_key;
         let credentials = Credentials::new(&certificate, &key, authorities, begins)?;
         Ok(Self {
             credentials: Arc::new(credentials),
             begins,
             expires,
             certificate,
-            stamp,
+            file_versions,
         })
     }
 }

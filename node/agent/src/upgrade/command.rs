@@ -12,12 +12,13 @@ use tonic::{Code, Status};
 
 use crate::lock::Lock;
 
-/// Control gets 10 s to stop, and a new ingress 30 s to become ready.
+/// The time limit for one node. It must cover the 10 s that the control process gets to stop, and
+/// the 30 s that a new ingress gets to become ready.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Waits until all processes of a node run the installed program. Returns `false` if its agent is
-/// not running; it upgrades the others when it starts.
+/// Waits until all processes of a node run the installed program. Returns `false` if the node's
+/// agent is not running. That agent replaces the other processes when it starts.
 ///
 /// # Errors
 /// If the program cannot run with the node's settings, or a process was not replaced in time.
@@ -54,6 +55,8 @@ pub async fn upgrade(paths: &Paths) -> anyhow::Result<bool> {
     }
 }
 
+/// Asks the agent to take the next step of the upgrade. `first` is set until the agent has
+/// responded once, and makes it repeat steps that failed in an earlier upgrade.
 async fn advance(paths: &Paths, first: bool) -> Result<AgentUpgradeResponse, Status> {
     let address = format!("unix://{}", paths.agent_socket().display());
     let client = AgentUpgradeClient::connect(address).await;

@@ -15,22 +15,23 @@ use crate::executable::differs_from_running;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The inode and change time of a file.
-type Stamp = (u64, i64, i64);
+/// The inode and the change time (seconds, nanoseconds) of a file.
+type FileVersion = (u64, i64, i64);
 
 /// The state of this node's upgrade.
 pub(crate) struct Upgrades {
     exe: PathBuf,
-    known: Mutex<Known>,
-    check_wanted: Notify,
+    state: Mutex<UpgradeState>,
+    check_requested: Notify,
     /// Asks the agent to execute the installed program.
     pub(crate) restart: Arc<Notify>,
 }
 
-struct Known {
+struct UpgradeState {
     /// The file that `installed` describes.
-    stamp: Option<Stamp>,
-    /// The version of the installed program or why it cannot run; `None` if the agent runs it.
+    file_version: Option<FileVersion>,
+    /// The version of the installed program, or why it cannot run. `None` if the agent already runs
+    /// that program.
     installed: Option<Result<String, String>>,
     /// The progress of replacing the other processes.
     processes: Upgrade,
@@ -38,81 +39,81 @@ struct Known {
 
 impl Upgrades {
     pub(crate) fn new(exe: PathBuf, processes: Upgrade) -> Self {
-        let known = Known {
-            stamp: None,
+        let state = UpgradeState {
+            file_version: None,
             installed: None,
             processes,
         };
         Self {
             exe,
-            known: Mutex::new(known),
-            check_wanted: Notify::new(),
+            state: Mutex::new(state),
+            check_requested: Notify::new(),
             restart: Arc::default(),
         }
     }
 
     /// Returns the state without waiting, and starts a check if the file has changed.
     pub(crate) fn state(&self) -> Upgrade {
-        let known = self.known();
-        if stamp(&self.exe) != known.stamp {
-            self.check_wanted.notify_one();
+        let state = self.lock_state();
+        if file_version(&self.exe) != state.file_version {
+            self.check_requested.notify_one();
             return Upgrade::InProgress;
         }
-        match known.installed.clone() {
-            None => known.processes.clone(),
+        match state.installed.clone() {
+            None => state.processes.clone(),
             Some(Ok(version)) => Upgrade::Installed(version),
             Some(Err(reason)) => {
                 // The operator may have corrected the settings.
-                self.check_wanted.notify_one();
+                self.check_requested.notify_one();
                 Upgrade::Failed(reason)
             }
         }
     }
 
-    /// Notes that control and the ingress run the agent's program.
+    /// Records that the control process and the ingress run the agent's program.
     pub(crate) fn processes_are_current(&self) {
-        let processes = &mut self.known().processes;
+        let processes = &mut self.lock_state().processes;
         if *processes == Upgrade::InProgress {
             *processes = Upgrade::Complete;
         }
     }
 
     /// Waits until a restart is requested and the installed program can run.
-    pub(crate) async fn restart_due(&self) {
+    pub(crate) async fn wait_for_restart_request(&self) {
         loop {
             let is_requested = tokio::select! {
-                () = self.check_wanted.notified() => false,
+                () = self.check_requested.notified() => false,
                 () = self.restart.notified() => true,
             };
             self.check().await;
-            if is_requested && !matches!(self.known().installed, Some(Err(_))) {
+            if is_requested && !matches!(self.lock_state().installed, Some(Err(_))) {
                 return;
             }
         }
     }
 
     pub(super) async fn check(&self) {
-        let stamp = stamp(&self.exe);
+        let file_version = file_version(&self.exe);
         let installed = match differs_from_running(self.exe.clone()).await {
             true => Some(version_if_usable(&self.exe).await),
             false => None,
         };
-        let mut known = self.known();
-        (known.stamp, known.installed) = (stamp, installed);
+        let mut state = self.lock_state();
+        (state.file_version, state.installed) = (file_version, installed);
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_state(&self) -> MutexGuard<'_, UpgradeState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn stamp(path: &Path) -> Option<Stamp> {
+fn file_version(path: &Path) -> Option<FileVersion> {
     let file = path.metadata().ok()?;
     Some((file.ino(), file.ctime(), file.ctime_nsec()))
 }
 
 /// Runs `fleetd check` with the arguments of the agent. Without this, a truncated file or a setting
-/// that the program does not know would end the agent.
+/// that the program does not know would make the agent exit after the upgrade.
 async fn version_if_usable(exe: &Path) -> Result<String, String> {
     let mut command = Command::new(exe);
     command.args(std::env::args_os().skip(1)).arg("check");

@@ -39,12 +39,14 @@ impl AgentUpgrade for Service {
             Upgrade::InProgress | Upgrade::Complete => {}
         }
         let node = self.0.node.borrow().clone();
-        // A quorum is not awaited, because other nodes may be restarting too.
-        let works = async || match node.filter(|node| node.settings.roles.has(Role::Control)) {
-            Some(node) => ready::responds(&node.trust, &node.settings.advertise).await,
-            None => true,
-        };
-        let complete = state == Upgrade::Complete && works().await;
+        // Do not wait for a quorum, because other nodes may be restarting too.
+        let control_responds =
+            async || match node.filter(|node| node.settings.roles.has(Role::Control)) {
+                Some(node) => ready::responds(&node.trust, &node.settings.advertise).await,
+                None => true,
+            };
+        let complete = state == Upgrade::Complete && control_responds().await;
+        // Only the texts of the problems are used, so the node id does not matter.
         let problems = self.0.alarms.problems(NodeId(0)).into_iter();
         Ok(Response::new(AgentUpgradeResponse {
             complete,

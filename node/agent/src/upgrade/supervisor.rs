@@ -16,8 +16,9 @@ const SUPERVISOR_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replaces a supervisor of a different build. Must be called before anything else uses the
 /// supervisor.
 ///
-/// The supervisor gets SIGKILL, because SIGTERM would make it stop the frontends. The next one
-/// adopts its processes as after a crash, which works with every version.
+/// The supervisor gets SIGKILL, because SIGTERM would make it stop the frontends. The new
+/// supervisor adopts the running processes as it would after a crash, which works with every
+/// version.
 pub(crate) async fn replace_supervisor(
     supervisor: &fleet_supervisor::Client,
     paths: &Paths,
@@ -55,7 +56,7 @@ fn check_adoption(
     processes: &[fleet_supervisor::ProcessInfo],
     run_dir: &Path,
 ) -> anyhow::Result<()> {
-    // On a full disk, the supervisor's records may be out of date.
+    // On a full disk, the supervisor's records of its processes may be out of date.
     ensure!(
         rustix::fs::statvfs(run_dir)?.f_bavail > 0,
         "the disk is full"

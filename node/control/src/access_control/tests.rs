@@ -87,8 +87,8 @@ fn denial(path: &str, peer: Option<&Peer>, pairs: &[(&'static str, &str)]) -> Op
 }
 
 const VOTE: &str = "/fleet.internal.Raft/Vote";
-const WORK: &str = "/fleet.internal.WorkerSessions/Session";
-const ROUTE: &str = "/fleet.internal.IngressSessions/Session";
+const WORKER_SESSION: &str = "/fleet.internal.WorkerSessions/Session";
+const INGRESS_SESSION: &str = "/fleet.internal.IngressSessions/Session";
 const FETCH: &str = "/fleet.internal.Blobs/Fetch";
 const RENEW: &str = "/fleet.internal.Membership/Renew";
 const APPS: &str = "/fleet.v1.Apps/List";
@@ -98,15 +98,25 @@ const REFLECT: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo
 
 #[test]
 fn anonymous_callers_can_only_check_health_join_and_renew() {
-    for open in [
+    for path in [
         "/grpc.health.v1.Health/Check",
         "/fleet.internal.Membership/Register",
         "/fleet.internal.Membership/RenewExpired",
     ] {
-        assert_eq!(denial(open, None, &[]), None, "{open}");
+        assert_eq!(denial(path, None, &[]), None, "{path}");
     }
     for path in [
-        VOTE, WORK, ROUTE, FETCH, RENEW, APPS, UPLOAD, REFLECT, WATCH, "/x.Y/Z", "",
+        VOTE,
+        WORKER_SESSION,
+        INGRESS_SESSION,
+        FETCH,
+        RENEW,
+        APPS,
+        UPLOAD,
+        REFLECT,
+        WATCH,
+        "/x.Y/Z",
+        "",
     ] {
         assert_eq!(
             denial(path, None, &[]),
@@ -174,7 +184,7 @@ fn an_operator_can_call_only_the_public_api() {
             );
         }
     }
-    for path in [VOTE, WORK, ROUTE, FETCH, RENEW] {
+    for path in [VOTE, WORKER_SESSION, INGRESS_SESSION, FETCH, RENEW] {
         assert_eq!(
             denial(path, None, &token),
             Some(Code::Unauthenticated),
@@ -188,8 +198,8 @@ fn a_certificate_permits_the_calls_of_its_roles() {
     let (control, worker) = (peer(1, &["control"]), peer(3, &["worker"]));
     for (path, by_control, by_worker) in [
         (VOTE, true, false),
-        (WORK, false, true),
-        (ROUTE, false, false),
+        (WORKER_SESSION, false, true),
+        (INGRESS_SESSION, false, false),
         ("/fleet.internal.SshRelay/Relay", false, false),
         (FETCH, true, true),
         (RENEW, true, true),
@@ -214,14 +224,22 @@ fn a_certificate_permits_the_calls_of_its_roles() {
 #[test]
 fn the_state_overrides_the_roles_of_a_certificate() {
     // The certificate has a role that the node has lost.
-    let before = peer(3, &["control", "worker"]);
+    let outdated = peer(3, &["control", "worker"]);
     assert_eq!(
-        denial(VOTE, Some(&before), &[]),
+        denial(VOTE, Some(&outdated), &[]),
         Some(Code::PermissionDenied)
     );
-    assert_eq!(denial(WORK, Some(&before), &[]), None);
+    assert_eq!(denial(WORKER_SESSION, Some(&outdated), &[]), None);
     let removed = peer(4, &["control", "worker", "ingress"]);
-    for path in [VOTE, WORK, ROUTE, FETCH, RENEW, APPS, UPLOAD] {
+    for path in [
+        VOTE,
+        WORKER_SESSION,
+        INGRESS_SESSION,
+        FETCH,
+        RENEW,
+        APPS,
+        UPLOAD,
+    ] {
         let code = denial(path, Some(&removed), &[]);
         assert_eq!(code, Some(Code::PermissionDenied), "{path}");
     }

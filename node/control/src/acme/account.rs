@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use fleet_local::trust::ACME_ACCOUNT_PURPOSE;
 use fleet_model::{
-    acme::{Account as Record, Managed, ORDER_TIMEOUT},
+    acme::{Account as StoredAccount, Managed, ORDER_TIMEOUT},
     command::AcmeChange,
 };
 use fleet_trust::{CertificateDer, ClusterKey, WebConnector};
@@ -45,22 +45,22 @@ impl AcmeClient {
     ) -> Result<AccountClient, AcmeError> {
         let cluster_key = self.context.cluster_key();
         let cluster_key = cluster_key.map_err(|error| AcmeError::Local(error.to_string()))?;
-        let _lock = self.accounts.lock().await;
-        let record = self.record(managed)?;
+        let _lock = self.account_lock.lock().await;
+        let stored = self.stored_account(managed)?;
         let retry_after = RetryAfter::default();
-        let http = Http::new(connector(&record)?, retry_after.clone());
+        let http = Http::new(connector(&stored)?, retry_after.clone());
         let builder = Account::builder_with_http(Box::new(http));
-        let account = match &record.sealed_credentials {
+        let account = match &stored.sealed_credentials {
             Some(sealed) => {
                 builder
                     .from_credentials(credentials(&cluster_key, sealed)?)
                     .await
             }
             None => {
-                let contact = format!("mailto:{}", record.email);
+                let contact = format!("mailto:{}", stored.email);
                 let contacts = [contact.as_str()];
                 let new_account = NewAccount {
-                    contact: if record.email.is_empty() {
+                    contact: if stored.email.is_empty() {
                         &[]
                     } else {
                         &contacts
@@ -69,10 +69,10 @@ impl AcmeClient {
                     only_return_existing: false,
                 };
                 let created = builder
-                    .create(&new_account, record.directory.to_string(), None)
+                    .create(&new_account, stored.directory.to_string(), None)
                     .await
                     .map_err(|error| AcmeError::from_response(&error, retry_after.until()))?;
-                self.register(&record, &cluster_key, &created.1).await?;
+                self.register(&stored, &cluster_key, &created.1).await?;
                 Ok(created.0)
             }
         };
@@ -86,24 +86,24 @@ impl AcmeClient {
     }
 
     /// Reads the account from the current state, because another order may have created it.
-    pub(super) fn record(&self, managed: &Managed) -> Result<Record, AcmeError> {
+    pub(super) fn stored_account(&self, managed: &Managed) -> Result<StoredAccount, AcmeError> {
         let state = self.context.state.borrow();
-        let record = state.acme_accounts.get(&managed.directory);
-        record.cloned().ok_or(AcmeError::Outdated)
+        let stored = state.acme_accounts.get(&managed.directory);
+        stored.cloned().ok_or(AcmeError::Outdated)
     }
 
     async fn register(
         &self,
-        record: &Record,
+        stored: &StoredAccount,
         cluster_key: &ClusterKey,
         credentials: &AccountCredentials,
     ) -> Result<(), AcmeError> {
         let text = serde_json::to_vec(credentials);
         let text = text.map_err(|error| AcmeError::Local(error.to_string()))?;
         self.commit(AcmeChange::Register {
-            directory: record.directory.clone(),
+            directory: stored.directory.clone(),
             sealed: cluster_key.seal(ACME_ACCOUNT_PURPOSE, &text).into(),
-            expected_revision: record.revision,
+            expected_revision: stored.revision,
         })
         .await
     }
@@ -115,9 +115,9 @@ fn credentials(
     cluster_key: &ClusterKey,
     sealed: &Arc<[u8]>,
 ) -> Result<AccountCredentials, AcmeError> {
-    let opened = cluster_key.open(ACME_ACCOUNT_PURPOSE, sealed).ok();
-    let read = opened.and_then(|text| serde_json::from_slice(&text).ok());
-    read.ok_or_else(|| AcmeError::Order {
+    let decrypted = cluster_key.open(ACME_ACCOUNT_PURPOSE, sealed).ok();
+    let parsed = decrypted.and_then(|text| serde_json::from_slice(&text).ok());
+    parsed.ok_or_else(|| AcmeError::Order {
         problem: "cannot decrypt the key of the ACME account".to_owned(),
         not_before: None,
         unknown_account: true,
@@ -127,8 +127,8 @@ fn credentials(
 }
 
 /// Returns a TLS connector with the root certificates that verify the ACME server.
-pub(super) fn connector(record: &Record) -> Result<WebConnector, AcmeError> {
-    let configured = record.roots.iter();
+pub(super) fn connector(stored: &StoredAccount) -> Result<WebConnector, AcmeError> {
+    let configured = stored.roots.iter();
     let mut roots: Vec<_> = configured
         .map(|der| CertificateDer::from(der.to_vec()))
         .collect();

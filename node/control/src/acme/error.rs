@@ -72,9 +72,9 @@ impl AcmeError {
         }
     }
 
-    /// Converts the error of a new order for `hosts`. Let's Encrypt lists refused hosts only if
-    /// there are several. A single one appears only in the message, in quotes: `Cannot issue for
-    /// "shop.internal": …`.
+    /// Converts the error of a new order for `hosts`. Let's Encrypt lists refused hosts as
+    /// subproblems only if there are several. A single refused host appears only in the message, in
+    /// quotes: `Cannot issue for "shop.internal": …`.
     pub(super) fn from_new_order(
         error: &Error,
         not_before: Option<Time>,

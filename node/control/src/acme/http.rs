@@ -160,7 +160,7 @@ async fn send_request_once(
     request: Request<BodyWrapper<Bytes>>,
 ) -> Result<Response<Bytes>, HttpError> {
     let (mut parts, body) = request.into_parts();
-    let (host, port) = server(&parts.uri).ok_or(HttpError::Address)?;
+    let (host, port) = host_and_port(&parts.uri).ok_or(HttpError::Address)?;
     let authority = parts.uri.authority().ok_or(HttpError::Address)?;
     let host_header = HeaderValue::try_from(authority.as_str()).map_err(|_| HttpError::Address)?;
     parts.headers.insert(HOST, host_header);
@@ -194,7 +194,7 @@ async fn send_request_once(
 }
 
 /// Returns the host and port of an `https` URI.
-fn server(uri: &Uri) -> Option<(String, u16)> {
+fn host_and_port(uri: &Uri) -> Option<(String, u16)> {
     let secure = uri.scheme_str() == Some("https");
     // A URI has brackets around an IPv6 address.
     let host = uri.host().filter(|_| secure)?;
@@ -206,9 +206,9 @@ fn server(uri: &Uri) -> Option<(String, u16)> {
 pub(super) fn format_problem(problem: &Problem) -> String {
     let kind = problem.r#type.as_deref().unwrap_or_default();
     let kind = kind.rsplit(':').next().unwrap_or_default();
-    let own = problem.detail.as_deref().into_iter();
+    let main_detail = problem.detail.as_deref().into_iter();
     let parts = problem.subproblems.iter();
-    let details: Vec<&str> = own
+    let details: Vec<&str> = main_detail
         .chain(parts.filter_map(|part| part.detail.as_deref()))
         .collect();
     match (kind, details.join("; ")) {
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn only_https_urls_are_accepted() {
-        let server = |uri: &'static str| server(&Uri::from_static(uri));
+        let server = |uri: &'static str| host_and_port(&Uri::from_static(uri));
         assert_eq!(server("http://ca.test/dir"), None);
         assert_eq!(
             server("https://ca.test/dir"),

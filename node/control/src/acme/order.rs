@@ -145,7 +145,7 @@ fn new_key() -> Result<NodeKey, AcmeError> {
     NodeKey::generate().map_err(|error| AcmeError::Local(error.to_string()))
 }
 
-fn kind(method: Method) -> ChallengeType {
+fn challenge_type(method: Method) -> ChallengeType {
     match method {
         Method::Http => ChallengeType::Http01,
         Method::TlsAlpn => ChallengeType::TlsAlpn01,
@@ -171,7 +171,7 @@ async fn challenge_responses(
                 return Err(AcmeError::hosts_refused(problem, [name].into()));
             }
         }
-        let Some(challenge) = host.challenge(kind(method)) else {
+        let Some(challenge) = host.challenge(challenge_type(method)) else {
             let method = method.as_str();
             return Err(AcmeError::order_failed(format!(
                 "the authority does not offer the challenge {method} for {name}"
@@ -198,7 +198,7 @@ async fn set_challenges_ready(
         if host.status != AuthorizationStatus::Pending {
             continue;
         }
-        let challenge = host.challenge(kind(method));
+        let challenge = host.challenge(challenge_type(method));
         if let Some(mut challenge) = challenge.filter(|c| c.status == ChallengeStatus::Pending) {
             client.check(challenge.set_ready().await)?;
         }
@@ -210,18 +210,18 @@ async fn set_challenges_ready(
 async fn check_authorizations(client: &AccountClient, url: &str) -> Result<(), AcmeError> {
     let mut order = client.check(client.account.order(url.to_owned()).await)?;
     let mut hosts = order.authorizations();
-    let (mut refused, mut first) = (BTreeSet::new(), None);
+    let (mut refused_hosts, mut first_problem) = (BTreeSet::new(), None);
     while let Some(host) = hosts.next().await {
         let host = client.check(host)?;
         let problem = host.challenges.iter().find_map(|c| c.error.as_ref());
         if let Some(problem) = problem {
             let name = host.identifier().to_string();
-            first.get_or_insert_with(|| format!("{name}: {}", format_problem(problem)));
-            refused.insert(name);
+            first_problem.get_or_insert_with(|| format!("{name}: {}", format_problem(problem)));
+            refused_hosts.insert(name);
         }
     }
-    match first {
-        Some(problem) => Err(AcmeError::hosts_refused(problem, refused)),
+    match first_problem {
+        Some(problem) => Err(AcmeError::hosts_refused(problem, refused_hosts)),
         None => Ok(()),
     }
 }

@@ -148,7 +148,10 @@ impl AcmeClient {
         let Some(id) = identifier(certificate) else {
             return Ok(());
         };
-        let http = Http::new(connector(&self.record(managed)?)?, retry_after.clone());
+        let http = Http::new(
+            connector(&self.stored_account(managed)?)?,
+            retry_after.clone(),
+        );
         let fetched = fetch(&http, &managed.directory, &id).await;
         let Some(info) = fetched.map_err(|error| AcmeError::from_response(&error, None))? else {
             return Ok(());

@@ -18,7 +18,7 @@ impl Apps for Api {
         let id = request_id(&request.request_id)?;
         let name = request.name.clone();
         let outcome = self.commit(&id, Command::CreateApp { name }).await?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let created = state
             .apps
             .values()
@@ -56,7 +56,7 @@ impl Apps for Api {
     async fn delete(&self, call: Request<v1::DeleteAppRequest>) -> Reply<v1::DeleteAppResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         // Accept the name of an unknown app: on a retry the app is already gone, but the state
         // still has the result of the first request.
         let name = match AppName::parse(&request.app) {
@@ -69,13 +69,15 @@ impl Apps for Api {
         };
         let outcome = self.commit(&id, command).await?;
         let state = self.0.read_after_commit().await;
-        // The app is removed together with its environments, so the client waits for one of them.
-        let last = state
+        // The app is removed together with its environments, so the client waits until one of those
+        // environments is gone.
+        let environment_to_await = state
             .environments_of(&name)
             .find(|_| state.is_deleting(&name));
         let mut receipt = receipt::of_app(&outcome, &name);
         let gone = WaitGoal::EnvironmentGone;
-        receipt.wait = last.map(|last| receipt::wait(gone, &last.key, "", 0, outcome.index));
+        receipt.wait = environment_to_await
+            .map(|environment| receipt::wait(gone, &environment.key, "", 0, outcome.index));
         let receipt = Some(receipt);
         reply(v1::DeleteAppResponse { receipt })
     }

@@ -78,10 +78,10 @@ pub(super) async fn describe(
         let response = client.describe_autoscaling(request).await;
         return response.map_err(forward::relayed);
     }
-    let state = context.read(false).await?;
+    let state = context.quorum_read().await?;
     let key = resolve::environment(&state, &request.app, &request.environment)?;
     let environment = reference::environment(&state, &key).map_err(rejected)?;
-    let only = match request.release.as_str() {
+    let release_filter = match request.release.as_str() {
         "" => None,
         release => Some(resolve::loaded(&state, &key, release)?),
     };
@@ -100,7 +100,7 @@ pub(super) async fn describe(
         settings: Some(self::settings(&settings.autoscaling)),
         min: settings.limits.min,
         max: settings.limits.max,
-        releases: view.releases(only.as_ref(), &request.service),
+        releases: view.releases(release_filter.as_ref(), &request.service),
     })
 }
 
@@ -113,10 +113,14 @@ struct View<'a> {
 }
 
 impl View<'_> {
-    fn releases(&self, only: Option<&LoadedKey>, service: &str) -> Vec<v1::ScaledRelease> {
+    fn releases(
+        &self,
+        release_filter: Option<&LoadedKey>,
+        service: &str,
+    ) -> Vec<v1::ScaledRelease> {
         let loaded = self.state.loaded_in(&self.environment.key);
         let mut selected: Vec<_> = loaded
-            .filter(|(key, _)| only.is_none_or(|only| only == *key))
+            .filter(|(key, _)| release_filter.is_none_or(|filter| filter == *key))
             .collect();
         selected.sort_by(|(_, a), (_, b)| (b.loaded, &b.name).cmp(&(a.loaded, &a.name)));
         let active = self.environment.active.as_ref();

@@ -1,4 +1,5 @@
-//! `fleet.v1.Balancers`.
+//! `fleet.v1.Balancers`. A balancer is a set of TCP or UDP ports that the ingresses forward to a
+//! service.
 
 use fleet_model::{
     Command, State, command::MoveBalancerPort, environment::Environment, manifest::Manifest,
@@ -73,7 +74,7 @@ impl Balancers for Api {
     }
 }
 
-/// Returns the ports of the balancers of a loaded release.
+/// Returns the ports of the balancers in the manifest of a release.
 pub(super) fn ports(
     state: &State,
     environment: &Environment,

@@ -1,4 +1,5 @@
-//! `fleet.v1.Blobs`: uploads.
+//! `fleet.v1.Blobs`: uploads of blobs, which are files that are named by their SHA-256. An artefact
+//! is the blob with the source or the result of a build.
 
 use std::time::Duration;
 
@@ -49,7 +50,7 @@ impl Blobs for Api {
             // Another client is uploading the same content. Wait until it finishes or disconnects.
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let check_size = |layer| match self.0.blobs.size_limit(layer) {
+        let check_size = |is_layer| match self.0.blobs.size_limit(is_layer) {
             largest if header.size > largest => Err(to_status(store::Error::TooLarge { largest })),
             _ => Ok(()),
         };

@@ -1,4 +1,6 @@
 //! `fleet.v1.Builds`: creates, lists and destroys the builds of an app.
+//!
+//! An artefact is the archive with the source or the result of a build.
 
 mod check;
 mod images;
@@ -72,7 +74,7 @@ impl Builds for Api {
             layers,
         });
         let outcome = self.commit(&id, command).await?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let Detail::Build { id, name, release } = &outcome.detail else {
             return Err(Status::internal("unexpected result of creating a build"));
         };
@@ -98,7 +100,7 @@ impl Builds for Api {
     }
 
     async fn check(&self, call: Request<v1::CheckBuildRequest>) -> Reply<v1::CheckBuildResponse> {
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let context = self.0.clone();
         let checked =
             tokio::task::spawn_blocking(move || check::check(&context, &state, message(call)));
@@ -177,9 +179,8 @@ impl Api {
     async fn fetch_blob(&self, state: &State, digest: &Digest) -> Result<u64, Status> {
         // Restarts the grace period of garbage collection, because the blob must still exist when
         // the command is committed.
-        let (store, request) = (self.0.blobs.clone(), digest.clone());
-        let present =
-            fleet_blobs::receive::blocking(move || store.touch_if_present(&request)).await;
+        let (store, blob) = (self.0.blobs.clone(), digest.clone());
+        let present = fleet_blobs::receive::blocking(move || store.touch_if_present(&blob)).await;
         if !present.map_err(|error| unreadable(digest, &error))? {
             // Fetch in a separate task, which survives a client retry. A large layer takes longer
             // than the client waits.
@@ -200,7 +201,7 @@ impl Api {
     }
 
     /// Reads the manifest and file list of an artefact, which is untrusted input.
-    async fn inspect(&self, digest: &Digest, manifest: &str) -> Result<Source, Status> {
+    async fn inspect(&self, digest: &Digest, manifest: &str) -> Result<InspectedSource, Status> {
         let (store, digest) = (self.0.blobs.clone(), digest.clone());
         let manifest = manifest.trim_start_matches("./").to_owned();
         let inspected =
@@ -209,13 +210,17 @@ impl Api {
     }
 }
 
-struct Source {
+struct InspectedSource {
     manifest: Manifest,
     listing: Listing,
     warnings: Vec<String>,
 }
 
-fn inspect(store: &fleet_blobs::Store, digest: &Digest, requested: &str) -> Result<Source, Status> {
+fn inspect(
+    store: &fleet_blobs::Store,
+    digest: &Digest,
+    manifest_path: &str,
+) -> Result<InspectedSource, Status> {
     let file = store
         .open_verified(digest)
         .map_err(|error| unreadable(digest, &error))?
@@ -227,8 +232,8 @@ fn inspect(store: &fleet_blobs::Store, digest: &Digest, requested: &str) -> Resu
         )
     })?;
     let name = inspection.manifest_name;
-    if !requested.is_empty() && requested != name {
-        let text = format!("the manifest would be {name}, not {requested}");
+    if !manifest_path.is_empty() && manifest_path != name {
+        let text = format!("the manifest would be {name}, not {manifest_path}");
         let hint = "it is fleet.yml at the top of the archive, or convox.yml where there is none";
         return Err(invalid(text, hint));
     }
@@ -245,7 +250,7 @@ fn inspect(store: &fleet_blobs::Store, digest: &Digest, requested: &str) -> Resu
             None => warnings.push(format!("{file} is ignored: it is not a regular file")),
         }
     }
-    Ok(Source {
+    Ok(InspectedSource {
         manifest,
         listing: inspection.listing,
         warnings,
@@ -300,8 +305,9 @@ fn build(state: &State, build: &Build) -> v1::Build {
     }
 }
 
-/// The maximum number of problems in one error status, which is sent in a header of limited size.
-const MAX_COMBINED: usize = 10;
+/// The maximum number of problems in one error status, because a status is sent in a header of
+/// limited size.
+const MAX_COMBINED_PROBLEMS: usize = 10;
 
 /// Combines problems into one rejection, for calls that cannot return a list.
 fn combine(problems: &[Rejection]) -> Option<Rejection> {
@@ -309,12 +315,12 @@ fn combine(problems: &[Rejection]) -> Option<Rejection> {
         return problems.first().cloned();
     };
     let mut message = format!("found {} problems", problems.len());
-    for problem in problems.iter().take(MAX_COMBINED) {
+    for problem in problems.iter().take(MAX_COMBINED_PROBLEMS) {
         message += &format!("\n- {}", problem.message);
         message.extend(problem.hint.iter().flat_map(|hint| ["\n  hint: ", hint]));
     }
-    if problems.len() > MAX_COMBINED {
-        message += &format!("\nand {} more", problems.len() - MAX_COMBINED);
+    if problems.len() > MAX_COMBINED_PROBLEMS {
+        message += &format!("\nand {} more", problems.len() - MAX_COMBINED_PROBLEMS);
     }
     Some(Rejection::new(first.code, message))
 }

@@ -155,7 +155,7 @@ fn to_api(state: &State, certificate: &Certificate) -> v1::Certificate {
             ..v1::Certificate::default()
         };
     };
-    let server = issued.chain.first();
+    let leaf = issued.chain.first();
     v1::Certificate {
         name: certificate.name.to_string(),
         common_name: issued.common_name.clone(),
@@ -165,7 +165,7 @@ fn to_api(state: &State, certificate: &Certificate) -> v1::Certificate {
         expires: Some(instant(issued.earliest_expiry())),
         uploaded: Some(instant(certificate.uploaded)),
         environments,
-        issuer: server.map(|der| issuer_of(der)).unwrap_or_default(),
+        issuer: leaf.map(|der| issuer_of(der)).unwrap_or_default(),
         acme,
     }
 }

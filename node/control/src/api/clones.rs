@@ -1,4 +1,5 @@
-//! `fleet.v1.Clones`.
+//! `fleet.v1.Clones`. A clone is a new environment that starts with the settings of another
+//! environment, the data of a snapshot, or both.
 
 use fleet_model::{
     Command, State,
@@ -26,7 +27,7 @@ impl Clones for Api {
         let (state, app) = self.target_app(&environment.app).await?;
         let key = resolve::environment(&state, app.as_str(), &environment.name)?;
         let origin = origin(&state, &app, &request)?;
-        // `apply` rejects a source that does not exist, unless this is a retry.
+        // The Raft state machine rejects a source that does not exist, unless this is a retry.
         let source = origin.settings(&state, &app).ok().flatten();
         let inheritance = source.map(|source| Inheritance::of(&state, source));
         let build = inheritance
@@ -58,7 +59,7 @@ impl Clones for Api {
         );
         receipt.wait = Some(receipt::wait(goal, &key, "", 0, since));
         match &inheritance {
-            Some(inheritance) => explain(&mut receipt, &key, inheritance),
+            Some(inheritance) => add_notices(&mut receipt, &key, inheritance),
             None if request.no_source_environment => {}
             None => receipt.notices.push(
                 "the environment of the snapshot was destroyed, so no settings and variables are \
@@ -106,7 +107,7 @@ fn origin(
 
 /// Adds what the user must know about the copied variables and configs before the clone runs
 /// anything.
-fn explain(receipt: &mut v1::Receipt, key: &EnvironmentKey, inheritance: &Inheritance<'_>) {
+fn add_notices(receipt: &mut v1::Receipt, key: &EnvironmentKey, inheritance: &Inheritance<'_>) {
     let (EnvironmentKey { app, name }, source) = (key, &inheritance.source.key.name);
     for variable in inheritance.database_variables() {
         let warning = format!(
@@ -115,7 +116,7 @@ fn explain(receipt: &mut v1::Receipt, key: &EnvironmentKey, inheritance: &Inheri
         );
         receipt::warn(receipt, Some(warning));
     }
-    // A file can have any format, so a database in it cannot be recognised.
+    // A file can have any format, so fleet cannot tell whether it names a database.
     for id in inheritance.source.settings.configs.keys() {
         let warning = format!(
             "config {id} is copied, so {name} would use any database or key of {source} that it \

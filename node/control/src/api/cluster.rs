@@ -20,7 +20,7 @@ impl Cluster for Api {
         &self,
         _call: Request<v1::UpgradeClusterRequest>,
     ) -> Reply<v1::UpgradeClusterResponse> {
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         format::raise(&self.0, &state, &actor(), FormatLevel::LATEST).await?;
         let format_level = FormatLevel::LATEST.0;
         reply(v1::UpgradeClusterResponse { format_level })
@@ -54,7 +54,7 @@ impl Cluster for Api {
             environment: key.clone(),
         };
         let outcome = self.commit(&id, command).await?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         reply(v1::SetConfigResponse {
             receipt: Some(receipt::of_environment(&outcome, &key)),
             config: Some(config(&state, key.app.as_str())?),

@@ -1,4 +1,5 @@
-//! `fleet.v1.Configs`.
+//! `fleet.v1.Configs`. A config is a file whose content is stored in the cluster and that is
+//! mounted into frontends.
 
 use std::collections::BTreeSet;
 
@@ -90,6 +91,7 @@ fn active_manifest<'a>(state: &'a State, environment: &'a Environment) -> Option
     Some(&active.manifest)
 }
 
+/// Returns the ids of the configs that the manifest mounts or that are set in the environment.
 fn ids<'a>(environment: &'a Environment, manifest: Option<&'a Manifest>) -> BTreeSet<&'a str> {
     let services = manifest.into_iter().flat_map(|m| m.services.values());
     let set = environment.settings.configs.keys().map(String::as_str);

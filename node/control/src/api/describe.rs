@@ -1,4 +1,7 @@
 //! Converts environments to API messages.
+//!
+//! A loaded release has been started in an environment. The active release is the loaded one that
+//! gets the environment's traffic.
 
 use std::sync::Arc;
 
@@ -150,9 +153,9 @@ fn loaded(
         .map(|(name, n)| service(state, key, loaded, name, *n))
         .collect();
     // Version 0.1.0 leaves services with a fixed count (`pinned`) out of the totals. Until the
-    // cluster is upgraded (`has_format_level_2`), a node may still run that version, so all nodes leave them out
-    // and their responses agree.
-    let counted = || {
+    // cluster's data format is upgraded (`has_format_level_2`), a node may still run that version.
+    // All nodes then leave these services out, so that their responses agree.
+    let counted_services = || {
         services
             .iter()
             .filter(|s| state.has_format_level_2() || !s.pinned)
@@ -179,8 +182,8 @@ fn loaded(
         active: environment.active.as_ref() == Some(&loaded.release),
         loaded: Some(instant(loaded.loaded)),
         updated: Some(instant(loaded.updated)),
-        frontends: counted().map(|service| service.healthy).sum(),
-        frontends_desired: counted().map(|service| service.desired).sum(),
+        frontends: counted_services().map(|service| service.healthy).sum(),
+        frontends_desired: counted_services().map(|service| service.desired).sum(),
         reason: reason.to_owned(),
         endpoints: public
             .map(|(service, _)| v1::Endpoint {

@@ -1,4 +1,7 @@
 //! `fleet.v1.Environments`.
+//!
+//! To load a release is to start it in an environment without traffic. To activate a loaded release
+//! is to switch the traffic to it.
 
 mod change;
 
@@ -147,7 +150,7 @@ impl Environments for Api {
 
     async fn unload(&self, call: Request<v1::UnloadRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let offline = offline_warning(&state, &environment, &request.release);
         if let Some(warning) = offline.as_ref().filter(|_| request.refuse_active) {
             let hint = "activate another release first";
@@ -221,6 +224,7 @@ impl Environments for Api {
     async fn set_recycling(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
         let on = request.on;
+        // Recycling replaces unhealthy frontends.
         let command = Command::Set(Setting::Recycling(environment, on));
         change.commit(command, Wait::None).await
     }
@@ -230,8 +234,8 @@ impl Environments for Api {
         let command = Command::Set(Setting::Nfs(environment, request.on));
         let mut receipt = change.receipt(&change.submit(command).await?, Wait::None);
         let state = self.0.read_after_commit().await;
-        let lacking = state.lacks_capability(NFS_SERVER_CAPABILITY);
-        let warning = lacking
+        let no_nfs_reason = state.lacks_capability(NFS_SERVER_CAPABILITY);
+        let warning = no_nfs_reason
             .filter(|_| request.on)
             .map(|why| format!("new releases are refused, because no node has an NFS server{why}"));
         receipt::warn(&mut receipt, warning);
@@ -281,6 +285,7 @@ impl Environments for Api {
 
     async fn set_guard(&self, call: Request<v1::SetGuardRequest>) -> EnvironmentReply {
         let (request, environment, change) = self.begin(call).await?;
+        // The time after a promotion in which a failure causes a rollback.
         let guard = Millis::seconds(request.seconds.into());
         let command = Command::Set(Setting::Guard(environment, guard));
         change.commit(command, Wait::None).await

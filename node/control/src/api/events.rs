@@ -12,9 +12,9 @@ use tonic::{Request, Status};
 use super::{Api, Reply, instant, message, or_empty, page, reply};
 
 /// The default number of events in a page.
-const PAGE: usize = 100;
+const DEFAULT_PAGE_SIZE: usize = 100;
 /// The number of events buffered for a slow client.
-const QUEUE: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 
 #[tonic::async_trait]
 impl Events for Api {
@@ -23,7 +23,11 @@ impl Events for Api {
         let state = self.0.read(request.stale).await?;
         let filter = request.filter.unwrap_or_default();
         let before = page::number(&request.page_token)?.unwrap_or(u64::MAX);
-        let size = page::size(request.page_size, PAGE, fleet_model::event::KEPT);
+        let size = page::size(
+            request.page_size,
+            DEFAULT_PAGE_SIZE,
+            fleet_model::event::KEPT,
+        );
         let mut older = state
             .events
             .range(..before)
@@ -49,7 +53,7 @@ impl Events for Api {
     async fn watch(&self, call: Request<v1::WatchEventsRequest>) -> Reply<Self::WatchStream> {
         let request = message(call);
         let filter = request.filter.unwrap_or_default();
-        let (events, receiver) = mpsc::channel(QUEUE);
+        let (events, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let mut states = self.0.state.clone();
         tokio::spawn(async move {
             let mut after = request.after_index;
@@ -84,20 +88,24 @@ pub(super) fn since(state: &State, index: u64) -> impl Iterator<Item = &Event> {
 
 fn matches(event: &Event, filter: &v1::EventFilter) -> bool {
     let key = event.environment.as_ref();
-    let fits = |wanted: &str, actual: Option<&str>| wanted.is_empty() || actual == Some(wanted);
-    fits(&filter.app, event.app_name().map(|app| app.as_str()))
-        && fits(&filter.environment, key.map(|key| key.name.as_str()))
-        && (fits(&filter.release, Some(&event.subject)) || mentions(event, &filter.release))
+    let matches_field =
+        |expected: &str, actual: Option<&str>| expected.is_empty() || actual == Some(expected);
+    matches_field(&filter.app, event.app_name().map(|app| app.as_str()))
+        && matches_field(&filter.environment, key.map(|key| key.name.as_str()))
+        && (matches_field(&filter.release, Some(&event.subject))
+            || mentions(event, &filter.release))
 }
 
-/// A release has a name and an id. The subject of an event is one of them; its message has both.
+/// Whether the message of an event names `release`. A release has a name and an id. The subject of
+/// an event is only one of the two, but the message has both.
 fn mentions(event: &Event, release: &str) -> bool {
     let mut words = event.message.split([' ', '(', ')', ':']);
     matches!(event.kind, Kind::Release | Kind::Rollout) && words.any(|word| word == release)
 }
 
 fn event(state: &State, event: &Event) -> v1::Event {
-    let first = state
+    // The sequence number of the last event of an earlier log entry.
+    let previous = state
         .events
         .range(..event.sequence)
         .rev()
@@ -110,7 +118,7 @@ fn event(state: &State, event: &Event) -> v1::Event {
         .find(|n| event.kind == Kind::Node && n.name == event.subject);
     v1::Event {
         log_index: event.index,
-        ordinal: first.map_or(event.sequence, |first| event.sequence - first - 1) as u32,
+        ordinal: previous.map_or(event.sequence, |previous| event.sequence - previous - 1) as u32,
         at: Some(instant(event.at)),
         kind: event.kind.as_str().to_owned(),
         actor: event.actor.to_string(),

@@ -1,4 +1,5 @@
-//! `fleet.v1.Exec`: relays sessions between clients and workers.
+//! `fleet.v1.Exec`: relays sessions (commands, shells, file copies and port forwards) between
+//! clients and workers.
 
 use fleet_exec::{client::Responses, tools::Tool};
 use fleet_model::session::environment_for;
@@ -23,7 +24,8 @@ impl Exec for Api {
         call: Request<Streaming<v1::ExecRequest>>,
     ) -> Reply<Self::SessionStream> {
         let mut requests = call.into_inner();
-        let (mut target, mut open) = split(requests.message().await?.unwrap_or_default())?;
+        let (mut target, mut open) =
+            parse_first_message(requests.message().await?.unwrap_or_default())?;
         let process = match target.process.take() {
             // Reconnecting to a known process reads no state, so sessions continue without a
             // quorum.
@@ -41,7 +43,7 @@ impl Exec for Api {
     }
 
     async fn resolve(&self, call: Request<v1::ExecRequest>) -> Reply<v1::ExecProcess> {
-        let (target, mut open) = split(call.into_inner())?;
+        let (target, mut open) = parse_first_message(call.into_inner())?;
         let request = self.exec_request(target, &open).await?;
         let state = self.0.local_state();
         let process = exec::locate(&state, exec::select(&state, &request, &mut open)?);
@@ -56,7 +58,7 @@ impl Api {
         open: &v1::SessionOpen,
     ) -> Result<exec::Request, Status> {
         request_id(&target.request_id)?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let mut apps = state.apps.keys().map(|app| app.as_str());
         let app = apps
             .find(|app| *app == target.preferred_app)
@@ -72,13 +74,15 @@ impl Api {
             user: actor(),
             environment,
             target: target.name,
-            via: "",
+            protocol: "",
             id: target.request_id,
         })
     }
 }
 
-fn split(first: v1::ExecRequest) -> Result<(v1::ExecTarget, v1::SessionOpen), Status> {
+fn parse_first_message(
+    first: v1::ExecRequest,
+) -> Result<(v1::ExecTarget, v1::SessionOpen), Status> {
     match (first.target, first.request.and_then(|request| request.kind)) {
         (Some(target), Some(session_request::Kind::Open(open))) => Ok((target, open)),
         _ => Err(invalid(

@@ -24,7 +24,7 @@ impl Keys for Api {
                 "use a .pub file of ssh-keygen; ssh-keygen -i converts other formats",
             )
         })?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let mut environments = BTreeSet::new();
         for text in &request.environments {
             let (app, name) = text.split_once('/').unwrap_or(("", text));

@@ -57,8 +57,8 @@ impl Membership for Service {
             digest: digest(&request.token_secret),
         };
         self.check_token(&id, &token).await?;
-        let control = registration.roles.contains(&Role::Control);
-        let check_level = |state: &State| match control {
+        let is_control = registration.roles.contains(&Role::Control);
+        let check_level = |state: &State| match is_control {
             true => format::check_join(state, FormatLevel::reported(request.format_level)),
             false => Ok(()),
         };
@@ -97,12 +97,12 @@ impl Membership for Service {
         let peer = calling_node(&call)?;
         let request = message(call);
         // Use a quorum read, because a lagging follower would return outdated CAs and addresses.
-        let state = self.context.read(false).await?;
+        let state = self.context.quorum_read().await?;
         let node = NodeId(peer.name.node);
         let issuer = fingerprints(&state).find(|(_, fingerprint)| *fingerprint == peer.authority);
         let issuer = issuer.map_or(0, |(number, _)| number);
         let is_trusted = |(_, fingerprint): &(u64, Fingerprint)| {
-            // `believes` lists the fingerprints of the CAs that the node trusts.
+            // The field `believes` lists the fingerprints of the CAs that the node trusts.
             request.believes.contains(&fingerprint.to_string())
         };
         let trusted = fingerprints(&state).filter(is_trusted);
@@ -119,10 +119,10 @@ impl Membership for Service {
             let command = Command::Trust(Box::new(confirm));
             self.context.propose(&command).await?;
         }
-        let recorded =
+        let address_is_recorded =
             request.address.is_empty() || self.record_address(node, &request.address).await;
         reply(TrustResponse {
-            address_pending: !recorded,
+            address_pending: !address_is_recorded,
             control_addresses: control_addresses(&self.context, &state),
             authorities: authorities(&state),
             renew: state
@@ -137,7 +137,7 @@ impl Membership for Service {
         let request = message(call);
         let id = request_id(&request.request_id)?;
         let key = verified_key(&request.public_key, &request.proof, &request.request_id)?;
-        let state = self.context.read(false).await?;
+        let state = self.context.quorum_read().await?;
         let certificate = renewal::issue(&self.context, &state, &id, node, &key).await?;
         reply(RenewResponse {
             certificate: Some(certificate),
@@ -225,7 +225,7 @@ impl Service {
     /// Rejects an unknown token before it costs a log entry. The Raft state machine makes the final
     /// decision. A retry with a known request id passes, and gets the first result.
     async fn check_token(&self, id: &RequestId, token: &PresentedToken) -> Result<(), Status> {
-        let state = self.context.read(false).await?;
+        let state = self.context.quorum_read().await?;
         let known = state.trust.tokens.get(&token.id);
         if state.cached_responses.contains_key(id)
             || known.is_some_and(|known| known.matches(token))
@@ -239,7 +239,7 @@ impl Service {
     /// Otherwise a known request id would be enough to get a certificate without a token.
     async fn register_response(&self, node: NodeId, key: &PublicKey) -> Reply<RegisterResponse> {
         let context = &self.context;
-        let state = context.read(false).await?;
+        let state = context.quorum_read().await?;
         let recorded = state.trust.node_certificates.get(&node);
         let known = state
             .nodes

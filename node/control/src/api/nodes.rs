@@ -29,7 +29,8 @@ struct Health {
     clock_offsets: BTreeMap<NodeId, i64>,
 }
 
-/// It is not a problem if a node lacks one of these.
+/// The capabilities (features of a machine that its worker detects) whose absence is not reported
+/// as a problem.
 const OPTIONAL_CAPABILITIES: [&str; 3] = [
     NFS_CLIENT_CAPABILITY,
     NFS_SERVER_CAPABILITY,
@@ -118,6 +119,7 @@ impl Nodes for Api {
             .await
     }
 
+    /// Sets how many frontends per minute may be moved for rebalancing.
     async fn set_moves(&self, call: Request<v1::SetMovesRequest>) -> NodeReply {
         let request = message(call);
         let (id, per_minute) = (request_id(&request.request_id)?, request.per_minute);
@@ -140,7 +142,7 @@ impl Nodes for Api {
 impl Api {
     async fn change_node(&self, id: &str, name_or_id: &str, change: NodeChange) -> NodeReply {
         let id = request_id(id)?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         // The id of a removed node is accepted, so that a retry of the removal gets its first
         // result.
         let node = resolve::node(&state, name_or_id)
@@ -202,9 +204,11 @@ impl Api {
     }
 
     fn description(&self, state: &State, node: &Node) -> v1::NodeDescription {
+        // `facts` has the version, hardware and capabilities that the worker has reported.
         let facts = node.facts.clone().unwrap_or_default();
         let requested = Requested::on(state, node.id);
-        let ingress = self.0.observations.ingress_facts(node.id);
+        let ingress = self.0.observations.ingress_status(node.id);
+        // An advisory capability is one that the machine cannot enforce.
         let advisory = facts
             .capabilities
             .iter()
@@ -224,11 +228,11 @@ impl Api {
             memory_bytes_placed: requested.memory_bytes,
             problems,
             capabilities: facts.capabilities.iter().map(capability).collect(),
-            ingress: ingress.map(|(facts, connected)| v1::IngressState {
-                applied_generation: facts.applied_route_version,
+            ingress: ingress.map(|(status, connected)| v1::IngressState {
+                applied_generation: status.applied_route_version,
                 connected,
                 listen: Vec::new(),
-                last_seen: Some(instant(facts.last_seen)),
+                last_seen: Some(instant(status.last_seen)),
             }),
             // What is still on a draining node.
             left: match node.draining {

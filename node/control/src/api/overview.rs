@@ -1,5 +1,5 @@
 //! `fleet.v1.Overview`. Only the leader knows the request rates and what each environment is
-//! waiting for. If it is unreachable, this node responds without them.
+//! waiting for. If the leader is unreachable, this node responds without that data.
 
 use std::time::Duration;
 
@@ -103,8 +103,8 @@ impl Api {
 
     /// Returns the state, and whether the response may be outdated or incomplete.
     async fn read_or_stale(&self, stale: bool) -> (State, bool) {
-        let leads = self.0.is_leader();
-        let stale = stale || !leads;
+        let is_leader = self.0.is_leader();
+        let stale = stale || !is_leader;
         match tokio::time::timeout(TIMEOUT, self.0.read(stale)).await {
             Ok(Ok(state)) => (state, stale),
             _ => (self.0.local_state(), true),

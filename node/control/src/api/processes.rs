@@ -40,7 +40,7 @@ impl Processes for Api {
                 Some(resolve::loaded(&state, &key, release)?.release)
             }
         };
-        let wanted = |loaded: &LoadedKey, service: &ServiceName| {
+        let matches_filter = |loaded: &LoadedKey, service: &ServiceName| {
             let key = &loaded.environment;
             key.app == app
                 && environment
@@ -54,11 +54,13 @@ impl Processes for Api {
         let mut rows: Vec<(String, v1::Process)> = state
             .frontends
             .values()
-            .filter(|frontend| wanted(&frontend.loaded, &frontend.service))
+            .filter(|frontend| matches_filter(&frontend.loaded, &frontend.service))
             .map(|frontend| (sort_key(frontend), process(&state, frontend)))
             .collect();
         for job in state.jobs.all() {
-            if (request.all || job.end.is_none()) && wanted(&job.release_key(), &job.spec.service) {
+            if (request.all || job.end.is_none())
+                && matches_filter(&job.release_key(), &job.spec.service)
+            {
                 // This key sorts a job after the frontends of its environment.
                 let key = format!("{}\u{2}{}", job.spec.environment.name, page::key(job.id.0));
                 rows.push((key, job::process(&state, job)));
@@ -67,7 +69,7 @@ impl Processes for Api {
         for (resource, process) in state.resource_processes() {
             let key = &resource.key.environment;
             let selected = key.app == app
-                && environment.as_ref().is_none_or(|wanted| key == wanted)
+                && environment.as_ref().is_none_or(|filter| key == filter)
                 && ["", resource.service_name().as_str()].contains(&request.service.as_str());
             if selected && release.is_none() && !resource.temporary {
                 let key = format!("{}\u{3}{}", key.name, resource.key.name);
@@ -90,7 +92,9 @@ impl Processes for Api {
             match find(&state, &request.app, &request.environment, &request.id)? {
                 session::Process::Frontend(frontend) => process(&state, frontend),
                 session::Process::Job(job) => job::process_with_reason(&state, job),
-                session::Process::Resource(of, process) => resources::process(&state, of, process),
+                session::Process::Resource(resource, process) => {
+                    resources::process(&state, resource, process)
+                }
             },
         );
         reply(v1::GetProcessResponse { process })
@@ -119,7 +123,7 @@ impl Processes for Api {
 
     async fn stop(&self, call: Request<v1::StopProcessRequest>) -> Reply<v1::StopProcessResponse> {
         let request = message(call);
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let process = find(&state, &request.app, &request.environment, &request.id)?;
         let command = Command::Job(Box::new(JobCommand::Stop(process.id())));
         let id = request_id(&request.request_id)?;
@@ -194,6 +198,7 @@ fn process(state: &State, frontend: &Frontend) -> v1::Process {
         node_id: frontend.node.0,
         node: resolve::node_name(state, frontend.node),
         slot: frontend.slot,
+        // Distinguishes the successive frontends of one slot.
         incarnation: u32::try_from(frontend.incarnation).unwrap_or(u32::MAX),
         address: frontend.observed.address.clone().unwrap_or_default(),
         reason: frontend.observed.reason.clone(),
@@ -213,6 +218,8 @@ fn status(state: &State, frontend: &Frontend) -> ProcessStatus {
         }
         (Phase::Assigned | Phase::Fetching, _) => ProcessStatus::Pending,
         (Phase::Starting, _) => ProcessStatus::Starting,
+        // The frontend is healthy, but gets no requests, because a promotion is replacing its
+        // release.
         (Phase::Healthy, _) if standby::is_bypassed(state, &frontend.loaded, &frontend.service) => {
             ProcessStatus::Standby
         }

@@ -1,4 +1,5 @@
-//! `fleet.v1.Progress`: streams progress lines until the goal of a command is reached or missed.
+//! `fleet.v1.Progress`: streams progress lines until the goal of a command (the condition that the
+//! client waits for) is reached or has failed.
 
 mod rollout;
 mod routed;
@@ -22,7 +23,7 @@ use super::{Api, Reply, describe, events, instant, message, reply};
 use crate::{builds::log::Reader, context::Context, errors::leader_changed, forward};
 
 /// The number of lines buffered for a slow client.
-const QUEUE: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 
 type ProgressStream = Pin<Box<dyn Stream<Item = Result<ProgressLine, Status>> + Send>>;
 
@@ -39,10 +40,10 @@ impl progress_server::Progress for Api {
             let lines = lines.map(|line| line.map_err(forward::relayed));
             return reply(Box::pin(lines));
         }
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let target = request.target.unwrap_or_default();
         if target.goal() == v1::WaitGoal::Routed {
-            let (lines, receiver) = mpsc::channel(QUEUE);
+            let (lines, receiver) = mpsc::channel(QUEUE_CAPACITY);
             tokio::spawn(routed::send_progress(
                 self.0.clone(),
                 state.route_version,
@@ -58,13 +59,13 @@ impl progress_server::Progress for Api {
             0 => state.index,
             since => since,
         };
-        let (lines, receiver) = mpsc::channel(QUEUE);
+        let (lines, receiver) = mpsc::channel(QUEUE_CAPACITY);
         tokio::spawn(send_progress(self.0.clone(), goal, log, since, lines));
         reply(Box::pin(ReceiverStream::new(receiver)))
     }
 }
 
-/// Sends lines until the goal is reached or missed, or this node loses leadership.
+/// Sends lines until the goal is reached or has failed, or this node loses leadership.
 async fn send_progress(
     context: Arc<Context>,
     goal: Target,
@@ -76,7 +77,7 @@ async fn send_progress(
     let mut reports = context.waiting.subscribe();
     let mut output_changes = context.observations.output_changes();
     let mut leadership = context.consensus.leadership();
-    let mut last_wait: Option<(Vec<String>, u32, String)> = None;
+    let mut last_sent: Option<(Vec<String>, u32, String)> = None;
     let mut start_steps = StartSteps::new(&goal, &context.local_state(), since);
     loop {
         output_changes.borrow_and_update();
@@ -105,9 +106,9 @@ async fn send_progress(
         }
         let mut line = final_line(&context, &state, &progress)
             .unwrap_or_else(|| waiting_line(&context, &state, &goal, &progress, &waiting));
-        let now = Some((line.waiting_for.clone(), line.done, line.phase.clone()));
-        if line.r#final || last_wait != now {
-            last_wait = now;
+        let current = Some((line.waiting_for.clone(), line.done, line.phase.clone()));
+        if line.r#final || last_sent != current {
+            last_sent = current;
             let (node, is_final) = (&context.node.settings, line.r#final);
             let promotion = goal.promotion(&state);
             let failures = context.observations.route_failures();

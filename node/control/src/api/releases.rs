@@ -62,20 +62,21 @@ impl Releases for Api {
         let (state, key) = self
             .target_environment(&request.app, &request.environment)
             .await?;
-        let named = non_empty(request.release);
+        let reference_text = non_empty(request.release);
         if !request.force
-            && let Some(rollout) = existing_promotion(&state, &key, named.as_deref())?
+            && let Some(rollout) = existing_promotion(&state, &key, reference_text.as_deref())?
         {
             return reply(existing_promotion_response(&state, &key, rollout));
         }
         let before = state.rollouts.get(&key).map(|rollout| rollout.id);
         let command = Command::Promote {
             environment: key.clone(),
-            reference: named,
+            reference: reference_text,
             force: request.force,
         };
         let outcome = self.commit(&id, command).await?;
         let mut receipt = receipt::of_release(&outcome, &key, WaitGoal::Promoted);
+        // Whether the client follows a rollout that this request did not start.
         let mut attached = false;
         match &outcome.detail {
             // A concurrent request has started the same promotion.
@@ -161,17 +162,17 @@ impl Releases for Api {
 fn existing_promotion<'a>(
     state: &'a State,
     key: &EnvironmentKey,
-    named: Option<&str>,
+    reference_text: Option<&str>,
 ) -> Result<Option<&'a Rollout>, Status> {
     let environment = reference::environment(state, key).map_err(rejected)?;
-    let wanted = match named {
+    let requested_release = match reference_text {
         None => state.next_release(environment).map(|next| next.id.clone()),
-        Some(named) => reference::release(state, environment, named).ok(),
+        Some(reference_text) => reference::release(state, environment, reference_text).ok(),
     };
     let is_same = |rollout: &&Rollout| {
-        wanted
+        requested_release
             .as_ref()
-            .is_some_and(|wanted| rollout.is_promotion_of(wanted, environment.active.as_ref()))
+            .is_some_and(|id| rollout.is_promotion_of(id, environment.active.as_ref()))
     };
     Ok(state.rollouts.get(key).filter(is_same))
 }

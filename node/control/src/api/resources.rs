@@ -1,4 +1,5 @@
-//! `fleet.v1.Resources`.
+//! `fleet.v1.Resources`. A resource is a backing service of an environment, such as a database. Its
+//! instance is the server that fleet runs for it.
 
 use fleet_model::{
     Command, State,
@@ -58,7 +59,7 @@ impl Resources for Api {
     ) -> Reply<v1::RestartResourceResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let key = key(&state, &request.app, &request.environment, &request.name)?;
         let command = Command::Resource(key.clone(), ResourceCommand::Restart);
         let outcome = self.commit(&id, command).await?;
@@ -78,7 +79,7 @@ impl Resources for Api {
     ) -> Reply<v1::DestroyResourceResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let key = key(&state, &request.app, &request.environment, &request.name)?;
         let force = request.force;
         let command = Command::Resource(key.clone(), ResourceCommand::Destroy { force });
@@ -171,25 +172,28 @@ fn commands(engine: Engine) -> v1::ResourceCommands {
 fn reason(state: &State, resource: &Resource) -> Option<String> {
     let name = &resource.key.name;
     if resource.status(state) == Condition::Pending
+        // Try a placement, only to get the reason why each node refuses the resource.
         && let Err(refusals) = Tally::of(state, state.now).place_resource(resource)
     {
         let resource = name.clone();
         return Some(Reason::NoNodeForResource { resource, refusals }.to_string());
     }
-    let replaced = || {
+    let replaced_by_url = || {
         let active = state
             .loaded
-            .get(&active(state, &resource.key.environment)?)?;
+            .get(&active_release_key(state, &resource.key.environment)?)?;
         name.external_url(&active.variables)?;
         Some(format!(
             "is not used, because {} is set",
             name.url_variable()
         ))
     };
-    resource.reason(state).or_else(replaced)
+    resource.reason(state).or_else(replaced_by_url)
 }
 
-/// Returns the values that its users receive: with its host name, unless all are plain processes.
+/// Returns the credentials that the services using a resource receive. They contain the resource's
+/// host name if any of these services has its own network, as a container does, and otherwise its
+/// address. If no service uses it, they contain the host name if the resource runs from an image.
 fn credentials(state: &State, resource: &Resource) -> Option<Credentials> {
     let by_address = resource.credentials_by_address()?;
     let mut users = state.services_using(&resource.key).peekable();
@@ -214,7 +218,7 @@ fn credentials_to_api(credentials: Credentials) -> v1::ResourceCredentials {
     }
 }
 
-/// A resource of the active release that has a URL from the user, and no instance.
+/// A resource of the active release for which the user has set a URL, so fleet runs no instance.
 struct External<'a> {
     name: &'a ResourceName,
     spec: &'a ResourceSpec,
@@ -222,7 +226,7 @@ struct External<'a> {
     services: Vec<String>,
 }
 
-fn active(state: &State, key: &EnvironmentKey) -> Option<LoadedKey> {
+fn active_release_key(state: &State, key: &EnvironmentKey) -> Option<LoadedKey> {
     Some(LoadedKey {
         environment: key.clone(),
         release: state.environments.get(key)?.active.clone()?,
@@ -230,7 +234,7 @@ fn active(state: &State, key: &EnvironmentKey) -> Option<LoadedKey> {
 }
 
 fn externals<'a>(state: &'a State, key: &'a EnvironmentKey) -> impl Iterator<Item = External<'a>> {
-    let active = active(state, key).and_then(|key| state.loaded.get(&key));
+    let active = active_release_key(state, key).and_then(|key| state.loaded.get(&key));
     active.into_iter().flat_map(move |loaded| {
         let manifest = &loaded.manifest;
         manifest.resources.iter().filter_map(move |(name, spec)| {
@@ -261,7 +265,7 @@ impl External<'_> {
     }
 }
 
-/// Returns the row of its process in `ps`.
+/// Returns the row of a resource's process in `fleet ps`.
 pub(super) fn process(state: &State, resource: &Resource, process: &Process) -> v1::Process {
     let (observed, limits) = (&process.observed, resource.definition.limits);
     let status = match resource.status(state) {

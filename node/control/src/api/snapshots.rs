@@ -1,4 +1,5 @@
-//! `fleet.v1.Snapshots`.
+//! `fleet.v1.Snapshots`: snapshots of the databases and volumes of an environment (not Raft's
+//! snapshots). A snapshot has one part for each database or volume.
 
 pub(super) mod view;
 
@@ -15,7 +16,7 @@ use tonic::{Request, Status};
 use super::{Api, Reply, message, page, receipt, reply, request_id, resolve};
 use crate::errors::{invalid_field, rejected};
 
-/// The maximum number of names in `only`.
+/// The maximum number of names in the field `only` of a restore request.
 const MAX_NAMES: usize = 100;
 const MAX_NAME_BYTES: usize = 255;
 
@@ -126,7 +127,8 @@ impl Snapshots for Api {
             key = snapshot.map_err(rejected)?.environment.clone();
         }
         let warnings = [
-            unscrubbed_warning(&state, &key, &request.name),
+            skipped_scripts_warning(&state, &key, &request.name),
+            // Selected data that stays lost, because no snapshot has it.
             select::left_lost(&state, &key, &selection),
         ];
         if request.dry_run {
@@ -240,7 +242,8 @@ fn optional_name(text: &str) -> Result<Option<SnapshotName>, Status> {
     (!text.is_empty()).then(|| name(text)).transpose()
 }
 
-/// An unknown type is refused, because reading it as "both" would restore or destroy too much.
+/// An unknown type is refused, because treating it as "databases and volumes" would restore or
+/// destroy too much.
 fn kind(number: i32) -> Result<Option<SourceKind>, Status> {
     match SnapshotType::try_from(number) {
         Ok(SnapshotType::Unspecified) => Ok(None),
@@ -254,9 +257,9 @@ fn kind(number: i32) -> Result<Option<SourceKind>, Status> {
     }
 }
 
-/// Returns a warning if a restore brings in the data of another environment, which the user may
-/// expect the SQL scripts to change.
-fn unscrubbed_warning(state: &State, key: &EnvironmentKey, snapshot: &str) -> Option<String> {
+/// Returns a warning if a restore copies the data of another environment. The user may expect the
+/// app's SQL scripts to change that data, but a restore does not run them.
+fn skipped_scripts_warning(state: &State, key: &EnvironmentKey, snapshot: &str) -> Option<String> {
     let source = &state.snapshot_named(&key.app, snapshot).ok()?.environment;
     (source != key && !state.apps.get(&key.app)?.sql_scripts.is_empty()).then(|| {
         format!(

@@ -1,4 +1,5 @@
-//! `fleet.v1.SqlScripts`.
+//! `fleet.v1.SqlScripts`. An app's SQL scripts run on the databases of a new environment that is
+//! created from a snapshot, for example to remove personal data.
 
 use fleet_model::{
     Command, command::SqlScriptChange, ids::ResourceName, reference, sql_script::SqlScript,
@@ -29,7 +30,8 @@ impl SqlScripts for Api {
                 .map_err(|error| invalid(error.to_string(), "list the names: fleet resources"))?,
             text: text.into(),
         };
-        // Checked here too, because a script that is too large for a log entry is never applied.
+        // The Raft state machine also checks the script, but a script that is too large for a log
+        // entry never reaches it.
         script.check().map_err(rejected)?;
         let command = Command::SqlScript(app.clone(), SqlScriptChange::Save(script));
         let id = request_id(&request.request_id)?;

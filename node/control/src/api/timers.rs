@@ -1,4 +1,4 @@
-//! `fleet.v1.Timers`.
+//! `fleet.v1.Timers`. A timer runs a command as a job on a cron schedule.
 
 use fleet_model::{
     Command, Detail, State,
@@ -43,7 +43,7 @@ impl Timers for Api {
         let Detail::Placed(jobs) = &outcome.detail else {
             return Err(Status::internal("the timer returned no jobs"));
         };
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let runs = jobs
             .iter()
             .filter_map(|id| run(&state, state.jobs.get(*id)?));
@@ -82,6 +82,7 @@ fn to_api(timer: ActiveTimer<'_>, history: &[v1::TimerRun]) -> v1::Timer {
         .iter()
         .filter(|run| run.timer == timer.name.as_str());
     let newest = runs.clone().next().and_then(|run| run.time);
+    // Of the parallel runs with the newest time, prefer one that has not completed successfully.
     let last = runs.take_while(|run| run.time == newest).min_by_key(|run| {
         run.process.as_ref().map(v1::Process::status) == Some(ProcessStatus::Complete)
     });

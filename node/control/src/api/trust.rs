@@ -31,12 +31,13 @@ impl Trust for Api {
     ) -> Reply<v1::CreateTokenResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let mut roles: BTreeSet<Role> = request.roles().filter_map(role).collect();
         if roles.is_empty() {
             roles = Role::ALL.into();
         }
-        // Pins the newest CA: during a rotation, the old one is trusted only temporarily.
+        // The token contains the fingerprint of the newest CA, because during a rotation the old CA
+        // is trusted only temporarily.
         let (_, authority) = fingerprints(&state)
             .last()
             .ok_or_else(|| unavailable("this cluster has no authority yet"))?;
@@ -54,13 +55,13 @@ impl Trust for Api {
         };
         let command = Command::Trust(Box::new(TrustChange::CreateToken(new)));
         let outcome = self.commit(&id, command).await?;
-        let state = self.0.read(false).await?;
-        let about = state.trust.tokens.get(token.id.as_str());
+        let state = self.0.quorum_read().await?;
+        let stored = state.trust.tokens.get(token.id.as_str());
         reply(v1::CreateTokenResponse {
-            about: about.map(|about| to_api(&token.id, about)),
+            about: stored.map(|stored| to_api(&token.id, stored)),
             // Empty on a retry, because the token of the first request was stored instead of this
             // one.
-            token: match about {
+            token: match stored {
                 Some(_) => token.reveal(),
                 None => String::new(),
             },
@@ -116,11 +117,11 @@ impl Trust for Api {
         call: Request<v1::RotateAuthorityRequest>,
     ) -> Reply<v1::RotateAuthorityResponse> {
         let id = request_id(&message(call).request_id)?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let (authority, _) = generate(&self.0, &state)?;
         let command = Command::Trust(Box::new(TrustChange::Rotate { authority }));
         let outcome = self.commit(&id, command).await?;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let newest = fingerprints(&state).last();
         reply(v1::RotateAuthorityResponse {
             receipt: Some(receipt::new(&outcome)),

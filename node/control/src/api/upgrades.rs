@@ -33,9 +33,9 @@ impl Upgrades for Api {
             return client.next_step(request).await.map_err(forward::relayed);
         }
         self.wait_for_new_reports(&self.0.local_state()).await;
-        let state = self.0.read(false).await?;
+        let state = self.0.quorum_read().await?;
         let report = |node, source| self.0.monitor.report(node, source);
-        let ingress = |node| matches!(self.0.observations.ingress_facts(node), Some((_, true)));
+        let ingress = |node| matches!(self.0.observations.ingress_status(node), Some((_, true)));
         let view = UpgradeView {
             leader: self.0.id(),
             problems: &monitor::problems(&self.0),
@@ -76,15 +76,16 @@ impl Upgrades for Api {
 
 impl Api {
     /// Waits until each agent has reported again, so that a program that was installed before this
-    /// call is known. An agent that stays silent is left to the decision.
+    /// call is known. If an agent does not report in time, this returns anyway, and
+    /// `UpgradeView::next` decides how to continue.
     async fn wait_for_new_reports(&self, state: &State) {
         let received = |node| self.0.monitor.last_agent_report(node);
         let nodes = state.nodes.keys().copied();
-        let mut old: BTreeMap<_, _> = nodes.map(|node| (node, received(node))).collect();
+        let mut last_received: BTreeMap<_, _> = nodes.map(|node| (node, received(node))).collect();
         let all_new = async {
-            while !old.is_empty() {
+            while !last_received.is_empty() {
                 sleep(POLL_INTERVAL).await;
-                old.retain(|node, before| received(*node) == *before);
+                last_received.retain(|node, before| received(*node) == *before);
             }
         };
         let _ = timeout(INTERVAL * 3 / 2, all_new).await;

@@ -42,6 +42,7 @@ impl Variables for Api {
             .as_ref()
             .filter(|_| request.release.is_empty());
         let active = active.and_then(|id| state.releases.get(id));
+        // The variables whose value differs from the one in the active release.
         let pending: BTreeSet<_> = active
             .into_iter()
             .flat_map(|active| differing(&active.variables, variables))
@@ -151,6 +152,7 @@ impl Api {
             return Err(Status::internal("unexpected result of changing variables"));
         };
         let state = self.0.local_state();
+        // `forked_inactive` is the base of the new release, if that base is not the active release.
         let warning = forked_inactive
             .as_ref()
             .and_then(|base| different_code_warning(&state, &key, base));

@@ -1,4 +1,5 @@
-//! `fleet.v1.Whitelists`.
+//! `fleet.v1.Whitelists`. A whitelist is a named list of the client networks that may reach an
+//! environment.
 
 use fleet_model::{
     Command, Rejection, State,

@@ -1,4 +1,5 @@
-//! The assignment of a job, which is the assignment of its service without port, checks and hooks.
+//! The assignment of a job: the message with everything that a worker needs to run it. It is the
+//! assignment of the job's service without the port, the checks and the hooks.
 
 use fleet_images::ImageConfig;
 use fleet_model::{

@@ -1,4 +1,9 @@
-//! The links in assignments, whose targets change while a frontend or job runs.
+//! Tracks the links that were sent to a worker, so that an assignment (the message that tells a
+//! worker to run a frontend or job) is sent again when its links change.
+//!
+//! A link lets a container reach another service or a resource by host name. Its targets are the
+//! addresses that connections are relayed to. `Clients` identifies the frontends, or the jobs, of
+//! one service on one node, which all have the same links.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +17,15 @@ use fleet_model::{
 
 /// The links that a worker has last received.
 #[derive(Debug, Default)]
-pub(super) struct SentLinks(BTreeMap<Clients, Sent>);
+pub(super) struct SentLinks(BTreeMap<Clients, ClientLinks>);
 
 #[derive(Debug)]
-struct Sent {
-    /// The last change of the environment's routes. The links are computed again only after another.
+struct ClientLinks {
+    /// The route version at which the environment's routes last changed. The links are computed
+    /// again only when this version changes.
     route_version: Option<u64>,
     links: Vec<Link>,
+    /// Whether the last update has changed `links`.
     changed: bool,
 }
 
@@ -42,7 +49,7 @@ impl SentLinks {
                         (sent.is_some_and(|sent| sent.links != links), links)
                     }
                 };
-                Sent {
+                ClientLinks {
                     route_version,
                     links,
                     changed,

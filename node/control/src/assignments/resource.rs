@@ -1,4 +1,5 @@
-//! The assignment of a resource's process.
+//! The assignment of a resource's process: the message with everything that a worker needs to run
+//! it.
 
 use fleet_images::ImageConfig;
 use fleet_model::{
@@ -13,7 +14,7 @@ use fleet_model::{
 
 use super::{Instruction, artefact, assigned_image};
 
-/// The data directory of a custom type whose manifest and image name none.
+/// The data directory of a custom resource type, if neither the manifest nor the image names one.
 const DEFAULT_PATH: &str = "/data";
 
 pub(super) fn assignment(
@@ -53,8 +54,8 @@ pub(super) fn assignment(
         assignment.health = engine.readiness();
     }
     let path = data_path(state, resource);
-    // A stopping process may belong to data that has been replaced, and must not create the new
-    // volume on its node.
+    // A stopping process gets no mount. The resource's volume may have been replaced since the
+    // process started, and a mount would create the new volume on the node of the old process.
     let volume = resource.volume.filter(|_| process.stop_reason.is_none());
     assignment.mounts.extend(volume.map(|id| Mount {
         exclusive: true,
@@ -66,7 +67,8 @@ pub(super) fn assignment(
     Some(assignment)
 }
 
-/// Returns a warning if nothing says where a resource writes its data.
+/// Returns a warning if neither the manifest nor the image specifies where a resource writes its
+/// data.
 pub(crate) fn data_path_warning(state: &State, resource: &Resource) -> Option<String> {
     data_path(state, resource).is_none().then(|| {
         format!(

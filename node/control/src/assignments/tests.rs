@@ -1,4 +1,5 @@
-//! Tests how the settings of a manifest appear in an assignment.
+//! Tests how the settings of a manifest appear in an assignment, the message that tells a worker to
+//! run a frontend.
 #![allow(clippy::unwrap_used)]
 
 use std::{sync::Arc, time::Duration};

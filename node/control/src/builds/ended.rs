@@ -1,5 +1,5 @@
 //! Commits the result of a build step (the part of a build that runs on a worker) after its
-//! artefact, log and image layers have been uploaded to this node.
+//! artefact (the archive that it produced), log and image layers have been uploaded to this node.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use tonic::Status;
 use crate::{context::Context, errors::CommandError};
 
 /// The delay before a proposal that found no quorum is repeated.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Commits the result that `node` reports.
 ///
@@ -35,6 +35,7 @@ pub(crate) async fn commit_result(
         .map(within_limit)
         .ok_or_else(|| Status::invalid_argument("the result of a build step is invalid"))?;
     while is_awaited(context, &report) {
+        // `Built` is the result of the step.
         let artefact = match &report.end {
             Built::Artefact { digest, .. } => Some(digest),
             Built::Images | Built::Failed { .. } => None,
@@ -53,7 +54,7 @@ pub(crate) async fn commit_result(
             Ok(_) | Err(CommandError::Rejected(_)) => break,
             Err(error) => {
                 tracing::debug!(%error, %node, "the result of a build step waits for a quorum");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }

@@ -35,16 +35,16 @@ impl SentBuilds {
             .filter_map(|build| Some((build, build.pending_step()?)))
             .filter(|(_, step)| step.node == Some(node))
             .collect();
-        let now = Self(Some(
+        let current = Self(Some(
             steps
                 .iter()
                 .map(|(build, step)| (build.id.clone(), step.attempt))
                 .collect(),
         ));
-        if *self == now {
+        if *self == current {
             return None;
         }
-        *self = now;
+        *self = current;
         let builds = steps
             .into_iter()
             .map(|(build, step)| order(context, state, build, step).encode().into());

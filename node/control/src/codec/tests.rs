@@ -29,7 +29,7 @@ proptest! {
 
     #[test]
     fn results_round_trip(result in arbitrary::command_result()) {
-        prop_assert_eq!(decode_answer(&encode_answer(&result)).unwrap(), result);
+        prop_assert_eq!(decode_result(&encode_result(&result)).unwrap(), result);
     }
 
     #[test]
@@ -47,7 +47,7 @@ proptest! {
     #[test]
     fn random_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = decode_command(&bytes, 1, 1);
-        let _ = decode_answer(&bytes);
+        let _ = decode_result(&bytes);
         let _ = read_state(&mut bytes.as_slice());
     }
 
@@ -66,7 +66,7 @@ proptest! {
             bytes
         };
         let _ = decode_command(&damage(&encode_command(None, "ada", &command)), 1, 1);
-        let _ = decode_answer(&damage(&encode_answer(&result)));
+        let _ = decode_result(&damage(&encode_result(&result)));
         let _ = read_state(&mut damage(&encode_state(&state_after(commands))).as_slice());
     }
 }

@@ -1,4 +1,5 @@
-//! Streams one part between a resource or volume and a blob.
+//! Streams the data of one resource or volume into a blob for a snapshot, or out of a blob for a
+//! restore.
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
@@ -39,9 +40,9 @@ pub(super) enum Error {
     Script { name: String, source: tool::Error },
     #[error("{}", .0.message())]
     Worker(#[from] Status),
-    #[error("the leader cannot store it: {}", chain(.0))]
+    #[error("the leader cannot store it: {}", format_causes(.0))]
     Store(#[from] store::Error),
-    #[error("the leader cannot fetch the snapshot: {}", chain(.0))]
+    #[error("the leader cannot fetch the snapshot: {}", format_causes(.0))]
     Fetch(#[from] CopyError),
     #[error("the leader cannot read the snapshot: {0}")]
     Read(#[from] io::Error),
@@ -49,7 +50,7 @@ pub(super) enum Error {
     Stalled,
 }
 
-fn chain(error: &(dyn std::error::Error + 'static)) -> String {
+fn format_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = anyhow::Chain::new(error).map(ToString::to_string);
     causes.collect::<Vec<_>>().join(": ")
 }
@@ -58,7 +59,8 @@ impl Error {
     /// Whether another attempt may succeed.
     pub(super) fn is_transient(&self, direction: &Direction) -> bool {
         match self {
-            // A dump fails if its database restarts, and has no input that could be the cause.
+            // Every failure of a dump counts as transient. A dump fails if its database restarts,
+            // and it has no input that could make it fail permanently.
             Self::Tool(_) if *direction == Direction::Save => true,
             Self::Tool(source) | Self::Script { source, .. } => source.is_interruption(),
             Self::Worker(status) => !matches!(
@@ -88,7 +90,7 @@ pub(super) async fn run(context: &Arc<Context>, task: &Task) -> Result<TransferS
     }
 }
 
-/// Returns the blob only if its source has reported that it is complete.
+/// Returns the blob only if the database or the worker has reported that the data is complete.
 async fn save(context: &Arc<Context>, from: Endpoint) -> Result<compressed::Writer, Error> {
     match from {
         Endpoint::Instance { process, engine } => {
@@ -131,7 +133,7 @@ async fn load(
     blob: &Digest,
     scripts: &[Script],
 ) -> Result<(), Error> {
-    // This verifies the digest, also of a copy that is already here.
+    // `fetch` verifies the digest, even if this node already has a copy.
     copies::fetch(context, &context.local_state(), blob).await?;
     let file = context.blobs.open_unverified(blob)?;
     let data = compressed::read(file.ok_or(CopyError::NotFound)?)?;

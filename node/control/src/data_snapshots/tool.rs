@@ -1,4 +1,4 @@
-//! Runs a tool of a database, such as its dump program, beside the server.
+//! Runs a tool of a database, such as its dump program, in the container of the database server.
 
 use std::{io, pin::pin, sync::Arc};
 
@@ -66,7 +66,7 @@ pub(super) async fn run(
     }
 }
 
-/// Sends the end of the input only after all of it, so that the tool cannot succeed with a part.
+/// Sends EOF only after all input was read, so that the tool cannot succeed with truncated input.
 async fn feed(
     stdin: impl Stream<Item = io::Result<Bytes>>,
     input: &mpsc::Sender<Input>,

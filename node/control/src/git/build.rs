@@ -26,10 +26,12 @@ const MAX_PROBLEMS: usize = 10;
 pub(super) struct Target {
     app: AppName,
     branch: BranchName,
+    /// The current tip of the branch. The update is rejected if the branch has moved meanwhile.
     pub(super) expected: Option<CommitId>,
     /// Each environment gets its own build, because build arguments and secrets come from its
     /// variables.
     pub(super) environments: Vec<EnvironmentKey>,
+    /// Whether any environment tracks the branch. If not, the default environment is used.
     tracked: bool,
 }
 
@@ -37,6 +39,7 @@ pub(super) struct Target {
 pub(super) struct AcceptedPush {
     pub(super) app: AppName,
     pub(super) branch: BranchName,
+    /// The log index at which the branch was moved.
     pub(super) index: u64,
     pub(super) builds: BTreeMap<EnvironmentName, BuildId>,
     pub(super) warnings: Vec<String>,
@@ -61,7 +64,8 @@ impl Target {
         }
     }
 
-    /// Creates the builds and moves the branch. A repetition with the same `id` reuses the builds.
+    /// Creates the builds and moves the branch. A repeated call with the same `id` reuses the
+    /// builds.
     pub(super) async fn build(
         self,
         context: &Arc<Context>,

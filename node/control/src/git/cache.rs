@@ -1,6 +1,11 @@
-//! The history that this node has received for each app. It only makes the next push smaller.
+//! A cache of the Git history that this node has received for each app. Its only purpose is to make
+//! the next push smaller.
 //!
-//! Branches are cluster state, so a cache has none: each of its refs is named after its commit.
+//! Branches are stored in the replicated state, so a cache has no branches: each of its refs is
+//! named after its commit.
+//!
+//! A repository is marked as dirty while a step runs that could damage it. If the step fails, the
+//! mark stays and the repository is deleted.
 
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -12,7 +17,7 @@ use tokio::{
 };
 
 use super::{
-    PAUSE,
+    POLL_INTERVAL,
     protocol::{FLUSH, Request, packet},
     repo::Repo,
 };
@@ -139,7 +144,7 @@ pub(super) async fn remove_unused(context: &Context) {
             if states.changed().await.is_err() {
                 return;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -13,7 +13,8 @@ use fleet_model::{
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
 use super::{
-    PAUSE, TRANSFER_TIMEOUT, build::Target, credentials::Credentials, propose, read, repo::Repo,
+    POLL_INTERVAL, TRANSFER_TIMEOUT, build::Target, credentials::Credentials, propose, read,
+    repo::Repo,
 };
 use crate::context::Context;
 
@@ -40,11 +41,13 @@ fn root(context: &Context) -> PathBuf {
 
 async fn serve_requests(context: &Arc<Context>) {
     let mut states = context.state.clone();
-    let (mut fetches, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
+    let (mut fetches, mut active_branches) = (FuturesUnordered::new(), BTreeSet::new());
     loop {
         let requested = requested(&states.borrow_and_update());
         for (request, app, branch) in requested {
-            if busy.len() < MAX_CONCURRENT && busy.insert((app.clone(), branch.clone())) {
+            if active_branches.len() < MAX_CONCURRENT
+                && active_branches.insert((app.clone(), branch.clone()))
+            {
                 fetches.push(
                     Fetch {
                         context,
@@ -58,17 +61,17 @@ async fn serve_requests(context: &Arc<Context>) {
         }
         let changed = async {
             // Limits how often the state is scanned in a busy cluster.
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             states.changed().await
         };
         tokio::select! {
-            Some(done) = fetches.next() => { busy.remove(&done); }
+            Some(done) = fetches.next() => { active_branches.remove(&done); }
             changed = changed => if changed.is_err() { return },
         }
     }
 }
 
-/// Returns the pending fetch requests, oldest first.
+/// Returns the pending fetch requests, each with its log index, oldest first.
 fn requested(state: &State) -> BTreeSet<(u64, AppName, BranchName)> {
     let mut requests = BTreeSet::new();
     for (app, repository) in &state.repositories {
@@ -87,6 +90,7 @@ struct Fetch<'a> {
     context: &'a Arc<Context>,
     app: AppName,
     branch: BranchName,
+    /// The log index of the fetch request.
     request: u64,
 }
 
@@ -143,6 +147,7 @@ impl Fetch<'_> {
             .remote
             .context("the repository was removed")?;
         let repo = Repo::open(root(self.context).join(self.request.to_string())).await?;
+        // A dirty repository is deleted when it is dropped.
         repo.set_dirty(true)?;
         let key = Credentials::derive(self.context, state, &self.app)?.deploy_key();
         fs::write(repo.path().join("deploy-key"), key.private_openssh())?;

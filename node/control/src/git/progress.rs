@@ -1,4 +1,5 @@
-//! Shows the progress of builds and deploys to a Git client. They continue if it disconnects.
+//! Shows the progress of builds and deploys to a Git client. Builds and deploys continue if the
+//! client disconnects.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use fleet_proto::v1::{
 use futures::StreamExt as _;
 use tonic::{Request, Status};
 
-use super::{PAUSE, build::AcceptedPush, is_transient, protocol::Client};
+use super::{POLL_INTERVAL, build::AcceptedPush, is_transient, protocol::Client};
 use crate::{api, context::Context, errors::describe};
 
 /// Prints the output of the builds of a push, and returns whether all succeeded.
@@ -31,7 +32,8 @@ pub(super) async fn builds(
             ..target(push, WaitGoal::BuildAvailable)
         };
         if !follow(context, target, client).await {
-            // Waits until the branch is reset, so that the next push sees the previous tip.
+            // Wait until the cluster has moved the branch back after the failed build, so that the
+            // next push sees the previous tip.
             wait_until(context, push, |r| !r.awaits(environment, build)).await;
             return false;
         }
@@ -130,7 +132,7 @@ async fn follow(context: &Arc<Context>, mut target: WaitTarget, client: &mut Cli
     loop {
         match stream(context, &mut target, client).await {
             Ok(()) => return true,
-            Err(status) if is_transient(&status) => tokio::time::sleep(PAUSE).await,
+            Err(status) if is_transient(&status) => tokio::time::sleep(POLL_INTERVAL).await,
             Err(status) => {
                 client.print(&format!("error: {}", describe(&status))).await;
                 return false;

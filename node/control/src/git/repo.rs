@@ -18,13 +18,13 @@ use tokio::{
 
 /// The size limit of a pack, and of the files of a commit.
 const MAX_BYTES: u64 = 1 << 30;
-const MAX_MEMORY: u64 = 2 << 30;
-const MAX_OUTPUT: u64 = 64 << 20;
-const MAX_ERRORS: u64 = 16 << 10;
+const MAX_MEMORY_BYTES: u64 = 2 << 30;
+const MAX_STDOUT_BYTES: u64 = 64 << 20;
+const MAX_STDERR_BYTES: u64 = 16 << 10;
 
 /// A repository that contains this file is deleted instead of being used again. That also disposes
 /// of the locks and partial packs of a killed `git`.
-const DIRTY: &str = "dirty";
+const DIRTY_MARKER: &str = "dirty";
 
 const CONFIG: [&str; 9] = [
     "transfer.unpackLimit=1",
@@ -74,13 +74,13 @@ impl Repo {
 
     pub(super) fn set_dirty(&self, dirty: bool) -> io::Result<()> {
         match dirty {
-            true => fs::write(self.path.join(DIRTY), ""),
-            false => fs::remove_file(self.path.join(DIRTY)),
+            true => fs::write(self.path.join(DIRTY_MARKER), ""),
+            false => fs::remove_file(self.path.join(DIRTY_MARKER)),
         }
     }
 
     fn remove_if_dirty(&self) -> io::Result<()> {
-        if self.path.join(DIRTY).exists() {
+        if self.path.join(DIRTY_MARKER).exists() {
             fs::remove_dir_all(&self.path)?;
         }
         Ok(())
@@ -136,8 +136,8 @@ impl Repo {
             std::future::pending().await
         };
         let output = futures::future::try_join(
-            read(child.stdout.take(), MAX_OUTPUT),
-            read(child.stderr.take(), MAX_ERRORS),
+            read(child.stdout.take(), MAX_STDOUT_BYTES),
+            read(child.stderr.take(), MAX_STDERR_BYTES),
         );
         let (output, errors) = tokio::select! {
             output = output => output?,
@@ -171,7 +171,7 @@ impl Repo {
         let group = ProcessGroup(child);
         for (resource, bytes) in [
             (Resource::Fsize, self.max_pack),
-            (Resource::Data, MAX_MEMORY),
+            (Resource::Data, MAX_MEMORY_BYTES),
         ] {
             let (current, maximum) = (Some(bytes), Some(bytes));
             // Fails if git has exited already, or if the limit is lower anyway.

@@ -63,13 +63,13 @@ async fn deliver(
             "unknown app or wrong secret; see fleet config webhook".to_owned(),
         ))
     };
-    let state = context.read(false).await?;
+    let state = context.quorum_read().await?;
     let app = AppName::parse(&request.app).ok();
     let Some(app) = app.filter(|app| state.apps.contains_key(app)) else {
         return denied();
     };
     let secret = Credentials::derive(context, &state, &app)?.webhook_secret;
-    // Hashing megabytes must not delay the heartbeats of consensus.
+    // Hashing megabytes must not delay Raft's heartbeats.
     let event = tokio::task::spawn_blocking(move || authenticate(&request, &secret)).await;
     let event = match event.map_err(|_| Status::internal("reading a webhook panicked"))? {
         None => return denied(),
@@ -107,9 +107,10 @@ fn authenticate(request: &WebhookRequest, secret: &str) -> Option<serde_json::Re
     let form = request.body.strip_prefix(b"payload=").map(form_decode);
     let valid = match github.or(header("x-gitea-signature")) {
         Some(signature) => {
-            let signs = |bytes: &[u8]| equal(signature, &hex(hmac::sign(&key, bytes).as_ref()));
+            let is_signature_of =
+                |bytes: &[u8]| equal(signature, &hex(hmac::sign(&key, bytes).as_ref()));
             // For a form, GitHub signs the body and Gitea the JSON in it.
-            signs(&request.body) || form.as_deref().is_some_and(signs)
+            is_signature_of(&request.body) || form.as_deref().is_some_and(is_signature_of)
         }
         None => equal(header("x-gitlab-token")?, secret),
     };

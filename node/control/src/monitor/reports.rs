@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 #[derive(Default)]
 pub(crate) struct Monitor {
     reports: Mutex<model::Monitor>,
-    /// The agents that are asked to restart when they report next.
+    /// The agents that are asked to restart in the response to their next report.
     restarts: Mutex<BTreeMap<NodeId, oneshot::Sender<()>>>,
 }
 
@@ -42,8 +42,8 @@ impl Monitor {
             .collect()
     }
 
-    /// Asks an agent to restart. The result resolves when the request is sent; dropping it before
-    /// cancels the request.
+    /// Asks an agent to restart. The returned receiver completes when the request has been sent to
+    /// the agent. Dropping the receiver before then cancels the request.
     pub(crate) fn request_restart(&self, node: NodeId) -> oneshot::Receiver<()> {
         let (sent, receiver) = oneshot::channel();
         let mut restarts = self.restarts.lock().unwrap_or_else(PoisonError::into_inner);

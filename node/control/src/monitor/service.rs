@@ -59,6 +59,7 @@ impl NodeReports for Service {
 struct StreamGuard<'a> {
     monitor: &'a Monitor,
     node: NodeId,
+    /// The sender and the arrival time of the last report.
     last: Option<(Source, Millis)>,
 }
 

@@ -42,7 +42,7 @@ fn a_duplicate_node_is_distinguished_from_a_restart() {
         boot: boot.to_owned(),
         nonce,
     };
-    let (own, copy) = (incarnation_of("a", 1), incarnation_of("b", 2));
+    let (original, copy) = (incarnation_of("a", 1), incarnation_of("b", 2));
     let open = |incarnation: &Incarnation, at| {
         let opened = observations.worker_opened(node, incarnation, Time(at));
         if opened.is_ok() {
@@ -50,8 +50,8 @@ fn a_duplicate_node_is_distinguished_from_a_restart() {
         }
         opened
     };
-    assert_eq!(open(&own, 1_000), Ok(()));
-    assert_eq!(open(&own, 1_100), Ok(()), "it connected again");
+    assert_eq!(open(&original, 1_000), Ok(()));
+    assert_eq!(open(&original, 1_100), Ok(()), "it connected again");
     assert_eq!(
         open(&copy, 1_200),
         Err(DuplicateNode {
@@ -71,7 +71,7 @@ fn a_duplicate_node_is_distinguished_from_a_restart() {
             is_first_report: true
         })
     );
-    observations.worker_closed(node, &own);
+    observations.worker_closed(node, &original);
     let next = incarnation_of("a", 4);
     assert_eq!(open(&next, 1_500), Ok(()), "the agent was restarted");
     assert_eq!(open(&copy, 4_500), Ok(()), "the first is unresponsive");
@@ -177,13 +177,17 @@ fn only_measurements_of_autoscaled_services_wake_the_planner() {
     assert!(!wakes(), "it runs on another node");
     observations.record_usage(&state, NodeId(1), Time(2_000), &[reading(2_000)]);
     assert!(wakes());
-    let due = |data: &Observations| data.signals.services_to_evaluate().count();
+    let services_to_evaluate_count =
+        |data: &Observations| data.signals.services_to_evaluate().count();
     assert_eq!(
-        due(&observations.snapshot()),
+        services_to_evaluate_count(&observations.snapshot()),
         0,
         "reading does not consume measurements"
     );
-    assert_eq!(due(&observations.take_for_plan(Time(2_000))), 1);
+    assert_eq!(
+        services_to_evaluate_count(&observations.take_for_plan(Time(2_000))),
+        1
+    );
     assert!(!wakes(), "the measurement was consumed");
 
     observations.reset(Time(3_000));

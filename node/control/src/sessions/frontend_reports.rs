@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use crate::{context::Context, errors::CommandError};
 
 /// The delay before a batch that found no quorum is proposed again.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A batch ends when it reaches this size. The other half of the log entry is left for the report
 /// that crosses the limit, and for framing.
@@ -61,7 +61,7 @@ async fn commit(context: &Context, node: NodeId, mut reports: Vec<Report>) {
             }
             Err(error) => tracing::debug!(%error, %node, "an observation waits for a quorum"),
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         // Drop the reports that no longer change anything, because a proposal that timed out may
         // have been committed.
         match next_batch(&context.local_state(), node, &mut reports.into()) {

@@ -1,4 +1,8 @@
 //! The session of an ingress process: the leader sends routes, and the ingress reports its status.
+//!
+//! The wire format calls a message from the leader an order, and the version of the route table its
+//! `generation`. An order's `fence` (Raft term and log index) lets the ingress reject orders from a
+//! former leader.
 
 use std::sync::Arc;
 
@@ -17,7 +21,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{AcceptedSession, QUEUE, open, wait_until_deposed, wait_until_removed};
+use super::{AcceptedSession, QUEUE_CAPACITY, open, wait_until_deposed, wait_until_removed};
 use crate::{
     certificates::KeyDecryptor,
     context::{Context, control_addresses},
@@ -50,18 +54,18 @@ impl IngressSessions for Sessions {
         } = open(&context, request, Role::Ingress, parse_hello).await?;
         let process = hello.process_nonce;
         tracing::info!(%node, process, generation = hello.applied_generation, "ingress session opened");
-        let (orders, outgoing) = mpsc::channel(QUEUE);
+        let (orders, outgoing) = mpsc::channel(QUEUE_CAPACITY);
         tokio::spawn(async move {
             context
                 .observations
                 .ingress_opened(node, process, hello_observation(&context, &hello));
-            let wants_full = Notify::new();
+            let full_table_requested = Notify::new();
             let mut clean_exit = false;
             let end = tokio::select! {
                 status = wait_until_deposed(&context, term) => Some(status),
                 status = wait_until_removed(&context, node) => Some(status),
-                status = receive_reports(&context, node, &hello, reports, &wants_full, &mut clean_exit) => status,
-                () = send_orders(&context, &hello, &wants_full, orders.clone()) => None,
+                status = receive_reports(&context, node, &hello, reports, &full_table_requested, &mut clean_exit) => status,
+                () = send_orders(&context, &hello, &full_table_requested, orders.clone()) => None,
             };
             context
                 .observations
@@ -81,7 +85,7 @@ async fn receive_reports(
     node: NodeId,
     hello: &IngressHello,
     mut reports: Streaming<IngressReport>,
-    wants_full: &Notify,
+    full_table_requested: &Notify,
     clean_exit: &mut bool,
 ) -> Option<Status> {
     let process = hello.process_nonce;
@@ -103,7 +107,7 @@ async fn receive_reports(
         *clean_exit = status.stopping && status.busy.is_empty() && status.connections == 0;
         if status.wants_full {
             tracing::info!(%node, reason = status.reason, "an ingress requested the full route table");
-            wants_full.notify_one();
+            full_table_requested.notify_one();
         }
         if !status.stopping {
             let support =
@@ -134,7 +138,7 @@ async fn receive_reports(
 async fn send_orders(
     context: &Context,
     hello: &IngressHello,
-    wants_full: &Notify,
+    full_table_requested: &Notify,
     orders: mpsc::Sender<Result<IngressOrder, Status>>,
 ) {
     let mut states = context.state.clone();
@@ -142,7 +146,7 @@ async fn send_orders(
     let mut addresses = control_addresses(context, &state);
     let decryptor = KeyDecryptor::new(context);
     let table = routes::full(&state, &decryptor);
-    let mut sent = table.generation;
+    let mut sent_version = table.generation;
     let is_current = routes::is_current(&table, hello.applied_generation, &hello.table_digest);
     let adapt = |routes| match hello.supports_tls_and_balancers {
         true => routes,
@@ -159,20 +163,20 @@ async fn send_orders(
     loop {
         let full = tokio::select! {
             changed = states.changed() => if changed.is_err() { return } else { false },
-            () = wants_full.notified() => true,
+            () = full_table_requested.notified() => true,
         };
         let state = states.borrow_and_update().clone();
         let routes = if full {
             Some(Routes::Full(routes::full(&state, &decryptor)))
         } else {
-            routes::delta(&state, sent, &decryptor)
+            routes::delta(&state, sent_version, &decryptor)
         };
-        let now = control_addresses(context, &state);
-        if routes.is_none() && now == addresses {
+        let current_addresses = control_addresses(context, &state);
+        if routes.is_none() && current_addresses == addresses {
             continue;
         }
-        sent = state.route_version;
-        addresses = now;
+        sent_version = state.route_version;
+        addresses = current_addresses;
         let next = IngressOrder {
             fence: Some(context.fence(&state)),
             control_addresses: addresses.clone(),
@@ -189,7 +193,7 @@ fn hello_observation(context: &Context, hello: &IngressHello) -> IngressObservat
         last_seen: context.now(),
         applied_route_version: hello.applied_generation,
         busy_frontends: hello.busy.iter().copied().map(FrontendId).collect(),
-        oldest_in_flight_versions: outdated(&hello.outdated),
+        oldest_in_flight_versions: oldest_in_flight_versions(&hello.outdated),
     }
 }
 
@@ -198,7 +202,7 @@ fn status_observation(context: &Context, status: &IngressStatus) -> IngressObser
         last_seen: context.now(),
         applied_route_version: status.applied_generation,
         busy_frontends: status.busy.iter().copied().map(FrontendId).collect(),
-        oldest_in_flight_versions: outdated(&status.outdated),
+        oldest_in_flight_versions: oldest_in_flight_versions(&status.outdated),
     }
 }
 
@@ -233,7 +237,10 @@ fn traffic(status: &IngressStatus) -> Vec<FrontendTraffic> {
     status.load.iter().map(convert).collect()
 }
 
-fn outdated(routes: &[OldestRoutes]) -> std::collections::BTreeMap<EnvironmentKey, u64> {
+/// Returns, for each environment, the oldest route version that a request in flight still uses.
+fn oldest_in_flight_versions(
+    routes: &[OldestRoutes],
+) -> std::collections::BTreeMap<EnvironmentKey, u64> {
     routes
         .iter()
         .filter_map(|routes| {

@@ -1,4 +1,5 @@
-//! The volumes in the session of a worker: which to delete and export, and what it has deleted.
+//! The part of a worker's session that manages volumes. The leader sends orders, which list the
+//! volumes to delete and to export over NFS, and commits the deletions that the worker confirms.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 use crate::{context::Context, errors::CommandError};
 
 /// The delay before a confirmation that found no quorum is proposed again.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The orders that were last sent to a worker.
 #[derive(Default)]
@@ -59,11 +60,11 @@ pub(super) async fn record_deletions(
             Ok(_) | Err(CommandError::Rejected(_)) => {}
             Err(error) => {
                 tracing::warn!(%error, %node, "cannot record the deletion of volumes");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 deleted.mark_changed();
             }
         }
     }
-    // The worker ended its stream. Leave it to the receiver of reports to end the session.
+    // The worker ended its stream. The task that receives its reports ends the session.
     std::future::pending().await
 }

@@ -1,5 +1,9 @@
 //! The session of a worker. The leader commits the worker's reports and sends it orders: messages
 //! that list the frontends, jobs and builds that it must run.
+//!
+//! An order's `fence` (Raft term and log index) lets the worker reject orders from a former leader.
+//! A worker's `Facts` are its version, hardware and capabilities, and an `Incarnation` identifies
+//! one run of its process.
 
 use std::sync::Arc;
 
@@ -20,7 +24,7 @@ use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    AcceptedSession, QUEUE,
+    AcceptedSession, QUEUE_CAPACITY,
     frontend_reports::record,
     open,
     volumes::{SentVolumes, record_deletions},
@@ -69,9 +73,10 @@ impl WorkerSessions for Sessions {
             return Err(reject_duplicate(&context, &state, node, &incarnation, duplicate).await);
         }
         tracing::info!(%node, known = hello.known.len(), "worker session opened");
-        let (orders, outgoing) = mpsc::channel(QUEUE);
+        let (orders, outgoing) = mpsc::channel(QUEUE_CAPACITY);
         tokio::spawn(async move {
             let (observations, incoming) = mpsc::unbounded_channel();
+            // `known` has the status of every frontend that the worker already has.
             let _ = observations.send(hello.known.clone());
             let (build_results, ended) = mpsc::unbounded_channel();
             let (heartbeat, heartbeats) = watch::channel(0);
@@ -90,7 +95,7 @@ impl WorkerSessions for Sessions {
                 () = record(&context, node, incoming) => None,
                 status = record_build_results(&context, node, ended) => status,
                 () = record_deletions(&context, node, deletions) => None,
-                () = confirm(&context, term, heartbeats, confirmations) => None,
+                () = confirm_heartbeats(&context, term, heartbeats, confirmations) => None,
                 () = send_orders(&context, node, confirmed, orders.clone()) => None,
             };
             tracing::info!(%node, "worker session ended");
@@ -103,7 +108,7 @@ impl WorkerSessions for Sessions {
     }
 }
 
-/// Rejects a second machine with the identity of `node`, and records it once in the history.
+/// Rejects a second machine with the identity of `node`, and records it once as an event.
 async fn reject_duplicate(
     context: &Context,
     state: &State,
@@ -170,8 +175,8 @@ async fn receive_reports(
             Some(worker_report::Report::BuildEnded(ended)) => {
                 queues.build_results.send(ended).ok()?;
             }
-            Some(worker_report::Report::Capabilities(now)) => {
-                record_facts(context, node, facts(hello, &now.capabilities)).await;
+            Some(worker_report::Report::Capabilities(update)) => {
+                record_facts(context, node, facts(hello, &update.capabilities)).await;
             }
             Some(worker_report::Report::Hello(_)) => {
                 return Some(Status::invalid_argument("unexpected second hello"));
@@ -266,7 +271,7 @@ async fn record_build_results(
 
 /// Verifies leadership after each heartbeat. A leader that was deposed without noticing must not
 /// extend the worker's singleton lease, its permission to run services that must not run twice.
-async fn confirm(
+async fn confirm_heartbeats(
     context: &Context,
     term: u64,
     mut heartbeats: watch::Receiver<u64>,
@@ -279,7 +284,7 @@ async fn confirm(
             Err(error) => tracing::debug!(%error, "cannot confirm a heartbeat"),
         }
     }
-    // The worker ended its stream. Leave it to `receive_reports` to end the session.
+    // The worker ended its stream. `receive_reports` ends the session.
     std::future::pending().await
 }
 
@@ -326,12 +331,12 @@ async fn send_orders(
         let order = sent.delta(&state, node);
         let builds = sent_builds.update(context, &state, node);
         let volumes = sent_volumes.update(&state, node);
-        let now = control_addresses(context, &state);
+        let current_addresses = control_addresses(context, &state);
         let is_unchanged = order.is_none() && builds.is_none() && volumes.is_none();
-        if is_unchanged && confirmation.is_none() && now == addresses {
+        if is_unchanged && confirmation.is_none() && current_addresses == addresses {
             continue;
         }
-        addresses = now;
+        addresses = current_addresses;
         let next = WorkerOrder {
             fence: Some(context.fence(&state)),
             control_addresses: addresses.clone(),

@@ -19,6 +19,7 @@ pub(super) struct Connection {
     client: IpAddr,
     /// The session id of all port forwards, so that each destination is recorded as only one event.
     forward_id: String,
+    /// Set after the first attempt at a quorum read on this connection.
     caught_up: OnceCell<()>,
 }
 
@@ -38,7 +39,7 @@ impl Connection {
             .map_err(|denial| denial.to_string())
     }
 
-    /// Completes with the reason when the session is no longer allowed.
+    /// Returns the reason as an error when the session is no longer allowed. Never returns `Ok`.
     async fn wait_until_denied(&self, login: &Login) -> Result<u32, String> {
         let mut state = self.context.state.clone();
         loop {
@@ -53,7 +54,7 @@ impl Backend for Connection {
         // Catch up first, because a follower may not have applied a key that was just added.
         // Without a leader the login still succeeds, so that `run` can report the problem.
         self.caught_up
-            .get_or_init(|| async { drop(self.context.read(false).await) })
+            .get_or_init(|| async { drop(self.context.quorum_read().await) })
             .await;
         self.context
             .state
@@ -77,7 +78,7 @@ impl Backend for Connection {
     async fn run(&self, login: &Login, program: Program, session: Session) -> Result<u32, String> {
         let state = self
             .context
-            .read(false)
+            .quorum_read()
             .await
             .map_err(|error| error.to_string())?;
         let key = state
@@ -90,6 +91,7 @@ impl Backend for Connection {
         drop(state);
         let user = format!("{}@{}", key.name, self.client);
         let is_forward = matches!(program, Program::Forward { .. });
+        // With `tool`, `argv` names a helper that is built into fleet, not a program of the app.
         let command = |argv, tool| SessionCommand {
             argv,
             tool,
@@ -121,7 +123,7 @@ impl Backend for Connection {
             user: user.into(),
             environment,
             target,
-            via: "ssh",
+            protocol: "ssh",
             id: if is_forward {
                 self.forward_id.clone()
             } else {

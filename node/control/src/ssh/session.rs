@@ -17,7 +17,7 @@ use tokio_util::io::ReaderStream;
 
 use crate::{context::Context, errors::describe, exec};
 
-/// Returns the exit status. Dropping the future hangs up the command.
+/// Returns the exit status. Dropping the future ends the command, like a terminal hangup.
 pub(super) async fn run(
     context: Arc<Context>,
     request: exec::Request,

@@ -36,7 +36,7 @@ fn a_batch_is_published_once_and_as_a_whole() {
     let state = receiver.borrow().clone();
     assert_eq!((state.index, state.now), (7, Time(7_000)));
     assert_eq!(state.apps.len(), 2);
-    let last = codec::decode_answer(&results[1]).unwrap().unwrap();
+    let last = codec::decode_result(&results[1]).unwrap().unwrap();
     assert_eq!((last.index, last.detail), (7, Detail::Done));
 }
 
@@ -82,7 +82,7 @@ fn an_invalid_value_is_rejected_and_changes_nothing_but_the_index() {
     let mut payload = codec::encode_command(None, "ada", &command).to_vec();
     *payload.last_mut().unwrap() = b'!';
     let results = machine.apply(&[committed(6, &payload)]).unwrap();
-    let rejection = codec::decode_answer(&results[0]).unwrap().unwrap_err();
+    let rejection = codec::decode_result(&results[0]).unwrap().unwrap_err();
     assert_eq!(rejection.code, Code::InvalidValue);
     let mut expected = before;
     expected.index = 6;

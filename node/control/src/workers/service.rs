@@ -1,4 +1,5 @@
-//! `fleet.internal.Tunnels`: accepts the tunnels of workers.
+//! `fleet.internal.Tunnels`: accepts the tunnels of workers. A worker has no listening port, so it
+//! opens a stream through which this node makes gRPC calls to the worker.
 
 use std::{io, sync::Arc};
 

@@ -33,7 +33,7 @@ pub(crate) async fn export(
     Ok(chunks.into_inner().map_ok(|chunk| chunk.data))
 }
 
-/// Creates a volume with all files of `archive`, or not at all.
+/// Creates a volume from `archive` atomically: after an error, no partial volume exists.
 ///
 /// # Errors
 /// `ALREADY_EXISTS` if the node has the volume, for example from an attempt whose reply was lost.
@@ -66,7 +66,7 @@ pub(crate) async fn import(
         let _ = sender.send(request(Bytes::new(), true)).await;
         Ok(())
     };
-    // Unboxed, the compiler cannot prove that the callers are `Send`.
+    // Without `boxed`, the compiler cannot prove that the callers are `Send`.
     let call = worker.import(ReceiverStream::new(requests)).boxed();
     tokio::try_join!(send, call).map(drop)
 }

@@ -25,10 +25,10 @@ impl FromStr for AccessLogMode {
         match text {
             "off" => Ok(Self::Off),
             "all" => Ok(Self::All),
-            share => {
-                let n = share.strip_prefix("1/").and_then(|n| n.parse().ok());
-                let wrong = || AccessLogModeError(text.to_owned());
-                n.map(Self::OneIn).ok_or_else(wrong)
+            ratio => {
+                let n = ratio.strip_prefix("1/").and_then(|n| n.parse().ok());
+                let invalid = || AccessLogModeError(text.to_owned());
+                n.map(Self::OneIn).ok_or_else(invalid)
             }
         }
     }

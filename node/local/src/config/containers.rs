@@ -4,12 +4,12 @@ use std::{net::IpAddr, path::PathBuf};
 
 use super::{Flags, Network, Range, file::File};
 
-/// Ids in the user namespace of one container.
+/// The number of user and group ids in the user namespace of one container.
 const IDS_PER_CONTAINER: u32 = 1 << 16;
 
 /// The default range. It has ids for 4,096 containers, and is inside the range that systemd leaves
 /// to container managers.
-const IDS: Range = Range::new(0x4000_0000, 0x4fff_ffff);
+const DEFAULT_IDS: Range = Range::new(0x4000_0000, 0x4fff_ffff);
 
 /// The standard directories of the Container Device Interface.
 const CDI_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
@@ -72,7 +72,7 @@ impl Containers {
 
     /// The host ids that users and groups of containers are mapped to.
     pub fn ids(&self) -> Range {
-        self.configured_ids.unwrap_or(IDS)
+        self.configured_ids.unwrap_or(DEFAULT_IDS)
     }
 }
 

@@ -49,12 +49,12 @@ impl FromStr for Endpoint {
     type Err = EndpointError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let form = || EndpointError::Malformed(text.to_owned());
-        let (host, port) = text.rsplit_once(':').ok_or_else(form)?;
+        let malformed = || EndpointError::Malformed(text.to_owned());
+        let (host, port) = text.rsplit_once(':').ok_or_else(malformed)?;
         let bracketed = host.starts_with('[') && host.ends_with(']');
         let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
         if host.is_empty() || !(bracketed || host.chars().all(plain)) {
-            return Err(form());
+            return Err(malformed());
         }
         let port = port.parse().ok().filter(|port| *port != 0);
         let port = port.ok_or_else(|| EndpointError::Port(text.to_owned()))?;

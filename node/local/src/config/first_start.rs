@@ -1,8 +1,8 @@
 //! The marker that allows the control process to start with an empty disk.
 //!
-//! Init and join write it before the identity, and control removes it once its storage exists. An
-//! empty disk without the marker has therefore lost its data. Such a node must join again with a
-//! new id, because it may have voted.
+//! Init and join write it before the identity, and the control process (the node's Raft member)
+//! removes it once its storage exists. An empty disk without the marker has therefore lost its
+//! data. Such a node must join again with a new id, because it may have voted.
 
 use std::io;
 

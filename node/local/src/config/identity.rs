@@ -75,7 +75,7 @@ impl Identity {
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return refuse_foreign(paths).map(|()| None);
+                return refuse_state_without_identity(paths).map(|()| None);
             }
             Err(source) => return Err(IdentityError::Read { path, source }),
         };
@@ -118,7 +118,7 @@ impl Identity {
     }
 }
 
-fn refuse_foreign(paths: &Paths) -> Result<(), IdentityError> {
+fn refuse_state_without_identity(paths: &Paths) -> Result<(), IdentityError> {
     let directories = [paths.raft(), paths.raft_snapshots(), paths.worker()];
     for directory in directories {
         let occupied =

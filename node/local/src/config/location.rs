@@ -1,9 +1,9 @@
 //! Detects that a data directory was copied or moved.
 //!
-//! Two processes with one identity would vote twice and answer each other's calls, so a copy must
-//! not start. The directory records the machine id and its own inode. After `cp`, `rsync`,
-//! unpacking an archive or moving the disk to another machine, one of the two differs. A clone of a
-//! whole machine differs in neither, and the other nodes detect it instead.
+//! Two processes with one identity would vote twice in Raft and receive each other's calls, so a
+//! copy must not start. The directory records the machine id and its own inode. After `cp`,
+//! `rsync`, unpacking an archive or moving the disk to another machine, one of the two differs. A
+//! clone of a whole machine differs in neither, and the other nodes detect it instead.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -65,7 +65,7 @@ impl DataDirLocation {
         let Some(recorded) = Self::recorded(&paths.location())? else {
             return Self::record(paths);
         };
-        match recorded.differs(&Self::here(paths.root())?) {
+        match recorded.differs(&Self::current(paths.root())?) {
             None => Ok(()),
             Some(from) => Err(LocationError::Elsewhere {
                 root: paths.root().to_owned(),
@@ -79,7 +79,7 @@ impl DataDirLocation {
 
     /// Records the current location. Call it before the directory gets an identity.
     pub fn record(paths: &Paths) -> Result<(), LocationError> {
-        Self::here(paths.root())?.write(&paths.location())
+        Self::current(paths.root())?.write(&paths.location())
     }
 
     /// Records the current location after an operator has confirmed the move. Returns the identity
@@ -91,7 +91,7 @@ impl DataDirLocation {
         Ok(identity)
     }
 
-    fn here(root: &Path) -> Result<Self, LocationError> {
+    fn current(root: &Path) -> Result<Self, LocationError> {
         let metadata = std::fs::metadata(root).map_err(failed(root))?;
         let machine = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
         Ok(Self {

@@ -57,12 +57,12 @@ impl Paths {
         self.trust().join("founding.toml")
     }
 
-    /// The key of a join request that has no response yet.
+    /// The private key of a join request that has no response yet.
     pub fn joining_key(&self) -> PathBuf {
         self.trust().join("joining-key")
     }
 
-    /// The key of a renewal whose certificate is not stored yet.
+    /// The private key of a certificate renewal whose certificate is not stored yet.
     pub fn renewal_key(&self) -> PathBuf {
         self.trust().join("renewal-key")
     }
@@ -87,20 +87,20 @@ impl Paths {
 
     /// The Raft log of the first log epoch. Each restore or recovery starts a new epoch.
     pub fn raft(&self) -> PathBuf {
-        self.raft_of(0)
+        self.raft_of_epoch(0)
     }
 
     pub fn raft_snapshots(&self) -> PathBuf {
-        self.raft_snapshots_of(0)
+        self.raft_snapshots_of_epoch(0)
     }
 
     /// The Raft log of one epoch. Each has its own directory, so a recovery never modifies the old
     /// log.
-    pub fn raft_of(&self, epoch: u64) -> PathBuf {
+    pub fn raft_of_epoch(&self, epoch: u64) -> PathBuf {
         self.of_epoch("raft", epoch)
     }
 
-    pub fn raft_snapshots_of(&self, epoch: u64) -> PathBuf {
+    pub fn raft_snapshots_of_epoch(&self, epoch: u64) -> PathBuf {
         self.of_epoch("snapshots", epoch)
     }
 

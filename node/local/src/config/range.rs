@@ -43,7 +43,7 @@ impl Range {
         let len = self.count();
         (0..len).map(move |step| {
             let offset = (key % len + step) % len;
-            // Below `len`, which is at most 2^32.
+            // The offset is below `len`, which is at most 2^32.
             self.first + u32::try_from(offset).unwrap_or_default()
         })
     }
@@ -53,10 +53,10 @@ impl FromStr for Range {
     type Err = RangeError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let form = || RangeError::Malformed(text.to_owned());
-        let (first, last) = text.split_once('-').ok_or_else(form)?;
-        let first: u32 = first.trim().parse().map_err(|_| form())?;
-        let last: u32 = last.trim().parse().map_err(|_| form())?;
+        let malformed = || RangeError::Malformed(text.to_owned());
+        let (first, last) = text.split_once('-').ok_or_else(malformed)?;
+        let first: u32 = first.trim().parse().map_err(|_| malformed())?;
+        let last: u32 = last.trim().parse().map_err(|_| malformed())?;
         if first > last {
             return Err(RangeError::Empty(text.to_owned()));
         }

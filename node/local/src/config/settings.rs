@@ -107,8 +107,8 @@ impl Settings {
             api_listen: Some(self.api_listen.to_string()),
             advertise: Some(self.advertise.to_string()),
             http_listen: Some(self.http_listen.to_string()),
-            proxy_protocol_from: Some(texts(&self.proxy_protocol_from)),
-            trusted_proxies: Some(texts(&self.trusted_proxies)),
+            proxy_protocol_from: Some(network_strings(&self.proxy_protocol_from)),
+            trusted_proxies: Some(network_strings(&self.trusted_proxies)),
             connections_per_address: self.connections_per_address.map(NonZeroU32::get),
             handshakes_per_address: self.handshakes_per_address.map(NonZeroU32::get),
             client_idle_timeout: self.ingress_timeouts.client_idle,
@@ -119,7 +119,8 @@ impl Settings {
                     .map_or_else(|| OFF.to_owned(), |address| address.to_string()),
             ),
             https_port: self.https_port,
-            // During an upgrade, processes of version 0.1.0 read this file and refuse unknown names.
+            // Omit the default value. During an upgrade, processes of version 0.1.0 read this file,
+            // and they refuse keys that they do not know.
             ssh_listen: match self.ssh_listen {
                 Some(address) if address == default_ssh(self.http_listen) => None,
                 Some(address) => Some(address.to_string()),
@@ -312,7 +313,7 @@ fn limit(flag: Option<u32>, file: Option<u32>) -> Option<NonZeroU32> {
     flag.or(file).and_then(NonZeroU32::new)
 }
 
-fn texts(networks: &[Network]) -> Vec<String> {
+fn network_strings(networks: &[Network]) -> Vec<String> {
     networks.iter().map(ToString::to_string).collect()
 }
 
@@ -321,11 +322,11 @@ fn networks(
     flag: Option<&str>,
     file: Option<Vec<String>>,
 ) -> Result<Vec<Network>, SettingsError> {
-    let texts = match flag {
+    let network_strings = match flag {
         Some(flag) => flag.split(',').map(|text| text.trim().to_owned()).collect(),
         None => file.unwrap_or_default(),
     };
-    let non_empty = texts.iter().filter(|text| !text.is_empty());
+    let non_empty = network_strings.iter().filter(|text| !text.is_empty());
     non_empty
         .map(|text| text.parse::<Network>())
         .collect::<Result<_, _>>()

@@ -6,8 +6,9 @@
 //! | 2 | `string message` | `string hint` | the message, which `grpc_status` compares with `grpc-message` |
 //! | 3 | `repeated Any details` | `repeated string candidates` | the details, as valid UTF-8 |
 //!
-//! A proto3 parser rejects a string that is not UTF-8, and the usual encoding of a length above 127 is not.
-//! No protobuf library lets its caller choose the encoding of a length, so this module writes the bytes.
+//! A proto3 parser rejects a string that is not UTF-8, and the usual varint encoding of a length
+//! above 127 is not valid UTF-8. No protobuf library lets its caller choose the encoding of a
+//! length, so this module writes the bytes.
 
 use std::ops::RangeInclusive;
 
@@ -48,10 +49,15 @@ pub(super) fn status(code: Code, message: &str, detail: &ErrorDetail, combined: 
         encoding::int64::encode(1, &RETRY_SECONDS, &mut delay.bytes);
         details.push(("google.rpc.RetryInfo", new().message(1, delay)));
     }
-    let own = new().string(1, &detail.reason).string(2, &detail.hint);
+    let fleet_detail = new().string(1, &detail.reason).string(2, &detail.hint);
     let candidates = detail.candidates.iter();
-    let own = candidates.fold(own, |own, candidate| own.string(3, candidate));
-    details.push(("fleet.v1.ErrorDetail", own.string(4, &detail.field)));
+    let fleet_detail = candidates.fold(fleet_detail, |fleet_detail, candidate| {
+        fleet_detail.string(3, candidate)
+    });
+    details.push((
+        "fleet.v1.ErrorDetail",
+        fleet_detail.string(4, &detail.field),
+    ));
 
     let mut status = Vec::new();
     if combined {

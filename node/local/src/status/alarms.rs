@@ -25,7 +25,7 @@ struct Alarm {
 }
 
 impl Alarms {
-    /// Raises an alarm until it is cleared. One that is active keeps its age.
+    /// Raises an alarm until it is cleared. An alarm that is already active keeps its start time.
     pub fn raise(&self, kind: ProblemKind, detail: impl Into<String>) {
         self.raise_for(kind, detail, Duration::MAX);
     }

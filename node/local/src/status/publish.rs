@@ -1,4 +1,5 @@
-//! Keeps a stream of reports open to every control node, so that each can answer without a leader.
+//! Keeps a stream of reports open to every control node, so that each of them can report the
+//! cluster's status without a leader.
 
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ use crate::{
     trust::Trust,
 };
 
-/// Sends what `next` returns, a report and its recipients, at every interval until dropped.
-/// `restart` is notified when a control node asks for an upgrade.
+/// At every interval, calls `next` for a report and its recipients, and sends the report. Runs
+/// until dropped. `restart` is notified when a control node asks for an upgrade.
 pub async fn publish(
     trust: &Trust,
     source: Source,

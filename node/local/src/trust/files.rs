@@ -46,7 +46,7 @@ pub struct CertificateWithKey {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct CertifiedFile {
+struct CertificateFile {
     begins_unix_ms: u64,
     expires_unix_ms: u64,
     certificate: String,
@@ -60,7 +60,7 @@ impl CertificateWithKey {
             path: path.clone(),
             what: "a certificate with its key",
         };
-        let file: CertifiedFile = toml::from_str(&read(&path)?).map_err(|_| format_error())?;
+        let file: CertificateFile = toml::from_str(&read(&path)?).map_err(|_| format_error())?;
         let certificates = certificates_from_pem(&file.certificate).map_err(|_| format_error())?;
         Ok(Self {
             certificate: certificates.into_iter().next().ok_or_else(format_error)?,
@@ -71,7 +71,7 @@ impl CertificateWithKey {
     }
 
     pub fn write(&self, paths: &Paths) -> Result<(), FilesError> {
-        let file = CertifiedFile {
+        let file = CertificateFile {
             begins_unix_ms: unix_ms(self.begins),
             expires_unix_ms: unix_ms(self.expires),
             certificate: certificates_to_pem([&self.certificate]),
@@ -173,7 +173,7 @@ pub fn read_operator_token(paths: &Paths) -> Option<String> {
 }
 
 /// Returns the key of an earlier join attempt, or creates one. That attempt may have succeeded
-/// without a response, and the cluster repeats the certificate only for the same key.
+/// without a response, and the cluster answers a repeated request only if it has the same key.
 pub fn read_or_create_joining_key(paths: &Paths) -> Result<NodeKey, FilesError> {
     read_or_create_key(paths.joining_key(), paths)
 }
@@ -196,18 +196,16 @@ pub(super) fn read_or_create_key(path: PathBuf, paths: &Paths) -> Result<NodeKey
     }
 }
 
-/// Changes whenever one of the files is replaced.
-pub(super) type Stamp = [Option<(u64, i64, i64)>; 2];
+/// The inode and the modification time (seconds, nanoseconds) of the certificate file and of the
+/// authorities file. The value changes whenever one of these files is replaced.
+pub(super) type FileVersions = [Option<(u64, i64, i64)>; 2];
 
-pub(super) fn stamp(paths: &Paths) -> Stamp {
-    let file_stamp = |path: PathBuf| {
+pub(super) fn file_versions(paths: &Paths) -> FileVersions {
+    let version = |path: PathBuf| {
         let file = std::fs::metadata(path).ok()?;
         Some((file.ino(), file.mtime(), file.mtime_nsec()))
     };
-    [
-        file_stamp(paths.certificate()),
-        file_stamp(paths.authorities()),
-    ]
+    [version(paths.certificate()), version(paths.authorities())]
 }
 
 fn write_toml(path: &Path, file: &impl Serialize, paths: &Paths) -> Result<(), FilesError> {

@@ -75,6 +75,7 @@ pub(super) async fn renew_expired(node: &Node, control: &Endpoint) -> Result<(),
         .await?;
     let mut client = MembershipClient::new(channel);
     match renew_with_key(node, &mut client, expired.clone(), current.key).await {
+        // The cluster may have committed the key of a renewal whose response was lost.
         Err(error) if error.code() == Code::PermissionDenied && paths.renewal_key().exists() => {
             let key = read_or_create_key(paths.renewal_key(), &paths)?;
             renew_with_key(node, &mut client, expired, key).await
@@ -130,13 +131,14 @@ fn install(
     certificate: Option<wire::NodeCertificate>,
     key: NodeKey,
 ) -> Result<(), RenewError> {
-    let certified = CertificateWithKey::from_wire(certificate.ok_or(RenewError::Unusable)?, key);
+    let certificate_with_key =
+        CertificateWithKey::from_wire(certificate.ok_or(RenewError::Unusable)?, key);
     let credentials = node.trust.credentials();
-    if !credentials.accepts(&certified.certificate, SystemTime::now()) {
+    if !credentials.accepts(&certificate_with_key.certificate, SystemTime::now()) {
         return Err(RenewError::Unusable);
     }
     let paths = node.paths();
-    certified.write(&paths)?;
+    certificate_with_key.write(&paths)?;
     // If the file stays, the next renewal uses the same key again.
     let _ = std::fs::remove_file(paths.renewal_key());
     node.trust.reload(&paths)?;

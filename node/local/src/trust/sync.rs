@@ -14,17 +14,18 @@ use tonic::transport::Endpoint;
 use super::renewal::{RenewError, renew, renew_expired, update_authorities};
 use crate::config::{Node, Peers};
 
-/// The interval between calls. A rotation of the authority takes a few of them.
+/// The interval between calls. A rotation of the certificate authority takes a few intervals.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// The pause after a failure. Each further failure adds as much, up to [`INTERVAL`].
-const RETRY: Duration = Duration::from_millis(500);
+/// The pause after a failure. Each further failure lengthens the pause by this amount, up to
+/// [`INTERVAL`].
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The minimum time between scheduled renewals. If clocks differ by weeks, a new certificate is due
-/// immediately.
+/// The minimum time between scheduled renewals. If clocks differ by weeks, a new certificate would
+/// otherwise be renewed again at once.
 const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// A certificate is renewed at a random point in this part of its lifetime, so that nodes that
@@ -33,18 +34,20 @@ const RENEWAL_WINDOW: std::ops::Range<f64> = 0.5..0.8;
 
 struct ClusterSync<'a> {
     node: &'a Node,
-    refused: &'a watch::Sender<Option<String>>,
+    refusal_reason: &'a watch::Sender<Option<String>>,
     /// A value in [`RENEWAL_WINDOW`].
     renewal_point: f64,
     last_renewal: Option<Instant>,
+    /// The cluster has not stored this node's address yet.
     address_pending: bool,
 }
 
-/// Runs until dropped. `refused` receives the reason if an expired certificate cannot be renewed.
-pub async fn sync_with_cluster(node: &Node, refused: &watch::Sender<Option<String>>) {
+/// Runs until dropped. `refusal_reason` receives the reason if an expired certificate cannot be
+/// renewed.
+pub async fn sync_with_cluster(node: &Node, refusal_reason: &watch::Sender<Option<String>>) {
     let mut sync = ClusterSync {
         node,
-        refused,
+        refusal_reason,
         renewal_point: rand::random_range(RENEWAL_WINDOW),
         last_renewal: None,
         address_pending: true,
@@ -56,8 +59,8 @@ pub async fn sync_with_cluster(node: &Node, refused: &watch::Sender<Option<Strin
         let done = result.is_ok() && !sync.address_pending;
         match result {
             Ok(()) => last_logged_error.clear(),
-            // An unavailable control plane is reported elsewhere, and the certificate is valid for
-            // weeks yet.
+            // An unavailable control plane is reported elsewhere, and the certificate remains valid
+            // for weeks.
             Err(error) if error.code() == Code::Unavailable && !sync.is_renewal_due() => {}
             Err(error) => {
                 let error = format!("{:#}", anyhow::Error::from(error));
@@ -70,7 +73,7 @@ pub async fn sync_with_cluster(node: &Node, refused: &watch::Sender<Option<Strin
         retry = if done {
             Duration::ZERO
         } else {
-            INTERVAL.min(retry + RETRY)
+            INTERVAL.min(retry + RETRY_DELAY)
         };
         tokio::time::sleep(if done { INTERVAL } else { retry }).await;
     }
@@ -104,13 +107,13 @@ impl ClusterSync<'_> {
         // With TLS 1.3, a rejected certificate looks like any broken connection, and the local
         // clock may be wrong. So the control node decides whether the certificate has expired.
         let Err(refusal) = renew_expired(self.node, &control).await else {
-            self.refused.send_replace(None);
+            self.refusal_reason.send_replace(None);
             return self.report(&control).await;
         };
         match refusal.code() {
             Code::FailedPrecondition => Err(error),
             Code::PermissionDenied => {
-                self.refused.send_replace(Some(refusal.to_string()));
+                self.refusal_reason.send_replace(Some(refusal.to_string()));
                 Err(refusal)
             }
             _ => Err(refusal),
@@ -127,11 +130,12 @@ impl ClusterSync<'_> {
             address: String::new(),
         };
         // Stop reporting the address once the cluster has refused this process as a copy of another
-        // node, or it would keep overwriting the address of the original. An ingress-only node
-        // never learns that it is a copy, so it reports only until its address is stored.
+        // node, because the copy would otherwise keep overwriting the address of the original. An
+        // ingress-only node never learns that it is a copy, so it reports only until its address is
+        // stored.
         let roles = &node.settings.roles;
-        let repeats = roles.has(Role::Control) || roles.has(Role::Worker);
-        if (self.address_pending || repeats) && self.refused.borrow().is_none() {
+        let reports_repeatedly = roles.has(Role::Control) || roles.has(Role::Worker);
+        if (self.address_pending || reports_repeatedly) && self.refusal_reason.borrow().is_none() {
             request.address = node.settings.advertise.to_string();
         }
         let mut client =

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use arc_swap::ArcSwap;
 use fleet_trust::{Authority, NodeKey};
 
-use super::{CertificateWithKey, Loaded, Trust, write_authorities};
+use super::{CertificateWithKey, LoadedCredentials, Trust, write_authorities};
 use crate::config::Paths;
 
 /// An in-memory authority.
@@ -26,17 +26,19 @@ impl TestAuthority {
     /// Writes the files of the node `id`.
     pub fn write_node_files(&self, paths: &Paths, id: u64, roles: &[&str]) {
         write_authorities(paths, &[self.0.certificate().clone()]).unwrap();
-        self.certify(id, roles).write(paths).unwrap();
+        self.issue_certificate(id, roles).write(paths).unwrap();
     }
 
     /// Returns the TLS identity of the node `id`.
     pub fn node(&self, id: u64, roles: &[&str]) -> Trust {
         let authorities = vec![self.0.certificate().clone()];
-        let loaded = Loaded::new(self.certify(id, roles), authorities, [None; 2]).unwrap();
+        let loaded =
+            LoadedCredentials::new(self.issue_certificate(id, roles), authorities, [None; 2])
+                .unwrap();
         Trust(Arc::new(ArcSwap::from_pointee(loaded)))
     }
 
-    fn certify(&self, id: u64, roles: &[&str]) -> CertificateWithKey {
+    fn issue_certificate(&self, id: u64, roles: &[&str]) -> CertificateWithKey {
         let key = NodeKey::generate().unwrap();
         let roles = roles.iter().copied();
         let signed = self.0.sign(id, roles, &key.public(), SystemTime::now());

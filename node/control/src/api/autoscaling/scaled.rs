@@ -20,12 +20,12 @@ impl View<'_> {
         &self,
         key: &LoadedKey,
         loaded: &Loaded,
-        only: &str,
+        service_filter: &str,
     ) -> Vec<v1::ScaledService> {
         let services = loaded.manifest.services.iter();
         services
             .filter(|(_, service)| !service.agent)
-            .filter(|(name, _)| only.is_empty() || name.as_str() == only)
+            .filter(|(name, _)| service_filter.is_empty() || name.as_str() == service_filter)
             .filter_map(|(name, _)| self.service(key, loaded, name))
             .collect()
     }
@@ -41,6 +41,7 @@ impl View<'_> {
         let settings = service_settings(explanation.policy, &self.environment.settings.autoscaling);
         Some(v1::ScaledService {
             name: name.to_string(),
+            // The count is fixed, so the service is not autoscaled.
             pinned: explanation.bounds.min >= explanation.bounds.max,
             settings: Some(settings),
             from_manifest: targets.is_some_and(|targets| targets.any()),
@@ -64,11 +65,12 @@ fn signals(explanation: &Explanation, now: Time) -> Vec<v1::AutoscalingSignal> {
     let mut rows: Vec<_> = readings()
         .map(|reading| with_target(explanation, reading, now))
         .collect();
+    // `slow` is a signal's value over the longer of two averaging windows.
     let others = explanation.measures.iter();
     let others = others.filter(|measure| !is_used(measure.signal));
     rows.extend(others.map(|measure| {
-        let value = thousandths(measure.slow);
-        Source::for_signal(explanation, measure.signal).row(
+        let value = from_thousandths(measure.slow);
+        SignalSource::for_signal(explanation, measure.signal).row(
             name(measure.signal),
             value,
             Target::SLOW_WINDOW,
@@ -77,23 +79,24 @@ fn signals(explanation: &Explanation, now: Time) -> Vec<v1::AutoscalingSignal> {
     }));
     rows.extend(explanation.p95_usec.map(|p95| {
         let value = p95 as f64 / 1000.0;
-        Source::ingresses(explanation).row(("latency", "ms"), value, Target::SLOW_WINDOW, now)
+        SignalSource::ingresses(explanation).row(("latency", "ms"), value, Target::SLOW_WINDOW, now)
     }));
     rows
 }
 
-/// Returns a signal with its target. The policy `target` uses sums over all frontends, but the API
-/// shows the value per frontend.
+/// Returns a signal with its target. The autoscaling policy named `target` uses sums over all
+/// frontends, but the API shows the value per frontend.
 fn with_target(explanation: &Explanation, reading: &Reading, now: Time) -> v1::AutoscalingSignal {
+    // `aim` describes how the policy compares the value with the target.
     let (divisor, aim) = match explanation.policy.kind() {
         PolicyKind::Target => (f64::from(explanation.ready.max(1)), SignalAim::Near),
         PolicyKind::Step if reading.window == Step::UP_WINDOW => (1.0, SignalAim::Above),
         PolicyKind::Step => (1.0, SignalAim::Below),
     };
-    let value = thousandths(reading.value) / divisor;
-    let source = Source::for_signal(explanation, reading.signal);
+    let value = from_thousandths(reading.value) / divisor;
+    let source = SignalSource::for_signal(explanation, reading.signal);
     v1::AutoscalingSignal {
-        target: Some(thousandths(reading.limit)),
+        target: Some(from_thousandths(reading.limit)),
         aim: aim.into(),
         ..source.row(name(reading.signal), value, reading.window, now)
     }
@@ -101,12 +104,12 @@ fn with_target(explanation: &Explanation, reading: &Reading, now: Time) -> v1::A
 
 /// The frontends or ingresses that report a signal.
 #[derive(Clone, Copy)]
-struct Source {
+struct SignalSource {
     reporters: Coverage,
     last: Option<Time>,
 }
 
-impl Source {
+impl SignalSource {
     /// Agents measure resource usage, and ingresses measure traffic.
     fn for_signal(explanation: &Explanation, signal: Signal) -> Self {
         match signal {
@@ -181,9 +184,9 @@ fn decision(decision: &Decision) -> v1::AutoscalingDecision {
 /// has data.
 fn history(explanation: &Explanation) -> Vec<v1::AutoscalingPoint> {
     let readings = explanation.decision.iter().flat_map(|d| &d.readings);
-    let first = readings.map(|reading| reading.signal).next();
+    let dominant_signal = readings.map(|reading| reading.signal).next();
     let has_requests = explanation.history.iter().any(|point| point.requests > 0);
-    let (unit, load): (&str, fn(&Point) -> u64) = match first {
+    let (unit, load): (&str, fn(&Point) -> u64) = match dominant_signal {
         Some(Signal::Requests) => ("requests/s", |point| point.requests),
         Some(Signal::InFlight) => ("requests in flight", |point| point.in_flight),
         Some(Signal::External) => ("external metric", |point| point.external),
@@ -194,7 +197,8 @@ fn history(explanation: &Explanation) -> Vec<v1::AutoscalingPoint> {
         let no_data = point.frontends == 0 && point.requests == 0 && point.in_flight == 0;
         v1::AutoscalingPoint {
             at: Some(instant(point.at)),
-            load: (!no_data).then(|| thousandths(load(point))),
+            load: (!no_data).then(|| from_thousandths(load(point))),
+            // `frontends` is a mean in thousandths, which is rounded here.
             count: u32::try_from((point.frontends + 500) / 1000).unwrap_or(u32::MAX),
             unit: unit.to_owned(),
         }
@@ -202,6 +206,6 @@ fn history(explanation: &Explanation) -> Vec<v1::AutoscalingPoint> {
     explanation.history.iter().map(point).collect()
 }
 
-fn thousandths(number: u64) -> f64 {
+fn from_thousandths(number: u64) -> f64 {
     number as f64 / 1000.0
 }

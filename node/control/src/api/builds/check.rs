@@ -42,9 +42,10 @@ pub(super) fn check(
     // misleading errors.
     let mut manifest = report.manifest.clone();
     manifest.services.retain(|name, service| {
-        let lost = |key| report.is_key_dropped(name, key);
+        let is_dropped = |key| report.is_key_dropped(name, key);
         options.source.is_some()
-            || !(has_variable_paths(service) || ["command", "image", "build"].into_iter().any(lost))
+            || !(has_variable_paths(service)
+                || ["command", "image", "build"].into_iter().any(is_dropped))
     });
     if !manifest.services.is_empty() {
         let input = BuildInput {
@@ -79,7 +80,7 @@ pub(super) fn manifest_problems(path: &str, report: &Report) -> Vec<Rejection> {
     problems
 }
 
-/// Returns the problems that would prevent loading a release of this manifest.
+/// Returns the problems that would prevent starting a release of this manifest.
 fn promotion_problems(
     state: &State,
     key: &EnvironmentKey,

@@ -72,8 +72,8 @@ pub(super) fn accept(state: &State, input: &BuildInput<'_>) -> Result<Selection,
     Ok(selection)
 }
 
-/// Selects the images, and adds malformed image references to the problems. The model does not know
-/// their grammar.
+/// Selects the images, and adds malformed image references to the problems. `select` cannot check
+/// the references, because `fleet_model` does not know their syntax.
 pub(super) fn select_valid(state: &State, input: &BuildInput<'_>) -> Selection {
     let mut selection = select(state, input);
     for image in &selection.images {
@@ -103,6 +103,7 @@ pub(super) fn to_api(build: &Build) -> Vec<v1::BuildImage> {
         let layers = image.layers.iter().filter_map(|layer| build.layer(layer));
         v1::BuildImage {
             services: pending.services,
+            // `pinned` is the image reference with the digest that it resolved to.
             source: image.pinned.clone().unwrap_or(pending.source),
             id: image.id.to_string(),
             architecture: image.architecture.clone(),

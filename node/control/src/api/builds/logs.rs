@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The number of messages buffered for a slow client.
-const QUEUE: usize = 16;
+const QUEUE_CAPACITY: usize = 16;
 
 pub(super) type Lines = Pin<Box<dyn Stream<Item = Result<v1::BuildLogsResponse, Status>> + Send>>;
 
@@ -41,7 +41,7 @@ pub(super) async fn follow(
         let lines = BuildsClient::new(peer).logs(request).await?.into_inner();
         return Ok(Box::pin(lines));
     }
-    let (sender, receiver) = mpsc::channel(QUEUE);
+    let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     let reader = Reader::new(context.clone(), build.id.clone(), request.offset);
     tokio::spawn(read(context.clone(), build.id.clone(), reader, sender));
     Ok(Box::pin(ReceiverStream::new(receiver)))

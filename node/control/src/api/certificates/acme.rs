@@ -66,6 +66,7 @@ fn roots(pem: &[u8]) -> Result<Option<Vec<Arc<[u8]>>>, Status> {
 pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acme> {
     let managed = certificate.managed.as_deref()?;
     let account = state.acme_accounts.get(&managed.directory);
+    // The variants of `Progress` explain the API's names, which must stay for compatibility.
     let (progress, next_order) = match state.acme_progress(certificate)? {
         Progress::NoDomains => (v1::AcmeState::Unasked, None),
         Progress::Due(at) => (v1::AcmeState::Due, Some(instant(at.max(state.now)))),
@@ -77,7 +78,7 @@ pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acm
         Method::Http => v1::AcmeMethod::Http,
         Method::TlsAlpn => v1::AcmeMethod::TlsAlpn,
     };
-    let wanted = state.wanted_names(
+    let domains_to_order = state.wanted_names(
         certificate,
         state.environments_with_certificate(&certificate.name),
     );
@@ -85,7 +86,7 @@ pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acm
         directory: managed.directory.to_string(),
         email: account.map(|a| a.email.clone()).unwrap_or_default(),
         method: method.into(),
-        domains: wanted.into_iter().collect(),
+        domains: domains_to_order.into_iter().collect(),
         domains_of_environments: managed.domains.is_empty(),
         state: progress.into(),
         next_order,

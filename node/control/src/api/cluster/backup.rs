@@ -28,10 +28,10 @@ use crate::{
 };
 
 /// The number of bytes in one message.
-const CHUNK: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 
 /// The number of messages buffered for a slow client.
-const QUEUE: usize = 8;
+const QUEUE_CAPACITY: usize = 8;
 
 pub(super) type Parts = ReceiverStream<Result<v1::BackupResponse, Status>>;
 
@@ -39,7 +39,7 @@ pub(super) type Parts = ReceiverStream<Result<v1::BackupResponse, Status>>;
 pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result<Parts, Status> {
     // Pause garbage collection, because builds can be deleted while their artefacts are being sent.
     let pause = with_artefacts.then(|| context.blobs.pause_collection());
-    let state = context.read(false).await?;
+    let state = context.quorum_read().await?;
     let artefacts = match with_artefacts {
         true => Some(fetch_artefacts(context, &state).await?),
         false => None,
@@ -51,7 +51,7 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
         state,
         artefacts,
     };
-    let (parts, stream) = mpsc::channel(QUEUE);
+    let (parts, stream) = mpsc::channel(QUEUE_CAPACITY);
     let store = context.blobs.clone();
     tokio::task::spawn_blocking(move || {
         let _pause = pause;
@@ -68,7 +68,7 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
         if parts.blocking_send(Ok(part(Part::Head(head)))).is_err() {
             return;
         }
-        let last = match contents.write(&header, &store, Chunks::new(&parts)) {
+        let last = match contents.write(&header, &store, ChunkWriter::new(&parts)) {
             Ok(chunks) => Ok(part(Part::Tail(chunks.tail()))),
             Err(error) => Err(Status::aborted(format!("{:#}", anyhow::Error::from(error)))),
         };
@@ -77,7 +77,7 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
     Ok(ReceiverStream::new(stream))
 }
 
-/// Copies every object that a build or snapshot refers to onto this node, and returns the list.
+/// Copies every blob that a build or snapshot refers to onto this node, and returns the list.
 async fn fetch_artefacts(context: &Context, state: &State) -> Result<Vec<Object>, Status> {
     let usable = |build: &&Build| !matches!(build.status, BuildStatus::Failed { .. });
     let blobs = state.builds.values().filter(usable).flat_map(Build::blobs);
@@ -113,18 +113,18 @@ fn missing(object: &Object, error: &copies::CopyError) -> Status {
 }
 
 /// A writer that sends chunks to the client, and counts and hashes them.
-struct Chunks<'a> {
+struct ChunkWriter<'a> {
     parts: &'a mpsc::Sender<Result<v1::BackupResponse, Status>>,
     buffer: Vec<u8>,
     bytes: u64,
     hash: Sha256,
 }
 
-impl<'a> Chunks<'a> {
+impl<'a> ChunkWriter<'a> {
     fn new(parts: &'a mpsc::Sender<Result<v1::BackupResponse, Status>>) -> Self {
         Self {
             parts,
-            buffer: Vec::with_capacity(CHUNK),
+            buffer: Vec::with_capacity(CHUNK_BYTES),
             bytes: 0,
             hash: Sha256::new(),
         }
@@ -138,11 +138,11 @@ impl<'a> Chunks<'a> {
     }
 }
 
-impl Write for Chunks<'_> {
+impl Write for ChunkWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = bytes.len().min(CHUNK - self.buffer.len());
+        let taken = bytes.len().min(CHUNK_BYTES - self.buffer.len());
         self.buffer.extend_from_slice(&bytes[..taken]);
-        if self.buffer.len() == CHUNK {
+        if self.buffer.len() == CHUNK_BYTES {
             self.flush()?;
         }
         Ok(taken)
@@ -152,7 +152,7 @@ impl Write for Chunks<'_> {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        let chunk = std::mem::replace(&mut self.buffer, Vec::with_capacity(CHUNK));
+        let chunk = std::mem::replace(&mut self.buffer, Vec::with_capacity(CHUNK_BYTES));
         self.hash.update(&chunk);
         self.bytes += chunk.len() as u64;
         self.parts
@@ -179,14 +179,14 @@ pub(super) fn schedule(schedule: v1::BackupSchedule) -> Schedule {
 pub(super) fn list(state: &State) -> v1::ListBackupsResponse {
     let backups = &state.backups;
     let last = backups.last.as_ref();
-    let taken = |taken: &fleet_model::backup::BackupFile| v1::TakenBackup {
-        index: taken.index,
-        taken: Some(instant(taken.at)),
-        node_id: taken.node.0,
-        node: resolve::node_name(state, taken.node),
-        path: taken.path.clone(),
-        bytes: taken.bytes,
-        state_hash: taken.hash.clone(),
+    let to_api = |file: &fleet_model::backup::BackupFile| v1::TakenBackup {
+        index: file.index,
+        taken: Some(instant(file.at)),
+        node_id: file.node.0,
+        node: resolve::node_name(state, file.node),
+        path: file.path.clone(),
+        bytes: file.bytes,
+        state_hash: file.hash.clone(),
     };
     v1::ListBackupsResponse {
         schedule: backups
@@ -201,6 +201,6 @@ pub(super) fn list(state: &State) -> v1::ListBackupsResponse {
             .next_backup_at()
             .map(|at| instant(at.max(state.now))),
         failure: or_empty(last.and_then(|last| last.failure.as_ref())),
-        backups: backups.retained.iter().map(taken).collect(),
+        backups: backups.retained.iter().map(to_api).collect(),
     }
 }

@@ -1,4 +1,7 @@
 //! The steps that all mutations of an existing environment share.
+//!
+//! A mutation responds with a receipt, which has the log index of its command and the condition
+//! (`WaitGoal`) that the client can wait for.
 
 use fleet_model::{Command, ids::EnvironmentKey};
 use fleet_proto::v1::{self, WaitGoal};
@@ -13,6 +16,7 @@ pub(super) type EnvironmentReply = Reply<v1::EnvironmentResponse>;
 
 /// A request message with the fields `request_id`, `app` and `environment`.
 pub(super) trait EnvironmentRequest: prost::Message {
+    /// Returns the request id, the app and the environment.
     fn common_fields(&self) -> (&str, &str, &str);
 }
 
@@ -63,7 +67,7 @@ impl Api {
         let (request_id, app, environment) = request.common_fields();
         let mut state = self.0.local_state();
         if !state.apps.keys().any(|name| name.as_str() == app) {
-            state = self.0.read(false).await?;
+            state = self.0.quorum_read().await?;
         }
         let key = resolve::environment(&state, app, environment)?;
         let change = Change {

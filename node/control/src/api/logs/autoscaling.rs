@@ -1,4 +1,5 @@
-//! The group `autoscaling-logs`: the scaling events of a release and of its environment.
+//! The log named `autoscaling-logs` (the API calls a named log a group). Its lines are the scaling
+//! events of a release and of its environment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ use crate::{
 pub(super) const GROUP: &str = "autoscaling-logs";
 
 /// The default number of lines in a page.
-const PAGE: usize = 500;
+const DEFAULT_PAGE_SIZE: usize = 500;
 
 pub(super) async fn view(
     context: &Context,
@@ -46,14 +47,18 @@ fn page_of(
 ) -> Result<v1::ViewLogResponse, Status> {
     let from = page::number(&request.page_token)?.unwrap_or(0);
     let (start, end) = (request.start, request.end);
-    let within = |event: &&Event| {
+    let in_time_range = |event: &&Event| {
         let at = event.at.0;
         start.is_none_or(|start| at >= start.unix_ms) && end.is_none_or(|end| at < end.unix_ms)
     };
-    let size = page::size(request.page_size, PAGE, fleet_model::event::KEPT);
+    let size = page::size(
+        request.page_size,
+        DEFAULT_PAGE_SIZE,
+        fleet_model::event::KEPT,
+    );
     let events = state.events.range(from..).map(|(_, event)| event);
-    let lines = events.filter(|event| belongs(event, key, release));
-    let page: Vec<&Event> = lines.filter(within).take(size).collect();
+    let lines = events.filter(|event| is_scaling_event_of(event, key, release));
+    let page: Vec<&Event> = lines.filter(in_time_range).take(size).collect();
     // If the page is not full, all events have been scanned.
     let next = match page.last() {
         Some(last) if page.len() == size => last.sequence + 1,
@@ -66,7 +71,7 @@ fn page_of(
 }
 
 /// Returns whether an event is about the scaling of this release or of its whole environment.
-fn belongs(event: &Event, key: &EnvironmentKey, release: &str) -> bool {
+fn is_scaling_event_of(event: &Event, key: &EnvironmentKey, release: &str) -> bool {
     event.kind == Kind::Scaling
         && event.environment.as_ref() == Some(key)
         && (event.subject == release || event.subject == key.name.as_str())
@@ -81,17 +86,17 @@ fn line(event: &Event) -> v1::LogLine {
     }
 }
 
-type Span = Option<(fleet_model::Time, fleet_model::Time)>;
+type TimeRange = Option<(fleet_model::Time, fleet_model::Time)>;
 
-/// Returns every release that is loaded or was ever scaled, with the times of its first and last
-/// line.
-pub(super) fn groups(state: &State) -> BTreeMap<(EnvironmentKey, String), Span> {
+/// Returns every release that is loaded (started in an environment) or was ever scaled, with the
+/// times of its first and last line.
+pub(super) fn groups(state: &State) -> BTreeMap<(EnvironmentKey, String), TimeRange> {
     let loaded = state.loaded.iter();
     let loaded = loaded.map(|(key, loaded)| (key.environment.clone(), loaded.name.clone()));
     // The subject of a scaling event can also be a service, so only known releases are kept.
     let releases = of_kind(state, Kind::Release);
     let releases: BTreeSet<_> = releases.map(|(key, name, _)| (key, name)).collect();
-    let mut groups: BTreeMap<_, Span> = loaded.map(|name| (name, None)).collect();
+    let mut groups: BTreeMap<_, TimeRange> = loaded.map(|name| (name, None)).collect();
     let scaled = of_kind(state, Kind::Scaling);
     for (key, subject, at) in scaled {
         let name = (key.clone(), subject.to_owned());
@@ -123,7 +128,8 @@ pub(super) fn release(
     key: &EnvironmentKey,
     request: &str,
 ) -> Result<String, Status> {
-    let has_line = |event: &Event| event.subject == request && belongs(event, key, request);
+    let has_line =
+        |event: &Event| event.subject == request && is_scaling_event_of(event, key, request);
     match resolve::loaded(state, key, request) {
         Ok(key_of_loaded) => {
             let loaded = state.loaded.get(&key_of_loaded);
@@ -214,7 +220,11 @@ mod tests {
         for size in [1, 7, 25, 50, 51, 0] {
             let pages = all(&state, page_request(size));
             assert_eq!(pages.concat(), every, "pages of {size}");
-            let size = if size == 0 { PAGE } else { size as usize };
+            let size = if size == 0 {
+                DEFAULT_PAGE_SIZE
+            } else {
+                size as usize
+            };
             assert_eq!(pages.len(), 50_usize.div_ceil(size), "pages of {size}");
         }
     }

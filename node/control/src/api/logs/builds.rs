@@ -55,13 +55,13 @@ pub(super) fn matching(
         return BTreeSet::new();
     }
     let ids = &filter.release_ids;
-    let unreleased = ids
+    let builds_named_by_id = ids
         .iter()
         .filter_map(|id| state.builds.get(&BuildId::parse(id)?));
     releases_with_builds(state, key)
         .filter(|(release, _)| ids.is_empty() || ids.contains(&release.id.to_string()))
         .map(|(_, build)| build)
-        .chain(unreleased)
+        .chain(builds_named_by_id)
         .filter(|build| build.log.is_some() && build.updated.0 >= filter.since_us / 1_000)
         .map(|build| build.id.clone())
         .collect()

@@ -51,15 +51,16 @@ fn select_environment<'a>(
     if !request.environment.is_empty() || services(state, named).contains(&*request.target) {
         return Ok(named);
     }
-    let own = split_process(&request.target).and_then(|(_, id)| {
+    let target_environment = split_process(&request.target).and_then(|(_, id)| {
         let key = fleet_model::session::Process::by_id(state, id)
             .ok()?
             .environment();
         state.environments.get(key).filter(|_| key.app == app)
     });
-    Ok(own.unwrap_or(named))
+    Ok(target_environment.unwrap_or(named))
 }
 
+/// Splits a name such as `web-12` into the service and the id of the frontend or job.
 fn split_process(name: &str) -> Option<(&str, FrontendId)> {
     let (service, id) = name.rsplit_once('-')?;
     Some((service, FrontendId(id.parse().ok()?)))

@@ -22,6 +22,7 @@ use crate::{
 /// The groups of one environment. A group appears once for each worker or build that has it.
 pub(super) struct Groups {
     pub(super) groups: Vec<StoredLogGroup>,
+    /// One message for each worker that did not respond.
     pub(super) missing: Vec<String>,
 }
 
@@ -111,7 +112,7 @@ fn combine(
 }
 
 /// The releases that `name` refers to. For a build without a release, such as a failed one, this is
-/// the id of the build, which matches no line of a worker.
+/// the id of the build. That id selects the build's log, and no line that a worker stores.
 pub(super) fn release_ids(
     state: &State,
     environment: &Environment,

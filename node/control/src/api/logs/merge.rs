@@ -64,17 +64,14 @@ pub(super) fn next<'a>(queues: impl Iterator<Item = &'a Queue> + Clone, follow: 
     if queues.clone().any(Queue::needs_page) {
         return Step::Fetch;
     }
+    // The minimum is a line that has waited too long, if there is one, and otherwise the oldest.
     let heads = queues.enumerate().filter_map(|(index, queue)| {
         let can_wait = queue.rounds_waited < MAX_ROUNDS_WAITED;
-        Some((
-            can_wait,
-            queue.page.front()?.time_us,
-            index,
-            follow && queue.at_end,
-        ))
+        let is_held = follow && queue.at_end;
+        Some((can_wait, queue.page.front()?.time_us, index, is_held))
     });
     match heads.min() {
-        Some((_, _, index, false)) => Step::Pop(index),
+        Some((_, _, index, is_held)) if !is_held => Step::Pop(index),
         _ => Step::EndOfRound,
     }
 }

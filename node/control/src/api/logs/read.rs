@@ -35,11 +35,12 @@ use crate::{
 const MAX_TAIL: u32 = 100_000;
 const MESSAGE_BYTES: usize = 256 << 10;
 
-/// The pause between rounds. It is longer than a worker takes to make a line readable.
+/// The pause between rounds. It is longer than the time that a worker needs to make a new line
+/// readable.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The longest time between two messages. A client stops reconnecting 30 s after the last message.
-const HEARTBEAT: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Limits concurrent readers, because each holds up to one page per worker in memory.
 static READERS: Semaphore = Semaphore::const_new(128);
@@ -89,6 +90,7 @@ struct Reader {
     follow: bool,
     /// The requested number of last lines. `None` once their start has been located.
     tail: Option<u32>,
+    /// The number of lines still to send, if it is limited.
     remaining: Option<u32>,
     sources: Vec<Source>,
     _permit: SemaphorePermit<'static>,
@@ -98,15 +100,15 @@ impl Reader {
     /// Updates the sources, because nodes and builds come and go while a client follows.
     fn start_round(&mut self, token: &LogResumeToken) -> Result<(), Status> {
         let state = self.context.local_state();
-        let wanted = self.filter.environment.get_or_insert_default();
-        let environment = resolve::existing_environment(&state, &wanted.app, &wanted.name)?;
+        let requested = self.filter.environment.get_or_insert_default();
+        let environment = resolve::existing_environment(&state, &requested.app, &requested.name)?;
         let key = &environment.key;
-        if environment.created.0 != wanted.created_unix_ms {
+        if environment.created.0 != requested.created_unix_ms {
             return Err(Status::not_found(format!(
                 "environment {key} was destroyed"
             )));
         }
-        *wanted = to_wire(environment);
+        *requested = to_wire(environment);
         let builds = builds::matching(&state, key, &self.filter);
         let mut origins: BTreeSet<_> = builds.into_iter().map(Origin::Build).collect();
         origins.extend(state.nodes_with(Role::Worker).map(|node| Origin::Node {
@@ -142,7 +144,7 @@ impl Reader {
                 }
                 Step::EndOfRound if !self.follow => break true,
                 Step::Pop(_) => break false,
-                _ if !lines.is_empty() || started.elapsed() >= HEARTBEAT => break false,
+                _ if !lines.is_empty() || started.elapsed() >= HEARTBEAT_INTERVAL => break false,
                 Step::Fetch => {
                     let empty = self.sources.iter_mut().filter(|s| s.queue.needs_page());
                     let fetches: Vec<_> = empty

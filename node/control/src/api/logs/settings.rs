@@ -1,4 +1,6 @@
 //! Shows and changes the log settings of an environment.
+//!
+//! A collector is an external syslog or OTLP server to which the workers forward logs.
 
 use fleet_logs::forward::Destination;
 use fleet_model::{Command, command::LogChange, logs::Collector, time::Millis};
@@ -68,7 +70,7 @@ pub(super) async fn set(
     request: v1::SetLogSettingsRequest,
 ) -> Result<v1::SetLogSettingsResponse, Status> {
     let id = request_id(&request.request_id)?;
-    let state = context.read(false).await?;
+    let state = context.quorum_read().await?;
     let key = &resolve::existing_environment(&state, &request.app, &request.environment)?.key;
     let command = Command::Logs(Box::new(LogChange {
         environment: key.clone(),

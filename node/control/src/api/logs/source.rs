@@ -23,10 +23,10 @@ use crate::{context::Context, logs::call};
 /// Longer than the time that a worker may spend searching for the last lines.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(25);
 
-const RETRY_NODE: Duration = Duration::from_secs(1);
+const NODE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The delay before the log of a build is read again after a failure. It is long because each
 /// attempt asks the other control nodes for the log, which delays all sources.
-const RETRY_BUILD: Duration = Duration::from_secs(60);
+const BUILD_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
@@ -82,7 +82,7 @@ impl Source {
         })
     }
 
-    /// A failed source skips rounds, so that the others do not wait for it each time.
+    /// A failed source skips rounds, so that the other sources do not wait for it in every round.
     pub(super) fn start_round(&mut self, context: &Context) {
         let connected = || match &self.origin {
             Origin::Build(_) => true,
@@ -104,8 +104,8 @@ impl Source {
             }
             Err(reason) => {
                 let pause = match self.origin {
-                    Origin::Build(_) => RETRY_BUILD,
-                    Origin::Node { .. } => started.elapsed().max(RETRY_NODE),
+                    Origin::Build(_) => BUILD_RETRY_DELAY,
+                    Origin::Node { .. } => started.elapsed().max(NODE_RETRY_DELAY),
                 };
                 self.failure = Some((reason, Instant::now() + pause));
                 self.queue.at_end = true;

@@ -1,5 +1,5 @@
 //! Removes a node that asks to leave, in four steps: move its frontends, remove it from Raft, copy
-//! the artefacts that only it has, and delete its record.
+//! the artefacts (stored builds and snapshots) that only it has, and delete its record.
 //!
 //! Each step is committed, so a retry continues at the same step, also on a new leader. The leader
 //! runs the procedure, because the leaving node stops receiving the log after the second step. A
@@ -57,8 +57,8 @@ impl Service {
         self.wait_until_drained(node).await?;
         self.commit_step(&request, "leave", NodeChange::Leave)
             .await?;
-        let leads = self.context.is_leader();
-        if node == self.context.id() || !leads {
+        let is_leader = self.context.is_leader();
+        if node == self.context.id() || !is_leader {
             return self.forward_to_new_leader(request).await;
         }
         self.wait_until_removed(node).await?;
@@ -118,10 +118,10 @@ impl Service {
     /// leadership.
     async fn forward_to_new_leader(&self, request: LeaveRequest) -> Result<LeaveResponse, Status> {
         let mut leadership = self.context.consensus.leadership();
-        let other = leadership.wait_for(|l| !l.is_self && l.leader.is_some());
-        let moved = tokio::time::timeout(DEMOTION_TIMEOUT, other).await;
+        let new_leader = leadership.wait_for(|l| !l.is_self && l.leader.is_some());
+        let result = tokio::time::timeout(DEMOTION_TIMEOUT, new_leader).await;
         // `map` drops the watch guard, which must not be held across an await.
-        match moved.map(|moved| moved.is_ok()) {
+        match result.map(|result| result.is_ok()) {
             Ok(true) => Box::pin(self.remove_node(request)).await,
             Ok(false) => Err(unavailable("this node is stopping")),
             Err(_) => Err(still_a_member("no other voter is ready to lead")),
@@ -153,7 +153,7 @@ impl Service {
         let mut states = self.context.state.clone();
         let copied = states.wait_for(|state| copies::only_on(state, node).next().is_none());
         let result = tokio::time::timeout(COPY_TIMEOUT, copied).await;
-        match result.map(|seen| seen.is_ok()) {
+        match result.map(|result| result.is_ok()) {
             Ok(false) => Err(unavailable("this node is stopping")),
             Ok(true) | Err(_) => Ok(()),
         }

@@ -27,11 +27,18 @@ pub(super) async fn issue(
     node: NodeId,
     key: &PublicKey,
 ) -> Result<NodeCertificate, Status> {
-    let known = state
+    let registered = state
         .nodes
         .get(&node)
         .ok_or_else(|| not_a_member(state, node))?;
-    let certificate = sign(context, state, node.0, &known.roles, key, SystemTime::now())?;
+    let certificate = sign(
+        context,
+        state,
+        node.0,
+        &registered.roles,
+        key,
+        SystemTime::now(),
+    )?;
     let command = Command::Trust(Box::new(TrustChange::Issue {
         node,
         key: key_digest(key),
@@ -52,7 +59,7 @@ pub(super) async fn renew_expired(
     let id = request_id(&renewal.request_id)?;
     let key = verified_key(&renewal.public_key, &renewal.proof, &renewal.request_id)?;
     let node = expired_node(context, &request.expired.unwrap_or_default())?;
-    let state = context.read(false).await?;
+    let state = context.quorum_read().await?;
     if !state.nodes.contains_key(&node) {
         return Err(not_a_member(&state, node));
     }

@@ -76,6 +76,7 @@ pub(super) fn process_with_reason(state: &State, job: &Job) -> v1::Process {
         let why = resource.reason(state).unwrap_or_default();
         process.reason = format!("resource {} {why}", resource.key.name);
     } else if job.needs_node(state)
+        // Try a placement, only to get the reason why each node refuses the job.
         && let Err(refusals) = Tally::of(state, state.now).place_job(job)
     {
         let job = job.name();

@@ -28,7 +28,7 @@ pub(super) fn progress(
     node: &Settings,
     failures: &RouteFailures,
 ) -> Option<RolloutProgress> {
-    let (roll, key) = (rollout.rolling_update()?, rollout.incoming_key()?);
+    let (rolling_update, key) = (rollout.rolling_update()?, rollout.incoming_key()?);
     let environment = state.environments.get(&key.environment)?;
     let service = |(name, desired): (&ServiceName, &u32)| ServiceProgress {
         name: name.to_string(),
@@ -44,6 +44,7 @@ pub(super) fn progress(
     let old_and_new = old.zip(state.releases.get(&key.release));
     let changed = old_and_new.into_iter();
     let changed = changed.flat_map(|(old, new)| differing(&old.variables, &new.variables));
+    // The time after the promotion in which a failure causes a rollback.
     let guard_ms = match rollout.phase {
         Phase::Guarding { until, .. } => until.since(rollout.since).0,
         _ => 0,
@@ -57,7 +58,7 @@ pub(super) fn progress(
         outgoing: old
             .map(|old| state.release_label(&old.id))
             .unwrap_or_default(),
-        services: roll.targets.iter().map(service).collect(),
+        services: rolling_update.targets.iter().map(service).collect(),
         changed_variables: changed.map(ToString::to_string).collect(),
         guard_ms,
         warnings,

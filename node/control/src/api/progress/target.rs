@@ -21,7 +21,7 @@ use crate::{
     errors::{invalid, rejected},
 };
 
-/// A goal of the model, with API-specific behaviour.
+/// A `Goal`, and how the API reports its progress.
 pub(super) struct Target {
     goal: Goal,
     mode: Mode,
@@ -29,6 +29,7 @@ pub(super) struct Target {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
+    /// Reports the goal's events and progress unchanged.
     Plain,
     /// Also reports how each frontend starts: fetching the artefact, starting the process.
     Steps,

@@ -1,4 +1,5 @@
-//! Converts snapshots to API messages.
+//! Converts snapshots of databases and volumes to API messages. A snapshot has one part for each
+//! database or volume.
 
 use fleet_model::{
     State,
@@ -72,7 +73,8 @@ pub(super) fn items(state: &State, items: &[Item]) -> Vec<v1::SnapshotPart> {
     items.iter().filter_map(convert).collect()
 }
 
-/// Returns the last snapshot and the last restore of a volume, or of the resource that has it.
+/// Returns the last snapshot and the last restore of a volume, or of the resource that owns the
+/// volume.
 pub(in crate::api) fn summary(state: &State, volume: &Volume) -> Option<v1::SnapshotSummary> {
     let kind = match volume.kind {
         Kind::Resource => SourceKind::Resource,
@@ -89,6 +91,7 @@ pub(in crate::api) fn summary(state: &State, volume: &Volume) -> Option<v1::Snap
         last: last.and_then(|last| Some(part(last, last.part(&source)?))),
         last_verified: last.is_some_and(Snapshot::is_verified),
         restored_from: or_empty(restored.map(|restored| &restored.snapshot)),
+        // The restore has discarded the changes between these two times.
         missing_from: restored.map(|restored| instant(restored.taken)),
         missing_until: restored.map(|restored| instant(restored.at)),
     })

@@ -1,4 +1,5 @@
-//! Tests which links a container gets, and when its assignment is sent again.
+//! Tests which links a container gets, and when its assignment is sent to the worker again. A link
+//! relays connections for a host name to target addresses of another service.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -51,7 +52,7 @@ fn state() -> State {
     state
 }
 
-/// Adds or changes a frontend, whose port on its node is its id.
+/// Adds or changes a frontend. Its id is also used as its port number.
 fn put(state: &mut State, (id, node): (u64, u64), service: &str, phase: Phase) -> Frontend {
     let mut frontend = Frontend {
         id: FrontendId(id),
@@ -127,21 +128,21 @@ fn an_assignment_is_sent_again_only_if_its_targets_change() {
 }
 
 #[test]
-fn most_changes_of_a_large_service_do_not_concern_a_node() {
+fn most_changes_of_a_large_service_are_not_sent_to_a_node() {
     let (mut state, sent) = (state(), &mut SentAssignments::default());
     for id in 2..1000 {
         put(&mut state, (id, 2), "api", Phase::Healthy);
     }
     assert_eq!(targets(sent, &state, 0).len(), 100);
-    let concerns = |id: &u64| {
+    let is_sent = |id: &u64| {
         put(&mut state, (*id, 2), "api", Phase::Unhealthy);
         sent_again(sent, &state).is_some()
     };
-    assert!((1..25).contains(&(2..102).filter(concerns).count()));
+    assert!((1..25).contains(&(2..102).filter(is_sent).count()));
 }
 
 #[test]
-fn a_release_without_targets_uses_those_of_the_active_one() {
+fn a_release_without_targets_uses_the_targets_of_the_active_release() {
     let (mut state, sent) = (state(), &mut SentAssignments::default());
     let mut other = put(&mut state.clone(), (2, 2), "api", Phase::Healthy);
     let loaded = state.loaded[&other.loaded].clone();

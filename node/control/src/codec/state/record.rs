@@ -1,4 +1,5 @@
-//! The records that a state is split into.
+//! The records into which the replicated state is split for Raft snapshots and backups.
+//! `#[wire(N)]` sets a protobuf field number.
 
 use std::sync::Arc;
 
@@ -55,6 +56,7 @@ pub(in crate::codec) enum Record {
     Release(Release),
     #[wire(6)]
     Environment(Environment),
+    /// A release that has been started in an environment.
     #[wire(7)]
     Loaded(#[wire(1)] LoadedKey, #[wire(flatten)] Loaded),
     #[wire(8)]
@@ -253,7 +255,8 @@ impl Record {
             Self::Release(release) => append(&mut state.releases, release.id.clone(), release),
             Self::Environment(env) => append(&mut state.environments, env.key.clone(), env),
             Self::Loaded(key, mut loaded) => {
-                // Shares the manifest with the build, as in the state that was written.
+                // Share one `Arc` of the manifest with the build, as the state did before it was
+                // written.
                 let build = state.builds.get(&loaded.build);
                 if let Some(build) = build.filter(|build| build.manifest == loaded.manifest) {
                     loaded.manifest = build.manifest.clone();

@@ -135,7 +135,7 @@ fn app_command() -> impl Strategy<Value = Command> {
 }
 
 fn environment_command() -> impl Strategy<Value = Command> {
-    let switch = |make: fn(EnvironmentKey, bool) -> Command| {
+    let on_off_setting = |make: fn(EnvironmentKey, bool) -> Command| {
         (key(), any::<bool>()).prop_map(move |(environment, on)| make(environment, on))
     };
     prop_oneof![
@@ -152,10 +152,10 @@ fn environment_command() -> impl Strategy<Value = Command> {
                 count,
             }
         }),
-        switch(|environment, on| Command::Set(Setting::Protected(environment, on))),
-        switch(|environment, on| Command::Set(Setting::Recycling(environment, on))),
-        switch(|environment, on| Command::Set(Setting::Nfs(environment, on))),
-        switch(|environment, on| Command::Set(Setting::Maintenance(environment, on))),
+        on_off_setting(|environment, on| Command::Set(Setting::Protected(environment, on))),
+        on_off_setting(|environment, on| Command::Set(Setting::Recycling(environment, on))),
+        on_off_setting(|environment, on| Command::Set(Setting::Nfs(environment, on))),
+        on_off_setting(|environment, on| Command::Set(Setting::Maintenance(environment, on))),
         (key(), change()).prop_map(|(environment, change)| Command::SetVariables {
             environment,
             change

@@ -31,8 +31,8 @@ fn stored_commands_keep_their_bytes() {
 #[test]
 fn stored_results_keep_their_bytes() {
     for bytes in messages(include_bytes!("fixtures/results.zst")) {
-        let result = decode_answer(&bytes).unwrap();
-        assert_eq!(encode_answer(&result), bytes, "{result:?}");
+        let result = decode_result(&bytes).unwrap();
+        assert_eq!(encode_result(&result), bytes, "{result:?}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Generates the commands that the planner issues.
+//! Generates the commands that the leader's planner issues, as opposed to those of users.
 
 use super::*;
 

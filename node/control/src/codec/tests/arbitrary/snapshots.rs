@@ -1,4 +1,4 @@
-//! Generates the commands of data snapshots and restores.
+//! Generates the commands for snapshots and restores of databases and volumes.
 
 use fleet_model::{
     Command,

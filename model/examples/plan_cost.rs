@@ -87,8 +87,8 @@ impl Cluster {
         }
     }
 
-    /// Plans and simulates the workers until `max` frontends have become healthy.
-    fn settle(&mut self, max: u32) {
+    /// Plans and simulates the workers until `max_healthy` frontends have become healthy.
+    fn settle(&mut self, max_healthy: u32) {
         let mut healthy = 0;
         loop {
             let planned = plan(&self.state, &self.observations(), self.state.now);
@@ -101,7 +101,7 @@ impl Cluster {
                 continue;
             }
             let healthy_reports: Vec<Command> = self.healthy_reports();
-            let remaining = (max - healthy) as usize;
+            let remaining = (max_healthy - healthy) as usize;
             if healthy_reports.is_empty() || remaining == 0 {
                 return;
             }
@@ -125,10 +125,10 @@ impl Cluster {
         })
     }
 
-    fn reports(&self, next: Phase, due: impl Fn(Desired, Phase) -> bool) -> Vec<Command> {
+    fn reports(&self, next: Phase, is_selected: impl Fn(Desired, Phase) -> bool) -> Vec<Command> {
         let frontends = self.state.frontends.values();
         frontends
-            .filter(|frontend| due(frontend.desired, frontend.observed.phase))
+            .filter(|frontend| is_selected(frontend.desired, frontend.observed.phase))
             .map(|frontend| Command::Observe {
                 node: frontend.node,
                 reports: vec![Report {

@@ -84,12 +84,12 @@ impl Cluster {
             state,
         };
         for app in 0..services.div_ceil(SERVICES_PER_APP) {
-            cluster.app(app);
+            cluster.add_app(app);
         }
         cluster
     }
 
-    fn app(&mut self, number: u32) {
+    fn add_app(&mut self, number: u32) {
         let key = key(number);
         let digest = Digest::parse(&format!("{number:064x}"));
         let commands = [

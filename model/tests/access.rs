@@ -8,10 +8,10 @@ use fleet_model::{
     route,
 };
 
-use crate::common::{Checked, app, environment, registration};
+use crate::common::{CheckedState, app, environment, registration};
 
-pub fn cluster() -> Checked {
-    let mut checked = Checked::new();
+pub fn cluster() -> CheckedState {
+    let mut checked = CheckedState::new();
     let init = Command::InitCluster {
         id: "c1".to_owned(),
         name: "demo".to_owned(),
@@ -33,7 +33,7 @@ pub fn cluster() -> Checked {
     checked
 }
 
-fn change(checked: &mut Checked, change: Change) -> Result<Outcome, Rejection> {
+fn change(checked: &mut CheckedState, change: Change) -> Result<Outcome, Rejection> {
     checked.commit(Time(0), Command::Access(Box::new(change)))
 }
 
@@ -51,7 +51,7 @@ fn choose(key: &str, name: &str) -> Change {
     }
 }
 
-fn allowed(checked: &Checked, key: &str) -> Option<Vec<String>> {
+fn allowed(checked: &CheckedState, key: &str) -> Option<Vec<String>> {
     let routes = route::environment(&checked.state, &environment(key)).unwrap();
     let texts = |networks: Vec<Network>| networks.iter().map(ToString::to_string).collect();
     routes.allowed_networks.map(texts)
@@ -168,7 +168,7 @@ fn limits_change_one_by_one_and_have_bounds() {
         in_flight: Some(max),
         ..unchanged
     };
-    let limits_of = |checked: &Checked| {
+    let limits_of = |checked: &CheckedState| {
         let routes = route::environment(&checked.state, &environment("shop/prod"));
         routes.unwrap().request_limits
     };
@@ -216,7 +216,7 @@ fn limits_change_one_by_one_and_have_bounds() {
 fn the_body_size_has_a_separate_limit() {
     let mut checked = cluster();
     let key = environment("shop/prod");
-    let limits_of = |checked: &Checked| {
+    let limits_of = |checked: &CheckedState| {
         let routes = route::environment(&checked.state, &key);
         routes.unwrap().request_limits.max_body_bytes
     };

@@ -34,17 +34,17 @@ fn validation_begins_when_every_live_ingress_has_the_challenges() {
         fixture.checked.state.tls.route_version
     );
     assert_eq!(fixture.checked.state.challenge_responses().count(), 2);
-    for applied in [
+    for applied_route_versions in [
         [0, 0],
         [placed.route_version, placed.route_version - 1],
         [0, placed.route_version],
     ] {
-        fixture.applied = applied;
+        fixture.applied_route_versions = applied_route_versions;
         fixture.settle();
         assert_eq!(
             fixture.progress("shop"),
             Progress::PublishingChallenges,
-            "{applied:?}"
+            "{applied_route_versions:?}"
         );
         let early = fixture.issue("shop", 90).unwrap_err();
         assert_eq!(early.code, Code::Stale);
@@ -56,7 +56,7 @@ fn validation_begins_when_every_live_ingress_has_the_challenges() {
     };
     let planned = plan(&fixture.checked.state, &fresh, fixture.now);
     assert!(planned.commands.is_empty() && planned.next_wake.is_some());
-    fixture.confirm();
+    fixture.confirm_routes();
     assert_eq!(fixture.progress("shop"), Progress::Validating);
     fixture.issue("shop", 90).unwrap();
     assert_eq!(
@@ -106,7 +106,7 @@ fn renewal_begins_after_two_thirds_of_the_lifetime_plus_jitter() {
     }
     let mut renewal_times = BTreeSet::new();
     for name in &names {
-        let due = fixture.due(name);
+        let due = fixture.next_order_at(name);
         let (from, to) = (begin.plus(Millis(60 * DAY)), begin.plus(Millis(64 * DAY)));
         assert!((from..to).contains(&due), "{name}: {due:?}");
         renewal_times.insert(due);
@@ -150,7 +150,7 @@ fn the_backoff_increases_with_each_failure() {
         fixture.fail("shop", None);
         fixture.settle();
         assert!(fixture.order("shop").is_none(), "ordered again at once");
-        fixture.now = fixture.due("shop");
+        fixture.now = fixture.next_order_at("shop");
         delays.push(fixture.now.since(started).0);
     }
     for (at, delay) in delays.iter().enumerate() {
@@ -176,20 +176,20 @@ fn a_host_that_fails_validation_does_not_block_the_others() {
     fixture.complete("shop", 90);
     let names = |fixture: &Fixture| fixture.order("shop").unwrap().names;
     let run_until_due = |fixture: &mut Fixture| {
-        fixture.now = fixture.due("shop");
+        fixture.now = fixture.next_order_at("shop");
         fixture.settle();
     };
 
     // One host fails validation at the renewal. The failure may be temporary, so the other host is
     // ordered alone only when the certificate is about to expire.
-    let ends = fixture.now.plus(Millis(90 * DAY));
+    let expires = fixture.now.plus(Millis(90 * DAY));
     run_until_due(&mut fixture);
     while names(&fixture).len() == 2 {
-        assert!(ends.since(fixture.now).0 > 10 * DAY);
-        fixture.refuse("shop", &["www.shop.test"], None);
+        assert!(expires.since(fixture.now).0 > 10 * DAY);
+        fixture.fail_validation("shop", &["www.shop.test"], None);
         run_until_due(&mut fixture);
     }
-    assert!(ends.since(fixture.now).0 > 9 * DAY);
+    assert!(expires.since(fixture.now).0 > 9 * DAY);
     assert_eq!(names(&fixture), ["shop.test".to_owned()].into());
     fixture.complete("shop", 90);
     assert_eq!(
@@ -203,19 +203,19 @@ fn a_host_that_fails_validation_does_not_block_the_others() {
         run_until_due(&mut fixture);
         assert!(fixture.now.since(renewed) >= RETRY_DELAYS[0]);
         assert_eq!(names(&fixture), both.map(str::to_owned).into());
-        fixture.refuse("shop", &["www.shop.test"], None);
+        fixture.fail_validation("shop", &["www.shop.test"], None);
     }
     // The failed host does not block a new one.
     let three = ["new.shop.test", "shop.test", "www.shop.test"];
     let domains = three.map(str::to_owned).into();
-    let wider = NewManaged {
+    let with_more_hosts = NewManaged {
         replace: true,
         domains,
         ..request("shop", &[])
     };
-    fixture.change(AcmeChange::Manage(wider)).unwrap();
+    fixture.change(AcmeChange::Manage(with_more_hosts)).unwrap();
     fixture.settle();
-    fixture.refuse("shop", &["www.shop.test"], None);
+    fixture.fail_validation("shop", &["www.shop.test"], None);
     run_until_due(&mut fixture);
     assert_eq!(names(&fixture).len(), 2);
     fixture.complete("shop", 90);
@@ -225,7 +225,7 @@ fn a_host_that_fails_validation_does_not_block_the_others() {
     let managed = fixture.checked.state.certificates["shop"].managed.clone();
     let managed = managed.unwrap();
     assert_eq!((managed.failures, managed.failed_hosts.len()), (0, 0));
-    assert!(fixture.due("shop").since(fixture.now) >= Millis(60 * DAY));
+    assert!(fixture.next_order_at("shop").since(fixture.now) >= Millis(60 * DAY));
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn retry_after_is_honoured_up_to_a_limit() {
     fixture.settle();
     let requested = fixture.now.plus(Millis::seconds(50 * 3_600));
     fixture.fail("shop", Some(requested));
-    assert_eq!(fixture.due("shop"), requested);
+    assert_eq!(fixture.next_order_at("shop"), requested);
     assert_eq!(
         fixture.last_event(),
         "certificate shop was not issued: dns: no such host; the next attempt is in 50 h"
@@ -243,7 +243,10 @@ fn retry_after_is_honoured_up_to_a_limit() {
     fixture.now = requested;
     fixture.settle();
     fixture.fail("shop", Some(Time(u64::MAX)));
-    assert_eq!(fixture.due("shop"), fixture.now.plus(MAX_RETRY_AFTER));
+    assert_eq!(
+        fixture.next_order_at("shop"),
+        fixture.now.plus(MAX_RETRY_AFTER)
+    );
 }
 
 #[test]
@@ -256,17 +259,19 @@ fn a_new_request_resets_failures_and_keeps_the_content() {
         .change(AcmeChange::Manage(request("shop", &[])))
         .unwrap_err();
     assert_eq!(rejection.code, Code::AlreadyExists);
-    let wider = NewManaged {
+    let with_more_hosts = NewManaged {
         replace: true,
         ..request("shop", &["shop.test", "www.shop.test"])
     };
-    fixture.change(AcmeChange::Manage(wider.clone())).unwrap();
+    fixture
+        .change(AcmeChange::Manage(with_more_hosts.clone()))
+        .unwrap();
     assert!(fixture.checked.state.certificates["shop"].issued.is_some());
     // The new host makes an order due immediately.
     fixture.settle();
     fixture.fail("shop", None);
-    assert!(fixture.due("shop") > fixture.now);
-    fixture.change(AcmeChange::Manage(wider)).unwrap();
+    assert!(fixture.next_order_at("shop") > fixture.now);
+    fixture.change(AcmeChange::Manage(with_more_hosts)).unwrap();
     fixture.settle();
     assert_eq!(fixture.progress("shop"), Progress::Placing);
 }
@@ -287,7 +292,7 @@ fn a_certificate_from_another_directory_is_replaced_immediately() {
     // The same directory causes no new order.
     fixture.change(manage_from(CA)).unwrap();
     fixture.settle();
-    assert!(fixture.due("shop") >= fixture.now.plus(Millis(60 * DAY)));
+    assert!(fixture.next_order_at("shop") >= fixture.now.plus(Millis(60 * DAY)));
     // Switch to another directory, with a repeated request.
     let other = "https://other.test/dir";
     fixture.change(manage_from(other)).unwrap();
@@ -295,7 +300,7 @@ fn a_certificate_from_another_directory_is_replaced_immediately() {
     fixture.settle();
     fixture.complete("shop", 90);
     fixture.settle();
-    assert!(fixture.due("shop") >= fixture.now.plus(Millis(60 * DAY)));
+    assert!(fixture.next_order_at("shop") >= fixture.now.plus(Millis(60 * DAY)));
 }
 
 #[test]
@@ -304,7 +309,7 @@ fn a_certificate_for_other_hosts_is_rejected() {
     fixture.request("shop", &["shop.test"]);
     fixture.settle();
     fixture.place("shop");
-    fixture.confirm();
+    fixture.confirm_routes();
     let order = fixture.order("shop").unwrap().id;
     let issued = issued(fixture.now, 90, &["other.test".to_owned()].into());
     let rejection = fixture.change(AcmeChange::Issue {
@@ -352,11 +357,11 @@ fn an_order_times_out() {
     fixture.request("shop", &["shop.test"]);
     fixture.settle();
     fixture.place("shop");
-    let ends = fixture.now.plus(ORDER_TIMEOUT);
-    fixture.now = Time(ends.0 - 1);
+    let deadline = fixture.now.plus(ORDER_TIMEOUT);
+    fixture.now = Time(deadline.0 - 1);
     fixture.settle();
     assert_eq!(fixture.progress("shop"), Progress::PublishingChallenges);
-    fixture.now = ends;
+    fixture.now = deadline;
     fixture.settle();
     assert!(
         fixture
@@ -364,7 +369,7 @@ fn an_order_times_out() {
             .contains("did not end the order in an hour")
     );
     assert_eq!(fixture.checked.state.challenge_responses().count(), 0);
-    assert!(fixture.due("shop") > ends);
+    assert!(fixture.next_order_at("shop") > deadline);
 }
 
 #[test]
@@ -444,7 +449,7 @@ fn a_clock_that_was_ahead_delays_neither_renewal_nor_warnings() {
     fixture.request("shop", &["shop.test"]);
     fixture.settle();
     fixture.place("shop");
-    fixture.confirm();
+    fixture.confirm_routes();
     let order = fixture.order("shop").unwrap();
     let issue = AcmeChange::Issue {
         name: "shop".into(),
@@ -463,7 +468,7 @@ fn a_clock_that_was_ahead_delays_neither_renewal_nor_warnings() {
     ] {
         fixture.checked.commit(fixture.now, command).unwrap();
     }
-    assert!((60..64).contains(&(fixture.due("shop").since(true_time).0 / DAY)));
+    assert!((60..64).contains(&(fixture.next_order_at("shop").since(true_time).0 / DAY)));
     assert_eq!(
         fixture.checked.state.certificates["shop"].last_warning_days,
         None

@@ -1,4 +1,7 @@
 //! Commands that overlap with an activation, and the hints in their rejections.
+//!
+//! An activation switches traffic to a loaded release, which is one whose frontends were started
+//! without traffic.
 
 use fleet_model::{
     Command,

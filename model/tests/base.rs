@@ -48,7 +48,7 @@ impl Shop {
         self.change(change, None).unwrap()
     }
 
-    fn begin(&mut self, reference: Option<&str>) -> ReleaseId {
+    fn start_promotion(&mut self, reference: Option<&str>) -> ReleaseId {
         self.submit(Command::Promote {
             environment: prod(),
             reference: reference.map(str::to_owned),
@@ -63,15 +63,15 @@ impl Shop {
 
     fn deploy(&mut self, build: &str) -> ReleaseId {
         self.0.build(build, &[("web", web())]);
-        self.begin(Some(build))
+        self.start_promotion(Some(build))
     }
 
-    fn succeed(&mut self) {
+    fn finish_rollout(&mut self) {
         self.0.settle();
         self.0.advance(40);
     }
 
-    fn fail(&mut self) {
+    fn fail_rollout(&mut self) {
         self.0.fail_to_start();
     }
 
@@ -80,7 +80,7 @@ impl Shop {
             environment: prod(),
             reference: None,
         })?;
-        self.succeed();
+        self.finish_rollout();
         Ok(detail)
     }
 
@@ -93,7 +93,7 @@ impl Shop {
         build + &pairs.collect::<String>()
     }
 
-    fn running(&self) -> String {
+    fn active_content(&self) -> String {
         self.content(
             self.0.checked.state.environments[&prod()]
                 .active
@@ -103,7 +103,7 @@ impl Shop {
     }
 
     /// Returns the content of the release that `env set Z=1` creates.
-    fn next(&mut self) -> String {
+    fn next_release_content(&mut self) -> String {
         let release = self.set("Z=1");
         self.content(&release)
     }
@@ -120,8 +120,8 @@ fn a_variable_that_failed_is_not_in_the_next_deploy() {
     shop.set("A=1");
     let bad = shop.set("FAIL=1");
     assert_eq!(shop.status(&bad), Status::Pending);
-    shop.begin(None);
-    shop.fail();
+    shop.start_promotion(None);
+    shop.fail_rollout();
     assert_eq!(shop.status(&bad), Status::Ended(Outcome::Failed));
     let good = shop.deploy("bbbb222");
     assert_eq!(shop.content(&good), "bbbb222");
@@ -132,24 +132,24 @@ fn code_that_failed_is_not_in_the_next_change_but_variables_set_for_it_are() {
     let mut shop = Shop::new();
     let pending = shop.set("DATABASE=new");
     shop.deploy("bbbb222");
-    shop.fail();
+    shop.fail_rollout();
     assert_eq!(shop.status(&pending), Status::Pending);
-    assert_eq!(shop.next(), "aaaa111 DATABASE=new Z=1");
+    assert_eq!(shop.next_release_content(), "aaaa111 DATABASE=new Z=1");
 }
 
 #[test]
 fn a_release_that_is_rolled_back_automatically_is_not_the_base() {
     let mut shop = Shop::new();
     shop.set("FAIL=1");
-    let bad = shop.begin(None);
+    let bad = shop.start_promotion(None);
     shop.0.settle();
     assert_eq!(shop.status(&bad), Status::Active);
     shop.set("LATER=1");
     shop.0.crash_one(&bad);
-    shop.succeed();
+    shop.finish_rollout();
     assert_eq!(shop.status(&bad), Status::Ended(Outcome::Reverted));
     // The release that set LATER also has FAIL, so `promote` must create a new one without FAIL.
-    let promoted = shop.begin(None);
+    let promoted = shop.start_promotion(None);
     assert_eq!(shop.content(&promoted), "aaaa111 LATER=1");
 }
 
@@ -157,7 +157,7 @@ fn a_release_that_is_rolled_back_automatically_is_not_the_base() {
 fn a_named_base_may_be_a_failed_release() {
     let mut shop = Shop::new();
     let bad = shop.deploy("bbbb222");
-    shop.fail();
+    shop.fail_rollout();
     let fixed = shop.change("A=1", Some(bad.as_str())).unwrap();
     assert_eq!(shop.content(&fixed), "bbbb222 A=1");
 }
@@ -166,22 +166,22 @@ fn a_named_base_may_be_a_failed_release() {
 fn a_rollback_keeps_pending_changes_and_never_returns_to_a_rolled_back_release() {
     let mut shop = Shop::new();
     shop.deploy("bbbb222");
-    shop.succeed();
+    shop.finish_rollout();
     shop.set("A=1");
     let bad = shop.deploy("cccc333");
-    shop.succeed();
+    shop.finish_rollout();
     shop.set("PENDING=1");
     let Detail::RolledBack { source, copy, .. } = shop.rollback().unwrap() else {
         panic!("not a rollback");
     };
-    assert_eq!(shop.running(), "bbbb222");
+    assert_eq!(shop.active_content(), "bbbb222");
     assert_eq!(shop.status(&bad), Status::Ended(Outcome::Reverted));
     let description = &shop.0.checked.state.releases[&copy].description;
     assert_eq!(*description, format!("rollback to {source} (bbbb222)"));
     shop.rollback().unwrap();
-    assert_eq!(shop.running(), "aaaa111");
+    assert_eq!(shop.active_content(), "aaaa111");
     assert_eq!(shop.rollback().unwrap_err().code, Code::UnknownRelease);
-    assert_eq!(shop.next(), "aaaa111 PENDING=1 Z=1");
+    assert_eq!(shop.next_release_content(), "aaaa111 PENDING=1 Z=1");
 }
 
 #[test]
@@ -189,10 +189,10 @@ fn promoting_the_first_of_two_changes_leaves_the_second_pending() {
     let mut shop = Shop::new();
     let first = shop.set("A=1");
     shop.set("A");
-    shop.begin(Some(first.as_str()));
-    shop.succeed();
-    assert_eq!(shop.running(), "aaaa111 A=1");
-    assert_eq!(shop.next(), "aaaa111 Z=1");
+    shop.start_promotion(Some(first.as_str()));
+    shop.finish_rollout();
+    assert_eq!(shop.active_content(), "aaaa111 A=1");
+    assert_eq!(shop.next_release_content(), "aaaa111 Z=1");
 }
 
 #[test]
@@ -201,9 +201,9 @@ fn activating_the_previous_release_makes_it_the_base() {
     shop.0.load("bbbb222", &[("web", web())]);
     for reference in ["bbbb222", "previous"] {
         shop.0.activate(reference).unwrap();
-        shop.succeed();
+        shop.finish_rollout();
     }
-    assert_eq!(shop.next(), "aaaa111 Z=1");
+    assert_eq!(shop.next_release_content(), "aaaa111 Z=1");
 }
 
 #[test]
@@ -214,26 +214,26 @@ fn code_that_was_unloaded_destroyed_or_failed_to_load_is_not_the_base() {
     };
     let mut shop = Shop::new();
     shop.0.load("bbbb222", &[("web", web())]);
-    shop.succeed();
-    assert_eq!(shop.next(), "bbbb222 Z=1");
+    shop.finish_rollout();
+    assert_eq!(shop.next_release_content(), "bbbb222 Z=1");
     shop.submit(unload).unwrap();
-    assert_eq!(shop.next(), "aaaa111 Z=1");
+    assert_eq!(shop.next_release_content(), "aaaa111 Z=1");
 
     shop.0.load("cccc333", &[("web", web())]);
-    shop.fail();
-    assert_eq!(shop.next(), "aaaa111 Z=1");
+    shop.fail_rollout();
+    assert_eq!(shop.next_release_content(), "aaaa111 Z=1");
 
     let old = shop.deploy("dddd444");
-    shop.succeed();
+    shop.finish_rollout();
     shop.deploy("eeee555");
-    shop.succeed();
+    shop.finish_rollout();
     shop.change("A=1", Some(old.as_str())).unwrap();
     let destroy = |name: &str| Command::DestroyBuild {
         app: app("shop"),
         reference: name.to_owned(),
     };
     shop.submit(destroy("dddd444")).unwrap();
-    assert_eq!(shop.next(), "eeee555 A=1 Z=1");
+    assert_eq!(shop.next_release_content(), "eeee555 A=1 Z=1");
 
     shop.0.build("eeee555", &[("web", web())]);
     assert_eq!(
@@ -249,11 +249,11 @@ fn code_that_was_unloaded_destroyed_or_failed_to_load_is_not_the_base() {
 fn an_upgrade_discards_the_release_that_failed_before_it() {
     let mut shop = Shop(Fleet::at_level_1(2, &[("web", web())]));
     let bad = shop.deploy("bbbb222");
-    shop.fail();
+    shop.fail_rollout();
     assert_eq!(shop.status(&bad), Status::Inactive);
-    shop.0.checked.raise(shop.0.now);
+    shop.0.checked.raise_format_level(shop.0.now);
     assert_eq!(shop.status(&bad), Status::Ended(Outcome::Failed));
-    assert_eq!(shop.next(), "aaaa111 Z=1");
+    assert_eq!(shop.next_release_content(), "aaaa111 Z=1");
 }
 
 #[test]
@@ -272,8 +272,8 @@ fn a_git_name_of_several_releases_is_refused_unless_only_one_is_loaded() {
     let state = &shop.0.checked.state;
     assert!(reference::loaded(state, &state.environments[&prod()], "aaaa111").is_ok());
 
-    shop.begin(None);
-    shop.succeed();
+    shop.start_promotion(None);
+    shop.finish_rollout();
     let state = &shop.0.checked.state;
     assert_eq!(
         state.release_label(&second),

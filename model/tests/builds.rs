@@ -13,10 +13,10 @@ use fleet_model::{
     time::Millis,
 };
 
-use crate::common::{Checked, app, digest, drain, environment, manifest, registration, web};
+use crate::common::{CheckedState, app, digest, drain, environment, manifest, registration, web};
 
 /// Creates a build with one step that two services share.
-pub fn source(name: &str, number: u64) -> Command {
+pub fn build_with_step(name: &str, number: u64) -> Command {
     let service = Service {
         build: Some(manifest::Build {
             command: Some(Run::Shell("make".to_owned())),
@@ -40,7 +40,7 @@ pub fn source(name: &str, number: u64) -> Command {
 }
 
 struct Shop {
-    checked: Checked,
+    checked: CheckedState,
     now: Time,
     silent: Vec<NodeId>,
 }
@@ -49,7 +49,7 @@ impl Shop {
     /// Three nodes with all roles and an app without builds.
     fn new() -> Self {
         let mut shop = Self {
-            checked: Checked::new(),
+            checked: CheckedState::new(),
             now: Time(1_000),
             silent: Vec::new(),
         };
@@ -90,13 +90,13 @@ impl Shop {
         builds.find(|build| build.name == name).unwrap()
     }
 
-    fn runs_on(&self, name: &str) -> (Option<NodeId>, u32) {
+    fn worker_and_attempt(&self, name: &str) -> (Option<NodeId>, u32) {
         let step = self.build(name).pending_step().unwrap();
         (step.node, step.attempt)
     }
 
     fn report(&self, name: &str, end: Built) -> BuildReport {
-        let (node, attempt) = self.runs_on(name);
+        let (node, attempt) = self.worker_and_attempt(name);
         BuildReport {
             build: self.build(name).id.clone(),
             node: node.unwrap(),
@@ -125,7 +125,7 @@ fn steps_are_spread_one_to_a_worker_and_the_rest_waits() {
         .enumerate()
     {
         shop.now = shop.now.plus(Millis(1));
-        shop.commit(source(name, number as u64 + 1));
+        shop.commit(build_with_step(name, number as u64 + 1));
     }
     let waits = shop.settle();
     assert_eq!(
@@ -138,10 +138,10 @@ fn steps_are_spread_one_to_a_worker_and_the_rest_waits() {
         ]
     );
     let report = shop.report("bbbb222", new_artefact());
-    let free = report.node;
+    let freed_worker = report.node;
     shop.commit(Command::ReportBuild(report));
     shop.settle();
-    assert_eq!(shop.runs_on("dddd444"), (Some(free), 1));
+    assert_eq!(shop.worker_and_attempt("dddd444"), (Some(freed_worker), 1));
 }
 
 #[test]
@@ -150,15 +150,15 @@ fn a_draining_worker_gets_no_step() {
     for node in [1, 2] {
         shop.commit(drain(NodeId(node), true));
     }
-    shop.commit(source("aaaa111", 1));
+    shop.commit(build_with_step("aaaa111", 1));
     shop.settle();
-    assert_eq!(shop.runs_on("aaaa111"), (Some(NodeId(3)), 1));
+    assert_eq!(shop.worker_and_attempt("aaaa111"), (Some(NodeId(3)), 1));
 }
 
 #[test]
 fn the_output_of_a_step_is_replicated_before_it_is_available() {
     let mut shop = Shop::new();
-    shop.commit(source("aaaa111", 1));
+    shop.commit(build_with_step("aaaa111", 1));
     shop.settle();
     // A second replica of the source does not complete the build.
     let copy = Command::RecordCopy {
@@ -196,7 +196,7 @@ fn the_output_of_a_step_is_replicated_before_it_is_available() {
 #[test]
 fn a_step_that_failed_fails_its_build_and_keeps_its_log() {
     let mut shop = Shop::new();
-    shop.commit(source("aaaa111", 1));
+    shop.commit(build_with_step("aaaa111", 1));
     shop.settle();
     let failed = Built::Failed {
         reason: "build step of job exited with status 2".to_owned(),
@@ -222,10 +222,10 @@ fn a_step_that_failed_fails_its_build_and_keeps_its_log() {
 #[test]
 fn a_step_moves_from_a_lost_worker_whose_report_is_then_stale() {
     let mut shop = Shop::new();
-    shop.commit(source("aaaa111", 1));
+    shop.commit(build_with_step("aaaa111", 1));
     shop.settle();
     for attempt in 1..=3 {
-        let (Some(node), actual_attempt) = shop.runs_on("aaaa111") else {
+        let (Some(node), actual_attempt) = shop.worker_and_attempt("aaaa111") else {
             panic!("the step has no worker");
         };
         assert_eq!(actual_attempt, attempt);
@@ -253,7 +253,7 @@ fn a_step_moves_from_a_lost_worker_whose_report_is_then_stale() {
 #[test]
 fn a_step_times_out() {
     let mut shop = Shop::new();
-    shop.commit(source("aaaa111", 1));
+    shop.commit(build_with_step("aaaa111", 1));
     shop.settle();
     shop.now = shop.now.plus(STEP_DEADLINE);
     shop.settle();
@@ -266,8 +266,8 @@ fn a_step_times_out() {
 #[test]
 fn two_plans_do_not_give_one_worker_two_steps() {
     let mut shop = Shop::new();
-    shop.commit(source("aaaa111", 1));
-    shop.commit(source("bbbb222", 2));
+    shop.commit(build_with_step("aaaa111", 1));
+    shop.commit(build_with_step("bbbb222", 2));
     let assign = |build: &Build| Command::AssignBuild {
         build: build.id.clone(),
         expected_revision: build.revision,
@@ -287,7 +287,7 @@ fn two_plans_do_not_give_one_worker_two_steps() {
 
 #[test]
 fn services_with_the_same_build_section_share_a_step() {
-    let Command::CreateBuild(new) = source("aaaa111", 1) else {
+    let Command::CreateBuild(new) = build_with_step("aaaa111", 1) else {
         panic!("no build");
     };
     let steps = new.manifest.source_steps();

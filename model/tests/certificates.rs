@@ -10,13 +10,13 @@ use fleet_model::{
     route,
 };
 
-use crate::common::{Checked, environment, registration};
+use crate::common::{CheckedState, environment, registration};
 
 const DAY: u64 = 86_400_000;
 
 /// A cluster with an app, at the beginning of day 100.
-fn cluster() -> Checked {
-    let mut checked = Checked::new();
+fn cluster() -> CheckedState {
+    let mut checked = CheckedState::new();
     let commands = [
         Command::InitCluster {
             id: "c1".to_owned(),
@@ -37,10 +37,11 @@ fn cluster() -> Checked {
     checked
 }
 
-fn change(checked: &mut Checked, day: u64, change: Change) -> Result<Outcome, Rejection> {
+fn change(checked: &mut CheckedState, day: u64, change: Change) -> Result<Outcome, Rejection> {
     checked.commit(Time(day * DAY), Command::Certificate(Box::new(change)))
 }
 
+/// Returns a certificate with this validity. The times are in days.
 fn issued(begins: u64, expires: u64, chain_expires: Option<u64>) -> Issued {
     Issued {
         chain: vec![[1, 2, 3].into()],
@@ -54,7 +55,7 @@ fn issued(begins: u64, expires: u64, chain_expires: Option<u64>) -> Issued {
     }
 }
 
-fn new(name: &str, issued: Issued) -> NewCertificate {
+fn new_certificate(name: &str, issued: Issued) -> NewCertificate {
     NewCertificate {
         name: name.into(),
         issued,
@@ -64,7 +65,7 @@ fn new(name: &str, issued: Issued) -> NewCertificate {
 }
 
 fn add(name: &str) -> Change {
-    Change::Add(new(name, issued(50, 190, None)))
+    Change::Add(new_certificate(name, issued(50, 190, None)))
 }
 
 fn choose(name: &str) -> Change {
@@ -74,7 +75,7 @@ fn choose(name: &str) -> Change {
     }
 }
 
-fn served(checked: &Checked) -> (String, bool) {
+fn certificate_and_redirect(checked: &CheckedState) -> (String, bool) {
     let routes = route::environment(&checked.state, &environment("shop/prod")).unwrap();
     (routes.certificate, routes.redirect)
 }
@@ -98,14 +99,14 @@ fn a_certificate_outside_its_validity_is_rejected_unless_forced() {
     ];
     for (issued, message) in cases {
         let mut checked = cluster();
-        let mut wanted = new("shop", issued);
-        let rejection = change(&mut checked, 100, Change::Add(wanted.clone())).unwrap_err();
+        let mut upload = new_certificate("shop", issued);
+        let rejection = change(&mut checked, 100, Change::Add(upload.clone())).unwrap_err();
         assert_eq!(
             (rejection.code, &*rejection.message),
             (Code::InvalidValue, message)
         );
-        wanted.force = true;
-        change(&mut checked, 100, Change::Add(wanted)).unwrap();
+        upload.force = true;
+        change(&mut checked, 100, Change::Add(upload)).unwrap();
     }
 }
 
@@ -119,11 +120,17 @@ fn names_and_sizes_have_bounds() {
     }
     let mut large = issued(50, 190, None);
     large.chain.push(Arc::from(vec![0; MAX_CHAIN_BYTES]));
-    let rejection = change(&mut checked, 100, Change::Add(new("a", large))).unwrap_err();
+    let rejection =
+        change(&mut checked, 100, Change::Add(new_certificate("a", large))).unwrap_err();
     assert_eq!(rejection.code, Code::InvalidValue, "{rejection}");
     let mut nameless = issued(50, 190, None);
     nameless.names.clear();
-    let rejection = change(&mut checked, 100, Change::Add(new("a", nameless))).unwrap_err();
+    let rejection = change(
+        &mut checked,
+        100,
+        Change::Add(new_certificate("a", nameless)),
+    )
+    .unwrap_err();
     assert_eq!(rejection.message, "the certificate block names no host");
 }
 
@@ -134,7 +141,7 @@ fn a_certificate_is_replaced_only_when_asked_to() {
     let first = checked.state.certificates["shop"].clone();
     let rejection = change(&mut checked, 101, add("shop")).unwrap_err();
     assert_eq!(rejection.code, Code::AlreadyExists);
-    let mut again = new("shop", issued(60, 400, None));
+    let mut again = new_certificate("shop", issued(60, 400, None));
     again.replace = true;
     change(&mut checked, 101, Change::Add(again)).unwrap();
     let second = &checked.state.certificates["shop"];
@@ -149,18 +156,27 @@ fn a_certificate_is_replaced_only_when_asked_to() {
 #[test]
 fn environments_redirect_only_with_a_certificate_that_is_not_self_signed() {
     let mut checked = cluster();
-    assert_eq!(served(&checked), (SELF_SIGNED.to_owned(), false));
+    assert_eq!(
+        certificate_and_redirect(&checked),
+        (SELF_SIGNED.to_owned(), false)
+    );
     let unknown = change(&mut checked, 100, choose("shpo")).unwrap_err();
     assert_eq!(unknown.code, Code::UnknownCertificate);
     change(&mut checked, 100, add("shop")).unwrap();
     change(&mut checked, 100, choose("shop")).unwrap();
-    assert_eq!(served(&checked), ("shop".to_owned(), true));
+    assert_eq!(
+        certificate_and_redirect(&checked),
+        ("shop".to_owned(), true)
+    );
     let redirect = |on| Change::Redirect {
         environment: environment("shop/prod"),
         on,
     };
     change(&mut checked, 100, redirect(false)).unwrap();
-    assert_eq!(served(&checked), ("shop".to_owned(), false));
+    assert_eq!(
+        certificate_and_redirect(&checked),
+        ("shop".to_owned(), false)
+    );
     change(&mut checked, 100, redirect(true)).unwrap();
     let used = change(
         &mut checked,
@@ -175,7 +191,10 @@ fn environments_redirect_only_with_a_certificate_that_is_not_self_signed() {
         (Code::InUse, "certificate shop serves shop/prod")
     );
     change(&mut checked, 100, choose(SELF_SIGNED)).unwrap();
-    assert_eq!(served(&checked), (SELF_SIGNED.to_owned(), false));
+    assert_eq!(
+        certificate_and_redirect(&checked),
+        (SELF_SIGNED.to_owned(), false)
+    );
     let before = checked.state.tls.route_version;
     change(
         &mut checked,
@@ -232,7 +251,7 @@ fn each_expiry_warning_is_recorded_once() {
     ];
     assert_eq!(warnings, expected.map(|(day, text)| (day, text.to_owned())));
     // New content resets the warnings.
-    let mut again = new("shop", issued(190, 195, None));
+    let mut again = new_certificate("shop", issued(190, 195, None));
     again.replace = true;
     change(&mut checked, 190, Change::Add(again)).unwrap();
     checked.settle(&Observations::default(), Time(190 * DAY));
@@ -273,7 +292,7 @@ fn ticket_keys_rotate_and_the_oldest_is_removed() {
 #[test]
 fn the_self_signed_certificate_matches_the_domain_and_is_renewed() {
     let mut checked = cluster();
-    let due = |checked: &Checked, day: u64| checked.state.self_signed_due(Time(day * DAY));
+    let due = |checked: &CheckedState, day: u64| checked.state.self_signed_due(Time(day * DAY));
     assert!(due(&checked, 100));
     let self_signed = |domain: &str, expected_version| Change::SelfSigned {
         domain: domain.to_owned(),

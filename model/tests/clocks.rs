@@ -16,16 +16,16 @@ use crate::common::{Fleet, count, digest, prod, report};
 
 const DAY: i64 = 86_400;
 const HOUR: Millis = Millis::seconds(3_600);
-const STEPS: [i64; 6] = [10, -10, 3_000, -3_000, 3_650 * DAY, -3_650 * DAY];
+const STEP_SECONDS: [i64; 6] = [10, -10, 3_000, -3_000, 3_650 * DAY, -3_650 * DAY];
 
 fn cluster() -> Fleet {
     let mut fleet = Fleet::at_level_1(3, &[("web", count(3, |_| {}))]);
     fleet.checked.state.format = FormatLevel::V2;
-    step(&mut fleet, 20_000 * DAY);
+    step_clock(&mut fleet, 20_000 * DAY);
     fleet
 }
 
-fn step(fleet: &mut Fleet, seconds: i64) {
+fn step_clock(fleet: &mut Fleet, seconds: i64) {
     let to = Time(fleet.now.0.saturating_add_signed(seconds * 1_000));
     fleet.commit(Command::SetClock { to });
     fleet.now = to;
@@ -54,12 +54,12 @@ fn a_step_does_not_change_the_duration_of_a_promotion() {
             promote(&mut fleet, "bbbb222");
             fleet.advance(before);
             assert!(!fleet.phase().has_ended());
-            step(&mut fleet, seconds);
+            step_clock(&mut fleet, seconds);
             let duration = seconds_until(&mut fleet, |fleet| fleet.phase().has_ended());
             assert_eq!(fleet.active(), "bbbb222");
             duration
         };
-        assert_eq!(STEPS.map(duration), [duration(0); 6]);
+        assert_eq!(STEP_SECONDS.map(duration), [duration(0); 6]);
     }
 }
 
@@ -69,20 +69,20 @@ fn a_step_does_not_change_when_a_failed_frontend_is_replaced() {
         let mut fleet = cluster();
         fleet.commit(report(&fleet.healthy("web")[0], Phase::Failed));
         fleet.plan();
-        step(&mut fleet, seconds);
+        step_clock(&mut fleet, seconds);
         seconds_until(&mut fleet, |fleet| fleet.healthy("web").len() == 3)
     };
-    assert_eq!(STEPS.map(duration), [duration(0); 6]);
+    assert_eq!(STEP_SECONDS.map(duration), [duration(0); 6]);
 }
 
 #[test]
 fn a_step_restarts_the_lease_of_a_silent_worker() {
-    for seconds in STEPS {
+    for seconds in STEP_SECONDS {
         let mut fleet = cluster();
         fleet.advance(1);
         fleet.silence(3);
         fleet.advance(5);
-        step(&mut fleet, seconds);
+        step_clock(&mut fleet, seconds);
         let elapsed = seconds_until(&mut fleet, |fleet| fleet.lease(3) != Lease::Suspect);
         assert_eq!((elapsed, fleet.lease(3)), (15, Lease::Lost), "{seconds}");
     }
@@ -92,11 +92,11 @@ fn a_step_restarts_the_lease_of_a_silent_worker() {
 fn rollback_finds_the_previous_release_after_a_step_back() {
     let mut fleet = cluster();
     for (seconds, name) in [(DAY, "bbbb222"), (-DAY, "cccc333"), (0, "dddd444")] {
-        step(&mut fleet, seconds);
+        step_clock(&mut fleet, seconds);
         promote(&mut fleet, name);
         fleet.advance(60);
     }
-    step(&mut fleet, -DAY);
+    step_clock(&mut fleet, -DAY);
     let mut builds: Vec<_> = fleet.checked.state.builds.values().collect();
     builds.sort_by_key(|build| &build.name);
     assert!(builds.is_sorted_by(|a, b| a.created < b.created && b.created < fleet.now));
@@ -120,10 +120,10 @@ fn a_step_never_extends_or_revives_a_token() {
         ttl: HOUR,
     });
     fleet.commit(Command::Trust(Box::new(create)));
-    for (seconds, left) in [(-DAY, 3_600), (600, 3_000), (DAY, 0), (-DAY, 0)] {
-        step(&mut fleet, seconds);
+    for (seconds, remaining) in [(-DAY, 3_600), (600, 3_000), (DAY, 0), (-DAY, 0)] {
+        step_clock(&mut fleet, seconds);
         let expires = fleet.checked.state.trust.tokens["a"].expires;
-        assert_eq!(expires.since(fleet.now), Millis::seconds(left));
+        assert_eq!(expires.since(fleet.now), Millis::seconds(remaining));
     }
 }
 
@@ -147,7 +147,7 @@ fn a_step_back_does_not_delay_backups() {
         },
     };
     fleet.commit(record.clone());
-    step(&mut fleet, -30 * DAY);
+    step_clock(&mut fleet, -30 * DAY);
     let due_in = |fleet: &Fleet| {
         fleet
             .checked
@@ -182,8 +182,8 @@ fn the_leader_follows_the_log_first_and_then_its_wall_clock() {
             assert_eq!(adjustment(&fleet.checked.state, time, wall), expected);
         }
     }
-    for (wall, raise) in [(early, true), (now.minus(TOLERANCE), false), (late, false)] {
-        assert_eq!(needs_level_2(&fleet.checked.state, now, wall), raise);
+    for (wall, expected) in [(early, true), (now.minus(TOLERANCE), false), (late, false)] {
+        assert_eq!(needs_level_2(&fleet.checked.state, now, wall), expected);
     }
     promote(&mut fleet, "bbbb222");
     let during_promotion = adjustment(&fleet.checked.state, now, Some(late));

@@ -5,7 +5,7 @@ mod fleet;
 mod names;
 mod random;
 
-pub use checked::Checked;
+pub use checked::CheckedState;
 pub use fleet::{Fleet, agent, count, prod, report, singleton};
 pub use names::{
     app, build_of, change, digest, drain, environment, manifest, registration, removal, service,

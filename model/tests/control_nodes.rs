@@ -16,13 +16,13 @@ use fleet_model::{
     time::Millis,
 };
 
-use crate::common::{Checked, build_of, change, digest, registration, removal};
+use crate::common::{CheckedState, build_of, change, digest, registration, removal};
 
 const NOW: Time = Time(1_000);
 
 /// Ready nodes with all roles, and an app.
-fn cluster(nodes: u64) -> (Checked, Vec<NodeId>) {
-    let mut checked = Checked::new();
+fn cluster(nodes: u64) -> (CheckedState, Vec<NodeId>) {
+    let mut checked = CheckedState::new();
     for number in 1..=nodes {
         let node = registration(number, (number == 1).then_some(1));
         checked.commit(NOW, Command::RegisterNode(node)).unwrap();
@@ -31,22 +31,22 @@ fn cluster(nodes: u64) -> (Checked, Vec<NodeId>) {
     checked.commit(NOW, Command::CreateApp { name }).unwrap();
     let nodes: Vec<NodeId> = checked.state.nodes.keys().copied().collect();
     for node in &nodes {
-        mark(&mut checked, *node, Lease::New, Lease::Ready);
+        change_lease(&mut checked, *node, Lease::New, Lease::Ready);
     }
     (checked, nodes)
 }
 
-fn mark(checked: &mut Checked, node: NodeId, from: Lease, to: Lease) {
-    let mark = checked.mark(node, from, to);
+fn change_lease(checked: &mut CheckedState, node: NodeId, from: Lease, to: Lease) {
+    let mark = checked.lease_change(node, from, to);
     checked.commit(NOW, mark).unwrap();
 }
 
-fn copy(checked: &mut Checked, digest: Digest, node: NodeId) {
+fn record_copy(checked: &mut CheckedState, digest: Digest, node: NodeId) {
     let command = Command::RecordCopy { digest, node };
     checked.commit(NOW, command).unwrap();
 }
 
-fn expect_rejection(checked: &mut Checked, command: Command) -> Rejection {
+fn expect_rejection(checked: &mut CheckedState, command: Command) -> Rejection {
     checked.commit(NOW, command).unwrap_err()
 }
 
@@ -57,7 +57,7 @@ fn a_node_with_the_only_copy_stays_until_there_is_another() {
     checked.commit(NOW, build_of("bbbb222", 2)).unwrap();
     let leave = change(nodes[0], NodeChange::Leave);
     checked.commit(NOW, leave).unwrap();
-    copy(&mut checked, digest(2), nodes[1]);
+    record_copy(&mut checked, digest(2), nodes[1]);
     let only: Vec<_> = copies::only_on(&checked.state, nodes[0]).collect();
     assert_eq!(only, ["release aaaa111"]);
     let refusal = expect_rejection(&mut checked, removal(nodes[0]));
@@ -65,7 +65,7 @@ fn a_node_with_the_only_copy_stays_until_there_is_another() {
         refusal.message,
         "node n1 has the only copy of release aaaa111"
     );
-    copy(&mut checked, digest(1), nodes[2]);
+    record_copy(&mut checked, digest(1), nodes[2]);
     checked.commit(NOW, removal(nodes[0])).unwrap();
 }
 
@@ -75,8 +75,8 @@ fn a_node_with_the_only_copy_can_be_removed_if_lost_or_forced() {
         let (mut checked, nodes) = cluster(3);
         checked.commit(NOW, build_of("aaaa111", 1)).unwrap();
         if !force {
-            mark(&mut checked, nodes[0], Lease::Ready, Lease::Suspect);
-            mark(&mut checked, nodes[0], Lease::Suspect, Lease::Lost);
+            change_lease(&mut checked, nodes[0], Lease::Ready, Lease::Suspect);
+            change_lease(&mut checked, nodes[0], Lease::Suspect, Lease::Lost);
         }
         let remove = change(nodes[0], NodeChange::Remove { force });
         checked.commit(NOW, remove).unwrap();
@@ -97,20 +97,20 @@ fn the_only_voter_transfers_its_vote_and_leaves() {
         ..Membership::default()
     };
     let both = BTreeSet::from([first, second]);
-    let due = membership::next(&checked.state, &members);
-    assert_eq!(due, Some(Change::SetVoters(both.clone())));
+    let next_change = membership::next(&checked.state, &members);
+    assert_eq!(next_change, Some(Change::SetVoters(both.clone())));
 
     (members.voters, members.learners) = (both, BTreeSet::new());
-    let due = membership::next(&checked.state, &members);
-    assert_eq!(due, Some(Change::TransferLeadership(second)));
+    let next_change = membership::next(&checked.state, &members);
+    assert_eq!(next_change, Some(Change::TransferLeadership(second)));
 
     members.leader = Some(second);
-    let due = membership::next(&checked.state, &members);
-    assert_eq!(due, Some(Change::SetVoters([second].into())));
+    let next_change = membership::next(&checked.state, &members);
+    assert_eq!(next_change, Some(Change::SetVoters([second].into())));
 
     (members.voters, members.learners) = ([second].into(), [first].into());
-    let due = membership::next(&checked.state, &members);
-    assert_eq!(due, Some(Change::Remove(first)));
+    let next_change = membership::next(&checked.state, &members);
+    assert_eq!(next_change, Some(Change::Remove(first)));
 }
 
 #[test]
@@ -137,8 +137,8 @@ fn one_of_two_control_nodes_cannot_be_removed_unless_it_is_lost() {
         let message = "node n1 may be the only one that votes";
         assert_eq!(refusal.message, message);
     }
-    mark(&mut checked, nodes[1], Lease::Ready, Lease::Suspect);
-    mark(&mut checked, nodes[1], Lease::Suspect, Lease::Lost);
+    change_lease(&mut checked, nodes[1], Lease::Ready, Lease::Suspect);
+    change_lease(&mut checked, nodes[1], Lease::Suspect, Lease::Lost);
     checked.commit(NOW, removal(nodes[1])).unwrap();
 
     let (mut checked, nodes) = cluster(3);
@@ -148,8 +148,8 @@ fn one_of_two_control_nodes_cannot_be_removed_unless_it_is_lost() {
 #[test]
 fn builds_become_available_while_one_of_three_nodes_is_lost() {
     let (mut checked, nodes) = cluster(3);
-    mark(&mut checked, nodes[2], Lease::Ready, Lease::Suspect);
-    mark(&mut checked, nodes[2], Lease::Suspect, Lease::Lost);
+    change_lease(&mut checked, nodes[2], Lease::Ready, Lease::Suspect);
+    change_lease(&mut checked, nodes[2], Lease::Suspect, Lease::Lost);
     for number in 1..=8 {
         // Vary the digest prefix, which selects the preferred replica.
         let blob = Digest::parse(&format!("{number:07x}{:057x}", 0)).unwrap();
@@ -160,7 +160,7 @@ fn builds_become_available_while_one_of_three_nodes_is_lost() {
         checked.commit(NOW, Command::CreateBuild(build)).unwrap();
         let due = copies::to_fetch(&checked.state, nodes[1]);
         assert!(due.contains(&blob), "no node fetches {blob}");
-        copy(&mut checked, blob, nodes[1]);
+        record_copy(&mut checked, blob, nodes[1]);
     }
     let mut builds = checked.state.builds.values();
     assert!(builds.all(|build| build.status == BuildStatus::Complete));
@@ -171,10 +171,10 @@ fn other_nodes_fetch_a_blob_if_the_preferred_node_times_out() {
     let (mut checked, nodes) = cluster(3);
     checked.commit(NOW, build_of("aaaa111", 1)).unwrap();
     let state = &checked.state;
-    let (next, other): (Vec<NodeId>, Vec<NodeId>) = nodes[1..]
+    let (preferred, other): (Vec<NodeId>, Vec<NodeId>) = nodes[1..]
         .iter()
         .partition(|node| !copies::to_fetch(state, **node).is_empty());
-    assert_eq!((next.len(), other.len()), (1, 1));
+    assert_eq!((preferred.len(), other.len()), (1, 1));
     let mut missing_copies = MissingCopies::default();
     let mut due = |state, now| missing_copies.due(state, other[0], &[].into(), now);
     assert_eq!(due(state, NOW), [].into());
@@ -182,7 +182,7 @@ fn other_nodes_fetch_a_blob_if_the_preferred_node_times_out() {
     assert_eq!(due(state, NOW.plus(FETCH_TIMEOUT)), [digest(1)].into());
 
     // The preferred node has fetched it by now.
-    copy(&mut checked, digest(1), next[0]);
+    record_copy(&mut checked, digest(1), preferred[0]);
     let later = NOW.plus(FETCH_TIMEOUT);
     assert_eq!(
         missing_copies.due(&checked.state, other[0], &[].into(), later),
@@ -190,7 +190,7 @@ fn other_nodes_fetch_a_blob_if_the_preferred_node_times_out() {
     );
     assert!(missing_copies.is_empty());
     assert_eq!(
-        copies::stored_on(&checked.state, next[0]),
+        copies::stored_on(&checked.state, preferred[0]),
         [digest(1)].into()
     );
     assert_eq!(copies::stored_on(&checked.state, other[0]), [].into());

@@ -13,7 +13,7 @@ use fleet_model::{
 };
 
 use crate::{
-    builds::source,
+    builds::build_with_step,
     common::{Fleet, count, digest, manifest, prod, web},
 };
 
@@ -23,7 +23,7 @@ fn cluster(nodes: u64) -> Fleet {
 
 /// Creates the build `bNUMBER`, which has nothing for a worker to build.
 fn build(fleet: &mut Fleet, number: u64, with_release: bool) {
-    let Command::CreateBuild(new) = source(&format!("b{number}"), 100 + number) else {
+    let Command::CreateBuild(new) = build_with_step(&format!("b{number}"), 100 + number) else {
         unreachable!()
     };
     fleet.commit(Command::CreateBuild(NewBuild {
@@ -103,7 +103,7 @@ fn layers_are_kept_while_a_step_runs() {
     (1..=22).for_each(|number| build(&mut fleet, number, false));
     add_layer(build_named(&mut fleet, "b1"));
     assert_eq!(expired(&mut Retention::default(), &fleet), ["b2", "b1"]);
-    fleet.commit(source("step", 50));
+    fleet.commit(build_with_step("step", 50));
     build_named(&mut fleet, "step").app = crate::common::app("other");
     assert_eq!(expired(&mut Retention::default(), &fleet), ["b2"]);
 }
@@ -117,7 +117,11 @@ fn a_layer_is_available_from_the_local_disk_or_a_reachable_node() {
     };
     assert!(available(&fleet, 1, true) && !available(&fleet, 1, false));
     assert!(available(&fleet, 2, false));
-    fleet.commit(fleet.checked.mark(NodeId(1), Lease::Ready, Lease::Suspect));
+    fleet.commit(
+        fleet
+            .checked
+            .lease_change(NodeId(1), Lease::Ready, Lease::Suspect),
+    );
     assert!(!available(&fleet, 2, false));
 }
 
@@ -127,9 +131,9 @@ fn frontends_and_steps_avoid_a_full_disk() {
     fleet.observations.full_disks.insert(fleet.node(1));
     fleet.promote("bbbb222", &[("web", count(4, |_| ()))]);
     fleet.advance(600);
-    assert_eq!(fleet.spread("web"), [0, 2, 2]);
+    assert_eq!(fleet.frontends_per_node("web"), [0, 2, 2]);
     assert_eq!(fleet.events_with("moves from"), 0);
-    fleet.commit(source("step", 50));
+    fleet.commit(build_with_step("step", 50));
     fleet.plan();
     let worker = build_named(&mut fleet, "step").step.unwrap().node;
     assert_eq!(worker, Some(fleet.node(2)));
@@ -142,11 +146,11 @@ fn a_copy_does_not_wait_for_a_full_disk() {
     let state = &fleet.checked.state;
     let mut nodes = [fleet.node(2), fleet.node(3)];
     nodes.sort_by_key(|node| copies::to_fetch(state, *node).is_empty());
-    let [next, other] = nodes;
+    let [preferred, other] = nodes;
     let due =
         |full: BTreeSet<_>| copies::MissingCopies::default().due(state, other, &full, fleet.now);
     assert!(due([].into()).is_empty());
-    assert_eq!(due([next].into()), [digest(101)].into());
+    assert_eq!(due([preferred].into()), [digest(101)].into());
 }
 
 #[test]

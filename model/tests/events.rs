@@ -3,13 +3,13 @@
 
 use fleet_model::{Command, Time, format::FormatLevel, ids::AppName};
 
-use crate::common::Checked;
+use crate::common::CheckedState;
 
 #[test]
 fn events_about_an_app_name_it_from_level_2() {
     let shop = AppName::parse("shop").unwrap();
     for (level, expected) in [(FormatLevel::V1, None), (FormatLevel::V2, Some(&shop))] {
-        let mut cluster = Checked::new();
+        let mut cluster = CheckedState::new();
         cluster.state.format = level;
         let app = || shop.clone();
         for command in [

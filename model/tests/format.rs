@@ -8,19 +8,19 @@ use fleet_model::{
     ids::NodeId,
 };
 
-use crate::common::{Checked, registration};
+use crate::common::{CheckedState, registration};
 
 const NOW: Time = Time(1_000);
 
-fn two_nodes() -> Checked {
-    let mut cluster = Checked::new();
+fn two_nodes() -> CheckedState {
+    let mut cluster = CheckedState::new();
     for node in [registration(1, Some(1)), registration(2, None)] {
         cluster.commit(NOW, Command::RegisterNode(node)).unwrap();
     }
     cluster
 }
 
-fn raise(cluster: &Checked, reported: &[u32]) -> Result<Command, Rejection> {
+fn raise(cluster: &CheckedState, reported: &[u32]) -> Result<Command, Rejection> {
     let levels = reported.iter().copied().map(FormatLevel::reported);
     let supported = (1..).map(NodeId).zip(levels).collect();
     format::raise(&cluster.state, FormatLevel::V2, &supported)

@@ -63,7 +63,7 @@ impl Shop {
     }
 
     /// Completes a build by recording its second copy.
-    fn complete(&mut self, number: u64) {
+    fn complete_build(&mut self, number: u64) {
         let (digest, node) = (digest(100 + number), self.0.node(2));
         self.0.commit(Command::RecordCopy { digest, node });
         self.0.settle();
@@ -82,7 +82,7 @@ fn a_slow_build_of_an_older_commit_is_never_deployed() {
     shop.push("main", 1);
     shop.push("main", 2);
     for number in [2, 1] {
-        shop.complete(number);
+        shop.complete_build(number);
         shop.finish_rollout();
         assert_eq!(shop.0.active(), "c2");
     }
@@ -94,7 +94,7 @@ fn of_the_pushes_during_a_rollout_only_the_newest_is_deployed() {
     let mut shop = Shop::tracking(Action::Deploy);
     for number in 1..=3 {
         shop.push("main", number);
-        shop.complete(number);
+        shop.complete_build(number);
     }
     assert_eq!(shop.0.active(), "c1");
     shop.finish_rollout();
@@ -111,7 +111,7 @@ fn a_push_whose_build_is_destroyed_is_dropped_in_favour_of_the_previous_push() {
         app: app("shop"),
         reference: "c2".to_owned(),
     });
-    shop.complete(1);
+    shop.complete_build(1);
     assert_eq!(shop.0.active(), "c1");
     let stale = GitChange::Update {
         branch: branch("main"),
@@ -126,7 +126,7 @@ fn a_push_does_not_replace_a_later_manual_deploy() {
     let mut shop = Shop::tracking(Action::Deploy);
     shop.push("main", 1);
     shop.0.promote("hotfix", &[("web", web())]);
-    shop.complete(1);
+    shop.complete_build(1);
     shop.finish_rollout();
     assert_eq!(shop.0.active(), "hotfix");
     assert_eq!(shop.0.events_with("a newer build is active"), 1);
@@ -137,7 +137,7 @@ fn loading_replaces_the_previous_push_unless_it_was_activated() {
     let mut shop = Shop::tracking(Action::Load);
     for number in 1..=3 {
         shop.push("main", number);
-        shop.complete(number);
+        shop.complete_build(number);
         if number == 2 {
             shop.0.commit(Command::Activate {
                 environment: prod(),
@@ -166,7 +166,7 @@ fn untracked_branches_are_bounded_and_not_deployed() {
     for number in 2..=MAX_BRANCHES as u64 + 2 {
         shop.push(&format!("topic/{number}"), number);
     }
-    shop.complete(3);
+    shop.complete_build(3);
     assert_eq!(shop.0.active(), "aaaa111");
     let exists = |name| shop.repository().tip(&branch(name)).is_some();
     assert_eq!(
@@ -185,14 +185,14 @@ fn a_webhook_during_a_fetch_causes_another_and_only_new_commits_are_built() {
     ))
     .unwrap();
     let [first, second] = [(); 2].map(|()| shop.change(request()).unwrap().index);
-    for (request, left) in [(first, Some(second)), (second, None)] {
+    for (request, pending_request) in [(first, Some(second)), (second, None)] {
         shop.change(GitChange::Fetched {
             branch: branch("main"),
             request,
             result: Ok(id(9)),
         })
         .unwrap();
-        assert_eq!(shop.main().fetch_request, left);
+        assert_eq!(shop.main().fetch_request, pending_request);
     }
     shop.push("main", 2);
     let needed = [1, 2, 3, 9].map(|number| shop.main().needs(&id(number)));

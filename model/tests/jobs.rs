@@ -67,7 +67,7 @@ fn start(fleet: &mut Fleet, edit: impl FnOnce(&mut JobSpec)) -> FrontendId {
 }
 
 fn report(fleet: &mut Fleet, id: FrontendId, phase: Phase, code: Option<i32>) {
-    fleet.commit(observe(get(fleet, id).node.unwrap(), id, phase, code));
+    fleet.commit(observe(find_job(fleet, id).node.unwrap(), id, phase, code));
     fleet.plan();
 }
 
@@ -89,20 +89,20 @@ fn observe(node: NodeId, frontend: FrontendId, phase: Phase, code: Option<i32>) 
     Command::Observe { node, reports }
 }
 
-fn get(fleet: &Fleet, id: FrontendId) -> &Job {
+fn find_job(fleet: &Fleet, id: FrontendId) -> &Job {
     fleet.checked.state.jobs.get(id).unwrap()
 }
 
 fn status(fleet: &Fleet, id: FrontendId) -> Status {
-    get(fleet, id).status(&fleet.checked.state)
+    find_job(fleet, id).status(&fleet.checked.state)
 }
 
-fn skip(fleet: &mut Fleet, time: Millis) {
+fn jump_ahead(fleet: &mut Fleet, time: Millis) {
     fleet.now = fleet.now.plus(time);
     fleet.plan();
 }
 
-fn refusal(fleet: &mut Fleet, command: Command) -> Code {
+fn rejection_code(fleet: &mut Fleet, command: Command) -> Code {
     fleet.checked.commit(fleet.now, command).unwrap_err().code
 }
 
@@ -118,7 +118,7 @@ fn jobs_wait_for_capacity_and_record_their_exit_status() {
         "no node can take job task-2: 1 have too little free CPU"
     );
     let overbook = Command::Job(Box::new(JobCommand::Place(vec![(second, fleet.node(1))])));
-    assert_eq!(refusal(&mut fleet, overbook), Code::Stale);
+    assert_eq!(rejection_code(&mut fleet, overbook), Code::Stale);
     report(&mut fleet, first, Phase::Failed, Some(0));
     report(&mut fleet, second, Phase::Starting, None);
     report(&mut fleet, second, Phase::Failed, Some(3));
@@ -132,8 +132,8 @@ fn jobs_wait_for_capacity_and_record_their_exit_status() {
 fn an_old_worker_gets_no_jobs() {
     let mut fleet = Fleet::at_level_1(1, &[("task", count(0, |_| {}))]);
     let id = submit(&mut fleet, "active", |_| {}).unwrap();
-    assert_eq!(get(&fleet, id).node, None);
-    skip(&mut fleet, job::START_DEADLINE);
+    assert_eq!(find_job(&fleet, id).node, None);
+    jump_ahead(&mut fleet, job::START_DEADLINE);
     assert_eq!(fleet.events_with("did not start within 15 min"), 1);
 }
 
@@ -142,7 +142,7 @@ fn a_job_moves_only_before_it_may_start() {
     let mut fleet = cluster(2);
     fleet.silence(1);
     let id = submit(&mut fleet, "active", |_| {}).unwrap();
-    assert_eq!(get(&fleet, id).node, Some(fleet.node(1)));
+    assert_eq!(find_job(&fleet, id).node, Some(fleet.node(1)));
     fleet.advance(5);
     fleet.reconnect(1);
     fleet.commit(observe(fleet.node(1), id, Phase::Starting, None));
@@ -151,8 +151,8 @@ fn a_job_moves_only_before_it_may_start() {
     fleet.silence(2);
     fleet.advance(30);
     assert_eq!(status(&fleet, id), Status::Lost);
-    assert_eq!(get(&fleet, id).node, Some(fleet.node(2)));
-    skip(&mut fleet, job::LOST_DEADLINE);
+    assert_eq!(find_job(&fleet, id).node, Some(fleet.node(2)));
+    jump_ahead(&mut fleet, job::LOST_DEADLINE);
     assert_eq!(fleet.events_with("was lost with node n2"), 1);
 }
 
@@ -200,7 +200,7 @@ fn a_drain_waits_for_jobs_until_its_deadline() {
         fleet.remaining_on(1),
         ["task-1 of shop/prod is a job and runs until it ends"]
     );
-    assert_eq!(refusal(&mut fleet, removal(node)), Code::InUse);
+    assert_eq!(rejection_code(&mut fleet, removal(node)), Code::InUse);
     let deadline = Some(Millis::seconds(2));
     fleet.commit(change(node, NodeChange::Drain { deadline }));
     fleet.advance(2);
@@ -264,12 +264,16 @@ fn a_job_keeps_its_release_build_and_environment() {
             change,
         });
     }
-    assert!(get(&fleet, id).manifest(&fleet.checked.state).is_some());
+    assert!(
+        find_job(&fleet, id)
+            .manifest(&fleet.checked.state)
+            .is_some()
+    );
     let destroy = Command::DestroyBuild {
         app: app("shop"),
         reference: reference(),
     };
-    assert_eq!(refusal(&mut fleet, destroy), Code::InUse);
+    assert_eq!(rejection_code(&mut fleet, destroy), Code::InUse);
     fleet.commit(Command::DestroyEnvironment {
         environment: qa.clone(),
     });

@@ -1,5 +1,8 @@
 //! Restarts, drains and promotions must make progress despite lost nodes, unhealthy or slow
 //! frontends, and leader changes.
+//!
+//! An agent is a service that runs one frontend per node. A singleton is a service whose frontend
+//! must stop before its replacement starts. A silent node sends no heartbeats.
 
 use fleet_model::{
     Command,
@@ -34,10 +37,10 @@ fn a_silent_ingress_does_not_delay_the_replacement_of_a_singleton() {
         ("web", count(2, |_| {})),
     ];
     let mut fleet = Fleet::at_level_1(5, &services);
-    let empty = (1..=5).find(|n| fleet.remaining_on(*n).is_empty()).unwrap();
-    fleet.silence(empty);
+    let empty_node = (1..=5).find(|n| fleet.remaining_on(*n).is_empty()).unwrap();
+    fleet.silence(empty_node);
     fleet.advance(20);
-    assert_eq!(fleet.lease(empty), Lease::Lost);
+    assert_eq!(fleet.lease(empty_node), Lease::Lost);
     fleet.promote("bbbb222", &services);
     fleet.advance(60);
     assert_eq!(fleet.active(), "bbbb222");
@@ -126,7 +129,7 @@ fn roll_back_slowly(fleet: &mut Fleet, service: &str, count: usize) {
     });
     for _ in 0..890 {
         fleet.advance(1);
-        let counts = fleet.spread(service);
+        let counts = fleet.frontends_per_node(service);
         assert!(counts.iter().sum::<usize>() <= count, "{counts:?}");
     }
     fleet.slow_stops = false;
@@ -160,8 +163,8 @@ fn an_unhealthy_frontend_blocks_neither_restart_nor_drain() {
     for node in [NodeId(1), unhealthy.node] {
         fleet.commit(drain(node, true));
         fleet.advance(20);
-        let left = fleet.checked.state.frontends_on(node).count();
-        assert_eq!(left, 0, "on {node}");
+        let remaining = fleet.checked.state.frontends_on(node).count();
+        assert_eq!(remaining, 0, "on {node}");
         fleet.commit(drain(node, false));
     }
     assert_eq!(fleet.healthy("web").len(), 3);
@@ -183,8 +186,8 @@ fn a_replaced_frontend_stays_while_another_one_is_in_backoff() {
     assert_eq!(fleet.healthy("web").len(), 3);
     fleet.advance(10);
     assert_eq!(fleet.healthy("web").len(), 3);
-    let left = fleet.checked.state.frontends_on(before[0].node).count();
-    assert_eq!(left, 0);
+    let remaining = fleet.checked.state.frontends_on(before[0].node).count();
+    assert_eq!(remaining, 0);
 }
 
 #[test]
@@ -227,12 +230,12 @@ fn a_lost_node_does_not_block_a_release_with_agents() {
 /// The lost node is the only one that matches the agent's selector.
 #[test]
 fn agents_whose_nodes_are_all_lost_start_when_one_returns() {
-    let pinned = |service: &mut Service| {
+    let with_selector = |service: &mut Service| {
         service.node_selector = [("zone".to_owned(), "special".to_owned())].into();
     };
-    let mut pinned_agent = agent();
-    pinned(&mut pinned_agent);
-    let services = [("agent", pinned_agent), ("web", count(2, |_| {}))];
+    let mut selective_agent = agent();
+    with_selector(&mut selective_agent);
+    let services = [("agent", selective_agent), ("web", count(2, |_| {}))];
     let mut fleet = Fleet::at_level_1(3, &services);
     assert!(fleet.healthy("agent").is_empty());
     let label = NodeChange::SetLabels {
@@ -328,12 +331,12 @@ fn a_failure_during_the_restart_of_an_agent_keeps_the_other_agents_running() {
 fn a_singleton_is_restarted_only_if_its_replacement_can_be_placed() {
     // The singleton requests all CPU of its node, so its replacement fits only after it has
     // stopped.
-    let pinned = count(1, |service| {
+    let with_selector = count(1, |service| {
         *service = singleton();
         service.requests.cpu_millicores = Some(1_000);
         service.node_selector = [("zone".to_owned(), "z1".to_owned())].into();
     });
-    let mut fleet = Fleet::at_level_1(2, &[("job", pinned)]);
+    let mut fleet = Fleet::at_level_1(2, &[("job", with_selector)]);
     let facts = Facts {
         cpu_millicores: 1_000,
         ..Facts::default()

@@ -1,8 +1,9 @@
 //! Tests of the model through its two entry points, `State::apply` and `plan`.
 //!
-//! [`common::Checked`] checks the invariants after every command. [`properties`] applies random
-//! command sequences, [`simulation`] runs simulated workers and ingresses with seeded faults, and
-//! [`scripts`] compares commands with their expected output. The other modules each test one topic.
+//! [`common::CheckedState`] checks the invariants after every command. [`properties`] applies
+//! random command sequences, [`simulation`] runs simulated workers and ingresses with seeded
+//! faults, and [`scripts`] compares commands with their expected output. The other modules each
+//! test one topic.
 
 #![allow(clippy::unwrap_used, unreachable_pub)]
 // Unlike the model, its tests print their seeds and can rewrite the expected output of scripts.

@@ -1,4 +1,7 @@
 //! Nodes that are drained, lost and return, with services of every kind.
+//!
+//! An agent is a service that runs one frontend per node. A node's lease is its liveness status,
+//! such as ready, suspect or lost.
 
 use fleet_model::{
     Command,
@@ -14,16 +17,20 @@ use crate::common::{Fleet, agent, change, count, drain, prod, registration, remo
 #[test]
 fn a_single_frontend_is_replaced_before_it_stops() {
     let mut fleet = Fleet::at_level_1(2, &[("web", count(1, |_| {}))]);
-    assert_eq!(fleet.spread("web"), [1, 0]);
+    assert_eq!(fleet.frontends_per_node("web"), [1, 0]);
     fleet.commit(drain(NodeId(1), true));
     fleet.plan();
-    assert_eq!(fleet.spread("web"), [1, 1], "the replacement starts first");
+    assert_eq!(
+        fleet.frontends_per_node("web"),
+        [1, 1],
+        "the replacement starts first"
+    );
     assert_eq!(
         fleet.remaining_on(1),
         ["web-1 of shop/prod waits for web-2 on n2 to be healthy"]
     );
     fleet.settle();
-    assert_eq!(fleet.spread("web"), [0, 1]);
+    assert_eq!(fleet.frontends_per_node("web"), [0, 1]);
     assert_eq!(fleet.events_with("node n1 is drained"), 1);
     assert_eq!(fleet.remaining_on(1), [""; 0]);
 }
@@ -35,11 +42,11 @@ fn a_singleton_stops_first() {
     for _ in 0..20 {
         fleet.advance(1);
         assert!(
-            fleet.spread("job").iter().sum::<usize>() <= 1,
+            fleet.frontends_per_node("job").iter().sum::<usize>() <= 1,
             "two at once"
         );
     }
-    assert_eq!(fleet.spread("job"), [0, 1]);
+    assert_eq!(fleet.frontends_per_node("job"), [0, 1]);
 }
 
 #[test]
@@ -51,21 +58,21 @@ fn a_restarted_singleton_never_overlaps_with_its_replacement() {
     });
     fleet.plan();
     // The old frontend is still stopping, so no new one is placed.
-    assert_eq!(fleet.spread("job").iter().sum::<usize>(), 1);
+    assert_eq!(fleet.frontends_per_node("job").iter().sum::<usize>(), 1);
     fleet.settle();
-    assert_eq!(fleet.spread("job").iter().sum::<usize>(), 1);
+    assert_eq!(fleet.frontends_per_node("job").iter().sum::<usize>(), 1);
     assert!(fleet.events_with("it is restarted") == 1);
 }
 
 #[test]
 fn a_frontend_that_cannot_move_is_reported_with_a_hint() {
-    let pinned = |mut service: Service| {
+    let with_selector = |mut service: Service| {
         service.node_selector = [("zone".to_owned(), "z1".to_owned())].into();
         service
     };
     let services = [
-        ("job", pinned(singleton())),
-        ("web", pinned(count(1, |_| {}))),
+        ("job", with_selector(singleton())),
+        ("web", with_selector(count(1, |_| {}))),
     ];
     let mut fleet = Fleet::at_level_1(2, &services);
     fleet.commit(drain(NodeId(1), true));
@@ -82,7 +89,10 @@ fn a_frontend_that_cannot_move_is_reported_with_a_hint() {
         ]
     );
     assert_eq!(
-        (fleet.spread("job"), fleet.spread("web")),
+        (
+            fleet.frontends_per_node("job"),
+            fleet.frontends_per_node("web")
+        ),
         (vec![1, 0], vec![1, 0])
     );
     let labels = NodeChange::SetLabels {
@@ -92,7 +102,10 @@ fn a_frontend_that_cannot_move_is_reported_with_a_hint() {
     fleet.commit(change(fleet.node(2), labels));
     fleet.settle();
     assert_eq!(
-        (fleet.spread("job"), fleet.spread("web")),
+        (
+            fleet.frontends_per_node("job"),
+            fleet.frontends_per_node("web")
+        ),
         (vec![0, 1], vec![0, 1])
     );
 }
@@ -100,35 +113,39 @@ fn a_frontend_that_cannot_move_is_reported_with_a_hint() {
 #[test]
 fn a_drain_stops_agents_last_and_only_on_its_node() {
     let mut fleet = Fleet::at_level_1(3, &[("agent", agent()), ("web", count(3, |_| {}))]);
-    let others: Vec<_> = fleet.checked.state.frontends.values().cloned().collect();
+    let before: Vec<_> = fleet.checked.state.frontends.values().cloned().collect();
     fleet.commit(drain(NodeId(1), true));
     fleet.plan();
-    assert_eq!(fleet.spread("agent"), [1, 1, 1], "web is still there");
+    assert_eq!(
+        fleet.frontends_per_node("agent"),
+        [1, 1, 1],
+        "web is still there"
+    );
     fleet.settle();
-    assert_eq!(fleet.spread("agent"), [0, 1, 1]);
-    assert_eq!(fleet.spread("web").iter().sum::<usize>(), 3);
-    for agent in others.iter().filter(|f| f.service.as_str() == "agent") {
+    assert_eq!(fleet.frontends_per_node("agent"), [0, 1, 1]);
+    assert_eq!(fleet.frontends_per_node("web").iter().sum::<usize>(), 3);
+    for agent in before.iter().filter(|f| f.service.as_str() == "agent") {
         let now = fleet.checked.state.frontends.get(&agent.id);
         assert_eq!(now.is_some(), agent.node != NodeId(1), "{}", agent.name());
     }
     fleet.commit(drain(NodeId(1), false));
     fleet.settle();
-    assert_eq!(fleet.spread("agent"), [1, 1, 1]);
+    assert_eq!(fleet.frontends_per_node("agent"), [1, 1, 1]);
 }
 
 #[test]
 fn the_deadline_of_a_drain_stops_the_remaining_frontends() {
-    let pinned = count(1, |web| {
+    let with_selector = count(1, |web| {
         web.node_selector = [("zone".to_owned(), "z1".to_owned())].into();
     });
-    let mut fleet = Fleet::at_level_1(2, &[("web", pinned)]);
+    let mut fleet = Fleet::at_level_1(2, &[("web", with_selector)]);
     let deadline = Some(Millis::seconds(20));
     fleet.commit(change(NodeId(1), NodeChange::Drain { deadline }));
     fleet.advance(19);
-    assert_eq!(fleet.spread("web"), [1, 0]);
+    assert_eq!(fleet.frontends_per_node("web"), [1, 0]);
     fleet.advance(3);
     fleet.settle();
-    assert_eq!(fleet.spread("web"), [0, 0]);
+    assert_eq!(fleet.frontends_per_node("web"), [0, 0]);
     assert_eq!(fleet.events_with("the deadline for draining n1 is over"), 1);
 }
 
@@ -167,14 +184,14 @@ fn the_quarantine_of_a_flapping_node_doubles() {
     // drain of node 1 must wait until the quarantine of node 2 ends.
     fleet.commit(drain(NodeId(1), true));
     fleet.advance(100);
-    assert_eq!(fleet.spread("web"), [1, 0]);
+    assert_eq!(fleet.frontends_per_node("web"), [1, 0]);
     assert!(
         fleet.remaining_on(1)[0].contains("quarantined"),
         "{:?}",
         fleet.remaining_on(1)
     );
     fleet.advance(30);
-    assert_eq!(fleet.spread("web"), [0, 1]);
+    assert_eq!(fleet.frontends_per_node("web"), [0, 1]);
     // A long stable period resets `flap_count`, the number of times that the node was lost.
     fleet.now = fleet.now.plus(fleet_model::node::FLAP_RESET_AFTER);
     fleet.advance(1);
@@ -188,7 +205,7 @@ fn the_quarantine_of_a_flapping_node_doubles() {
 #[test]
 fn replacements_are_throttled_after_a_mass_failure() {
     let mut fleet = Fleet::at_level_1(6, &[("web", count(90, |_| {}))]);
-    let total_frontends = |fleet: &Fleet| fleet.spread("web").iter().sum::<usize>();
+    let total_frontends = |fleet: &Fleet| fleet.frontends_per_node("web").iter().sum::<usize>();
     assert_eq!(total_frontends(&fleet), 90);
     for number in 4..=6 {
         fleet.silence(number);
@@ -219,7 +236,7 @@ fn one_lost_node_is_replaced_at_once() {
     let mut fleet = Fleet::at_level_1(4, &[("web", count(80, |_| {}))]);
     fleet.silence(4);
     fleet.advance(17);
-    assert_eq!(fleet.spread("web").iter().sum::<usize>(), 80);
+    assert_eq!(fleet.frontends_per_node("web").iter().sum::<usize>(), 80);
 }
 
 #[test]
@@ -261,18 +278,18 @@ fn a_node_that_is_still_needed_cannot_leave() {
 #[test]
 fn a_node_that_joins_gets_its_share_one_move_at_a_time() {
     let mut fleet = Fleet::at_level_1(2, &[("web", count(6, |_| {}))]);
-    assert_eq!(fleet.spread("web"), [3, 3]);
+    assert_eq!(fleet.frontends_per_node("web"), [3, 3]);
     fleet.commit(Command::RegisterNode(registration(4, None)));
     fleet.advance(55);
     assert_eq!(
-        fleet.spread("web"),
+        fleet.frontends_per_node("web"),
         [3, 3, 0],
         "rebalancing waits for the settle time"
     );
     let mut peak_count = 0;
     for _ in 0..60 {
         fleet.advance(1);
-        peak_count = peak_count.max(fleet.spread("web").iter().sum());
+        peak_count = peak_count.max(fleet.frontends_per_node("web").iter().sum());
         let healthy = fleet
             .checked
             .state
@@ -283,28 +300,28 @@ fn a_node_that_joins_gets_its_share_one_move_at_a_time() {
     }
     assert_eq!(peak_count, 7, "one at a time");
     // The first node is alone in its zone; the other two share a zone.
-    assert_eq!(fleet.spread("web"), [3, 2, 1]);
+    assert_eq!(fleet.frontends_per_node("web"), [3, 2, 1]);
     assert_eq!(fleet.events_with("to spread web better"), 1);
 }
 
 #[test]
 fn a_returning_zone_is_refilled_at_the_configured_rate() {
     let mut fleet = Fleet::at_level_1(3, &[("web", count(8, |_| {}))]);
-    let before = fleet.spread("web");
+    let before = fleet.frontends_per_node("web");
     assert_eq!(before, [2, 4, 2], "the second node is alone in its zone");
     fleet.silence(2);
     fleet.advance(20);
-    assert_eq!(fleet.spread("web"), [4, 0, 4]);
+    assert_eq!(fleet.frontends_per_node("web"), [4, 0, 4]);
     fleet.reconnect(2);
     fleet.commit(Command::SetRebalanceRate { per_minute: 0 });
     fleet.advance(100);
-    assert_eq!(fleet.spread("web"), [4, 0, 4], "switched off");
+    assert_eq!(fleet.frontends_per_node("web"), [4, 0, 4], "switched off");
     fleet.commit(Command::SetRebalanceRate { per_minute: 2 });
     fleet.advance(61);
     let moved = fleet.events_with("to spread web better");
     assert!((2..=3).contains(&moved), "{moved} moves in a minute");
     fleet.advance(120);
-    assert_eq!(fleet.spread("web"), before);
+    assert_eq!(fleet.frontends_per_node("web"), before);
     let moved = fleet.events_with("to spread web better");
     fleet.advance(120);
     assert_eq!(

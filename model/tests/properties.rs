@@ -1,12 +1,12 @@
 //! Random sequences of user commands, current and stale plans, worker reports, node failures and
-//! retries. [`crate::common::Checked`] checks the invariants after every command.
+//! retries. [`crate::common::CheckedState`] checks the invariants after every command.
 
 mod access;
 mod certificates;
+mod extreme_values;
 mod moves;
 mod recovery;
 mod rolling;
-mod total;
 
 use proptest::prelude::*;
 
@@ -23,7 +23,7 @@ proptest! {
         let mut run = Run::new();
         for (number, next_move) in moves.into_iter().enumerate() {
             if upgrade == Some(number) {
-                run.checked.raise(run.checked.state.now);
+                run.checked.raise_format_level(run.checked.state.now);
             }
             run.execute(next_move);
         }

@@ -13,12 +13,12 @@ use fleet_model::{
     time::Millis,
 };
 
-use crate::common::{Checked, build_of, digest, environment, registration};
+use crate::common::{CheckedState, build_of, digest, environment, registration};
 
 /// Three nodes with all roles and one that is only a worker. One build has two replicas and placed
 /// frontends; another has a replica only on node 1.
-fn cluster() -> Checked {
-    let mut checked = Checked::new();
+fn cluster() -> CheckedState {
+    let mut checked = CheckedState::new();
     let only_worker = {
         let mut requested = registration(4, None);
         requested.roles = [Role::Worker].into();
@@ -63,7 +63,7 @@ fn cluster() -> Checked {
     checked
 }
 
-fn status(checked: &Checked, name: &str) -> BuildStatus {
+fn status(checked: &CheckedState, name: &str) -> BuildStatus {
     let mut builds = checked.state.builds.values();
     builds
         .find(|build| build.name == name)

@@ -11,11 +11,11 @@ use fleet_model::{
     rollout,
 };
 
-use crate::common::{Checked, app, build_of, digest, environment, registration, removal};
+use crate::common::{CheckedState, app, build_of, digest, environment, registration, removal};
 
 /// One node, `shop/prod`, and a release whose two frontends are placed.
-fn loaded() -> (Checked, Observations) {
-    let mut checked = Checked::new();
+fn loaded() -> (CheckedState, Observations) {
+    let mut checked = CheckedState::new();
     let observations = Observations {
         workers: [(NodeId(1), Time(10))].into(),
         ..Observations::default()
@@ -52,11 +52,11 @@ fn report(frontend: u64, phase: Phase, address: Option<&str>) -> Command {
     }
 }
 
-fn mark(checked: &Checked, from: Lease, to: Lease) -> Command {
-    checked.mark(NodeId(1), from, to)
+fn lease_change(checked: &CheckedState, from: Lease, to: Lease) -> Command {
+    checked.lease_change(NodeId(1), from, to)
 }
 
-fn active() -> (Checked, Observations) {
+fn active() -> (CheckedState, Observations) {
     let (mut checked, observations) = loaded();
     for frontend in 1..=2 {
         let healthy = report(frontend, Phase::Healthy, Some("10.0.0.1:20001"));
@@ -93,7 +93,7 @@ fn a_healthy_frontend_stays_routed_when_its_node_is_lost_twice() {
         (Lease::Lost, Lease::Ready),
         (Lease::Ready, Lease::Lost),
     ] {
-        let mark = mark(&checked, from, to);
+        let mark = lease_change(&checked, from, to);
         checked.commit(Time(40), mark).unwrap();
     }
     assert!(
@@ -108,12 +108,12 @@ fn a_healthy_frontend_stays_routed_when_its_node_is_lost_twice() {
 #[test]
 fn a_suspect_node_with_frontends_is_not_removed() {
     let (mut checked, _) = active();
-    let suspect = mark(&checked, Lease::Ready, Lease::Suspect);
+    let suspect = lease_change(&checked, Lease::Ready, Lease::Suspect);
     checked.commit(Time(40), suspect).unwrap();
     let remove = removal(NodeId(1));
     let rejection = checked.commit(Time(41), remove.clone()).unwrap_err();
     assert_eq!(rejection.code.as_str(), "IN_USE");
-    let lost = mark(&checked, Lease::Suspect, Lease::Lost);
+    let lost = lease_change(&checked, Lease::Suspect, Lease::Lost);
     checked.commit(Time(42), lost).unwrap();
     checked.commit(Time(43), remove).unwrap();
 }
@@ -125,7 +125,7 @@ fn a_build_is_complete_when_fewer_copies_are_enough() {
         .commit(Time(11), Command::RegisterNode(registration(2, None)))
         .unwrap();
     checked.commit(Time(12), build_of("bbbb222", 2)).unwrap();
-    let available = |checked: &Checked| {
+    let available = |checked: &CheckedState| {
         let build = checked
             .state
             .builds
@@ -157,18 +157,18 @@ fn a_new_leader_ends_a_drain_only_after_the_ingresses_have_reported() {
     let busy = status(true, route_version, Time(40));
     observations.ingresses.insert(NodeId(1), [(1, busy)].into());
     checked.settle(&observations, Time(40));
-    let phase = |checked: &Checked| {
+    let phase = |checked: &CheckedState| {
         checked.state.rollouts[&environment("shop/prod")]
             .phase
             .clone()
     };
     assert_eq!(phase(&checked), rollout::Phase::Draining { route_version });
 
-    let mut new = Observations {
+    let mut new_leader = Observations {
         since: Time(50),
         ..Observations::default()
     };
-    let planned = plan(&checked.state, &new, Time(51));
+    let planned = plan(&checked.state, &new_leader, Time(51));
     let advances = |command: &Command| matches!(command, Command::AdvanceRollout { .. });
     assert!(!planned.commands.iter().any(advances), "{planned:#?}");
     assert_eq!(
@@ -177,8 +177,8 @@ fn a_new_leader_ends_a_drain_only_after_the_ingresses_have_reported() {
     );
 
     let idle = status(false, route_version, Time(52));
-    new.ingresses.insert(NodeId(1), [(1, idle)].into());
-    checked.settle(&new, Time(52));
+    new_leader.ingresses.insert(NodeId(1), [(1, idle)].into());
+    checked.settle(&new_leader, Time(52));
     assert_eq!(phase(&checked), rollout::Phase::Complete { route_version });
 }
 
@@ -207,7 +207,7 @@ fn a_load_result_is_rejected_unless_the_release_is_loading() {
 
 #[test]
 fn setting_the_cluster_domain_updates_the_routes() {
-    let mut checked = Checked::new();
+    let mut checked = CheckedState::new();
     for command in [
         Command::CreateApp {
             name: "shop".to_owned(),

@@ -1,4 +1,7 @@
-//! Resources: their life across releases, failures and lost nodes, and what their users receive.
+//! Resources: their lifecycle across releases, failures and lost nodes, and what their users
+//! receive.
+//!
+//! A resource is a database or cache. Its users are the services and jobs that receive its address.
 
 mod definitions;
 mod nodes;
@@ -41,7 +44,7 @@ struct Shop {
     /// The entries of the service's `resources`.
     bindings: Vec<&'static str>,
     /// The id of the images that the next build pulls.
-    pulled: u64,
+    pulled_image_id: u64,
 }
 
 fn spec(kind: &str, version: &str) -> ResourceSpec {
@@ -69,7 +72,7 @@ impl Shop {
         let mut shop = Self {
             fleet: Fleet::latest(nodes, &[("web", count(2, |_| {}))]),
             bindings: vec!["main"],
-            pulled: 1,
+            pulled_image_id: 1,
         };
         for node in shop.fleet.nodes() {
             shop.set_capabilities(node, &[]);
@@ -84,13 +87,13 @@ impl Shop {
     }
 
     fn set_capabilities(&mut self, node: NodeId, more: &[(&str, &str)]) {
-        let usual = [
+        let defaults = [
             CONTAINERS_CAPABILITY,
             JOBS_CAPABILITY,
             PORTS_CAPABILITY,
             VOLUMES_CAPABILITY,
         ];
-        let all = usual.map(|name| (name, "")).into_iter();
+        let all = defaults.map(|name| (name, "")).into_iter();
         let all = all.chain(more.iter().copied());
         let capabilities = all.map(|(name, detail)| Capability {
             name: name.to_owned(),
@@ -134,7 +137,7 @@ impl Shop {
         assert_eq!(selection.problems, []);
         for entry in &mut selection.images {
             entry.image = Some(Image {
-                id: digest(self.pulled),
+                id: digest(self.pulled_image_id),
                 pinned: None,
                 architecture: "amd64".to_owned(),
                 layers: Vec::new(),
@@ -179,7 +182,7 @@ impl Shop {
     /// Lets the resource start, and the rollout end.
     fn finish(&mut self) {
         self.fleet.plan();
-        while let Some(process) = self.find().and_then(|main| main.process.as_ref()) {
+        while let Some(process) = self.find_main().and_then(|main| main.process.as_ref()) {
             match (&process.stop_reason, process.observed.phase) {
                 (Some(_), _) => self.report(Phase::Stopped),
                 (None, Phase::Healthy) => break,
@@ -190,12 +193,13 @@ impl Shop {
         self.fleet.advance(60);
     }
 
-    fn find(&self) -> Option<&Resource> {
+    fn find_main(&self) -> Option<&Resource> {
         self.fleet.checked.state.resources.get(&main_key())
     }
 
+    /// Returns the resource `main`.
     fn main(&self) -> &Resource {
-        self.find().unwrap()
+        self.find_main().unwrap()
     }
 
     fn status(&self) -> Status {
@@ -267,7 +271,8 @@ impl Shop {
         });
     }
 
-    /// Returns the variables that the active release receives for its resources.
+    /// Returns the variables that the active release receives for its resources. With `by_name`
+    /// they have a host name, as in a container, instead of an IP address.
     fn variables(&self, by_name: bool) -> BTreeMap<String, String> {
         let state = &self.fleet.checked.state;
         let active = |(_, loaded): &(_, &fleet_model::environment::Loaded)| {
@@ -282,7 +287,7 @@ impl Shop {
         self.commit(Command::Resource(main_key(), command))
     }
 
-    fn run(&mut self, environment: &str) -> FrontendId {
+    fn run_job(&mut self, environment: &str) -> FrontendId {
         let spec = Box::new(JobSpec {
             environment: self::environment(environment),
             service: service("web"),
@@ -372,7 +377,7 @@ fn a_url_of_the_user_replaces_the_instance() {
     shop.set("MAIN_URL", url);
     assert_eq!(shop.select(Some(postgres())).images, []);
     shop.deploy("first", Some(spec("rds-postgres", "16")));
-    assert_eq!(shop.find(), None);
+    assert_eq!(shop.find_main(), None);
     let expected = [
         ("DATABASE_URL", url),
         ("DB_HOST", "db.example.org"),
@@ -411,7 +416,7 @@ fn a_job_starts_its_resources_before_the_first_deploy() {
         environment: Some(qa.name.clone()),
         ..new
     }));
-    let job = shop.run("shop/qa");
+    let job = shop.run_job("shop/qa");
     let state = &shop.fleet.checked.state;
     assert_eq!(state.jobs.get(job).unwrap().node, None);
     let process = state.resources_of(&qa).next().unwrap().process.clone();

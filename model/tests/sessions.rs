@@ -75,7 +75,8 @@ fn the_port_of_the_manifest_is_forwarded_to_the_assigned_port() {
     let (web, admin) = (&fleet.healthy("web")[0], &fleet.healthy("admin")[0]);
     let declared = crate::common::web().port.unwrap().number;
     let assigned = web.observed.address.as_deref().unwrap();
-    for (via, host, port, from, to) in [
+    // The requested service, host and port; then the frontend that connects, and its destination.
+    for (through_service, host, port, from, to) in [
         ("", "web", declared, web, assigned),
         ("", "localhost", declared, web, assigned),
         ("", "web", 9, web, "localhost:9"),
@@ -88,7 +89,8 @@ fn the_port_of_the_manifest_is_forwarded_to_the_assigned_port() {
             &format!("db.test:{declared}"),
         ),
     ] {
-        let forward = session::forward(&fleet.checked.state, &key, via, host, port).unwrap();
+        let forward =
+            session::forward(&fleet.checked.state, &key, through_service, host, port).unwrap();
         assert_eq!(forward.from.id(), from.id);
         assert_eq!(format!("{}:{}", forward.host, forward.port), to);
     }

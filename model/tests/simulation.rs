@@ -30,7 +30,7 @@ fn simulate(seeds: impl Iterator<Item = u64>, faults: Faults) {
         eprintln!("seed {seed} of {faults:?}");
         let mut world = World::new(seed, faults);
         if !seed.is_multiple_of(4) {
-            world.checked.raise(world.clocks.cluster);
+            world.checked.raise_format_level(world.clocks.cluster);
         }
         world.run_with_users(run::ACTIVE_PHASE);
         world.converge();
@@ -77,7 +77,7 @@ fn the_invariants_hold_with_clocks_that_are_ahead_behind_stepped_and_suspended()
         eprintln!("seed {seed} of {faults:?} at format level {level}");
         let mut world = World::new(seed, faults);
         if level > FormatLevel::V1 {
-            world.checked.raise(world.clocks.cluster);
+            world.checked.raise_format_level(world.clocks.cluster);
         }
         world.break_clocks();
         world.run_with_users(run::ACTIVE_PHASE);

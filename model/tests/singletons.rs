@@ -12,11 +12,11 @@ use fleet_model::{
     time::Millis,
 };
 
-use crate::common::{Checked, app, digest, drain, environment, manifest, registration, web};
+use crate::common::{CheckedState, app, digest, drain, environment, manifest, registration, web};
 
 /// Two nodes, and a singleton that is healthy on one of them.
-fn healthy() -> (Checked, Observations, Frontend) {
-    let mut checked = Checked::new();
+fn healthy() -> (CheckedState, Observations, Frontend) {
+    let mut checked = CheckedState::new();
     let singleton = Service {
         singleton: true,
         ..web()
@@ -83,7 +83,7 @@ fn reports_of(nodes: &[u64], at: Time) -> Observations {
     }
 }
 
-fn only_frontend(checked: &Checked) -> Frontend {
+fn only_frontend(checked: &CheckedState) -> Frontend {
     let all: Vec<_> = checked.state.frontends.values().collect();
     let [one] = all.as_slice() else {
         panic!("one frontend expected: {all:#?}")
@@ -106,9 +106,9 @@ fn observed(frontend: &Frontend, phase: Phase) -> Command {
     }
 }
 
-fn others(checked: &Checked, not: FrontendId) -> Vec<&Frontend> {
+fn other_frontends(checked: &CheckedState, except: FrontendId) -> Vec<&Frontend> {
     let all = checked.state.frontends.values();
-    all.filter(|frontend| frontend.id != not).collect()
+    all.filter(|frontend| frontend.id != except).collect()
 }
 
 #[test]
@@ -120,7 +120,10 @@ fn a_lost_singleton_is_replaced_and_never_runs_again() {
         let now = Time(20 + second * 1_000);
         observations.workers.insert(elsewhere, now);
         checked.settle(&observations, now);
-        assert!(others(&checked, first.id).is_empty(), "after {second} s");
+        assert!(
+            other_frontends(&checked, first.id).is_empty(),
+            "after {second} s"
+        );
     }
     let lost_at = silent_at.plus(LOST_AFTER);
     observations.workers.insert(elsewhere, lost_at);
@@ -130,7 +133,7 @@ fn a_lost_singleton_is_replaced_and_never_runs_again() {
         (lost_frontend.observed.phase, lost_frontend.desired),
         (Phase::Lost, Desired::Stop)
     );
-    let [second] = others(&checked, first.id)[..] else {
+    let [second] = other_frontends(&checked, first.id)[..] else {
         panic!("one replacement expected: {:#?}", checked.state.frontends)
     };
     assert_eq!(second.node, elsewhere);
@@ -154,7 +157,7 @@ fn a_drained_singleton_ends_before_its_replacement_is_placed() {
     checked.commit(Time(16_000), drained).unwrap();
     for now in [16_000, 17_000] {
         checked.settle(&observations, Time(now));
-        assert!(others(&checked, first.id).is_empty(), "at {now}");
+        assert!(other_frontends(&checked, first.id).is_empty(), "at {now}");
     }
     assert_eq!(
         only_frontend(&checked).desired,
@@ -162,7 +165,10 @@ fn a_drained_singleton_ends_before_its_replacement_is_placed() {
         "its desired state must be Stop"
     );
     for phase in [Phase::Stopping, Phase::Stopped] {
-        assert!(others(&checked, first.id).is_empty(), "before {phase}");
+        assert!(
+            other_frontends(&checked, first.id).is_empty(),
+            "before {phase}"
+        );
         checked
             .commit(Time(17_100), observed(&first, phase))
             .unwrap();
@@ -176,16 +182,16 @@ fn a_drained_singleton_ends_before_its_replacement_is_placed() {
 fn a_delayed_lease_expiry_is_stale_if_the_worker_was_ready_since() {
     let (mut checked, _, first) = healthy();
     let node = first.node;
-    let suspect = checked.mark(node, Lease::Ready, Lease::Suspect);
+    let suspect = checked.lease_change(node, Lease::Ready, Lease::Suspect);
     checked.commit(Time(4_000), suspect).unwrap();
-    let late = checked.mark(node, Lease::Suspect, Lease::Lost);
+    let late = checked.lease_change(node, Lease::Suspect, Lease::Lost);
     // The worker becomes ready, which may allow it to keep its singletons running, and then suspect
     // again.
     for (from, to) in [
         (Lease::Suspect, Lease::Ready),
         (Lease::Ready, Lease::Suspect),
     ] {
-        let mark = checked.mark(node, from, to);
+        let mark = checked.lease_change(node, from, to);
         checked.commit(Time(16_000), mark).unwrap();
     }
     assert_eq!(
@@ -206,7 +212,7 @@ fn a_delayed_lease_expiry_is_stale_if_the_worker_was_ready_since() {
 fn a_singleton_is_killed_before_its_worker_is_marked_as_lost() {
     let silence = lost_after();
     let rates = [950, 1_000, 1_050];
-    let mut smallest = i64::MAX;
+    let mut smallest_margin = i64::MAX;
     for (worker_rate, leader_rate) in rates.iter().flat_map(|w| rates.map(|l| (*w, l))) {
         // The worker sends a heartbeat every second until the partition. The last confirmations may
         // be lost.
@@ -225,10 +231,13 @@ fn a_singleton_is_killed_before_its_worker_is_marked_as_lost() {
                 margin > 0,
                 "{worker_rate} {leader_rate} {delay} {partition_at}: {margin}"
             );
-            smallest = smallest.min(margin);
+            smallest_margin = smallest_margin.min(margin);
         }
     }
-    assert!(smallest >= 500, "the smallest margin was {smallest} ms");
+    assert!(
+        smallest_margin >= 500,
+        "the smallest margin was {smallest_margin} ms"
+    );
 }
 
 /// Returns combinations of network delay, lost confirmations and partition time.

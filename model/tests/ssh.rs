@@ -8,7 +8,7 @@ use fleet_model::{
 
 use crate::{
     access::cluster,
-    common::{Checked, app, environment},
+    common::{CheckedState, app, environment},
 };
 
 fn key(name: &str, fingerprint: &str, only: Option<&str>) -> SshKey {
@@ -22,12 +22,12 @@ fn key(name: &str, fingerprint: &str, only: Option<&str>) -> SshKey {
     }
 }
 
-fn add(checked: &mut Checked, key: SshKey) -> Result<(), Code> {
+fn add(checked: &mut CheckedState, key: SshKey) -> Result<(), Code> {
     let outcome = checked.commit(Time(0), Command::Key(KeyChange::Add(key)));
     outcome.map(drop).map_err(|rejection| rejection.code)
 }
 
-fn log_in(checked: &Checked, user: &str) -> Result<Destination, Denied> {
+fn log_in(checked: &CheckedState, user: &str) -> Result<Destination, Denied> {
     checked
         .state
         .authorize_ssh("a", user, [192, 0, 2, 1].into())

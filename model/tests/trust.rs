@@ -12,11 +12,11 @@ use fleet_model::{
     trust::{Stage, TOKEN_RETENTION},
 };
 
-use crate::common::{Checked, digest, registration, removal};
+use crate::common::{CheckedState, digest, registration, removal};
 
 /// A cluster with one node and an authority, at time 1000.
-fn cluster() -> Checked {
-    let mut checked = Checked::new();
+fn cluster() -> CheckedState {
+    let mut checked = CheckedState::new();
     let init = TrustChange::Init {
         authority: authority(1),
         operator: digest(1),
@@ -27,7 +27,7 @@ fn cluster() -> Checked {
     checked
 }
 
-fn change(checked: &mut Checked, now: u64, change: TrustChange) -> Result<Outcome, Rejection> {
+fn change(checked: &mut CheckedState, now: u64, change: TrustChange) -> Result<Outcome, Rejection> {
     checked.commit(Time(now), Command::Trust(Box::new(change)))
 }
 
@@ -197,7 +197,7 @@ fn a_removed_node_is_rejected_but_one_that_is_not_known_yet_is_accepted() {
 }
 
 /// Three nodes with certificates from the first authority.
-fn three_nodes() -> (Checked, Vec<NodeId>) {
+fn three_nodes() -> (CheckedState, Vec<NodeId>) {
     let mut checked = cluster();
     change(&mut checked, 1000, token("a", &Role::ALL, 2, 500)).unwrap();
     for number in [2, 3] {
@@ -216,7 +216,7 @@ fn three_nodes() -> (Checked, Vec<NodeId>) {
     (checked, nodes)
 }
 
-fn confirm(checked: &mut Checked, node: NodeId, issuer: u64, trusted: &[u64]) {
+fn confirm(checked: &mut CheckedState, node: NodeId, issuer: u64, trusted: &[u64]) {
     let confirm = TrustChange::Confirm {
         node,
         issuer,
@@ -226,7 +226,7 @@ fn confirm(checked: &mut Checked, node: NodeId, issuer: u64, trusted: &[u64]) {
 }
 
 /// Plans with heartbeats from all workers, and returns the stage of the rotation.
-fn settle(checked: &mut Checked) -> Option<Stage> {
+fn settle(checked: &mut CheckedState) -> Option<Stage> {
     let nodes = checked.state.nodes.keys();
     let observations = Observations {
         workers: nodes.map(|id| (*id, Time(1000))).collect(),
@@ -272,8 +272,8 @@ fn an_authority_is_dropped_only_when_no_live_node_needs_it() {
         confirm(&mut checked, *node, new, &[old, new]);
     }
     assert_eq!(settle(&mut checked), None);
-    let left: BTreeSet<u64> = checked.state.trust.authorities.keys().copied().collect();
-    assert_eq!(left, [new].into());
+    let remaining: BTreeSet<u64> = checked.state.trust.authorities.keys().copied().collect();
+    assert_eq!(remaining, [new].into());
 }
 
 #[test]
@@ -292,7 +292,7 @@ fn a_rotation_waits_for_suspect_nodes_but_not_for_lost_ones() {
     ] {
         assert_eq!(checked.state.rotation_awaits(), &nodes[2..]);
         let node = nodes[2];
-        let mark = checked.mark(node, from, to);
+        let mark = checked.lease_change(node, from, to);
         checked.commit(Time(1000), mark).unwrap();
     }
     assert_eq!(checked.state.rotation_awaits(), []);
@@ -301,7 +301,7 @@ fn a_rotation_waits_for_suspect_nodes_but_not_for_lost_ones() {
         from: Stage::Reissue,
     };
     assert_eq!(code(change(&mut checked, 1000, early)), Some(Code::Stale));
-    let due = TrustChange::Advance { from: Stage::Dual };
-    change(&mut checked, 1000, due).unwrap();
+    let advance = TrustChange::Advance { from: Stage::Dual };
+    change(&mut checked, 1000, advance).unwrap();
     assert_eq!(checked.state.trust.signing().unwrap().0, new.index);
 }

@@ -7,7 +7,7 @@ use fleet_model::{
     format::FormatLevel,
 };
 
-use crate::common::{Checked, environment};
+use crate::common::{CheckedState, environment};
 
 /// Ten variables of this size reach the limit.
 const TENTH: usize = 50 * 1024;
@@ -27,7 +27,7 @@ fn unset(name: &str) -> VariableChange {
     }
 }
 
-fn apply(shop: &mut Checked, change: VariableChange) -> Result<(), Code> {
+fn apply(shop: &mut CheckedState, change: VariableChange) -> Result<(), Code> {
     let environment = environment("shop/prod");
     let result = shop.commit(
         Time(1),
@@ -39,8 +39,8 @@ fn apply(shop: &mut Checked, change: VariableChange) -> Result<(), Code> {
     result.map(drop).map_err(|rejection| rejection.code)
 }
 
-fn shop(level: FormatLevel, tenths: usize) -> Checked {
-    let mut shop = Checked::new();
+fn shop(level: FormatLevel, tenths: usize) -> CheckedState {
+    let mut shop = CheckedState::new();
     shop.state.format = level;
     let name = "shop".to_owned();
     shop.commit(Time(1), Command::CreateApp { name }).unwrap();

@@ -1,4 +1,5 @@
-//! Volumes: placement follows them, and only a request deletes them.
+//! Volumes: frontends are placed on the node that has their volume, and a volume is deleted only on
+//! request.
 
 use std::sync::Arc;
 
@@ -24,11 +25,11 @@ use crate::common::{
 /// Three nodes that support volumes and run nothing.
 fn cluster() -> Fleet {
     let mut fleet = Fleet::latest(3, &[("web", count(0, |_| {}))]);
-    (1..=3).for_each(|number| give(&mut fleet, number, &[]));
+    (1..=3).for_each(|number| set_capabilities(&mut fleet, number, &[]));
     fleet
 }
 
-fn give(fleet: &mut Fleet, number: usize, capabilities: &[&str]) {
+fn set_capabilities(fleet: &mut Fleet, number: usize, capabilities: &[&str]) {
     let capability = |name: &&str| Capability {
         name: (*name).to_owned(),
         enforced: true,
@@ -44,7 +45,7 @@ fn give(fleet: &mut Fleet, number: usize, capabilities: &[&str]) {
     fleet.commit(Command::RecordFacts { node, facts });
 }
 
-fn mounting(mut service: Service, storage: &[Storage]) -> Service {
+fn with_mounts(mut service: Service, storage: &[Storage]) -> Service {
     let mount = |(index, storage): (usize, &Storage)| ServiceMount {
         storage: storage.clone(),
         path: format!("/mnt/{index}"),
@@ -54,13 +55,13 @@ fn mounting(mut service: Service, storage: &[Storage]) -> Service {
     service
 }
 
-fn using(frontends: u32, volumes: &[&str]) -> Service {
+fn with_volumes(frontends: u32, volumes: &[&str]) -> Service {
     let volumes = volumes.iter().map(|name| Storage::Volume((*name).into()));
-    mounting(count(frontends, |_| {}), &volumes.collect::<Vec<_>>())
+    with_mounts(count(frontends, |_| {}), &volumes.collect::<Vec<_>>())
 }
 
-fn sharing(frontends: u32) -> Service {
-    mounting(count(frontends, |_| {}), &[Storage::Shared("media".into())])
+fn with_shared_volume(frontends: u32) -> Service {
+    with_mounts(count(frontends, |_| {}), &[Storage::Shared("media".into())])
 }
 
 fn deploy(fleet: &mut Fleet, name: &str, services: &[(&str, Service)]) {
@@ -114,16 +115,24 @@ fn problems(fleet: &Fleet) -> Vec<String> {
 #[test]
 fn frontends_and_jobs_stay_with_their_volume_across_deploys() {
     let mut fleet = cluster();
-    deploy(&mut fleet, "bbbb222", &[("web", using(3, &["data"]))]);
+    deploy(
+        &mut fleet,
+        "bbbb222",
+        &[("web", with_volumes(3, &["data"]))],
+    );
     let data = volume(&fleet, "data");
     // Long enough for rebalancing, which would spread a service without volumes.
     fleet.advance(600);
-    assert_eq!(fleet.spread("web"), [3, 0, 0]);
+    assert_eq!(fleet.frontends_per_node("web"), [3, 0, 0]);
 
-    deploy(&mut fleet, "cccc333", &[("web", using(2, &[]))]);
+    deploy(&mut fleet, "cccc333", &[("web", with_volumes(2, &[]))]);
     assert_eq!(volume(&fleet, "data"), data);
-    deploy(&mut fleet, "dddd444", &[("web", using(2, &["data"]))]);
-    assert_eq!(fleet.spread("web"), [2, 0, 0]);
+    deploy(
+        &mut fleet,
+        "dddd444",
+        &[("web", with_volumes(2, &["data"]))],
+    );
+    assert_eq!(fleet.frontends_per_node("web"), [2, 0, 0]);
     let frontend = &fleet.healthy("web")[0];
     assert_eq!(sources(&fleet, frontend), [MountSource::Volume(data.id)]);
 
@@ -148,15 +157,19 @@ fn frontends_and_jobs_stay_with_their_volume_across_deploys() {
 fn volumes_that_a_service_uses_together_are_created_on_one_node() {
     let mut fleet = cluster();
     let services = [
-        ("a", using(1, &["left"])),
-        ("b", using(1, &["right"])),
-        ("c", using(1, &["left", "right"])),
+        ("a", with_volumes(1, &["left"])),
+        ("b", with_volumes(1, &["right"])),
+        ("c", with_volumes(1, &["left", "right"])),
     ];
     deploy(&mut fleet, "bbbb222", &services);
     assert_eq!(volume(&fleet, "left").node, volume(&fleet, "right").node);
 
-    deploy(&mut fleet, "cccc333", &[("d", using(1, &["far"]))]);
-    let refused = try_load(&mut fleet, "dddd444", &[("e", using(1, &["left", "far"]))]);
+    deploy(&mut fleet, "cccc333", &[("d", with_volumes(1, &["far"]))]);
+    let refused = try_load(
+        &mut fleet,
+        "dddd444",
+        &[("e", with_volumes(1, &["left", "far"]))],
+    );
     assert_eq!(
         refused.message,
         "service e cannot use both volume left on node n1 and volume far on node n2"
@@ -166,14 +179,18 @@ fn volumes_that_a_service_uses_together_are_created_on_one_node() {
 #[test]
 fn the_users_of_a_lost_volume_wait_until_it_is_destroyed() {
     let mut fleet = cluster();
-    deploy(&mut fleet, "bbbb222", &[("web", using(1, &["data"]))]);
+    deploy(
+        &mut fleet,
+        "bbbb222",
+        &[("web", with_volumes(1, &["data"]))],
+    );
     let (old, lost) = (volume(&fleet, "data"), fleet.healthy("web")[0].id);
     assert_eq!(destroy(&mut fleet, "data"), Err(Code::InUse));
     assert_eq!(destroy(&mut fleet, "date"), Err(Code::UnknownVolume));
 
     fleet.silence(1);
     fleet.advance(30);
-    assert_eq!(fleet.spread("web"), [0, 0, 0]);
+    assert_eq!(fleet.frontends_per_node("web"), [0, 0, 0]);
     assert_eq!(
         problems(&fleet),
         [
@@ -189,19 +206,24 @@ fn the_users_of_a_lost_volume_wait_until_it_is_destroyed() {
     assert_ne!(volume(&fleet, "data").id, old.id);
     assert_eq!(fleet.healthy("web").len(), 1);
 
-    // The order stays until the node that has the data confirms it.
+    // The volume stays on the list of volumes to delete until the node that has the data confirms
+    // the deletion.
     for (number, pending) in [(2, 1), (1, 0)] {
         let (node, volumes) = (fleet.node(number), vec![old.id]);
         fleet.commit(Command::Volume(VolumeCommand::Deleted { node, volumes }));
-        let orders = fleet.checked.state.volumes_to_delete(fleet.node(1));
-        assert_eq!(orders.count(), pending);
+        let to_delete = fleet.checked.state.volumes_to_delete(fleet.node(1));
+        assert_eq!(to_delete.count(), pending);
     }
 }
 
 #[test]
 fn a_node_with_a_volume_is_removed_only_by_force() {
     let mut fleet = cluster();
-    deploy(&mut fleet, "bbbb222", &[("web", using(1, &["data"]))]);
+    deploy(
+        &mut fleet,
+        "bbbb222",
+        &[("web", with_volumes(1, &["data"]))],
+    );
     let node = fleet.node(1);
     fleet.commit(drain(node, true));
     fleet.advance(5);
@@ -220,27 +242,31 @@ fn a_node_with_a_volume_is_removed_only_by_force() {
     }
     fleet.commit(change(node, NodeChange::Remove { force: true }));
     fleet.settle();
-    assert_eq!(fleet.spread("web"), [0, 0]);
+    assert_eq!(fleet.frontends_per_node("web"), [0, 0]);
     assert!(problems(&fleet)[0].ends_with("on node n1, which was removed"));
 }
 
 #[test]
-fn destroying_an_environment_orders_the_deletion_of_its_volumes() {
+fn destroying_an_environment_requests_the_deletion_of_its_volumes() {
     let mut fleet = cluster();
     fleet.commit(Command::CreateEnvironment {
         app: app("shop"),
         name: "qa".to_owned(),
         options: EnvironmentOptions::default(),
     });
-    deploy(&mut fleet, "bbbb222", &[("web", using(1, &["data"]))]);
+    deploy(
+        &mut fleet,
+        "bbbb222",
+        &[("web", with_volumes(1, &["data"]))],
+    );
     fleet.commit(Command::Load {
         environment: environment("shop/qa"),
         reference: "bbbb222".to_owned(),
     });
     fleet.settle();
-    let (kept, state) = (volume(&fleet, "data"), &fleet.checked.state);
+    let (prod_volume, state) = (volume(&fleet, "data"), &fleet.checked.state);
     let qa = environment("shop/qa");
-    let doomed = state.named_volume(&qa, "data").unwrap().clone();
+    let qa_volume = state.named_volume(&qa, "data").unwrap().clone();
     fleet.commit(Command::DestroyEnvironment {
         environment: qa.clone(),
     });
@@ -254,31 +280,31 @@ fn destroying_an_environment_orders_the_deletion_of_its_volumes() {
     fleet.commit(without_snapshot.into());
     finish(&mut fleet);
     let state = &fleet.checked.state;
-    assert!(state.volumes.values().eq([&kept]));
+    assert!(state.volumes.values().eq([&prod_volume]));
     assert!(
         state
-            .volumes_to_delete(doomed.node.unwrap())
-            .eq([doomed.id])
+            .volumes_to_delete(qa_volume.node.unwrap())
+            .eq([qa_volume.id])
     );
 }
 
 #[test]
-fn an_agent_has_a_volume_on_each_node_that_allows_its_host_paths() {
+fn an_agent_service_has_a_volume_on_each_node_that_allows_its_host_paths() {
     let mut fleet = cluster();
     let storage = [
         Storage::Volume("state".into()),
         Storage::Host("/proc".into()),
     ];
-    let services = [("probe", mounting(agent(), &storage))];
+    let services = [("probe", with_mounts(agent(), &storage))];
     let refused = try_load(&mut fleet, "bbbb222", &services);
     assert_eq!(
         refused.message,
         "service probe mounts /proc of its node, but no node allows privileged services"
     );
-    give(&mut fleet, 1, &[PRIVILEGED_CAPABILITY]);
-    give(&mut fleet, 3, &[PRIVILEGED_CAPABILITY]);
+    set_capabilities(&mut fleet, 1, &[PRIVILEGED_CAPABILITY]);
+    set_capabilities(&mut fleet, 3, &[PRIVILEGED_CAPABILITY]);
     deploy(&mut fleet, "cccc333", &services);
-    assert_eq!(fleet.spread("probe"), [1, 0, 1]);
+    assert_eq!(fleet.frontends_per_node("probe"), [1, 0, 1]);
     let probes = fleet.healthy("probe");
     assert_ne!(sources(&fleet, &probes[0]), sources(&fleet, &probes[1]));
 }
@@ -289,23 +315,26 @@ fn a_shared_volume_keeps_its_users_on_one_node_without_nfs() {
     deploy(
         &mut fleet,
         "bbbb222",
-        &[("a", sharing(2)), ("b", sharing(2))],
+        &[("a", with_shared_volume(2)), ("b", with_shared_volume(2))],
     );
-    assert_eq!([fleet.spread("a"), fleet.spread("b")], [[2, 0, 0]; 2]);
+    assert_eq!(
+        [fleet.frontends_per_node("a"), fleet.frontends_per_node("b")],
+        [[2, 0, 0]; 2]
+    );
     assert_eq!(volume(&fleet, "media").nfs_directory, None);
 }
 
 #[test]
 fn a_shared_volume_is_created_on_the_nfs_server() {
     let mut fleet = cluster();
-    give(&mut fleet, 1, &[NFS_CLIENT_CAPABILITY]);
-    give(
+    set_capabilities(&mut fleet, 1, &[NFS_CLIENT_CAPABILITY]);
+    set_capabilities(
         &mut fleet,
         3,
         &[NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY],
     );
-    deploy(&mut fleet, "bbbb222", &[("web", sharing(4))]);
-    assert_eq!(fleet.spread("web"), [2, 0, 2]);
+    deploy(&mut fleet, "bbbb222", &[("web", with_shared_volume(4))]);
+    assert_eq!(fleet.frontends_per_node("web"), [2, 0, 2]);
     let nfs = [MountSource::Nfs {
         server: "10.0.0.3".to_owned(),
         directory: "/srv/volumes".to_owned(),
@@ -315,7 +344,7 @@ fn a_shared_volume_is_created_on_the_nfs_server() {
         assert_eq!(sources(&fleet, &frontend), nfs);
     }
 
-    give(&mut fleet, 3, &[NFS_CLIENT_CAPABILITY]);
+    set_capabilities(&mut fleet, 3, &[NFS_CLIENT_CAPABILITY]);
     fleet.restart("web");
     let problems = problems(&fleet).concat();
     assert!(
@@ -327,14 +356,14 @@ fn a_shared_volume_is_created_on_the_nfs_server() {
 #[test]
 fn the_shared_directory_needs_an_nfs_server_and_a_new_release() {
     let mut fleet = cluster();
-    let services = [("web", using(1, &[]))];
+    let services = [("web", with_volumes(1, &[]))];
     deploy(&mut fleet, "bbbb222", &services);
     fleet.commit(Command::Set(Setting::Nfs(prod(), true)));
     assert_eq!(
         try_load(&mut fleet, "cccc333", &services).message,
         "environment prod has nfs ON, but no node has an NFS server"
     );
-    give(
+    set_capabilities(
         &mut fleet,
         2,
         &[NFS_CLIENT_CAPABILITY, NFS_SERVER_CAPABILITY],
@@ -352,7 +381,7 @@ fn the_shared_directory_needs_an_nfs_server_and_a_new_release() {
 #[test]
 fn a_config_that_is_set_overrides_the_manifest() {
     let mut fleet = cluster();
-    let web = mounting(count(1, |_| {}), &[Storage::Config("app".into())]);
+    let web = with_mounts(count(1, |_| {}), &[Storage::Config("app".into())]);
     let declared = Manifest {
         configs: [("app".to_owned(), "from ${UNSET}the manifest".to_owned())].into(),
         ..(*manifest(&[("web", web)])).clone()

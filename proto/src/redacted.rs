@@ -63,7 +63,7 @@ mod tests {
         let secret = format!("{:?}", key());
         assert!(
             secret.contains("SECRET"),
-            "bytes are printed as text where they are"
+            "`Debug` must print bytes as text, or the check below proves nothing"
         );
         let shown = format!("{served:?} {added:?} {ticket:?}");
         assert!(

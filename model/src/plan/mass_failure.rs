@@ -34,7 +34,8 @@ impl Throttle {
         })
     }
 
-    /// Truncates `missing`, which has one entry for each frontend to place, to the remaining budget.
+    /// Truncates `missing`, which has one entry for each frontend to place, to the remaining
+    /// budget.
     pub(super) fn limit(&mut self, missing: &mut Vec<u32>) {
         let postponed = missing.split_off(missing.len().min(self.budget as usize));
         self.budget -= missing.len() as u32;

@@ -163,8 +163,8 @@ pub(crate) fn agents(state: &State, loaded: &Loaded, service: &ServiceName) -> u
     u32::try_from(agent_nodes(state, loaded, service).count()).unwrap_or(u32::MAX)
 }
 
-/// Returns how many of `desired` frontends a rollout waits for. It does not wait for agents on nodes
-/// that currently accept no frontends.
+/// Returns how many of `desired` frontends a rollout waits for. For an agent service, it does not
+/// wait for nodes that currently accept no frontends.
 pub(crate) fn awaited_count(
     state: &State,
     loaded: &Loaded,

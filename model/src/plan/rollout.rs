@@ -1,7 +1,7 @@
 //! Plans the steps of activations: warm up, switch, wait for confirmation, and drain.
 //!
-//! An activation switches all traffic at once to a release whose frontends already run.
-//! [`super::promotion`] plans rolling updates.
+//! An activation switches all traffic at once to a release whose frontends already run. The module
+//! `promotion` plans rolling updates.
 
 use super::{
     Draft, Observations,

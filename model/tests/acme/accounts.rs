@@ -12,7 +12,7 @@ use super::fixture::{CA, Fixture, request};
 #[test]
 fn unused_accounts_are_evicted_at_the_limit() {
     let mut fixture = Fixture::new();
-    let from = |name: &str, number: usize| {
+    let manage = |name: &str, number: usize| {
         AcmeChange::Manage(NewManaged {
             replace: name == "shop",
             directory: format!("https://ca-{number}.test/").into(),
@@ -21,12 +21,12 @@ fn unused_accounts_are_evicted_at_the_limit() {
     };
     fixture.request("shop", &["shop.test"]);
     for number in 0..2 * MAX_ACCOUNTS {
-        fixture.change(from("shop", number)).unwrap();
+        fixture.change(manage("shop", number)).unwrap();
     }
     // `shop` already uses one account.
     for number in 1..MAX_ACCOUNTS {
         fixture
-            .change(from(&format!("shop-{number}"), number))
+            .change(manage(&format!("shop-{number}"), number))
             .unwrap();
     }
     let refused = fixture.change(from("one-more", 0)).unwrap_err();
@@ -58,8 +58,11 @@ fn an_account_respects_the_rate_limit_for_orders() {
             times.push(fixture.now);
         }
     }
-    let early = times.iter().filter(|at| at.since(first) < WINDOW).count();
-    assert_eq!(early, usize::try_from(ORDERS_PER_WINDOW).unwrap());
+    let orders_in_first_window = times.iter().filter(|at| at.since(first) < WINDOW).count();
+    assert_eq!(
+        orders_in_first_window,
+        usize::try_from(ORDERS_PER_WINDOW).unwrap()
+    );
 }
 
 #[test]

@@ -11,21 +11,22 @@ use fleet_model::{
     time::Millis,
 };
 
-use crate::common::{Checked, registration};
+use crate::common::{CheckedState, registration};
 
 pub(super) const CA: &str = "https://ca.test/dir";
 pub(super) const DAY: u64 = 86_400_000;
 
-/// A cluster of two nodes. `applied` has the route versions that their ingresses confirmed.
+/// A cluster of two nodes. `applied_route_versions` has the route versions that their ingresses
+/// confirmed.
 pub(super) struct Fixture {
-    pub(super) checked: Checked,
+    pub(super) checked: CheckedState,
     pub(super) now: Time,
-    pub(super) applied: [u64; 2],
+    pub(super) applied_route_versions: [u64; 2],
 }
 
 impl Fixture {
     pub(super) fn new() -> Self {
-        let mut checked = Checked::new();
+        let mut checked = CheckedState::new();
         let now = Time(1_000 * DAY);
         let commands = [
             Command::RegisterNode(registration(1, Some(1))),
@@ -40,7 +41,7 @@ impl Fixture {
         Self {
             checked,
             now,
-            applied: [0, 0],
+            applied_route_versions: [0, 0],
         }
     }
 
@@ -60,7 +61,13 @@ impl Fixture {
             since: self.now,
             ..Observations::default()
         };
-        for (node, applied_route_version) in self.checked.state.nodes.keys().zip(self.applied) {
+        for (node, applied_route_version) in self
+            .checked
+            .state
+            .nodes
+            .keys()
+            .zip(self.applied_route_versions)
+        {
             let ingress = IngressObservation {
                 last_seen: self.now,
                 applied_route_version,
@@ -79,8 +86,8 @@ impl Fixture {
             .next_wake
     }
 
-    pub(super) fn confirm(&mut self) {
-        self.applied = [self.checked.state.route_version; 2];
+    pub(super) fn confirm_routes(&mut self) {
+        self.applied_route_versions = [self.checked.state.route_version; 2];
         self.settle();
     }
 
@@ -94,13 +101,14 @@ impl Fixture {
         state.acme_progress(&state.certificates[name]).unwrap()
     }
 
-    pub(super) fn due(&self, name: &str) -> Time {
+    pub(super) fn next_order_at(&self, name: &str) -> Time {
         match self.progress(name) {
             Progress::Due(at) => at,
             other => panic!("{name} is {other:?}"),
         }
     }
 
+    /// Records that the ACME server has accepted the order and returned its challenges.
     pub(super) fn place(&mut self, name: &str) {
         let order = self.order(name).unwrap();
         let challenges = order.names.iter().map(|host| ChallengeResponse {
@@ -134,16 +142,16 @@ impl Fixture {
     /// Places, validates and issues an order that has begun.
     pub(super) fn complete(&mut self, name: &str, days: u64) {
         self.place(name);
-        self.confirm();
+        self.confirm_routes();
         self.issue(name, days).unwrap();
     }
 
     pub(super) fn fail(&mut self, name: &str, not_before: Option<Time>) {
-        self.refuse(name, &[], not_before);
+        self.fail_validation(name, &[], not_before);
     }
 
     /// Fails the order because the validation of `hosts` failed.
-    pub(super) fn refuse(&mut self, name: &str, hosts: &[&str], not_before: Option<Time>) {
+    pub(super) fn fail_validation(&mut self, name: &str, hosts: &[&str], not_before: Option<Time>) {
         let order = self.order(name).unwrap().id;
         self.change(AcmeChange::Fail(AcmeFailed {
             name: name.into(),

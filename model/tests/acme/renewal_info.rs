@@ -45,7 +45,7 @@ fn renewal_follows_the_window_but_is_neither_immediate_nor_after_expiry() {
         (2_000..2_001, 1_080 * DAY..=1_080 * DAY),
     ] {
         fixture.change(suggestion(&fixture, days)).unwrap();
-        let due = fixture.due("shop").0;
+        let due = fixture.next_order_at("shop").0;
         assert!(expected.contains(&due), "{due} is not in {expected:?}");
     }
     assert!(fixture.last_event().ends_with("https://ca.test/incident"));
@@ -62,7 +62,7 @@ fn a_window_does_not_apply_to_the_next_certificate() {
     fixture.settle();
     fixture.complete("shop", 90);
     assert_eq!(fixture.change(past).unwrap_err().code, Code::Stale);
-    assert!(fixture.due("shop") >= Time(1_061 * DAY));
+    assert!(fixture.next_order_at("shop") >= Time(1_061 * DAY));
 }
 
 #[test]

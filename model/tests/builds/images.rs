@@ -69,9 +69,9 @@ impl Shop {
         image::select(&self.checked.state, &input)
     }
 
-    fn start(&mut self, name: &str, service: Service) {
+    fn start_build(&mut self, name: &str, service: Service) {
         let services = [("web", service)];
-        let Command::CreateBuild(new) = source(name, 1) else {
+        let Command::CreateBuild(new) = build_with_step(name, 1) else {
             unreachable!()
         };
         self.now = self.now.plus(Millis(1));
@@ -80,11 +80,11 @@ impl Shop {
             manifest: manifest(&services),
             ..new
         }));
-        self.copy(1);
+        self.record_second_copy(1);
         self.settle();
     }
 
-    fn finish(&mut self, name: &str, layers: &[u64], sent: &[u64]) {
+    fn finish_build(&mut self, name: &str, layers: &[u64], uploaded: &[u64]) {
         let image = Image {
             id: digest(99),
             pinned: None,
@@ -95,12 +95,12 @@ impl Shop {
         };
         self.commit(Command::ReportBuild(BuildReport {
             images: vec![image],
-            layers: sent.iter().map(|layer| (digest(*layer), 5)).collect(),
+            layers: uploaded.iter().map(|layer| (digest(*layer), 5)).collect(),
             ..self.report(name, Built::Images)
         }));
     }
 
-    fn copy(&mut self, object: u64) {
+    fn record_second_copy(&mut self, object: u64) {
         self.commit(Command::RecordCopy {
             digest: digest(object),
             node: NodeId(2),
@@ -110,7 +110,7 @@ impl Shop {
 
 const ALL_CAPABILITIES: &[&str] = &[CONTAINERS_CAPABILITY, BUILDER_CAPABILITY];
 
-fn built(path: &str, file: &str) -> Service {
+fn with_dockerfile(path: &str, file: &str) -> Service {
     let build = manifest::Build {
         path: path.to_owned(),
         manifest: file.to_owned(),
@@ -122,7 +122,7 @@ fn built(path: &str, file: &str) -> Service {
     }
 }
 
-fn pulled(reference: &str) -> Service {
+fn with_image(reference: &str) -> Service {
     Service {
         image: Some(reference.to_owned()),
         ..web()
@@ -140,11 +140,11 @@ fn problems(selection: &Selection) -> Vec<&str> {
 #[test]
 fn services_with_the_same_source_share_an_image() {
     let services = [
-        ("api", built("./api/", "../docker/api")),
-        ("db", pulled("postgres:16")),
-        ("job", built("./", "Dockerfile")),
-        ("plain", built(".", "none")),
-        ("script", built("api", "Dockerfile")),
+        ("api", with_dockerfile("./api/", "../docker/api")),
+        ("db", with_image("postgres:16")),
+        ("job", with_dockerfile("./", "Dockerfile")),
+        ("plain", with_dockerfile(".", "none")),
+        ("script", with_dockerfile("api", "Dockerfile")),
         ("web", web()),
     ];
     let selection = Shop::with_capabilities([ALL_CAPABILITIES; 3])
@@ -166,12 +166,12 @@ fn services_with_the_same_source_share_an_image() {
 #[test]
 fn all_problems_are_reported_together() {
     let services = [
-        ("a", built("nowhere", "Dockerfile")),
-        ("b", built("..", "Dockerfile")),
-        ("c", built(".", "Dockerfile.typo")),
-        ("d", pulled("shop:${TAG}")),
+        ("a", with_dockerfile("nowhere", "Dockerfile")),
+        ("b", with_dockerfile("..", "Dockerfile")),
+        ("c", with_dockerfile(".", "Dockerfile.typo")),
+        ("d", with_image("shop:${TAG}")),
         ("e", Service::default()),
-        ("f", built("web", "Dockerfile")),
+        ("f", with_dockerfile("web", "Dockerfile")),
     ];
     let selection = Shop::with_capabilities([&[CONTAINERS_CAPABILITY]; 3])
         .select(&services, &["web/Dockerfile"]);
@@ -190,7 +190,7 @@ fn all_problems_are_reported_together() {
 fn a_service_built_by_an_old_version_stays_a_plain_process_until_its_build_changes() {
     let mut shop = Shop::with_capabilities([ALL_CAPABILITIES; 3]);
     shop.commit(build_of("aaaa111", 1));
-    shop.copy(1);
+    shop.record_second_copy(1);
     let name = shop
         .build("aaaa111")
         .manifest
@@ -207,7 +207,10 @@ fn a_service_built_by_an_old_version_stays_a_plain_process_until_its_build_chang
         ),
         (0, 1)
     );
-    let with_build_key = shop.select(&[(name, built(".", "Dockerfile"))], &["Dockerfile"]);
+    let with_build_key = shop.select(
+        &[(name, with_dockerfile(".", "Dockerfile"))],
+        &["Dockerfile"],
+    );
     assert_eq!(
         (with_build_key.images.len(), with_build_key.notices.len()),
         (1, 0)
@@ -217,7 +220,7 @@ fn a_service_built_by_an_old_version_stays_a_plain_process_until_its_build_chang
 #[test]
 fn a_new_plain_process_starts_in_its_directory_and_uses_a_dockerfile_once_there_is_one() {
     let mut shop = Shop::with_capabilities([ALL_CAPABILITIES; 3]);
-    let services = [("web", built("./web", "Dockerfile"))];
+    let services = [("web", with_dockerfile("./web", "Dockerfile"))];
     let manifest = shop.select(&services, &["web/app.py"]).manifest;
     let service = manifest.services.values().next().unwrap();
     assert_eq!(service.runtime.directory.as_deref(), Some("web"));
@@ -228,7 +231,7 @@ fn a_new_plain_process_starts_in_its_directory_and_uses_a_dockerfile_once_there_
         manifest: manifest.into(),
         ..new
     }));
-    shop.copy(1);
+    shop.record_second_copy(1);
     assert_eq!(shop.select(&services, &["web/Dockerfile"]).images.len(), 1);
 }
 
@@ -239,8 +242,8 @@ fn a_build_needs_format_level_2_only_for_what_it_uses() {
     let cases = [
         (web(), FormatLevel::V1),
         (with_health, FormatLevel::V1),
-        (built("./web", "Dockerfile"), FormatLevel::V2),
-        (pulled("nginx"), FormatLevel::V2),
+        (with_dockerfile("./web", "Dockerfile"), FormatLevel::V2),
+        (with_image("nginx"), FormatLevel::V2),
     ];
     for (service, level) in cases {
         let selection = Shop::new().select(&[("web", service)], &["web/app.py"]);
@@ -267,9 +270,9 @@ fn an_old_build_that_names_an_image_is_refused_as_its_format_level_requires() {
         let Command::CreateBuild(new) = build_of("aaaa111", 1) else {
             unreachable!()
         };
-        let manifest = manifest(&[("web", pulled("nginx"))]);
+        let manifest = manifest(&[("web", with_image("nginx"))]);
         shop.commit(Command::CreateBuild(NewBuild { manifest, ..new }));
-        shop.copy(1);
+        shop.record_second_copy(1);
         let command = Command::Load {
             environment: environment("shop/prod"),
             reference: "aaaa111".to_owned(),
@@ -290,7 +293,7 @@ fn a_process_in_a_subdirectory_is_not_placed_on_an_old_worker() {
     };
     let manifest = manifest(&[("web", service)]);
     shop.commit(Command::CreateBuild(NewBuild { manifest, ..new }));
-    shop.copy(1);
+    shop.record_second_copy(1);
     shop.commit(Command::Load {
         environment: environment("shop/prod"),
         reference: "aaaa111".to_owned(),
@@ -311,7 +314,7 @@ fn arguments_take_variables_and_unset_ones_are_omitted() {
             ..VariableChange::default()
         },
     });
-    let mut service = built(".", "Dockerfile");
+    let mut service = with_dockerfile(".", "Dockerfile");
     service.build.as_mut().unwrap().args = ["SET", "UNSET"]
         .map(|name| (name.to_owned(), format!("${{{name}}}")))
         .into();
@@ -325,30 +328,30 @@ fn arguments_take_variables_and_unset_ones_are_omitted() {
 #[test]
 fn a_build_goes_to_a_builder_and_prefers_the_one_with_the_cache() {
     let mut shop = Shop::with_capabilities([&[], &[CONTAINERS_CAPABILITY], ALL_CAPABILITIES]);
-    shop.start("aaaa111", web());
-    assert_eq!(shop.runs_on("aaaa111").0, Some(NodeId(3)));
-    shop.finish("aaaa111", &[10], &[10]);
-    shop.start("bbbb222", pulled("nginx"));
-    assert_eq!(shop.runs_on("bbbb222").0, Some(NodeId(2)));
+    shop.start_build("aaaa111", web());
+    assert_eq!(shop.worker_and_attempt("aaaa111").0, Some(NodeId(3)));
+    shop.finish_build("aaaa111", &[10], &[10]);
+    shop.start_build("bbbb222", with_image("nginx"));
+    assert_eq!(shop.worker_and_attempt("bbbb222").0, Some(NodeId(2)));
     shop.set_capabilities(1, ALL_CAPABILITIES);
-    shop.start("cccc333", web());
-    assert_eq!(shop.runs_on("cccc333").0, Some(NodeId(3)));
+    shop.start_build("cccc333", web());
+    assert_eq!(shop.worker_and_attempt("cccc333").0, Some(NodeId(3)));
 }
 
 #[test]
 fn layers_are_copied_once_and_kept_while_any_build_has_them() {
     let mut shop = Shop::with_capabilities([ALL_CAPABILITIES; 3]);
-    shop.start("aaaa111", web());
-    shop.finish("aaaa111", &[10, 11], &[10, 11]);
-    shop.copy(10);
+    shop.start_build("aaaa111", web());
+    shop.finish_build("aaaa111", &[10, 11], &[10, 11]);
+    shop.record_second_copy(10);
     assert_eq!(shop.build("aaaa111").status, BuildStatus::Running);
-    shop.copy(11);
-    shop.start("bbbb222", web());
-    shop.finish("bbbb222", &[10, 12], &[12]);
-    shop.copy(12);
+    shop.record_second_copy(11);
+    shop.start_build("bbbb222", web());
+    shop.finish_build("bbbb222", &[10, 12], &[12]);
+    shop.record_second_copy(12);
     assert_eq!(shop.build("bbbb222").status, BuildStatus::Complete);
 
-    shop.start("cccc333", web());
+    shop.start_build("cccc333", web());
     shop.commit(Command::DestroyBuild {
         app: app("shop"),
         reference: "aaaa111".to_owned(),
@@ -356,7 +359,7 @@ fn layers_are_copied_once_and_kept_while_any_build_has_them() {
     let is_stored = [10, 11, 12]
         .map(|layer| copies::size_and_replicas(&shop.checked.state, &digest(layer)).is_some());
     assert_eq!(is_stored, [true, false, true]);
-    shop.finish("cccc333", &[10, 11], &[]);
+    shop.finish_build("cccc333", &[10, 11], &[]);
     let status = &shop.build("cccc333").status;
     assert!(matches!(status, BuildStatus::Failed { reason } if reason.contains("build again")));
 }
@@ -365,9 +368,9 @@ fn layers_are_copied_once_and_kept_while_any_build_has_them() {
 fn containers_are_placed_only_on_nodes_that_run_them() {
     for agent in [false, true] {
         let mut shop = Shop::with_capabilities([&[], ALL_CAPABILITIES, &[]]);
-        shop.start("aaaa111", Service { agent, ..web() });
-        shop.finish("aaaa111", &[10], &[10]);
-        shop.copy(10);
+        shop.start_build("aaaa111", Service { agent, ..web() });
+        shop.finish_build("aaaa111", &[10], &[10]);
+        shop.record_second_copy(10);
         shop.commit(Command::Load {
             environment: environment("shop/prod"),
             reference: "aaaa111".to_owned(),
@@ -422,7 +425,7 @@ fn a_registry_has_one_name_and_keeps_the_settings_that_are_not_changed() {
 
 #[test]
 fn all_problems_of_a_service_are_reported() {
-    let mut service = built("absent", "Dockerfile");
+    let mut service = with_dockerfile("absent", "Dockerfile");
     service
         .build
         .as_mut()
@@ -462,9 +465,9 @@ fn a_privileged_container_needs_a_worker_that_allows_it() {
         });
         let node = NodeId(3);
         shop.commit(Command::RecordFacts { node, facts });
-        shop.start("aaaa111", service);
-        shop.finish("aaaa111", &[10], &[10]);
-        shop.copy(10);
+        shop.start_build("aaaa111", service);
+        shop.finish_build("aaaa111", &[10], &[10]);
+        shop.record_second_copy(10);
         shop.commit(Command::Load {
             environment: environment("shop/prod"),
             reference: "aaaa111".to_owned(),

@@ -22,11 +22,11 @@ use fleet_model::{
 };
 
 /// The maximum number of consecutive plans that may have commands.
-const ROUNDS: usize = 12;
+const MAX_PLAN_ROUNDS: usize = 12;
 
 /// The state, its log, and the history that the checks need.
 #[derive(Debug)]
-pub struct Checked {
+pub struct CheckedState {
     pub state: State,
     log: Vec<Entry>,
     responses: BTreeMap<RequestId, Result<Outcome, Rejection>>,
@@ -34,7 +34,7 @@ pub struct Checked {
     newest_frontend: FrontendId,
 }
 
-impl Checked {
+impl CheckedState {
     pub fn new() -> Self {
         Self {
             state: State::genesis(),
@@ -50,15 +50,16 @@ impl Checked {
     }
 
     /// Raises the format level (the version of the stored format) to the latest.
-    pub fn raise(&mut self, time: Time) {
+    pub fn raise_format_level(&mut self, time: Time) {
         let confirmed = self.state.nodes.keys().copied().collect();
         let level = FormatLevel::LATEST;
         let raise = Command::RaiseFormatLevel { level, confirmed };
         self.commit(time, raise).unwrap();
     }
 
-    /// Returns a lease change that assumes the node's current revision.
-    pub fn mark(&self, node: NodeId, from: Lease, to: Lease) -> Command {
+    /// Returns a command that changes the lease of a node. It expects the node's current revision
+    /// (change counter), so it is stale if the node changes before it is applied.
+    pub fn lease_change(&self, node: NodeId, from: Lease, to: Lease) -> Command {
         let expected_revision = self.state.nodes.get(&node).map(|node| node.revision);
         Command::MarkNode {
             node,
@@ -108,10 +109,10 @@ impl Checked {
 
     /// Plans and applies commands until a plan is empty.
     pub fn settle(&mut self, observations: &Observations, now: Time) -> Plan {
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_PLAN_ROUNDS {
             let seed = u128::from(self.state.index).to_be_bytes();
             for command in fleet_model::plan::resources::passwords(&self.state, || seed) {
-                self.planned(now, command);
+                self.commit_planned(now, command);
             }
             let planned = plan(&self.state, observations, now);
             assert_eq!(
@@ -123,15 +124,15 @@ impl Checked {
                 return planned;
             }
             for command in planned.commands {
-                self.planned(now, command);
+                self.commit_planned(now, command);
             }
         }
         let planned = plan(&self.state, observations, now);
-        panic!("the plan is not empty after {ROUNDS} rounds: {planned:#?}");
+        panic!("the plan is not empty after {MAX_PLAN_ROUNDS} rounds: {planned:#?}");
     }
 
     /// Applies a command from the planner, and also checks the guarantees of the planner.
-    pub fn planned(&mut self, now: Time, command: Command) {
+    pub fn commit_planned(&mut self, now: Time, command: Command) {
         let before = self.state.clone();
         let context = format!("{command:?}");
         let is_step = matches!(command, Command::Step(_));
@@ -164,11 +165,14 @@ impl Checked {
 
     /// Checks that replaying the log gives the same state.
     pub fn replay(&self) {
-        let mut again = State::genesis();
+        let mut replayed = State::genesis();
         for entry in &self.log {
-            let _ = again.apply(entry.clone());
+            let _ = replayed.apply(entry.clone());
         }
-        assert_eq!(again, self.state, "the log was replayed to another state");
+        assert_eq!(
+            replayed, self.state,
+            "the log was replayed to another state"
+        );
     }
 
     fn check_retry_gets_first_response(
@@ -340,11 +344,11 @@ fn statuses_follow_their_table(before: &State, after: &State, context: &str) {
                     .get(key)
                     .filter(|was| !was.phase.has_ended());
                 // One activation may replace another.
-                let switches = |was: &Rollout| {
+                let are_both_activations = |was: &Rollout| {
                     was.rolling_update().is_none() && rollout.rolling_update().is_none()
                 };
-                let unfinished =
-                    unfinished.filter(|was| !(after.has_format_level_2() && switches(was)));
+                let unfinished = unfinished
+                    .filter(|was| !(after.has_format_level_2() && are_both_activations(was)));
                 assert_eq!(
                     unfinished, None,
                     "a rollout replaced an unfinished one {context}"
@@ -355,7 +359,7 @@ fn statuses_follow_their_table(before: &State, after: &State, context: &str) {
 }
 
 /// The planner never reduces the healthy frontends of a service below the desired count, except in
-/// the case that [`only_replaced`] describes.
+/// the case that [`only_replaced_were_withdrawn`] describes.
 fn counts_are_kept(before: &State, after: &State, context: &str) {
     let healthy = |state: &State, key: &LoadedKey, service: &ServiceName| {
         state
@@ -368,14 +372,17 @@ fn counts_are_kept(before: &State, after: &State, context: &str) {
             continue;
         }
         for (service, wanted) in &loaded.desired {
-            // Singletons and agents stop first, and the deadline of a drain overrides the count.
+            // Singletons and agent services (one frontend per node) stop before their replacement
+            // starts, and the deadline of a drain overrides the count.
             let spec = loaded.manifest.services.get(service);
             if spec.is_some_and(|s| s.singleton || s.agent) || any_drain_is_forced(after) {
                 continue;
             }
             let (was, is) = (healthy(before, key, service), healthy(after, key, service));
             assert!(
-                is >= was || is >= *wanted as usize || only_replaced(before, after, key, service),
+                is >= was
+                    || is >= *wanted as usize
+                    || only_replaced_were_withdrawn(before, after, key, service),
                 "{is} of {wanted} frontends of {service} are left of {was} by {context}"
             );
         }
@@ -395,7 +402,12 @@ fn counts_are_kept(before: &State, after: &State, context: &str) {
 /// Whether each withdrawn healthy frontend has a healthy successor in its slot, and at least as
 /// many healthy frontends remain as there are slots that can have one. A slot cannot have one if
 /// its frontend is unhealthy, cannot be placed or keeps failing to start.
-fn only_replaced(before: &State, after: &State, key: &LoadedKey, service: &ServiceName) -> bool {
+fn only_replaced_were_withdrawn(
+    before: &State,
+    after: &State,
+    key: &LoadedKey,
+    service: &ServiceName,
+) -> bool {
     let wanted_frontends = |state: &State| -> Vec<Frontend> {
         let all = state.frontends_of(key).filter(|f| f.service == *service);
         all.filter(|f| f.desired == Desired::Run).cloned().collect()

@@ -14,11 +14,12 @@ use fleet_model::{
     time::Millis,
 };
 
-use super::{Checked, app, digest, environment, manifest, registration, web};
+use super::{CheckedState, app, digest, environment, manifest, registration, web};
 
-/// Nodes with an active release. Their workers start and stop frontends unless they are silent.
+/// Nodes with an active release. A node can be made silent: it then sends no heartbeats and no
+/// reports. The workers of the other nodes start and stop frontends.
 pub struct Fleet {
-    pub checked: Checked,
+    pub checked: CheckedState,
     pub now: Time,
     pub observations: Observations,
     silent: Vec<NodeId>,
@@ -34,7 +35,7 @@ impl Fleet {
     /// behaves like that version.
     pub fn at_level_1(nodes: u64, services: &[(&str, Service)]) -> Self {
         let mut fleet = Self {
-            checked: Checked::new(),
+            checked: CheckedState::new(),
             now: Time(1_000),
             observations: Observations::default(),
             silent: Vec::new(),
@@ -59,7 +60,7 @@ impl Fleet {
     /// Creates a cluster at the latest format level.
     pub fn latest(nodes: u64, services: &[(&str, Service)]) -> Self {
         let mut fleet = Self::at_level_1(nodes, services);
-        fleet.checked.raise(fleet.now);
+        fleet.checked.raise_format_level(fleet.now);
         fleet
     }
 
@@ -265,7 +266,7 @@ impl Fleet {
     }
 
     /// How many frontends of a service run on each node.
-    pub fn spread(&self, service: &str) -> Vec<usize> {
+    pub fn frontends_per_node(&self, service: &str) -> Vec<usize> {
         let count_on = |node: &NodeId| {
             let on = self.checked.state.frontends_on(*node);
             on.filter(|f| f.service.as_str() == service && f.is_live())
@@ -274,18 +275,21 @@ impl Fleet {
         self.nodes().iter().map(count_on).collect()
     }
 
+    /// Returns the liveness status of the node with this number.
     pub fn lease(&self, number: usize) -> Lease {
         self.checked.state.nodes[&self.node(number)].lease
     }
 
+    /// Returns the number of events whose message contains `what`.
     pub fn events_with(&self, what: &str) -> usize {
         let events = self.checked.state.events.values();
         events.filter(|event| event.message.contains(what)).count()
     }
 
+    /// Describes what a drain of the node with this number would wait for.
     pub fn remaining_on(&self, number: usize) -> Vec<String> {
-        let left = drain::remaining(&self.checked.state, self.node(number));
-        left.iter().map(ToString::to_string).collect()
+        let remaining = drain::remaining(&self.checked.state, self.node(number));
+        remaining.iter().map(ToString::to_string).collect()
     }
 }
 
@@ -312,6 +316,7 @@ pub fn prod() -> EnvironmentKey {
     environment("shop/prod")
 }
 
+/// Returns a web service with a fixed number of frontends, after `change` has modified it.
 pub fn count(count: u32, change: impl FnOnce(&mut Service)) -> Service {
     let mut service = Service {
         scale: Some(Scale {
@@ -333,6 +338,7 @@ pub fn singleton() -> Service {
     })
 }
 
+/// Returns an agent service, which runs one frontend per node.
 pub fn agent() -> Service {
     Service {
         agent: true,

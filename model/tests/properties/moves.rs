@@ -20,9 +20,9 @@ use fleet_model::{
 };
 use proptest::{prelude::*, sample::Index, sample::select};
 
-use crate::builds::source;
+use crate::builds::build_with_step;
 use crate::common::{
-    Checked, app, change, digest, drain, environment, manifest, registration, removal, web,
+    CheckedState, app, change, digest, drain, environment, manifest, registration, removal, web,
 };
 
 #[derive(Clone, Debug)]
@@ -35,9 +35,12 @@ pub enum Move {
     Mark(NodeId, Lease, Lease),
     /// A user command for one of the releases that are running in an environment.
     OnLoaded(Index, LoadedCommand),
+    /// A worker reports the phase of a frontend, and the last digit of its port (0: no address).
     Report(Index, Phase, u8),
-    /// A report of a build step, possibly from an earlier attempt.
+    /// A report of a build step: which one, how many attempts ago it began, and whether it
+    /// succeeded.
     EndStep(Index, u32, bool),
+    /// A planner command for one of the rollouts or running releases.
     Decide(Index, PlannerCommand),
     /// Plans and commits all commands.
     Plan,
@@ -45,11 +48,15 @@ pub enum Move {
     PlanLate(Index, Index),
     /// Plans until a plan is empty.
     Settle,
+    /// The node at this position stops sending heartbeats.
     Silence(u64),
     Reconnect(u64),
+    /// The ingress of the node at this position confirms the newest route table.
     Confirm(u64),
+    /// The time advances by this many milliseconds.
     Wait(u64),
     NewLeader,
+    /// The clock is set back by this many milliseconds.
     ClockBack(u64),
 }
 
@@ -77,10 +84,11 @@ pub enum PlannerCommand {
 /// A cluster, its log, and the leader's observations.
 #[derive(Debug)]
 pub struct Run {
-    pub checked: Checked,
+    pub checked: CheckedState,
     now: Time,
     observations: Observations,
     silent: Vec<NodeId>,
+    /// The commands of all earlier plans.
     planned: Vec<Command>,
 }
 
@@ -88,7 +96,7 @@ impl Run {
     /// Three nodes and an app with two environments, two complete builds and two with a build step.
     pub fn new() -> Self {
         let mut run = Self {
-            checked: Checked::new(),
+            checked: CheckedState::new(),
             now: Time(1_000_000),
             observations: Observations::default(),
             silent: Vec::new(),
@@ -111,7 +119,7 @@ impl Run {
             options: EnvironmentOptions::default(),
         });
         setup.extend([build("037205f", 1, false), build("8ef9d2f", 2, true)]);
-        setup.extend([source("dddd444", 4), source("eeee555", 5)]);
+        setup.extend([build_with_step("dddd444", 4), build_with_step("eeee555", 5)]);
         for command in setup {
             run.checked.commit(run.now, command).unwrap();
         }
@@ -132,7 +140,7 @@ impl Run {
         match next_move {
             Move::Command(command) => drop(self.checked.commit(self.now, command)),
             Move::Mark(node, from, to) => {
-                let mark = self.checked.mark(node, from, to);
+                let mark = self.checked.lease_change(node, from, to);
                 drop(self.checked.commit(self.now, mark));
             }
             Move::CommandWithId(id, command) => {
@@ -151,17 +159,18 @@ impl Run {
                 let planned = plan(&self.checked.state, &self.observations, self.now);
                 self.planned.extend(planned.commands.iter().cloned());
                 for command in planned.commands {
-                    self.checked.planned(self.now, command);
+                    self.checked.commit_planned(self.now, command);
                 }
             }
             Move::PlanLate(first, late) => {
                 let planned = plan(&self.checked.state, &self.observations, self.now).commands;
                 if !planned.is_empty() {
-                    self.checked.planned(self.now, first.get(&planned).clone());
+                    self.checked
+                        .commit_planned(self.now, first.get(&planned).clone());
                 }
                 if !self.planned.is_empty() {
                     self.checked
-                        .planned(self.now, late.get(&self.planned).clone());
+                        .commit_planned(self.now, late.get(&self.planned).clone());
                 }
                 self.planned.extend(planned);
             }

@@ -1,5 +1,5 @@
 //! Rolling updates with random counts, `deployment` bounds, orders of reports and failures. The
-//! bounds must hold ([`Checked`]), and every promotion and rollback must end.
+//! bounds must hold ([`CheckedState`]), and every promotion and rollback must end.
 
 use fleet_model::{
     Command, Time,
@@ -15,24 +15,24 @@ use fleet_model::{
 use proptest::prelude::*;
 
 use crate::common::{
-    Checked, Random, app, digest, environment, manifest, registration, report, web,
+    CheckedState, Random, app, digest, environment, manifest, registration, report, web,
 };
 
 proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn a_release_that_works_takes_over(shape in shape(), seed in any::<u64>()) {
-        let mut world = World::new(shape, seed);
+    fn a_release_that_works_takes_over(scenario in scenario(), seed in any::<u64>()) {
+        let mut world = World::new(scenario, seed);
         if world.promote(Health::Working) {
             prop_assert_eq!(world.active(), "bbbb222");
         }
     }
 
     #[test]
-    fn a_release_that_never_works_is_rolled_back(shape in shape(), seed in any::<u64>()) {
-        let mut world = World::new(shape, seed);
-        if world.promote(Health::Broken) && shape.count > 0 {
+    fn a_release_that_never_works_is_rolled_back(scenario in scenario(), seed in any::<u64>()) {
+        let mut world = World::new(scenario, seed);
+        if world.promote(Health::Broken) && scenario.count > 0 {
             prop_assert_eq!(world.active(), "aaaa111");
             let failed = matches!(world.phase(), rollout::Phase::Failed { .. });
             prop_assert!(failed);
@@ -41,8 +41,8 @@ proptest! {
     }
 
     #[test]
-    fn a_promotion_ends_despite_random_failures(shape in shape(), seed in any::<u64>()) {
-        let mut world = World::new(shape, seed);
+    fn a_promotion_ends_despite_random_failures(scenario in scenario(), seed in any::<u64>()) {
+        let mut world = World::new(scenario, seed);
         world.promote(Health::Flaky);
         world.check_final_state()?;
     }
@@ -59,19 +59,20 @@ fn config() -> ProptestConfig {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Shape {
+struct Scenario {
+    /// The number of frontends of the old release.
     count: u32,
-    next: u32,
+    new_count: u32,
     deployment: Deployment,
     singleton: bool,
 }
 
-fn shape() -> impl Strategy<Value = Shape> {
+fn scenario() -> impl Strategy<Value = Scenario> {
     let percent = (0..=100_u32, 100..=200_u32);
     (1..9_u32, 1..9_u32, percent, proptest::bool::weighted(0.1)).prop_map(
-        |(count, next, (minimum, maximum), singleton)| Shape {
+        |(count, new_count, (minimum, maximum), singleton)| Scenario {
             count: if singleton { 1 } else { count },
-            next: if singleton { 1 } else { next },
+            new_count: if singleton { 1 } else { new_count },
             deployment: if singleton {
                 Deployment {
                     minimum: 0,
@@ -93,29 +94,29 @@ enum Health {
 }
 
 struct World {
-    checked: Checked,
+    checked: CheckedState,
     random: Random,
     now: Time,
     observations: Observations,
-    shape: Shape,
+    scenario: Scenario,
 }
 
 impl World {
     /// Three nodes, and `count` healthy frontends of the active release.
-    fn new(shape: Shape, seed: u64) -> Self {
+    fn new(scenario: Scenario, seed: u64) -> Self {
         let mut world = Self {
-            checked: Checked::new(),
+            checked: CheckedState::new(),
             random: Random::new(seed),
             now: Time(1_000),
             observations: Observations::default(),
-            shape,
+            scenario,
         };
         for number in 1..=3 {
             let node = registration(number, (number == 1).then_some(1));
             world.commit(Command::RegisterNode(node));
         }
         if !seed.is_multiple_of(4) {
-            world.checked.raise(world.now);
+            world.checked.raise_format_level(world.now);
         }
         world.commit(Command::CreateApp {
             name: "shop".to_owned(),
@@ -124,8 +125,11 @@ impl World {
             environment: key(),
             limits: Limits { min: 1, max: 10 },
         });
-        for (number, name, count) in [(1, "aaaa111", shape.count), (2, "bbbb222", shape.next)] {
-            world.commit(build(name, number, count, shape));
+        for (number, name, count) in [
+            (1, "aaaa111", scenario.count),
+            (2, "bbbb222", scenario.new_count),
+        ] {
+            world.commit(build(name, number, count, scenario));
             for node in world
                 .checked
                 .state
@@ -152,11 +156,12 @@ impl World {
     fn promote(&mut self, health: Health) -> bool {
         let result = self.checked.commit(self.now, promote("bbbb222"));
         // The manifest fixes both counts, so the environment's scaling limits do not apply.
-        let possible = bounds(self.shape.deployment, self.shape.next).allow_replacement();
+        let possible =
+            bounds(self.scenario.deployment, self.scenario.new_count).allow_replacement();
         match result {
-            Ok(_) => assert!(possible, "{:?}", self.shape),
+            Ok(_) => assert!(possible, "{:?}", self.scenario),
             Err(rejection) => {
-                assert!(!possible, "{rejection}: {:?}", self.shape);
+                assert!(!possible, "{rejection}: {:?}", self.scenario);
                 assert_eq!(rejection.code, Code::InvalidValue);
                 return false;
             }
@@ -169,17 +174,17 @@ impl World {
         for _ in 0..6_000 {
             self.send_heartbeats();
             let waiting = self.checked.settle(&self.observations, self.now).waiting;
-            let moves = self.moves(health);
-            if moves.is_empty() && waiting.is_empty() && self.phase().has_ended() {
+            let reports = self.possible_reports(health);
+            if reports.is_empty() && waiting.is_empty() && self.phase().has_ended() {
                 return;
             }
-            if let Some(report) = self.random.pick(&moves).cloned() {
+            if let Some(report) = self.random.pick(&reports).cloned() {
                 self.commit(report);
             }
-            let idle = if moves.is_empty() { 5_000 } else { 200 };
-            self.now = self.now.plus(Millis(self.random.between(1, idle)));
+            let max_delay_ms = if reports.is_empty() { 5_000 } else { 200 };
+            self.now = self.now.plus(Millis(self.random.between(1, max_delay_ms)));
         }
-        panic!("no end of phase {:?} for {:?}", self.phase(), self.shape);
+        panic!("no end of phase {:?} for {:?}", self.phase(), self.scenario);
     }
 
     /// All workers send a heartbeat, and all ingresses confirm the newest route table.
@@ -199,9 +204,9 @@ impl World {
     }
 
     /// Returns the reports that workers could send next.
-    fn moves(&mut self, health: Health) -> Vec<Command> {
+    fn possible_reports(&mut self, health: Health) -> Vec<Command> {
         let frontends: Vec<Frontend> = self.checked.state.frontends.values().cloned().collect();
-        let mut moves = Vec::new();
+        let mut reports = Vec::new();
         for frontend in frontends {
             let new = self.checked.state.loaded[&frontend.loaded].name != "aaaa111";
             let fails = match health {
@@ -220,9 +225,9 @@ impl World {
                 (Desired::Run, _) => Phase::Healthy,
                 (Desired::Withdrawn { .. }, _) => continue,
             };
-            moves.push(report(&frontend, phase));
+            reports.push(report(&frontend, phase));
         }
-        moves
+        reports
     }
 
     fn commit(&mut self, command: Command) {
@@ -250,9 +255,9 @@ impl World {
         self.run(Health::Working);
         let state = &self.checked.state;
         let count = if self.active() == "aaaa111" {
-            self.shape.count
+            self.scenario.count
         } else {
-            self.shape.next
+            self.scenario.new_count
         };
         let healthy = state.frontends.values().filter(|f| f.healthy()).count();
         prop_assert_eq!(
@@ -276,10 +281,10 @@ fn promote(name: &str) -> Command {
     }
 }
 
-fn build(name: &str, number: u64, count: u32, shape: Shape) -> Command {
+fn build(name: &str, number: u64, count: u32, scenario: Scenario) -> Command {
     let web = Service {
-        deployment: shape.deployment,
-        singleton: shape.singleton,
+        deployment: scenario.deployment,
+        singleton: scenario.singleton,
         scale: Some(Scale {
             count,
             min: count,

@@ -5,12 +5,12 @@ use fleet_model::{resource::engine::Engine, retention::Retention};
 use super::*;
 
 #[test]
-fn a_redeploy_or_rollback_does_not_restart_it() {
+fn a_redeploy_or_rollback_does_not_restart_a_resource() {
     let mut shop = Shop::with(1, postgres());
     let first = shop.process();
     shop.deploy("same", Some(postgres()));
     // The tag has moved to another image.
-    shop.pulled = 2;
+    shop.pulled_image_id = 2;
     shop.deploy("moved", Some(postgres()));
     assert_eq!(shop.process(), first);
     let image = shop.main().image(&shop.fleet.checked.state);
@@ -36,10 +36,10 @@ fn a_redeploy_or_rollback_does_not_restart_it() {
 }
 
 #[test]
-fn the_build_with_its_image_is_kept() {
+fn the_build_with_the_image_of_a_resource_is_kept() {
     let mut shop = Shop::with(1, postgres());
     let build = shop.main().definition.build.clone();
-    shop.pulled = 2;
+    shop.pulled_image_id = 2;
     let mut retention = Retention::default();
     for number in 0..45 {
         retention.expired(&shop.fleet.checked.state);
@@ -62,6 +62,7 @@ fn the_build_with_its_image_is_kept() {
 
 #[test]
 fn a_change_that_the_data_cannot_survive_is_refused() {
+    // The old definition, the new one, and whether the change is allowed.
     let cases = [
         (postgres(), spec("postgres", "15"), false),
         (postgres(), spec("postgres", "13.9"), false),

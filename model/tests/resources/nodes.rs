@@ -47,7 +47,7 @@ fn a_database_never_starts_without_its_data() {
     let outage = format!("resource main has its only copy on node n{number}, which is lost");
     assert_eq!(shop.waiting()[0], outage);
     assert_eq!(shop.fleet.healthy("web").len(), 2);
-    let job = shop.run("shop/prod");
+    let job = shop.run_job("shop/prod");
     let end = shop.fleet.checked.state.jobs.get(job).unwrap().end.clone();
     let reason = end.unwrap().reason;
     assert!(reason.starts_with(&format!("did not start: {outage}; ")));

@@ -1,4 +1,7 @@
 //! Snapshots of a database and a volume: taking, replicating, scheduling and expiring them.
+//!
+//! The leader copies a snapshot one part (resource or volume) at a time. Copying one part is a
+//! task. It then verifies the snapshot by restoring it into temporary instances.
 
 mod clones;
 mod destruction;
@@ -80,9 +83,9 @@ impl Shop {
         })
     }
 
-    fn take(&mut self, text: &str, kind: Option<SourceKind>) {
+    fn take_snapshot(&mut self, text: &str, kind: Option<SourceKind>) {
         self.create(text, kind).unwrap();
-        self.run_leader();
+        self.run_all_transfers();
         assert!(self.snapshot(text).is_verified());
     }
 
@@ -99,17 +102,17 @@ impl Shop {
         self.state().snapshot_named(&app("shop"), name).unwrap()
     }
 
-    fn names(&self) -> Vec<&str> {
+    fn snapshot_names(&self) -> Vec<&str> {
         let all = self.state().snapshots.values();
         all.map(|snapshot| snapshot.name.as_str()).collect()
     }
 
-    fn skip(&mut self, seconds: u64) {
+    fn jump_ahead(&mut self, seconds: u64) {
         self.fleet.now = self.fleet.now.plus(Millis::seconds(seconds));
         self.fleet.plan();
     }
 
-    fn lose(&mut self, node: NodeId) -> usize {
+    fn lose_node_by_id(&mut self, node: NodeId) -> usize {
         let number = self
             .fleet
             .nodes()
@@ -165,7 +168,7 @@ impl Shop {
     }
 
     /// Begins the next task, as the leader does.
-    fn begin(&mut self) -> Option<(Work, Task)> {
+    fn begin_next_task(&mut self) -> Option<(Work, Task)> {
         self.run_workers();
         let state = self.state();
         let all: Vec<Work> = state.transfers().map(|(work, ..)| work).collect();
@@ -176,14 +179,14 @@ impl Shop {
     }
 
     /// Begins the next task, and ends it with `step`.
-    fn attempt(&mut self, step: TransferStep) {
-        let (work, _) = self.begin().unwrap();
+    fn end_next_task(&mut self, step: TransferStep) {
+        let (work, _) = self.begin_next_task().unwrap();
         self.step(work, step).unwrap();
     }
 
     /// Completes the next task, and returns whether there was one.
     fn copy_part(&mut self) -> bool {
-        let Some((work, task)) = self.begin() else {
+        let Some((work, task)) = self.begin_next_task() else {
             return false;
         };
         let step = match task.direction {
@@ -206,14 +209,14 @@ impl Shop {
         self.fleet.plan();
     }
 
-    /// Takes the pending snapshots, up to their verification.
-    fn store(&mut self) {
+    /// Copies and replicates the pending snapshots, but does not verify them.
+    fn store_snapshots(&mut self) {
         while self.copy_part() {}
         self.replicate();
     }
 
-    fn run_leader(&mut self) {
-        self.store();
+    fn run_all_transfers(&mut self) {
+        self.store_snapshots();
         while self.copy_part() {}
         for snapshot in self.state().snapshots.values() {
             assert_eq!(Snapshot::decode(&snapshot.encode()).as_ref(), Ok(snapshot));
@@ -254,7 +257,7 @@ fn a_snapshot_is_available_with_two_copies_and_then_verified_in_a_temporary_inst
     let snapshot = shop.snapshot("first").clone();
     assert!(snapshot.is_available() && !snapshot.is_verified());
     assert_eq!((snapshot.copies(), shop.state().resources.len()), (2, 2));
-    shop.run_leader();
+    shop.run_all_transfers();
     assert!(shop.snapshot("first").is_verified());
     assert_eq!(shop.state().resources.values().collect::<Vec<_>>(), [&main]);
     assert_eq!(shop.state().volumes, volumes);
@@ -276,7 +279,7 @@ fn a_snapshot_is_available_with_two_copies_and_then_verified_in_a_temporary_inst
 fn an_interrupted_dump_is_repeated_twice_and_its_late_result_is_ignored() {
     let mut shop = shop();
     shop.create("first", None).unwrap();
-    let (work, _) = shop.begin().unwrap();
+    let (work, _) = shop.begin_next_task().unwrap();
     let expected_revision = shop.state().transfers().next().unwrap().2.revision;
     shop.step(work, interrupted()).unwrap();
     shop.step(work, TransferStep::Begin).unwrap();
@@ -292,7 +295,7 @@ fn an_interrupted_dump_is_repeated_twice_and_its_late_result_is_ignored() {
     assert_eq!(late, Err(Code::Stale));
     shop.step(work, interrupted()).unwrap();
     assert!(shop.snapshot("first").is_in_progress());
-    shop.attempt(interrupted());
+    shop.end_next_task(interrupted());
     assert!(matches!(
         shop.snapshot("first").status,
         Status::Failed { .. }
@@ -304,9 +307,9 @@ fn a_snapshot_fails_if_its_database_does_not_start_or_its_node_is_lost() {
     let mut shop = shop();
     shop.report(Phase::Failed);
     shop.create("first", None).unwrap();
-    shop.skip(599);
+    shop.jump_ahead(599);
     assert!(shop.snapshot("first").is_in_progress());
-    shop.skip(1);
+    shop.jump_ahead(1);
     let failure = shop.snapshot("first").failure().unwrap();
     assert!(
         failure.contains("waited 10 min for resource main to accept"),
@@ -314,15 +317,15 @@ fn a_snapshot_fails_if_its_database_does_not_start_or_its_node_is_lost() {
     );
 
     shop.create("second", None).unwrap();
-    shop.begin().unwrap();
-    shop.lose(shop.process().1);
+    shop.begin_next_task().unwrap();
+    shop.lose_node_by_id(shop.process().1);
     let failure = shop.snapshot("second").failure().unwrap();
     assert!(
         failure.contains("resource main has its only copy on"),
         "{failure}"
     );
     // The rest can still be saved.
-    shop.take("third", None);
+    shop.take_snapshot("third", None);
     assert_eq!(shop.snapshot("third").parts.len(), 1);
     assert_eq!(
         shop.create("fourth", Some(SourceKind::Resource)),
@@ -334,8 +337,8 @@ fn a_snapshot_fails_if_its_database_does_not_start_or_its_node_is_lost() {
 fn destroying_a_snapshot_ends_its_verification() {
     let mut shop = shop();
     shop.create("first", None).unwrap();
-    shop.store();
-    shop.begin().unwrap();
+    shop.store_snapshots();
+    shop.begin_next_task().unwrap();
     shop.destroy_snapshot("first", None).unwrap();
     assert!(shop.state().restores.is_empty());
     assert_eq!(shop.state().resources.len(), 1);
@@ -344,10 +347,10 @@ fn destroying_a_snapshot_ends_its_verification() {
 #[test]
 fn a_copy_on_a_removed_node_is_made_again() {
     let mut shop = shop();
-    shop.take("first", Some(SourceKind::Resource));
+    shop.take_snapshot("first", Some(SourceKind::Resource));
     let replicas = &shop.snapshot("first").blobs().next().unwrap().replicas;
     let node = *replicas.get_max().unwrap();
-    shop.lose(node);
+    shop.lose_node_by_id(node);
     shop.fleet
         .commit(change(node, NodeChange::Remove { force: true }));
     assert_eq!(shop.snapshot("first").copies(), 1);
@@ -364,28 +367,28 @@ fn daily_snapshots_begin_at_their_time_and_the_last_verified_one_never_expires()
     };
     assert_eq!(shop.schedule(keep(0)), Err(Code::InvalidValue));
     shop.schedule(keep(2)).unwrap();
-    shop.take("manual", None);
+    shop.take_snapshot("manual", None);
     shop.fleet.now = Time((13 * HOUR - 2) * 1000);
-    shop.skip(1);
-    assert_eq!(shop.names(), ["manual"]);
-    shop.skip(1);
-    shop.run_leader();
+    shop.jump_ahead(1);
+    assert_eq!(shop.snapshot_names(), ["manual"]);
+    shop.jump_ahead(1);
+    shop.run_all_transfers();
     for _ in 0..3 {
-        shop.skip(DAY);
-        shop.store();
-        shop.attempt(failed("no space left"));
+        shop.jump_ahead(DAY);
+        shop.store_snapshots();
+        shop.end_next_task(failed("no space left"));
     }
     let day = |day| format!("prod-1970010{day}-1300");
-    assert_eq!(shop.names(), ["manual", &day(1), &day(3), &day(4)]);
+    assert_eq!(shop.snapshot_names(), ["manual", &day(1), &day(3), &day(4)]);
     assert!(
         shop.problem()
             .unwrap()
             .contains("could not be verified: no space left")
     );
 
-    shop.skip(DAY);
-    shop.run_leader();
-    assert_eq!(shop.names(), ["manual", &day(4), &day(5)]);
+    shop.jump_ahead(DAY);
+    shop.run_all_transfers();
+    assert_eq!(shop.snapshot_names(), ["manual", &day(4), &day(5)]);
     assert_eq!(shop.problem(), None);
 
     let off = ScheduleChange {
@@ -393,39 +396,39 @@ fn daily_snapshots_begin_at_their_time_and_the_last_verified_one_never_expires()
         ..ScheduleChange::default()
     };
     shop.schedule(off).unwrap();
-    shop.skip(400 * DAY);
-    assert_eq!(shop.names(), ["manual", &day(4), &day(5)]);
+    shop.jump_ahead(400 * DAY);
+    assert_eq!(shop.snapshot_names(), ["manual", &day(4), &day(5)]);
 }
 
 #[test]
 fn a_failed_daily_snapshot_is_a_problem_until_a_retry_succeeds() {
     let mut shop = shop();
-    shop.skip(13 * HOUR);
+    shop.jump_ahead(13 * HOUR);
     for _ in 0..5 {
-        shop.attempt(failed("disk is full"));
+        shop.end_next_task(failed("disk is full"));
         assert!(
             shop.problem()
                 .unwrap()
                 .starts_with("shop/prod: snapshot prod-")
         );
-        shop.skip(RETRY_AFTER.0 / 1000 - 1);
-        assert!(shop.begin().is_none());
-        shop.skip(1);
+        shop.jump_ahead(RETRY_AFTER.0 / 1000 - 1);
+        assert!(shop.begin_next_task().is_none());
+        shop.jump_ahead(1);
     }
-    shop.run_leader();
-    assert_eq!((shop.problem(), shop.names().len()), (None, 4));
+    shop.run_all_transfers();
+    assert_eq!((shop.problem(), shop.snapshot_names().len()), (None, 4));
 }
 
 #[test]
 fn daily_snapshots_continue_after_the_clock_is_set_back() {
     let mut shop = shop();
-    shop.skip(100 * DAY);
-    shop.run_leader();
+    shop.jump_ahead(100 * DAY);
+    shop.run_all_transfers();
     shop.fleet.now = Time(DAY * 1000);
     let to = shop.fleet.now;
     shop.fleet.commit(Command::SetClock { to });
-    shop.skip(13 * HOUR);
-    assert_eq!(shop.names().last(), Some(&"prod-19700102-1300"));
+    shop.jump_ahead(13 * HOUR);
+    assert_eq!(shop.snapshot_names().last(), Some(&"prod-19700102-1300"));
 }
 
 #[test]

@@ -15,10 +15,10 @@ use fleet_model::{
     time::Millis,
 };
 
-use crate::common::{Checked, app, digest, environment, manifest, registration, service, web};
+use crate::common::{CheckedState, app, digest, environment, manifest, registration, service, web};
 
 pub struct Cluster {
-    pub checked: Checked,
+    pub checked: CheckedState,
     pub observations: Observations,
     pub signals: Signals,
     pub now: Time,
@@ -27,9 +27,11 @@ pub struct Cluster {
     pub start_up: Millis,
     /// The CPU demand of the environment, in millicores. Each frontend can use one core.
     pub demand: u64,
+    /// The nodes whose agent sends no usage reports.
     pub muted_agents: BTreeSet<NodeId>,
+    /// The nodes whose ingress sends no traffic reports.
     pub muted_ingresses: BTreeSet<NodeId>,
-    pub waiting: Plan,
+    pub last_plan: Plan,
     cpu_usec: BTreeMap<FrontendId, u64>,
     in_flight: BTreeMap<FrontendId, u64>,
 }
@@ -49,7 +51,7 @@ impl Cluster {
 
     pub fn with_service(spec: Service) -> Self {
         let mut cluster = Self {
-            checked: Checked::new(),
+            checked: CheckedState::new(),
             observations: Observations::default(),
             signals: Signals::new(Time(0)),
             // A realistic timestamp.
@@ -59,7 +61,7 @@ impl Cluster {
             demand: 200,
             muted_agents: BTreeSet::new(),
             muted_ingresses: BTreeSet::new(),
-            waiting: Plan::default(),
+            last_plan: Plan::default(),
             cpu_usec: BTreeMap::new(),
             in_flight: BTreeMap::new(),
         };
@@ -79,7 +81,7 @@ impl Cluster {
         });
         cluster.build("aaaa111", 1, spec);
         cluster.promote("aaaa111");
-        cluster.seconds(45);
+        cluster.advance(45);
         assert_eq!(cluster.count(), 2, "the service starts with two frontends");
         cluster
     }
@@ -148,8 +150,8 @@ impl Cluster {
         });
     }
 
-    pub fn seconds(&mut self, seconds: u64) {
-        (0..seconds).for_each(|_| self.second());
+    pub fn advance(&mut self, seconds: u64) {
+        (0..seconds).for_each(|_| self.tick());
     }
 
     /// Runs until `done`, for at most `max` seconds, and returns the seconds elapsed.
@@ -158,20 +160,23 @@ impl Cluster {
             if done(self) {
                 return passed;
             }
-            self.second();
+            self.tick();
         }
-        panic!("not within {max} seconds; decisions: {:#?}", self.lines());
+        panic!(
+            "not within {max} seconds; decisions: {:#?}",
+            self.decision_lines()
+        );
     }
 
-    pub fn second(&mut self) {
+    pub fn tick(&mut self) {
         self.now = self.now.plus(SECOND);
-        self.work();
-        self.measure();
+        self.simulate_workers();
+        self.report_load();
         self.plan();
     }
 
     /// Simulates the workers.
-    fn work(&mut self) {
+    fn simulate_workers(&mut self) {
         let reports: Vec<Command> = self
             .checked
             .state
@@ -202,7 +207,7 @@ impl Cluster {
     }
 
     /// Spreads the load evenly, and reports it from all agents and ingresses that are not muted.
-    fn measure(&mut self) {
+    fn report_load(&mut self) {
         let state = &self.checked.state;
         let active = state.environments[&prod()].active.as_ref();
         let serves = |release| {
@@ -222,10 +227,10 @@ impl Cluster {
         let offered = self.demand / serving().count().max(1) as u64;
         let share = offered.min(1000);
         let in_flight = offered / 100;
-        let mut before = BTreeMap::new();
+        let mut previous_in_flight = BTreeMap::new();
         for (id, ..) in serving() {
             *self.cpu_usec.entry(*id).or_default() += share * 1000;
-            before.insert(*id, self.in_flight.insert(*id, in_flight).unwrap_or(0));
+            previous_in_flight.insert(*id, self.in_flight.insert(*id, in_flight).unwrap_or(0));
         }
         for node in (1..=self.nodes).map(NodeId) {
             let of_node = || healthy.iter().filter(|(_, on, _)| *on == node);
@@ -249,7 +254,7 @@ impl Cluster {
                 .map(|(frontend, ..)| {
                     let served = share / 10 / self.nodes;
                     let first = node == NodeId(1);
-                    let sent = (served + in_flight).saturating_sub(before[frontend]);
+                    let sent = (served + in_flight).saturating_sub(previous_in_flight[frontend]);
                     FrontendTraffic {
                         frontend: *frontend,
                         requests: if first { sent } else { served },
@@ -280,7 +285,7 @@ impl Cluster {
             .collect();
         self.signals.forget(&self.checked.state);
         self.observations.signals = self.signals.snapshot(self.now);
-        self.waiting = self.checked.settle(&self.observations, self.now);
+        self.last_plan = self.checked.settle(&self.observations, self.now);
     }
 
     pub fn active(&self) -> (LoadedKey, &Loaded) {
@@ -312,7 +317,7 @@ impl Cluster {
     }
 
     /// Returns the decisions as text, oldest first.
-    pub fn lines(&self) -> Vec<String> {
+    pub fn decision_lines(&self) -> Vec<String> {
         self.decisions().iter().map(Decision::line).collect()
     }
 

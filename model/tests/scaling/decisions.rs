@@ -21,7 +21,7 @@ struct Input {
     desired: u32,
     ready: u32,
     history: ScalingHistory,
-    flows: Vec<(Time, Time, Totals)>,
+    samples: Vec<(Time, Time, Totals)>,
     frontends: Coverage,
     ingresses: Coverage,
     gates: Gates,
@@ -31,8 +31,8 @@ struct Input {
 impl Input {
     fn decide(&self) -> fleet_model::scaling::Decision {
         let mut signals = ServiceSignals::default();
-        for (from, to, flow) in &self.flows {
-            signals.add(*from, *to, flow);
+        for (from, to, totals) in &self.samples {
+            signals.add(*from, *to, totals);
         }
         decide(&DecisionInput {
             policy: self.policy,
@@ -83,7 +83,7 @@ fn time_value() -> impl Strategy<Value = Time> {
     ]
 }
 
-fn flow() -> impl Strategy<Value = Totals> {
+fn totals() -> impl Strategy<Value = Totals> {
     (amount(), amount(), amount(), amount(), amount(), amount()).prop_map(
         |(reported_ms, cpu_usec, memory_kib_ms, requests, errors, in_flight_ms)| Totals {
             reported_ms,
@@ -189,7 +189,7 @@ fn input() -> impl Strategy<Value = Input> {
     (
         (policy(), limits, size),
         (count(), count(), history),
-        vec((time_value(), time_value(), flow()), 0..12),
+        vec((time_value(), time_value(), totals()), 0..12),
         (coverage(), coverage(), gates),
         prop_oneof![4 => Just(Time(NOW)), 1 => time_value()],
     )
@@ -197,7 +197,7 @@ fn input() -> impl Strategy<Value = Input> {
             |(
                 (policy, bounds, size),
                 (desired, ready, history),
-                flows,
+                samples,
                 (frontends, ingresses, gates),
                 now,
             )| Input {
@@ -207,7 +207,7 @@ fn input() -> impl Strategy<Value = Input> {
                 desired,
                 ready,
                 history,
-                flows,
+                samples,
                 frontends,
                 ingresses,
                 gates,

@@ -1,4 +1,6 @@
 //! Autoscaling by an external metric.
+//!
+//! An external metric is a number that the app provides, such as the length of a queue.
 
 use fleet_model::{
     manifest::{ExternalMetric, MetricSource, Service, Targets},
@@ -29,7 +31,7 @@ fn service(is_absolute: bool) -> Service {
 fn report(cluster: &mut Cluster, value: Option<u64>, seconds: u64) -> u32 {
     let mut highest = 0;
     for _ in 0..seconds {
-        cluster.second();
+        cluster.tick();
         let state = &cluster.checked.state;
         for (key, _) in external_metrics(state) {
             let reading = value.map(|n| n * 1000).ok_or("it failed".to_owned());
@@ -47,11 +49,11 @@ fn the_count_follows_the_metric_and_stays_while_it_is_missing() {
     let count = report(&mut cluster, Some(650), 60);
     assert!(matches!(count, 6 | 7), "{count}: 6 is within the tolerance");
     report(&mut cluster, None, 600);
-    assert_eq!(cluster.count(), count, "{:#?}", cluster.lines());
-    let lines = cluster.lines().join("\n");
+    assert_eq!(cluster.count(), count, "{:#?}", cluster.decision_lines());
+    let lines = cluster.decision_lines().join("\n");
     assert!(lines.contains("has no recent value"), "{lines}");
     report(&mut cluster, Some(250), 120);
-    assert_eq!(cluster.count(), 3, "{:#?}", cluster.lines());
+    assert_eq!(cluster.count(), 3, "{:#?}", cluster.decision_lines());
 }
 
 #[test]

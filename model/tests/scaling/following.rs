@@ -1,4 +1,6 @@
 //! Counts follow the load: they increase quickly, decrease slowly, and each decision is explained.
+//!
+//! A `Hold` is a reason to leave the count unchanged.
 
 use fleet_model::{
     command::{AutoscalingChange, TargetsChange},
@@ -18,7 +20,7 @@ fn a_tenfold_load_is_scaled_for_within_three_seconds_plus_startup() {
         concurrency: Some(Some(2)),
         ..TargetsChange::default()
     }));
-    cluster.seconds(120);
+    cluster.advance(120);
     assert_eq!(cluster.count(), 2);
     cluster.demand = 2_000;
     let start_up = cluster.start_up.0 / 1000;
@@ -26,10 +28,14 @@ fn a_tenfold_load_is_scaled_for_within_three_seconds_plus_startup() {
     assert!(
         elapsed <= 3 + start_up,
         "{elapsed} s: {:#?}",
-        cluster.lines()
+        cluster.decision_lines()
     );
     let elapsed = cluster.run_until(60, |cluster| cluster.healthy() >= 9);
-    assert!(elapsed <= 10, "{elapsed} s: {:#?}", cluster.lines());
+    assert!(
+        elapsed <= 10,
+        "{elapsed} s: {:#?}",
+        cluster.decision_lines()
+    );
 }
 
 /// The load needs 9.3 frontends at the CPU target. The CPU use of two saturated frontends does not
@@ -39,16 +45,20 @@ fn a_tenfold_load_is_scaled_for_within_three_seconds_plus_startup() {
 fn saturated_frontends_are_scaled_up_in_quick_steps() {
     let mut cluster = Cluster::new();
     cluster.target(70);
-    cluster.seconds(120);
+    cluster.advance(120);
     cluster.demand = 6_500;
     let elapsed = cluster.run_until(30, |cluster| cluster.count() > 2);
-    assert!(elapsed <= 7, "{elapsed} s: {:#?}", cluster.lines());
+    assert!(elapsed <= 7, "{elapsed} s: {:#?}", cluster.decision_lines());
     assert_eq!(cluster.count(), 4);
     let elapsed = cluster.run_until(120, |cluster| cluster.healthy() >= 9);
-    assert!(elapsed <= 60, "{elapsed} s: {:#?}", cluster.lines());
-    cluster.seconds(100);
+    assert!(
+        elapsed <= 60,
+        "{elapsed} s: {:#?}",
+        cluster.decision_lines()
+    );
+    cluster.advance(100);
     // Each of the nine frontends uses 72 %, which is within the tolerance of the 70 % target.
-    assert_eq!(cluster.count(), 9, "{:#?}", cluster.lines());
+    assert_eq!(cluster.count(), 9, "{:#?}", cluster.decision_lines());
 }
 
 #[test]
@@ -57,7 +67,7 @@ fn a_low_load_scales_down_to_the_minimum_after_the_cooldown() {
     cluster.target(50);
     cluster.demand = 1_900;
     cluster.run_until(240, |cluster| cluster.count() == 4);
-    cluster.seconds(100);
+    cluster.advance(100);
     cluster.demand = 100;
     let elapsed = cluster.run_until(900, |cluster| cluster.count() < 4);
     assert!((290..=370).contains(&elapsed), "{elapsed} s");
@@ -102,7 +112,7 @@ fn step_adds_and_removes_by_its_rates_and_not_within_the_grace_period() {
         elapsed >= 295,
         "the grace period is five minutes: {elapsed}"
     );
-    cluster.seconds(900);
+    cluster.advance(900);
     assert_eq!(cluster.count(), 2, "the minimum");
 }
 
@@ -116,7 +126,7 @@ fn an_oscillating_load_keeps_the_count_of_its_peaks() {
         for second in 0..1200_u64 {
             let angle = (second % period) as f64 / period as f64 * std::f64::consts::TAU;
             cluster.demand = (1_500.0 + 900.0 * angle.sin()) as u64;
-            cluster.second();
+            cluster.tick();
             if second == 600 {
                 changes_at_half_time = cluster.changes();
             }
@@ -125,13 +135,13 @@ fn an_oscillating_load_keeps_the_count_of_its_peaks() {
         assert!(
             changes <= 6,
             "{changes} changes at {period} s: {:#?}",
-            cluster.lines()
+            cluster.decision_lines()
         );
         assert_eq!(
             changes,
             changes_at_half_time,
             "still changing at {period} s: {:#?}",
-            cluster.lines()
+            cluster.decision_lines()
         );
     }
 }
@@ -143,14 +153,14 @@ fn missing_agent_reports_prevent_scaling_down_until_they_resume() {
     cluster.set(AutoscalingChange::Cooldown(Millis::seconds(60)));
     cluster.demand = 1_900;
     cluster.run_until(240, |cluster| cluster.count() == 4);
-    cluster.seconds(120);
+    cluster.advance(120);
     let muted = {
         let frontends = cluster.checked.state.frontends.values();
         frontends.map(|frontend| frontend.node).next().unwrap()
     };
     cluster.muted_agents.insert(muted);
     cluster.demand = 100;
-    cluster.seconds(600);
+    cluster.advance(600);
     assert_eq!(cluster.count(), 4, "missing data lowers nothing");
     let last_decision = cluster.decisions().pop().unwrap();
     assert!(
@@ -177,7 +187,7 @@ fn missing_agent_reports_do_not_prevent_scaling_up() {
     cluster.target(50);
     cluster.demand = 1_900;
     cluster.run_until(240, |cluster| cluster.count() == 4);
-    cluster.seconds(60);
+    cluster.advance(60);
     let mut count_by_node = std::collections::BTreeMap::<_, u32>::new();
     for frontend in cluster.checked.state.frontends.values() {
         *count_by_node.entry(frontend.node).or_default() += 1;
@@ -188,14 +198,14 @@ fn missing_agent_reports_do_not_prevent_scaling_up() {
         .unwrap()
         .0;
     cluster.muted_agents.insert(muted);
-    cluster.seconds(60);
+    cluster.advance(60);
     assert_eq!(cluster.count(), 4, "missing reports alone change nothing");
     cluster.demand = 3_000;
     let elapsed = cluster.run_until(60, |cluster| cluster.count() >= 6);
     assert!(elapsed <= 45, "{elapsed} s");
-    cluster.seconds(120);
-    assert_eq!(cluster.count(), 6, "{:#?}", cluster.lines());
-    let lines = cluster.lines();
+    cluster.advance(120);
+    assert_eq!(cluster.count(), 6, "{:#?}", cluster.decision_lines());
+    let lines = cluster.decision_lines();
     assert!(
         lines
             .iter()
@@ -222,11 +232,11 @@ fn missing_ingress_reports_prevent_scaling_down_by_requests() {
     let mut cluster = by_requests(40);
     cluster.demand = 2_000;
     cluster.run_until(300, |cluster| cluster.count() >= 4);
-    cluster.seconds(120);
+    cluster.advance(120);
     let before = cluster.count();
     cluster.muted_ingresses.insert(fleet_model::ids::NodeId(2));
     cluster.demand = 100;
-    cluster.seconds(300);
+    cluster.advance(300);
     assert_eq!(cluster.count(), before);
     let last_decision = cluster.decisions().pop().unwrap();
     assert_eq!(
@@ -250,10 +260,10 @@ fn missing_ingress_reports_prevent_scaling_down_by_requests() {
 #[test]
 fn a_gap_in_ingress_reports_does_not_delay_scaling_up() {
     let mut cluster = by_requests(10);
-    cluster.seconds(60);
+    cluster.advance(60);
     assert_eq!(cluster.count(), 2);
     cluster.muted_ingresses.insert(fleet_model::ids::NodeId(2));
-    cluster.seconds(20);
+    cluster.advance(20);
     cluster.muted_ingresses.clear();
     cluster.demand = 2_000;
     let elapsed = cluster.run_until(10, |cluster| cluster.count() > 2);
@@ -270,16 +280,21 @@ fn a_new_leader_neither_repeats_an_increase_nor_scales_down() {
     let autoscaled = cluster.count();
     cluster.elect_leader();
     for _ in 0..20 {
-        cluster.second();
+        cluster.tick();
         // The two ready frontends are saturated, but the starting ones already count as capacity.
-        assert_eq!(cluster.count(), autoscaled, "{:#?}", cluster.lines());
+        assert_eq!(
+            cluster.count(),
+            autoscaled,
+            "{:#?}",
+            cluster.decision_lines()
+        );
     }
     cluster.run_until(200, |cluster| cluster.healthy() >= 4);
     cluster.demand = 100;
     cluster.elect_leader();
     let before = cluster.count();
     for _ in 0..290 {
-        cluster.second();
+        cluster.tick();
         assert_eq!(cluster.count(), before, "the windows are not filled");
     }
     cluster.run_until(300, |cluster| cluster.count() == 2);
@@ -291,10 +306,14 @@ fn a_new_leader_respects_the_grace_period() {
     cluster.policy(PolicyKind::Step);
     cluster.demand = 20_000;
     cluster.run_until(400, |cluster| cluster.count() > 2);
-    cluster.seconds(60);
+    cluster.advance(60);
     cluster.elect_leader();
     let elapsed = cluster.run_until(400, |cluster| cluster.count() > 3);
-    assert!(elapsed >= 235, "{elapsed} s: {:#?}", cluster.lines());
+    assert!(
+        elapsed >= 235,
+        "{elapsed} s: {:#?}",
+        cluster.decision_lines()
+    );
     assert_eq!(cluster.count(), 4);
 }
 
@@ -311,11 +330,11 @@ fn unplaceable_frontends_are_reported_and_placed_once_there_is_capacity() {
     cluster.target(25);
     cluster.demand = 1_950;
     cluster.run_until(120, |cluster| cluster.count() >= 8);
-    cluster.seconds(20);
+    cluster.advance(20);
     assert_eq!(cluster.healthy(), 6);
     let wanted = cluster.count();
     let reason = cluster
-        .waiting
+        .last_plan
         .waiting
         .iter()
         .find_map(|waiting| match &waiting.reason {
@@ -351,7 +370,7 @@ fn facts(node: u64, cpu_millicores: u64) -> fleet_model::Command {
 fn an_unchanged_count_is_explained() {
     let mut cluster = Cluster::new();
     cluster.target(50);
-    cluster.seconds(100);
+    cluster.advance(100);
     let (key, _) = cluster.active();
     let explain = |cluster: &Cluster| {
         let state = &cluster.checked.state;
@@ -383,7 +402,7 @@ fn an_unchanged_count_is_explained() {
     cluster.demand = 2_000;
     cluster.run_until(200, |cluster| cluster.count() == 4);
     cluster.elect_leader();
-    cluster.seconds(20);
+    cluster.advance(20);
     let after_election = explain(&cluster);
     assert!(
         after_election

@@ -115,24 +115,24 @@ fn inject(cluster: &mut Cluster, fault: Fault) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The load needs four frontends, and no fault may remove one. `Checked` also checks that the
-    /// count stays within the scaling limits.
+    /// The load needs four frontends, and no fault may remove one. `CheckedState` also checks that
+    /// the count stays within the scaling limits.
     #[test]
     fn no_implausible_sample_lowers_a_count_that_is_needed(faults in vec((0..30_u64, fault()), 1..12)) {
         let mut cluster = Cluster::new();
         cluster.target(50);
         cluster.demand = 2_000;
         cluster.run_until(200, |cluster| cluster.count() == 4);
-        cluster.seconds(20);
+        cluster.advance(20);
         for (after, fault) in faults {
-            cluster.seconds(after);
+            cluster.advance(after);
             inject(&mut cluster, fault);
             cluster.plan();
-            prop_assert!(cluster.count() >= 4, "after {fault:?}: {:#?}", cluster.lines());
+            prop_assert!(cluster.count() >= 4, "after {fault:?}: {:#?}", cluster.decision_lines());
         }
         for _ in 0..400 {
-            cluster.second();
-            prop_assert!(cluster.count() >= 4, "{:#?}", cluster.lines());
+            cluster.tick();
+            prop_assert!(cluster.count() >= 4, "{:#?}", cluster.decision_lines());
         }
     }
 }
@@ -143,11 +143,11 @@ fn a_clock_that_is_set_back_restarts_the_windows() {
     cluster.target(50);
     cluster.demand = 2_000;
     cluster.run_until(200, |cluster| cluster.count() == 4);
-    cluster.seconds(30);
+    cluster.advance(30);
     cluster.now = Time(cluster.now.0 - 3_600_000);
     for _ in 0..400 {
-        cluster.second();
-        assert_eq!(cluster.count(), 4, "{:#?}", cluster.lines());
+        cluster.tick();
+        assert_eq!(cluster.count(), 4, "{:#?}", cluster.decision_lines());
     }
 }
 

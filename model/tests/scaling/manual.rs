@@ -31,7 +31,7 @@ fn changing_a_setting_selects_its_policy() {
 fn a_manual_count_stays_for_the_cooldown_and_then_follows_the_load() {
     let mut cluster = Cluster::new();
     cluster.target(50);
-    cluster.seconds(400);
+    cluster.advance(400);
     cluster.commit(Command::SetDesired {
         environment: prod(),
         reference: None,
@@ -56,9 +56,13 @@ fn a_service_with_equal_bounds_gets_no_decisions() {
         memory_bytes: None,
     }));
     cluster.demand = 9_000;
-    cluster.seconds(300);
+    cluster.advance(300);
     assert_eq!(cluster.count(), 3);
-    assert!(cluster.decisions().is_empty(), "{:#?}", cluster.lines());
+    assert!(
+        cluster.decisions().is_empty(),
+        "{:#?}",
+        cluster.decision_lines()
+    );
 }
 
 #[test]
@@ -72,9 +76,9 @@ fn new_limits_apply_immediately_and_cap_the_count() {
         limits: Limits { min: 2, max: 5 },
     });
     assert_eq!(cluster.count(), 5);
-    cluster.seconds(120);
+    cluster.advance(120);
     assert_eq!(cluster.count(), 5);
-    let last_line = cluster.lines().pop().unwrap();
+    let last_line = cluster.decision_lines().pop().unwrap();
     assert!(
         last_line.starts_with("held at 5: the load needs more than the maximum"),
         "{last_line}"
@@ -91,8 +95,8 @@ fn a_deploy_keeps_the_count() {
     cluster.promote("bbbb222");
     cluster.run_until(120, |cluster| cluster.active().1.name == "bbbb222");
     assert_eq!(cluster.count(), 4);
-    cluster.seconds(60);
-    assert_eq!(cluster.count(), 4, "{:#?}", cluster.lines());
+    cluster.advance(60);
+    assert_eq!(cluster.count(), 4, "{:#?}", cluster.decision_lines());
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn growing() -> Cluster {
     cluster.target(50);
     cluster.start_up = Millis::seconds(5);
     cluster.build("bbbb222", 2, web());
-    cluster.seconds(30);
+    cluster.advance(30);
     cluster.demand = 4_000;
     cluster.promote("bbbb222");
     cluster
@@ -31,20 +31,20 @@ fn a_promotion_in_the_middle_of_growth_ends_with_what_the_load_needs() {
     let mut max = 0;
     cluster.run_until(120, |cluster| cluster.active().1.name == "bbbb222");
     while cluster.checked.state.is_rolling(&prod()) {
-        cluster.second();
+        cluster.tick();
         max = max.max(cluster.count());
         assert!(cluster.count() <= 20 && cluster.healthy() >= 2);
     }
     assert!(
         max > 2,
         "the count must grow during the rollout: {:#?}",
-        cluster.lines()
+        cluster.decision_lines()
     );
     let phase = &cluster.checked.state.rollouts[&prod()].phase;
     assert!(matches!(phase, Phase::Complete { .. }), "{phase:?}");
     cluster.run_until(120, |cluster| cluster.healthy() == 8);
-    cluster.seconds(60);
-    assert_eq!(cluster.count(), 8, "{:#?}", cluster.lines());
+    cluster.advance(60);
+    assert_eq!(cluster.count(), 8, "{:#?}", cluster.decision_lines());
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn a_promotion_that_is_cancelled_goes_back_to_what_the_load_needs() {
 #[test]
 fn a_full_cluster_does_not_block_a_promotion() {
     let cluster = promoted_with_capacity(3, web());
-    assert!(cluster.count() > 3, "{:#?}", cluster.lines());
+    assert!(cluster.count() > 3, "{:#?}", cluster.decision_lines());
     assert_eq!(cluster.healthy(), 3, "the capacity is used");
 }
 
@@ -108,7 +108,7 @@ fn promoted_with_capacity(frontends: u64, mut spec: Service) -> Cluster {
     }
     cluster.target(50);
     cluster.build("bbbb222", 2, spec);
-    cluster.seconds(30);
+    cluster.advance(30);
     cluster.promote("bbbb222");
     cluster.demand = 6_000;
     let elapsed = cluster.run_until(300, |cluster| {
@@ -127,13 +127,13 @@ fn nothing_scales_down_during_a_rollout() {
     cluster.run_until(200, |cluster| cluster.count() == 4);
     cluster.build("bbbb222", 2, web());
     cluster.demand = 100;
-    cluster.seconds(200);
+    cluster.advance(200);
     // The new release never becomes healthy, so the promotion lasts until its deadline.
     cluster.start_up = Millis::seconds(10_000);
     cluster.promote("bbbb222");
     while cluster.checked.state.is_rolling(&prod()) {
-        assert!(cluster.healthy() >= 4, "{:#?}", cluster.lines());
-        cluster.second();
+        assert!(cluster.healthy() >= 4, "{:#?}", cluster.decision_lines());
+        cluster.tick();
     }
     let histories = cluster
         .checked
@@ -144,7 +144,10 @@ fn nothing_scales_down_during_a_rollout() {
     let recorded = histories
         .flat_map(|history| history.decisions.iter())
         .any(|decision| decision.cause == Cause::Held(Hold::Rollout));
-    assert!(recorded, "the hold for the rollout is recorded");
+    assert!(
+        recorded,
+        "the history records that the rollout prevents scaling down"
+    );
 }
 
 #[test]
@@ -174,7 +177,11 @@ fn a_replaced_release_keeps_its_count_for_a_while_and_then_scales_down() {
         now: false,
     });
     cluster.run_until(60, |cluster| cluster.active().1.name == "bbbb222");
-    assert_eq!(cluster.count(), 4, "warmed up to the count of the other");
+    assert_eq!(
+        cluster.count(),
+        4,
+        "the new release has the count of the old one"
+    );
     cluster.run_until(60, |cluster| !cluster.checked.state.is_rolling(&prod()));
     let elapsed = cluster.run_until(2_000, |cluster| {
         status_of(cluster, "aaaa111").unwrap().1 < 4
@@ -197,7 +204,7 @@ fn a_warming_release_scales_up_with_the_active_one() {
         environment: prod(),
         reference: "bbbb222".to_owned(),
     });
-    cluster.seconds(30);
+    cluster.advance(30);
     // Raise the count, so that the activation must wait for more frontends to start.
     cluster.commit(Command::Scale(Scale {
         environment: prod(),
@@ -208,7 +215,7 @@ fn a_warming_release_scales_up_with_the_active_one() {
         cpu_millicores: None,
         memory_bytes: None,
     }));
-    cluster.seconds(10);
+    cluster.advance(10);
     cluster.start_up = Millis::seconds(20);
     cluster.commit(Command::Activate {
         environment: prod(),
@@ -223,7 +230,8 @@ fn a_warming_release_scales_up_with_the_active_one() {
 /// The low load of a release before its activation must not scale it down afterwards.
 #[test]
 fn a_release_that_takes_over_keeps_the_count_that_the_load_needs() {
-    for (by_requests, at_once) in [(false, false), (false, true), (true, false), (true, true)] {
+    for (by_requests, by_activation) in [(false, false), (false, true), (true, false), (true, true)]
+    {
         let mut cluster = Cluster::new();
         cluster.target(50);
         cluster.set(AutoscalingChange::Cooldown(Millis::seconds(10)));
@@ -242,9 +250,9 @@ fn a_release_that_takes_over_keeps_the_count_that_the_load_needs() {
         });
         cluster.demand = 4_000;
         cluster.run_until(300, |cluster| cluster.count() >= 8);
-        cluster.seconds(1_000);
-        assert_eq!(cluster.count(), 8, "{:#?}", cluster.lines());
-        if at_once {
+        cluster.advance(1_000);
+        assert_eq!(cluster.count(), 8, "{:#?}", cluster.decision_lines());
+        if by_activation {
             cluster.commit(Command::Activate {
                 environment: prod(),
                 reference: "bbbb222".to_owned(),
@@ -257,10 +265,10 @@ fn a_release_that_takes_over_keeps_the_count_that_the_load_needs() {
         for second in 0..100 {
             assert!(
                 cluster.count() >= 8,
-                "by requests {by_requests}, at once {at_once}, {second} s: {:#?}",
-                cluster.lines()
+                "by requests {by_requests}, by activation {by_activation}, {second} s: {:#?}",
+                cluster.decision_lines()
             );
-            cluster.second();
+            cluster.tick();
         }
     }
 }

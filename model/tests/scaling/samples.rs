@@ -19,12 +19,12 @@ use crate::common::service;
 const ID: FrontendId = FrontendId(1_000);
 const NODE: NodeId = NodeId(1);
 /// The time of the leader's election.
-const BEGIN: u64 = 1_000_000;
+const ELECTED_AT_MS: u64 = 1_000_000;
 /// The CPU time of one core in one second, in microseconds.
-const CORE: u64 = 1_000_000;
+const CORE_SECOND: u64 = 1_000_000;
 
 fn second(second: u64) -> Time {
-    Time(BEGIN + second * 1000)
+    Time(ELECTED_AT_MS + second * 1000)
 }
 
 /// One frontend and its samples.
@@ -40,7 +40,7 @@ impl Fixture {
         let mut fixture = Fixture {
             key: cluster.active().0,
             state: cluster.checked.state,
-            signals: Signals::new(Time(BEGIN)),
+            signals: Signals::new(Time(ELECTED_AT_MS)),
         };
         fixture.phase(Phase::Healthy, 0);
         fixture
@@ -90,28 +90,28 @@ fn cpu_use_during_startup_is_not_load() {
     let mut fixture = Fixture::new();
     fixture.phase(Phase::Starting, 0);
     for at in 0..10 {
-        fixture.receive(at, at, at * 2 * CORE);
+        fixture.receive(at, at, at * 2 * CORE_SECOND);
     }
     assert_eq!(fixture.cpu_usec(10, 10), 0);
     fixture.phase(Phase::Healthy, 10);
     for at in 10..20 {
-        fixture.receive(at, at, 18 * CORE + at * CORE / 10);
+        fixture.receive(at, at, 18 * CORE_SECOND + at * CORE_SECOND / 10);
     }
     // The second in which the frontend became ready is excluded.
-    assert_eq!(fixture.cpu_usec(20, 20), 9 * CORE / 10);
+    assert_eq!(fixture.cpu_usec(20, 20), 9 * CORE_SECOND / 10);
 }
 
 #[test]
 fn a_sample_that_is_repeated_does_not_make_its_frontend_fresh() {
     let mut fixture = Fixture::new();
-    fixture.receive(0, 0, CORE);
-    fixture.receive(1, 1, CORE);
+    fixture.receive(0, 0, CORE_SECOND);
+    fixture.receive(1, 1, CORE_SECOND);
     assert!(
         fixture.signals.is_fresh(ID, second(2)),
         "an idle frontend is fresh"
     );
     for at in 2..20 {
-        fixture.receive(at, 1, CORE);
+        fixture.receive(at, 1, CORE_SECOND);
     }
     assert!(!fixture.signals.is_fresh(ID, second(20)));
 }
@@ -119,11 +119,11 @@ fn a_sample_that_is_repeated_does_not_make_its_frontend_fresh() {
 #[test]
 fn a_counter_that_falls_and_comes_back_is_not_load() {
     let mut fixture = Fixture::new();
-    fixture.receive(0, 0, 3_000 * CORE);
-    fixture.receive(1, 1, 3_001 * CORE);
+    fixture.receive(0, 0, 3_000 * CORE_SECOND);
+    fixture.receive(1, 1, 3_001 * CORE_SECOND);
     fixture.receive(2, 2, 0);
-    fixture.receive(3, 3, 3_003 * CORE);
-    assert_eq!(fixture.cpu_usec(10, 4), 3 * CORE);
+    fixture.receive(3, 3, 3_003 * CORE_SECOND);
+    assert_eq!(fixture.cpu_usec(10, 4), 3 * CORE_SECOND);
     // The wrong sample still counts as missing data, which prevents scaling down.
     let signals = fixture.signals.of(&fixture.key, &service("web")).unwrap();
     assert_eq!(signals.usage_since().unwrap().1, second(2));
@@ -134,35 +134,35 @@ fn a_counter_that_falls_and_comes_back_is_not_load() {
 #[test]
 fn a_counter_that_falls_after_a_silence_and_comes_back_is_not_load() {
     let mut fixture = Fixture::new();
-    fixture.receive(0, 0, 3_000 * CORE);
-    fixture.receive(1, 1, 3_001 * CORE);
+    fixture.receive(0, 0, 3_000 * CORE_SECOND);
+    fixture.receive(1, 1, 3_001 * CORE_SECOND);
     for at in 62..64 {
         fixture.receive(at, at, 0);
     }
-    fixture.receive(64, 64, 3_060 * CORE);
+    fixture.receive(64, 64, 3_060 * CORE_SECOND);
     assert_eq!(fixture.cpu_usec(10, 65), 0);
     let signals = fixture.signals.of(&fixture.key, &service("web")).unwrap();
     assert_eq!(signals.usage_since().unwrap().1, second(64));
-    fixture.receive(65, 65, 3_061 * CORE);
-    assert_eq!(fixture.cpu_usec(10, 65), CORE);
+    fixture.receive(65, 65, 3_061 * CORE_SECOND);
+    assert_eq!(fixture.cpu_usec(10, 65), CORE_SECOND);
 }
 
 #[test]
 fn a_frontend_whose_counter_was_reset_is_counted_again_later() {
     let mut fixture = Fixture::new();
-    fixture.receive(0, 0, 3_000 * CORE);
+    fixture.receive(0, 0, 3_000 * CORE_SECOND);
     for at in 1..=80 {
-        fixture.receive(at, at, at * CORE);
+        fixture.receive(at, at, at * CORE_SECOND);
     }
-    assert_eq!(fixture.cpu_usec(10, 80), 10 * CORE);
+    assert_eq!(fixture.cpu_usec(10, 80), 10 * CORE_SECOND);
 }
 
 #[test]
 fn cpu_time_is_interpolated_over_short_gaps() {
     let mut fixture = Fixture::new();
     fixture.receive(0, 0, 0);
-    fixture.receive(30, 30, 15 * CORE);
-    assert_eq!(fixture.cpu_usec(20, 30), 10 * CORE);
+    fixture.receive(30, 30, 15 * CORE_SECOND);
+    assert_eq!(fixture.cpu_usec(20, 30), 10 * CORE_SECOND);
 }
 
 /// One minute of low load that ends with `seconds` at `requests` per second. Two frontends serve
@@ -172,9 +172,9 @@ fn overloaded(requests: u64, seconds: u64) -> ServiceSignals {
     signals.mark_usage_reported(second(0));
     for at in 0..60 {
         let burst = at >= 60 - seconds;
-        let flow = Totals {
+        let totals = Totals {
             reported_ms: 2_000,
-            cpu_usec: if burst { 2 * CORE } else { CORE },
+            cpu_usec: if burst { 2 * CORE_SECOND } else { CORE_SECOND },
             requests: if burst { requests } else { 100 },
             errors: if burst {
                 requests.saturating_sub(200)
@@ -183,7 +183,7 @@ fn overloaded(requests: u64, seconds: u64) -> ServiceSignals {
             },
             ..Totals::default()
         };
-        signals.add(second(at), second(at + 1), &flow);
+        signals.add(second(at), second(at + 1), &totals);
     }
     signals
 }
@@ -234,12 +234,12 @@ fn samples_of(frontends: impl Fn(u64) -> u64) -> ServiceSignals {
     let mut signals = ServiceSignals::default();
     signals.mark_usage_reported(second(0));
     for at in 0..60 {
-        let flow = Totals {
+        let totals = Totals {
             reported_ms: frontends(at) * 1000,
-            cpu_usec: frontends(at) * CORE * 4 / 5,
+            cpu_usec: frontends(at) * CORE_SECOND * 4 / 5,
             ..Totals::default()
         };
-        signals.add(second(at), second(at + 1), &flow);
+        signals.add(second(at), second(at + 1), &totals);
     }
     signals
 }

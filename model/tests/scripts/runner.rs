@@ -18,24 +18,25 @@ use fleet_model::{
 
 use super::{orders, show};
 use crate::common::{
-    Checked, app, change, digest, drain, environment, manifest, registration, web,
+    CheckedState, app, change, digest, drain, environment, manifest, registration, web,
 };
 
 pub struct Runner {
-    pub checked: Checked,
+    pub checked: CheckedState,
     now: Time,
     observations: Observations,
-    builds: u64,
+    /// A counter that makes digests and request ids unique.
+    sequence: u64,
     next_event: u64,
 }
 
 impl Runner {
     pub fn new() -> Self {
         Self {
-            checked: Checked::new(),
+            checked: CheckedState::new(),
             now: Time(0),
             observations: Observations::default(),
-            builds: 0,
+            sequence: 0,
             next_event: 1,
         }
     }
@@ -68,8 +69,8 @@ impl Runner {
                 self.checked.commit(self.now, first.unwrap()).unwrap();
                 show::waiting(&self.plan())
             }
-            ["fail", name, last @ ..] => {
-                self.work(Some((name, &last.join(" "))));
+            ["fail", name, output @ ..] => {
+                self.work(Some((name, &output.join(" "))));
                 show::waiting(&self.plan())
             }
             words => show::result(&self.submit(words)),
@@ -103,8 +104,8 @@ impl Runner {
                 None => command(words),
             },
         };
-        self.builds += 1;
-        let request = format!("line-{}", self.builds);
+        self.sequence += 1;
+        let request = format!("line-{}", self.sequence);
         self.checked.request(self.now, Some(&request), command)
     }
 
@@ -127,12 +128,12 @@ impl Runner {
 
     /// Returns the command that creates a build.
     fn build(&mut self, service: Service, name: &str, message: &str) -> Command {
-        self.builds += 1;
+        self.sequence += 1;
         Command::CreateBuild(NewBuild {
             app: app("shop"),
             name: name.to_owned(),
             message: message.to_owned(),
-            digest: digest(self.builds),
+            digest: digest(self.sequence),
             size: 1_024,
             manifest: manifest(&[("web", service)]),
             stored_on: NodeId(1),
@@ -211,7 +212,7 @@ impl Runner {
                 .map(|loaded| loaded.name.as_str());
             failing
                 .filter(|(failing, _)| name == Some(*failing))
-                .map(|(_, last)| last)
+                .map(|(_, output)| output)
         };
         let report = |frontend: &Frontend| {
             let phase = match (frontend.desired, frontend.observed.phase) {
@@ -223,11 +224,11 @@ impl Runner {
             };
             let exit = fails(frontend)
                 .filter(|_| phase == Phase::Failed)
-                .map(|last| Exit {
+                .map(|output| Exit {
                     code: Some(1),
                     signal: None,
                     out_of_memory: false,
-                    output: last.split(" / ").map(str::to_owned).collect(),
+                    output: output.split(" / ").map(str::to_owned).collect(),
                 });
             let report = Report {
                 frontend: frontend.id,

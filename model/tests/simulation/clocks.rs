@@ -1,4 +1,5 @@
 //! The leader's clocks and their faults. [`World::now`] is true time, which only the checks see.
+//! Cluster time is the time of log entries and plans; the leader keeps it close to its wall clock.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ const DAY: u64 = 86_400;
 /// Added to true time, so that a clock can be years behind.
 const EPOCH: Millis = Millis::seconds(20_000 * DAY);
 /// By how many seconds a wall clock is wrong.
-const ERRORS: [u64; 7] = [0, 1, 5, 20, 3_000, 30 * DAY, 3_650 * DAY];
+const ERROR_SECONDS: [u64; 7] = [0, 1, 5, 20, 3_000, 30 * DAY, 3_650 * DAY];
 
 #[derive(Debug)]
 pub struct Clocks {
@@ -82,7 +83,7 @@ impl World {
     /// Gives the wall clock a new random error, as after a clock step or a change of leader.
     pub fn change_wall_clock(&mut self) {
         if self.clocks.faulty {
-            let error = Millis::seconds(*self.random.pick(&ERRORS).unwrap());
+            let error = Millis::seconds(*self.random.pick(&ERROR_SECONDS).unwrap());
             self.clocks.wall = match self.random.one_in(2) {
                 true => self.now.plus(EPOCH).plus(error),
                 false => self.now.plus(EPOCH).minus(error),

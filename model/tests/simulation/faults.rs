@@ -26,12 +26,14 @@ impl World {
             let Some(node) = self.random.pick(&nodes).copied() else {
                 return;
             };
-            let span = if self.random.one_in(30) {
+            let max_duration_ms = if self.random.one_in(30) {
                 1_000_000
             } else {
                 40_000
             };
-            let until = self.now.plus(Millis(self.random.between(500, span)));
+            let until = self
+                .now
+                .plus(Millis(self.random.between(500, max_duration_ms)));
             match self.random.between(0, 4) {
                 0 | 1 => self.partition(node, until),
                 2 => self.switch_off(node, until),
@@ -134,14 +136,14 @@ impl World {
 
     fn session(&mut self) -> Session {
         self.sessions += 1;
-        let slowest = if self.faults == Faults::On {
+        let max_delay_ms = if self.faults == Faults::On {
             1_500
         } else {
             120
         };
         Session {
             id: self.sessions,
-            delay: Millis(self.random.between(1, slowest)),
+            delay: Millis(self.random.between(1, max_delay_ms)),
         }
     }
 

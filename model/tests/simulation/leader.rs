@@ -26,10 +26,12 @@ pub struct Leader {
     pub leads_from: Time,
     /// True time of the last heartbeat of each worker.
     heartbeats: BTreeMap<NodeId, Time>,
-    planned_at: u64,
-    changes: bool,
-    wake: Option<Time>,
+    planned_index: u64,
+    needs_plan: bool,
+    next_wake: Option<Time>,
+    /// For each worker: the session id, and the last assignments sent in that session.
     sent_assignments: BTreeMap<NodeId, (u64, BTreeMap<FrontendId, Assignment>)>,
+    /// For each ingress: the session id, and the last route version sent in that session.
     sent_table: BTreeMap<NodeId, (u64, u64)>,
 }
 
@@ -43,9 +45,9 @@ impl Leader {
             },
             leads_from,
             heartbeats: BTreeMap::new(),
-            planned_at: 0,
-            changes: true,
-            wake: None,
+            planned_index: 0,
+            needs_plan: true,
+            next_wake: None,
             sent_assignments: BTreeMap::new(),
             sent_table: BTreeMap::new(),
         }
@@ -59,7 +61,7 @@ impl Leader {
     pub fn on_worker_message(&mut self, node: NodeId, now: Time) {
         let before = self.observations.workers.insert(node, now);
         let silence = before.map(|at| now.since(at));
-        self.changes |= silence.is_none_or(|silence| silence >= Millis::seconds(3));
+        self.needs_plan |= silence.is_none_or(|silence| silence >= Millis::seconds(3));
     }
 
     pub fn on_ingress_status(&mut self, node: NodeId, report: IngressObservation, now: Time) {
@@ -69,7 +71,7 @@ impl Leader {
         };
         let processes = self.observations.ingresses.entry(node).or_default();
         let before = processes.insert(1, report.clone());
-        self.changes |= before.is_none_or(|before| {
+        self.needs_plan |= before.is_none_or(|before| {
             before.applied_route_version != report.applied_route_version
                 || !before.busy_frontends.is_subset(&report.busy_frontends)
                 || before.oldest_in_flight_versions != report.oldest_in_flight_versions
@@ -84,11 +86,11 @@ impl World {
         if !self.leader.leads(self.now) || self.suspended() {
             return;
         }
-        self.leader.changes |= self.adjust_clock();
+        self.leader.needs_plan |= self.adjust_clock();
         let now = self.clocks.cluster;
-        let due = self.leader.wake.is_some_and(|wake| wake <= now);
-        if due || self.leader.changes || self.leader.planned_at != self.checked.state.index {
-            self.leader.changes = false;
+        let due = self.leader.next_wake.is_some_and(|wake| wake <= now);
+        if due || self.leader.needs_plan || self.leader.planned_index != self.checked.state.index {
+            self.leader.needs_plan = false;
             self.settle();
         }
         self.send_assignments();
@@ -100,8 +102,8 @@ impl World {
         for _ in 0..12 {
             let planned = plan(&self.checked.state, &self.leader.observations, now);
             if planned.commands.is_empty() {
-                self.leader.wake = planned.next_wake;
-                self.leader.planned_at = self.checked.state.index;
+                self.leader.next_wake = planned.next_wake;
+                self.leader.planned_index = self.checked.state.index;
                 self.waiting = planned.waiting;
                 if self.random.one_in(200) {
                     self.check_idle_wakes(planned.next_wake);
@@ -112,7 +114,7 @@ impl World {
                 self.check_stops(&command);
                 self.check_lease_expiry(&command);
                 self.stats.count(&command);
-                self.checked.planned(now, command.clone());
+                self.checked.commit_planned(now, command.clone());
                 self.check_switch_confirmed(&command);
             }
         }
@@ -154,8 +156,8 @@ impl World {
     }
 
     /// A frontend is stopped only when no ingress routes to it, and its requests have ended or
-    /// exceeded the drain time. Ingresses that have been silent for [`SILENT_INGRESS_HOLD`] are
-    /// exempt.
+    /// exceeded the drain time. Ingresses that have not reached the leader for
+    /// [`SILENT_INGRESS_HOLD`] are exempt.
     fn check_stops(&self, command: &Command) {
         let Command::Step(steps) = command else {
             return;

@@ -19,7 +19,7 @@ use super::{
     network::{Message, Network, Peer},
     worker::Worker,
 };
-use crate::common::{Checked, Random, registration};
+use crate::common::{CheckedState, Random, registration};
 
 /// The time step of the simulation.
 const TICK: Millis = Millis(50);
@@ -42,12 +42,13 @@ pub struct World {
     pub clocks: Clocks,
     pub random: Random,
     pub faults: Faults,
-    pub checked: Checked,
+    pub checked: CheckedState,
     pub leader: Leader,
     pub workers: BTreeMap<NodeId, Worker>,
     pub ingresses: BTreeMap<NodeId, Ingress>,
     pub machines: BTreeMap<NodeId, Machine>,
     pub network: Network,
+    /// The number of connections to the leader so far.
     pub sessions: u64,
     pub requests_made: u64,
     pub waiting: Vec<Waiting>,
@@ -61,6 +62,7 @@ pub struct Stats {
     pub requests: u64,
     pub stops: u64,
     pub switches: u64,
+    /// Activations that switched immediately, because all frontends were already healthy.
     pub warm_switches: u64,
     pub promotions: u64,
     pub rollbacks: u64,
@@ -114,7 +116,7 @@ impl World {
             now,
             random: Random::new(seed),
             faults,
-            checked: Checked::new(),
+            checked: CheckedState::new(),
             leader: Leader::new(now, clocks.cluster),
             clocks,
             workers: BTreeMap::new(),
@@ -155,7 +157,7 @@ impl World {
     pub fn run_with_users(&mut self, span: Millis) {
         let until = self.now.plus(span);
         while self.now < until {
-            self.users();
+            self.simulate_users();
             self.tick();
         }
     }
@@ -254,9 +256,9 @@ impl World {
             let Some(session) = ingress.session else {
                 continue;
             };
-            if let Some(facts) = ingress.status(now) {
+            if let Some(report) = ingress.status(now) {
                 let to = Peer::Ingress(ingress.node);
-                self.network.send(now, to, session, Message::Status(facts));
+                self.network.send(now, to, session, Message::Status(report));
             }
         }
     }

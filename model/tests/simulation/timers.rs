@@ -56,6 +56,7 @@ struct Simulation {
     faulty: BTreeSet<u64>,
     /// The minutes that began while a job of the timer `forbid` was running.
     busy: BTreeSet<u64>,
+    /// The number of processes that ended after they were told to stop.
     replaced: usize,
 }
 
@@ -154,9 +155,9 @@ impl Simulation {
     fn lead(&mut self) {
         let commands = plan(&self.state, &self.observations, self.now).commands;
         if self.random.one_in(300) {
-            let longest = if self.random.one_in(20) { 300 } else { 20 };
+            let max_seconds = if self.random.one_in(20) { 300 } else { 20 };
             self.observations = Observations {
-                since: self.fault(longest),
+                since: self.begin_fault(max_seconds),
                 ..Observations::default()
             };
             self.delayed = commands;
@@ -180,7 +181,7 @@ impl Simulation {
 
     /// Simulates a partition or a power cut of a node.
     fn fail_node(&mut self, node: NodeId) {
-        let until = self.fault(180);
+        let until = self.begin_fault(180);
         let worker = self.workers.get_mut(&node).unwrap();
         worker.unreachable_until = until;
         if self.random.one_in(2) {
@@ -191,7 +192,7 @@ impl Simulation {
     }
 
     /// Returns the end of a fault that starts now.
-    fn fault(&mut self, max_seconds: u64) -> Time {
+    fn begin_fault(&mut self, max_seconds: u64) -> Time {
         let until = self
             .now
             .plus(Millis::seconds(self.random.between(1, max_seconds)));
@@ -204,9 +205,9 @@ impl Simulation {
         let now = self.now;
         let worker = self.workers.get_mut(&node).unwrap();
         if now < worker.unreachable_until.max(self.observations.since) {
-            let lease = worker.last_contact.plus(SINGLETONS_KILLED_AFTER);
+            let killed_at = worker.last_contact.plus(SINGLETONS_KILLED_AFTER);
             for process in worker.processes.values_mut().filter(|p| p.singleton) {
-                process.ends = process.ends.min(lease);
+                process.ends = process.ends.min(killed_at);
             }
             return;
         }
@@ -268,13 +269,13 @@ impl Simulation {
         );
         let started = self.started.entry(timer.to_owned()).or_default();
         assert!(started.insert(minute), "runs twice: {job:?}");
-        let longest = if self.random.one_in(4) { 200 } else { 5 };
+        let max_seconds = if self.random.one_in(4) { 200 } else { 5 };
         let process = Process {
             timer: timer.to_owned(),
             singleton: job.spec.options.singleton,
             ends: self
                 .now
-                .plus(Millis::seconds(self.random.between(1, longest))),
+                .plus(Millis::seconds(self.random.between(1, max_seconds))),
         };
         self.workers
             .get_mut(&node)

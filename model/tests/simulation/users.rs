@@ -44,7 +44,7 @@ impl World {
         }
     }
 
-    pub fn users(&mut self) {
+    pub fn simulate_users(&mut self) {
         if !self.random.one_in(60) {
             return;
         }

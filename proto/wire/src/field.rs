@@ -31,7 +31,7 @@ impl<T: Value> Field for T {
 }
 
 fn write_nonzero<T: Value>(value: &T, number: u32, out: &mut Writer) {
-    out.nonzero(number, T::KIND, |out| value.write(out));
+    out.nonzero_field(number, T::KIND, |out| value.write(out));
 }
 
 fn read_or_zero<T: Value>(number: u32, fields: &Fields<'_>) -> Result<T> {
@@ -62,7 +62,7 @@ fn write_repeated<'a, T: Value + 'a>(
 ) {
     match T::KIND {
         Kind::Varint | Kind::Fixed64 => {
-            out.nonzero(number, Kind::Bytes, |out| values.for_each(|v| v.write(out)));
+            out.nonzero_field(number, Kind::Bytes, |out| values.for_each(|v| v.write(out)));
         }
         Kind::Bytes | Kind::Message => values.for_each(|value| value.write_present(number, out)),
     }

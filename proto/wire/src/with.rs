@@ -4,7 +4,7 @@ use crate::{Error, Field, Fields, OneOf, Result, Value, Wire, Writer};
 
 /// A message that is omitted if it equals its default.
 ///
-/// Use it for a new message field: values that do not set the field then keep their bytes.
+/// Use it for a new message field: values that do not set the field are then encoded as before.
 pub mod omit_default {
     use super::{Value, Writer};
 

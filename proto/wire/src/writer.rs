@@ -37,15 +37,20 @@ impl Writer {
 
     /// Writes a field, even if it is zero or empty.
     pub(crate) fn field(&mut self, number: u32, kind: Kind, payload: impl FnOnce(&mut Self)) {
-        let (start, depth) = self.begin(number, kind);
+        let (start, first_field) = self.begin(number, kind);
         payload(self);
-        self.end(kind, start, depth);
+        self.end(kind, start, first_field);
     }
 
     /// Writes a field unless it is zero or empty.
-    pub(crate) fn nonzero(&mut self, number: u32, kind: Kind, payload: impl FnOnce(&mut Self)) {
+    pub(crate) fn nonzero_field(
+        &mut self,
+        number: u32,
+        kind: Kind,
+        payload: impl FnOnce(&mut Self),
+    ) {
         let before = self.bytes.len();
-        let (start, depth) = self.begin(number, kind);
+        let (start, first_field) = self.begin(number, kind);
         payload(self);
         let is_zero = match kind {
             Kind::Varint | Kind::Fixed64 => self.bytes[start..].iter().all(|byte| *byte == 0),
@@ -53,9 +58,9 @@ impl Writer {
         };
         if is_zero {
             self.bytes.truncate(before);
-            self.fields.truncate(depth - 1);
+            self.fields.truncate(first_field - 1);
         } else {
-            self.end(kind, start, depth);
+            self.end(kind, start, first_field);
         }
     }
 
@@ -77,9 +82,9 @@ impl Writer {
     }
 
     /// Puts the length in front of the payload, if its kind has one.
-    fn end(&mut self, kind: Kind, start: usize, depth: usize) {
+    fn end(&mut self, kind: Kind, start: usize, first_field: usize) {
         if matches!(kind, Kind::Bytes | Kind::Message) {
-            self.sort_fields(depth);
+            self.sort_fields(first_field);
             let end = self.bytes.len();
             self.varint((end - start) as u64);
             let prefix = self.bytes.len() - end;
@@ -88,8 +93,8 @@ impl Writer {
     }
 
     /// Finishes the innermost message. Flattened values can leave its fields out of order.
-    fn sort_fields(&mut self, depth: usize) {
-        let fields = &self.fields[depth..];
+    fn sort_fields(&mut self, first_field: usize) {
+        let fields = &self.fields[first_field..];
         if !fields.is_sorted() {
             let start = fields[0].1;
             let unsorted = self.bytes.split_off(start);
@@ -102,6 +107,6 @@ impl Writer {
                 self.bytes.extend_from_slice(&unsorted[from..to]);
             }
         }
-        self.fields.truncate(depth);
+        self.fields.truncate(first_field);
     }
 }

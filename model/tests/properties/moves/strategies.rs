@@ -98,7 +98,7 @@ fn command() -> impl Strategy<Value = Command> {
         Just(Command::CreateApp {
             name: "blog".to_owned()
         }),
-        on().prop_map(|new| source(if new { "eeee555" } else { "ffff666" }, 6)),
+        on().prop_map(|new| build_with_step(if new { "eeee555" } else { "ffff666" }, 6)),
         select(vec!["shop", "blog"]).prop_map(|name| Command::DeleteApp { app: app(name) }),
         select(vec!["staging", "prod", "set"]).prop_map(|name| Command::CreateEnvironment {
             app: app("shop"),

@@ -1,4 +1,5 @@
-//! Clones: what they copy, their SQL scripts, and their failures.
+//! Clones (new environments with the settings and data of another one): what they copy, their SQL
+//! scripts, and their failures.
 
 use fleet_model::{
     Command, Detail,
@@ -91,7 +92,7 @@ impl Shop {
         sources.into_iter().map(|source| source.name.name).collect()
     }
 
-    fn creation(&self) -> Progress {
+    fn creation_progress(&self) -> Progress {
         Goal::Created(qa()).progress(self.state(), &[])
     }
 }
@@ -107,9 +108,9 @@ fn a_clone_starts_nothing_until_its_scripts_have_run_in_order() {
     shop.save_script("30-too-late", None, "x").unwrap();
     assert_eq!(shop.promote_qa(), Err(Code::NotReady));
     assert!(shop.qa().cloning.is_some());
-    shop.store();
+    shop.store_snapshots();
 
-    let (work, task) = shop.begin().unwrap();
+    let (work, task) = shop.begin_next_task().unwrap();
     let Direction::Load { scripts, .. } = task.direction else {
         panic!("{task:?}");
     };
@@ -126,9 +127,9 @@ fn a_clone_starts_nothing_until_its_scripts_have_run_in_order() {
     );
 
     shop.step(work, TransferStep::Loaded).unwrap();
-    shop.run_leader();
+    shop.run_all_transfers();
     assert_eq!(
-        shop.creation(),
+        shop.creation_progress(),
         Progress::Reached("environment qa is RUNNING".into())
     );
     assert_eq!(shop.data_of_qa(), ["main", "uploads"]);
@@ -138,7 +139,7 @@ fn a_clone_starts_nothing_until_its_scripts_have_run_in_order() {
         .values()
         .find(|r| r.key.environment == qa());
     assert_ne!(main.unwrap().password, shop.main().password);
-    assert!(shop.names().is_empty());
+    assert!(shop.snapshot_names().is_empty());
     shop.promote_qa().unwrap();
 }
 
@@ -148,23 +149,26 @@ fn a_failed_clone_has_no_data_and_can_be_created_again() {
     let volumes = shop.state().volumes.clone();
     shop.clone_with(from_prod(), None).unwrap();
     assert_eq!(shop.clone_with(from_prod(), None), Err(Code::AlreadyExists));
-    shop.store();
-    shop.attempt(failed("script 10 failed"));
+    shop.store_snapshots();
+    shop.end_next_task(failed("script 10 failed"));
     let failure = "environment qa could not be created: script 10 failed";
-    assert_eq!(shop.creation(), Progress::Failed(failure.to_owned()));
+    assert_eq!(
+        shop.creation_progress(),
+        Progress::Failed(failure.to_owned())
+    );
     assert_eq!(
         (&shop.state().volumes, shop.state().resources.len()),
         (&volumes, 1)
     );
-    assert!(shop.names().is_empty());
+    assert!(shop.snapshot_names().is_empty());
     assert_eq!(shop.promote_qa(), Err(Code::NotReady));
 
     shop.clone_with(from_prod(), None).unwrap();
-    shop.attempt(failed("disk is full"));
+    shop.end_next_task(failed("disk is full"));
     assert!(shop.qa().clone_failure().unwrap().ends_with("disk is full"));
 
     shop.clone_with(from_prod(), None).unwrap();
-    shop.run_leader();
+    shop.run_all_transfers();
     assert_eq!(shop.qa().cloning, None);
 }
 
@@ -175,13 +179,13 @@ fn a_clone_can_be_destroyed_in_any_phase() {
         let volumes = shop.state().volumes.clone();
         shop.clone_with(from_prod(), None).unwrap();
         if restoring {
-            shop.store();
+            shop.store_snapshots();
             assert!(shop.copy_part());
         }
         shop.try_command(Command::DestroyEnvironment { environment: qa() })
             .unwrap();
         assert!(!shop.state().environments.contains_key(&qa()));
-        assert!(shop.names().is_empty() && shop.state().restores.is_empty());
+        assert!(shop.snapshot_names().is_empty() && shop.state().restores.is_empty());
         assert_eq!(shop.state().volumes, volumes);
     }
 }
@@ -245,8 +249,8 @@ fn the_options_select_the_data() {
         ..from_prod()
     };
     let mut shop = shop();
-    shop.take("db", Some(SourceKind::Resource));
-    shop.take("files", Some(SourceKind::Volume));
+    shop.take_snapshot("db", Some(SourceKind::Resource));
+    shop.take_snapshot("files", Some(SourceKind::Volume));
     for (origin, expected) in [
         (no_snapshot(), Ok("")),
         (no_volumes, Ok("main")),
@@ -258,20 +262,20 @@ fn the_options_select_the_data() {
         (from_snapshot("other"), Err(Code::UnknownSnapshot)),
     ] {
         let result = shop.clone_with(origin.clone(), None);
-        shop.run_leader();
+        shop.run_all_transfers();
         let data = result.map(|_| shop.data_of_qa().join(" "));
         assert_eq!(data, expected.map(str::to_owned), "{origin:?}");
         let destroyed = shop.request(SnapshotCommand::DestroyEnvironment(qa()));
         assert_eq!(destroyed.is_ok(), expected.is_ok());
-        assert_eq!(shop.names(), ["db", "files"]);
+        assert_eq!(shop.snapshot_names(), ["db", "files"]);
     }
 }
 
 #[test]
 fn a_source_with_lost_data_is_cloned_only_from_a_named_snapshot() {
     let mut shop = shop();
-    shop.take("earlier", Some(SourceKind::Resource));
-    shop.lose(shop.process().1);
+    shop.take_snapshot("earlier", Some(SourceKind::Resource));
+    shop.lose_node_by_id(shop.process().1);
     assert_eq!(shop.clone_with(from_prod(), None), Err(Code::NoData));
     shop.clone_with(from_snapshot("earlier"), None).unwrap();
 }
@@ -289,7 +293,7 @@ fn a_script_that_cannot_run_is_never_skipped_silently() {
         shop.clone_with(from_prod(), Some(&["god"])),
         Err(Code::UnknownScript)
     );
-    assert!(shop.names().is_empty());
+    assert!(shop.snapshot_names().is_empty());
     shop.clone_with(from_prod(), Some(&["good"])).unwrap();
 }
 
@@ -320,7 +324,7 @@ fn scripts_have_limits() {
 #[test]
 fn time_in_the_queue_does_not_count_towards_the_start_deadline() {
     let mut shop = shop();
-    shop.take("base", None);
+    shop.take_snapshot("base", None);
     shop.clone_with(from_snapshot("base"), None).unwrap();
     shop.request(SnapshotCommand::Restore(prod(), Selection::default()))
         .unwrap();
@@ -334,12 +338,12 @@ fn time_in_the_queue_does_not_count_towards_the_start_deadline() {
     }
 
     shop.create("queued", Some(SourceKind::Resource)).unwrap();
-    shop.skip(700);
+    shop.jump_ahead(700);
     shop.report(Phase::Failed);
     shop.fleet.plan();
-    shop.skip(599);
+    shop.jump_ahead(599);
     assert!(shop.snapshot("queued").is_in_progress());
-    shop.skip(1);
+    shop.jump_ahead(1);
     let failure = shop.snapshot("queued").failure().unwrap();
     assert!(failure.contains("waited 10 min"), "{failure}");
 }

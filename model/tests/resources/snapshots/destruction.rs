@@ -17,7 +17,7 @@ impl Shop {
         result.map(drop).map_err(|rejection| rejection.code)
     }
 
-    fn gone(&self) -> Progress {
+    fn destruction_progress(&self) -> Progress {
         Goal::Gone(prod()).progress(self.state(), &[])
     }
 }
@@ -25,10 +25,14 @@ impl Shop {
 #[test]
 fn the_final_snapshot_follows_the_last_write_and_outlives_the_app_for_30_days() {
     let mut shop = shop();
-    shop.take("manual", None);
+    shop.take_snapshot("manual", None);
     let build = shop.main().definition.build.clone();
     shop.delete_app().unwrap();
-    assert_eq!(shop.names(), ["manual"], "a frontend is still running");
+    assert_eq!(
+        shop.snapshot_names(),
+        ["manual"],
+        "a frontend is still running"
+    );
     shop.fleet.settle();
     let last = shop.state().snapshots.values().next_back().unwrap().clone();
     assert_eq!(last.trigger, Trigger::Final);
@@ -36,16 +40,19 @@ fn the_final_snapshot_follows_the_last_write_and_outlives_the_app_for_30_days() 
         shop.destroy_snapshot(last.name.as_str(), None),
         Err(Code::InUse)
     );
-    shop.store();
-    assert!(matches!(shop.gone(), Progress::Pending { .. }));
-    shop.run_leader();
+    shop.store_snapshots();
+    assert!(matches!(
+        shop.destruction_progress(),
+        Progress::Pending { .. }
+    ));
+    shop.run_all_transfers();
     assert!(shop.state().apps.is_empty() && shop.state().volumes.is_empty());
     assert_eq!(shop.state().builds.keys().collect::<Vec<_>>(), [&build]);
 
-    shop.skip(30 * DAY - 1);
-    assert_eq!(shop.names(), ["manual", last.name.as_str()]);
-    shop.skip(1);
-    assert_eq!(shop.names(), ["manual"]);
+    shop.jump_ahead(30 * DAY - 1);
+    assert_eq!(shop.snapshot_names(), ["manual", last.name.as_str()]);
+    shop.jump_ahead(1);
+    assert_eq!(shop.snapshot_names(), ["manual"]);
     shop.destroy_snapshot("manual", None).unwrap();
     assert!(shop.state().builds.is_empty());
 }
@@ -55,20 +62,24 @@ fn a_failed_final_snapshot_keeps_the_data_until_the_user_decides() {
     let mut shop = shop();
     shop.delete_app().unwrap();
     shop.fleet.settle();
-    shop.attempt(failed("disk is full"));
-    shop.skip(DAY);
-    assert!(matches!(shop.gone(), Progress::Failed(why) if why.contains("--no-snapshot")));
+    shop.end_next_task(failed("disk is full"));
+    shop.jump_ahead(DAY);
+    assert!(
+        matches!(shop.destruction_progress(), Progress::Failed(why) if why.contains("--no-snapshot"))
+    );
     assert!(shop.problem().is_some());
 
     shop.delete_app().unwrap();
-    shop.store();
-    shop.attempt(failed("syntax error"));
-    assert!(matches!(shop.gone(), Progress::Failed(why) if why.contains("syntax error")));
+    shop.store_snapshots();
+    shop.end_next_task(failed("syntax error"));
+    assert!(
+        matches!(shop.destruction_progress(), Progress::Failed(why) if why.contains("syntax error"))
+    );
     assert_eq!(shop.state().volumes.len(), 2);
 
     shop.request(SnapshotCommand::DeleteApp(app("shop")))
         .unwrap();
-    assert!(matches!(shop.gone(), Progress::Reached(_)));
+    assert!(matches!(shop.destruction_progress(), Progress::Reached(_)));
     assert_eq!(shop.problem(), None);
 }
 
@@ -76,7 +87,7 @@ fn a_failed_final_snapshot_keeps_the_data_until_the_user_decides() {
 fn data_on_a_lost_node_is_deleted_only_on_request() {
     let mut shop = shop();
     let node = shop.process().1;
-    shop.lose(node);
+    shop.lose_node_by_id(node);
     assert_eq!(shop.delete_app(), Err(Code::NoData));
     shop.fleet
         .commit(change(node, NodeChange::Remove { force: true }));
@@ -91,13 +102,13 @@ fn data_on_a_lost_node_is_deleted_only_on_request() {
 }
 
 #[test]
-fn a_new_environment_does_not_own_the_snapshots_of_its_namesake() {
+fn a_new_environment_does_not_own_the_snapshots_of_an_earlier_one_with_its_name() {
     let mut shop = shop();
     shop.delete_app().unwrap();
     shop.fleet.settle();
-    shop.run_leader();
+    shop.run_all_transfers();
     let name = "shop".to_owned();
     shop.fleet.commit(Command::CreateApp { name });
-    assert_eq!(shop.names().len(), 1);
+    assert_eq!(shop.snapshot_names().len(), 1);
     assert_eq!(shop.state().snapshots_of(&prod()).count(), 0);
 }

@@ -20,7 +20,7 @@ use crate::{
     resources::{postgres, spec},
 };
 
-fn lost() -> Selection {
+fn only_lost_data() -> Selection {
     Selection {
         lost: true,
         ..Selection::default()
@@ -57,11 +57,11 @@ impl Shop {
 fn a_restore_in_place_replaces_everything_at_once_from_the_last_good_snapshots() {
     let mut shop = shop();
     assert_eq!(shop.restore(Selection::default()), Err(Code::NoData));
-    shop.take("both", None);
-    shop.take("database", Some(SourceKind::Resource));
+    shop.take_snapshot("both", None);
+    shop.take_snapshot("database", Some(SourceKind::Resource));
     shop.create("damaged", None).unwrap();
-    shop.store();
-    shop.attempt(failed("syntax error"));
+    shop.store_snapshots();
+    shop.end_next_task(failed("syntax error"));
     let (old, main) = (shop.data(), shop.main().clone());
     let web = shop.fleet.healthy("web")[0].id;
 
@@ -74,7 +74,7 @@ fn a_restore_in_place_replaces_everything_at_once_from_the_last_good_snapshots()
         shop.restore_progress(),
         Progress::Pending { done: 1, .. }
     ));
-    shop.run_leader();
+    shop.run_all_transfers();
     shop.fleet.settle();
 
     assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
@@ -91,14 +91,14 @@ fn a_restore_in_place_replaces_everything_at_once_from_the_last_good_snapshots()
 #[test]
 fn an_interrupted_restore_starts_from_an_empty_volume_and_a_failed_one_changes_nothing() {
     let mut shop = shop();
-    shop.take("first", None);
+    shop.take_snapshot("first", None);
     let (volumes, main) = (shop.state().volumes.clone(), shop.main().clone());
     shop.restore(Selection::default()).unwrap();
     let half_loaded = *shop.state().volumes.keys().next_back().unwrap();
-    shop.attempt(interrupted());
+    shop.end_next_task(interrupted());
     assert!(shop.state().discarded_volumes.contains_key(&half_loaded));
     assert!(shop.copy_part());
-    shop.attempt(failed("disk is full"));
+    shop.end_next_task(failed("disk is full"));
     assert_eq!(
         shop.restore_progress(),
         Progress::Failed("disk is full".into())
@@ -113,17 +113,17 @@ fn an_interrupted_restore_starts_from_an_empty_volume_and_a_failed_one_changes_n
 }
 
 #[test]
-fn only_lost_data_is_restored_in_a_protected_environment_and_its_node_gets_it_no_more() {
+fn a_protected_environment_restores_only_lost_data_and_the_old_node_deletes_its_copy() {
     let mut shop = shop();
     shop.fleet
         .commit(Command::Set(Setting::Protected(prod(), true)));
-    shop.take("first", None);
-    assert_eq!(shop.restore(lost()), Err(Code::NoData));
+    shop.take_snapshot("first", None);
+    assert_eq!(shop.restore(only_lost_data()), Err(Code::NoData));
     let (old, (process, node)) = (shop.data(), shop.process());
-    let number = shop.lose(node);
+    let number = shop.lose_node_by_id(node);
     assert_eq!(shop.restore(Selection::default()), Err(Code::Protected));
-    shop.restore(lost()).unwrap();
-    shop.run_leader();
+    shop.restore(only_lost_data()).unwrap();
+    shop.run_all_transfers();
 
     assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
     assert!(shop.data()[0].1 != node && shop.data()[1] == old[1]);
@@ -145,13 +145,13 @@ fn only_lost_data_is_restored_in_a_protected_environment_and_its_node_gets_it_no
 #[test]
 fn a_restore_of_lost_data_fails_if_its_node_returns_first() {
     let mut shop = shop();
-    shop.take("first", None);
+    shop.take_snapshot("first", None);
     let old = shop.data();
-    let number = shop.lose(old[0].1);
-    shop.restore(lost()).unwrap();
+    let number = shop.lose_node_by_id(old[0].1);
+    shop.restore(only_lost_data()).unwrap();
     shop.fleet.reconnect(number);
     shop.fleet.advance(5);
-    shop.run_leader();
+    shop.run_all_transfers();
     assert!(matches!(shop.restore_progress(), Progress::Failed(why) if why.contains("newer data")));
     assert_eq!(shop.data(), old);
 }
@@ -159,10 +159,10 @@ fn a_restore_of_lost_data_fails_if_its_node_returns_first() {
 #[test]
 fn a_restore_does_not_undo_a_deploy() {
     let mut shop = shop();
-    shop.take("first", None);
+    shop.take_snapshot("first", None);
     shop.restore(Selection::default()).unwrap();
     shop.deploy("patched", Some(spec("postgres", "14.10")));
-    shop.run_leader();
+    shop.run_all_transfers();
     assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
     assert_eq!(shop.main().definition.software(), "postgres:14.10");
 }
@@ -170,7 +170,7 @@ fn a_restore_does_not_undo_a_deploy() {
 #[test]
 fn a_resource_that_is_created_during_a_restore_keeps_its_password() {
     let mut shop = shop();
-    shop.take("first", None);
+    shop.take_snapshot("first", None);
     shop.destroy(false).unwrap();
     shop.restore(Selection {
         snapshot: Some(name("first")),
@@ -179,7 +179,7 @@ fn a_resource_that_is_created_during_a_restore_keeps_its_password() {
     .unwrap();
     shop.deploy("third", Some(postgres()));
     let main = shop.main().clone();
-    shop.run_leader();
+    shop.run_all_transfers();
     assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
     assert_ne!(shop.main().volume, main.volume);
     assert_eq!(shop.main().password.as_str(), main.password.as_str());
@@ -188,20 +188,23 @@ fn a_resource_that_is_created_during_a_restore_keeps_its_password() {
 #[test]
 fn the_users_of_a_lost_volume_follow_it_to_its_new_node() {
     let mut shop = shop();
-    shop.take("first", None);
-    shop.take("database", Some(SourceKind::Resource));
+    shop.take_snapshot("first", None);
+    shop.take_snapshot("database", Some(SourceKind::Resource));
     let node = shop.data()[1].1;
-    shop.lose(node);
+    shop.lose_node_by_id(node);
     let database = Selection {
         snapshot: Some(name("database")),
         ..Selection::default()
     };
     let warning = select::left_lost(shop.state(), &prod(), &database);
     assert!(warning.unwrap().ends_with("volume uploads"));
-    assert_eq!(select::left_lost(shop.state(), &prod(), &lost()), None);
+    assert_eq!(
+        select::left_lost(shop.state(), &prod(), &only_lost_data()),
+        None
+    );
     assert!(shop.fleet.healthy("web").is_empty());
-    shop.restore(lost()).unwrap();
-    shop.run_leader();
+    shop.restore(only_lost_data()).unwrap();
+    shop.run_all_transfers();
     shop.fleet.settle();
     assert_ne!(shop.data()[1].1, node);
     assert_eq!(shop.fleet.healthy("web")[0].node, shop.data()[1].1);
@@ -210,11 +213,11 @@ fn the_users_of_a_lost_volume_follow_it_to_its_new_node() {
 #[test]
 fn a_restore_fails_if_the_node_of_a_loaded_volume_is_lost() {
     let mut shop = shop();
-    shop.take("first", None);
+    shop.take_snapshot("first", None);
     let old = shop.data();
     shop.restore(Selection::default()).unwrap();
     shop.copy_part();
-    shop.lose(old[0].1);
+    shop.lose_node_by_id(old[0].1);
     assert!(matches!(shop.restore_progress(), Progress::Failed(_)));
     assert_eq!(shop.data(), old);
 }
@@ -222,7 +225,7 @@ fn a_restore_fails_if_the_node_of_a_loaded_volume_is_lost() {
 #[test]
 fn a_destroyed_resource_is_created_from_a_named_snapshot() {
     let mut shop = shop();
-    shop.take("first", None);
+    shop.take_snapshot("first", None);
     let definition = shop.main().definition.clone();
     shop.destroy(false).unwrap();
     let (app, reference) = (prod().app, definition.build.to_string());
@@ -242,7 +245,7 @@ fn a_destroyed_resource_is_created_from_a_named_snapshot() {
     assert_eq!(shop.restore(selection.clone()), Err(Code::NoData));
     selection.filter.names.pop();
     shop.restore(selection).unwrap();
-    shop.run_leader();
+    shop.run_all_transfers();
     assert_eq!(shop.restored_from(), ["first"]);
     assert_eq!(shop.main().definition, definition);
     assert!(shop.main().healthy_process().is_some());
@@ -257,7 +260,7 @@ fn a_resource_without_a_dump_tool_gets_its_files_back_with_their_password() {
         ..ResourceSpec::default()
     };
     let mut shop = Shop::with(3, mongo);
-    shop.take("first", None);
+    shop.take_snapshot("first", None);
     let password = shop.main().password.clone();
     shop.bindings.clear();
     shop.deploy("second", None);
@@ -268,7 +271,7 @@ fn a_resource_without_a_dump_tool_gets_its_files_back_with_their_password() {
     })
     .unwrap();
     assert!(shop.state().resources.is_empty(), "files need no instance");
-    shop.run_leader();
+    shop.run_all_transfers();
     assert!(matches!(shop.restore_progress(), Progress::Reached(_)));
     assert_eq!(shop.main().password, password);
 }

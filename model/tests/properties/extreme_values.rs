@@ -9,10 +9,10 @@ use fleet_model::{
     node::Lease,
 };
 
-use crate::common::{Checked, app, digest, environment, manifest, registration, web};
+use crate::common::{CheckedState, app, digest, environment, manifest, registration, web};
 
-fn cluster() -> Checked {
-    let mut checked = Checked::new();
+fn cluster() -> CheckedState {
+    let mut checked = CheckedState::new();
     for command in [
         Command::RegisterNode(registration(1, Some(1))),
         Command::CreateApp {
@@ -86,7 +86,7 @@ fn the_maximum_timestamp_does_not_overflow() {
 
 #[test]
 fn the_id_of_the_first_node_is_never_reused() {
-    let mut checked = Checked::new();
+    let mut checked = CheckedState::new();
     let chosen = Command::RegisterNode(registration(1, Some(3)));
     // A node's id is the index of its log entry. The log is at index 1, so a later node could also
     // get the id 3.
@@ -113,7 +113,7 @@ fn a_placement_on_a_node_that_was_lost_since_the_plan_is_stale() {
         reference: "037205f".to_owned(),
     };
     checked.commit(Time(2), command).unwrap();
-    let ready = checked.mark(NodeId(1), Lease::New, Lease::Ready);
+    let ready = checked.lease_change(NodeId(1), Lease::New, Lease::Ready);
     checked.commit(Time(3), ready).unwrap();
     let observations = fleet_model::plan::Observations {
         workers: [(NodeId(1), Time(3))].into(),
@@ -124,7 +124,7 @@ fn a_placement_on_a_node_that_was_lost_since_the_plan_is_stale() {
         matches!(planned.as_slice(), [Command::Place(_)]),
         "{planned:?}"
     );
-    let lost = checked.mark(NodeId(1), Lease::Ready, Lease::Lost);
+    let lost = checked.lease_change(NodeId(1), Lease::Ready, Lease::Lost);
     checked.commit(Time(4), lost).unwrap();
     for command in planned {
         assert!(checked.commit(Time(5), command).is_err());

@@ -52,7 +52,7 @@ pub struct Caller {
     pub address: SocketAddr,
     /// `None` for an operator, or a machine that is not a node yet.
     pub peer: Option<Arc<Peer>>,
-    /// Limits this connection's calls that are read before the caller is authenticated.
+    /// Limits this connection's calls that the server reads before the caller is authenticated.
     pub anonymous_calls: Arc<Semaphore>,
 }
 
@@ -60,7 +60,7 @@ pub struct Caller {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub name: NodeName,
-    /// The authority that signed the certificate.
+    /// The certificate authority that signed the certificate.
     pub authority: Fingerprint,
 }
 
@@ -77,8 +77,8 @@ impl Incoming {
     }
 
     fn with_limits(limits: Limits, listener: TcpListener, credentials: CredentialsSource) -> Self {
-        let (ready, connections) = mpsc::channel(64);
-        tokio::spawn(accept(limits, listener, credentials, ready));
+        let (sender, connections) = mpsc::channel(64);
+        tokio::spawn(accept(limits, listener, credentials, sender));
         Self(connections)
     }
 }
@@ -97,14 +97,14 @@ async fn accept(
     limits: Limits,
     listener: TcpListener,
     credentials: CredentialsSource,
-    ready: mpsc::Sender<TlsIo>,
+    sender: mpsc::Sender<TlsIo>,
 ) {
     let handshakes = AddressLimiter::new(limits.handshakes);
     let anonymous = AddressLimiter::new(limits.anonymous);
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            () = ready.closed() => return,
+            () = sender.closed() => return,
         };
         let (tcp, address) = match accepted {
             Ok(accepted) => accepted,
@@ -118,12 +118,12 @@ async fn accept(
             tracing::debug!(%address, "too many handshakes from one address");
             continue;
         };
-        let (credentials, ready) = (credentials(), ready.clone());
+        let (credentials, sender) = (credentials(), sender.clone());
         let anonymous = anonymous.clone();
         tokio::spawn(async move {
             let connecting = handshake(tcp, address, &credentials, &anonymous);
             match timeout(HANDSHAKE_TIMEOUT, connecting).await {
-                Ok(Ok(connection)) => drop(ready.send(connection).await),
+                Ok(Ok(connection)) => drop(sender.send(connection).await),
                 Ok(Err(error)) => tracing::debug!(%address, %error, "the TLS handshake failed"),
                 Err(_) => tracing::debug!(%address, "the TLS handshake timed out"),
             }
@@ -181,7 +181,7 @@ async fn handshake(
 /// Counts the permits of each address.
 struct AddressLimiter {
     limit: usize,
-    taken: Mutex<HashMap<IpAddr, usize>>,
+    counts: Mutex<HashMap<IpAddr, usize>>,
 }
 
 /// Releases its permit when dropped.
@@ -194,15 +194,15 @@ impl AddressLimiter {
     fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
             limit,
-            taken: Mutex::default(),
+            counts: Mutex::default(),
         })
     }
 
     /// Returns `None` if the address has reached the limit.
     fn take(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
         let key = address_key(address);
-        let mut taken = self.taken();
-        let count = taken.entry(key).or_default();
+        let mut counts = self.counts();
+        let count = counts.entry(key).or_default();
         if *count >= self.limit {
             return None;
         }
@@ -213,14 +213,14 @@ impl AddressLimiter {
         })
     }
 
-    fn taken(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    fn counts(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut count) = self.limiter.taken().entry(self.key) {
+        if let Entry::Occupied(mut count) = self.limiter.counts().entry(self.key) {
             *count.get_mut() -= 1;
             // Remove unused addresses, so that the map stays bounded.
             if *count.get() == 0 {
@@ -321,13 +321,13 @@ mod tests {
         let signed = authority.sign(1, ["control"], &key.public(), SystemTime::now());
         let signed = signed.unwrap();
         let trusted = vec![authority.certificate().clone()];
-        let own = Credentials::new(&signed.certificate, &key, trusted, signed.begins);
-        let own = Arc::new(own.unwrap());
+        let credentials = Credentials::new(&signed.certificate, &key, trusted, signed.begins);
+        let credentials = Arc::new(credentials.unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let presented = own.clone();
+        let presented = credentials.clone();
         let incoming = Incoming::with_limits(limits, listener, Arc::new(move || presented.clone()));
-        (address, incoming, own)
+        (address, incoming, credentials)
     }
 
     async fn dial(from: [u8; 4], to: SocketAddr) -> TcpStream {
@@ -359,7 +359,7 @@ mod tests {
             handshakes: 2,
             anonymous: 2,
         };
-        let (address, mut incoming, own) = listen(limits).await;
+        let (address, mut incoming, credentials) = listen(limits).await;
         let _silent = [
             dial(CLIENT_IP, address).await,
             dial(CLIENT_IP, address).await,
@@ -370,11 +370,11 @@ mod tests {
 
         let _other = before_timeout(handshake(
             dial(OTHER_CLIENT_IP, address).await,
-            own.client_config(),
+            credentials.client_config(),
         ))
         .await;
-        let taken = before_timeout(incoming.next()).await.unwrap().unwrap();
-        assert_eq!(taken.caller.address.ip(), IpAddr::from(OTHER_CLIENT_IP));
+        let accepted = before_timeout(incoming.next()).await.unwrap().unwrap();
+        assert_eq!(accepted.caller.address.ip(), IpAddr::from(OTHER_CLIENT_IP));
     }
 
     #[tokio::test]
@@ -383,15 +383,15 @@ mod tests {
             handshakes: 9,
             anonymous: 1,
         };
-        let (address, mut incoming, own) = listen(limits).await;
-        let anonymous = pinned(&[crate::Fingerprint::of(&own.authorities()[0])]).unwrap();
+        let (address, mut incoming, credentials) = listen(limits).await;
+        let anonymous = pinned(&[crate::Fingerprint::of(&credentials.authorities()[0])]).unwrap();
         let _first = handshake(dial(CLIENT_IP, address).await, anonymous.clone()).await;
         let first = before_timeout(incoming.next()).await.unwrap().unwrap();
         let mut second = handshake(dial(CLIENT_IP, address).await, anonymous.clone()).await;
         let end = before_timeout(second.read(&mut [0])).await;
         assert!(!matches!(end, Ok(1..)), "{end:?}");
 
-        let _node = handshake(dial(CLIENT_IP, address).await, own.client_config()).await;
+        let _node = handshake(dial(CLIENT_IP, address).await, credentials.client_config()).await;
         let node = before_timeout(incoming.next()).await.unwrap().unwrap();
         assert!(node.caller.peer.is_some(), "nodes are not counted");
         drop(first);
@@ -404,11 +404,11 @@ mod tests {
     fn ipv6_is_limited_per_64_and_unused_addresses_are_removed() {
         let limiter = AddressLimiter::new(1);
         let take = |address: &str| limiter.take(address.parse().unwrap());
-        let held = [take("2001:db8::1").unwrap(), take("192.0.2.1").unwrap()];
+        let permits = [take("2001:db8::1").unwrap(), take("192.0.2.1").unwrap()];
         assert!(take("2001:db8::ffff:2").is_none());
         assert!(take("::ffff:192.0.2.1").is_none());
         assert!(take("2001:db8:0:1::1").is_some());
-        drop(held);
-        assert!(limiter.taken().is_empty());
+        drop(permits);
+        assert!(limiter.counts().is_empty());
     }
 }

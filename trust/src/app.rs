@@ -1,7 +1,7 @@
 //! TLS to apps whose port has the scheme `https` or `secure-grpc`.
 //!
 //! The connection is encrypted, but the app is not authenticated. Apps use self-signed certificates
-//! for this, and a frontend's address is in none of them.
+//! for this, which do not contain the address of a frontend.
 
 use std::io;
 use std::pin::Pin;
@@ -110,8 +110,9 @@ impl AsyncWrite for AppStream {
     }
 }
 
-/// Also accepts every handshake signature. A signature by an unverified key proves nothing, and
-/// checking it would refuse certificates that webpki cannot parse, such as those of X.509 version 1.
+/// Accepts every certificate and every handshake signature. A signature by an unverified key proves
+/// nothing, and checking it would refuse certificates that webpki cannot parse, such as those of
+/// X.509 version 1.
 #[derive(Debug)]
 struct AnyCertificate;
 

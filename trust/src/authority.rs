@@ -160,12 +160,12 @@ pub(crate) fn set_validity(
     begins: SystemTime,
     expires: SystemTime,
 ) -> Result<(), AuthorityError> {
-    let since = |at: SystemTime| {
-        let since = at.duration_since(UNIX_EPOCH);
-        since.map(|since| Duration::from_secs(since.as_secs()))
+    let since_epoch = |at: SystemTime| {
+        let since_epoch = at.duration_since(UNIX_EPOCH);
+        since_epoch.map(|since_epoch| Duration::from_secs(since_epoch.as_secs()))
     };
     let epoch = date_time_ymd(1970, 1, 1);
-    let (Ok(begins), Ok(expires)) = (since(begins), since(expires)) else {
+    let (Ok(begins), Ok(expires)) = (since_epoch(begins), since_epoch(expires)) else {
         return Err(AuthorityError::Clock);
     };
     params.not_before = epoch + begins;

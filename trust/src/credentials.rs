@@ -1,4 +1,5 @@
-//! The TLS configurations of a node, built from its certificate and its trusted authorities.
+//! The TLS configurations of a node, built from its certificate and the certificate authorities
+//! that it trusts.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -142,14 +143,15 @@ fn server(
     Ok(config)
 }
 
-/// Finds the authority that signed a certificate. All have the same name, so it checks signatures.
+/// Finds the authority that signed a certificate. All authorities of a cluster have the same name,
+/// so this function compares signatures instead.
 fn issuer_of<'a>(
     certificate: &CertificateDer<'_>,
     authorities: &'a [CertificateDer<'static>],
     at: SystemTime,
 ) -> Option<&'a CertificateDer<'static>> {
     let leaf = webpki::EndEntityCert::try_from(certificate).ok()?;
-    let known = provider().signature_verification_algorithms;
+    let algorithms = provider().signature_verification_algorithms;
     let at = UnixTime::since_unix_epoch(at.duration_since(UNIX_EPOCH).ok()?);
     authorities.iter().find(|authority| {
         let Ok(anchor) = webpki::anchor_from_trusted_cert(authority) else {
@@ -157,7 +159,7 @@ fn issuer_of<'a>(
         };
         let anchors = [anchor];
         let usage = webpki::KeyUsage::client_auth();
-        let verified = leaf.verify_for_usage(known.all, &anchors, &[], at, usage, None, None);
+        let verified = leaf.verify_for_usage(algorithms.all, &anchors, &[], at, usage, None, None);
         verified.is_ok()
     })
 }

@@ -1,4 +1,5 @@
-//! The SHA-256 of an authority's certificate. It identifies the authority and is not secret.
+//! The SHA-256 of the certificate of a cluster's certificate authority. It identifies the authority
+//! and is not secret.
 
 use std::fmt;
 use std::str::FromStr;

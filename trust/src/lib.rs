@@ -1,9 +1,10 @@
 //! Identities, certificates and TLS.
 //!
-//! A cluster has an [`Authority`]. It signs one certificate per node, which contains the node's id
-//! and roles. All connections between nodes use mutual TLS 1.3. A joining machine and the CLI know
-//! only the [`Fingerprint`] of the authority, from a [`JoinToken`] or a context. This crate
-//! authenticates callers, and the control process authorises them. See docs/security.md.
+//! A cluster has a certificate authority ([`Authority`]). It signs one certificate per node, which
+//! contains the node's id and roles. All connections between nodes use mutual TLS 1.3. A joining
+//! machine and the CLI know only the [`Fingerprint`] of the authority, from a [`JoinToken`] or from
+//! the CLI's saved connection settings. This crate authenticates callers, and the control process
+//! authorises them. See docs/security.md.
 
 mod accept;
 mod app;

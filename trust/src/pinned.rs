@@ -1,4 +1,5 @@
-//! TLS for clients that are not nodes and know only the fingerprint of the authority.
+//! TLS for clients that are not nodes and know only the fingerprint of the cluster's certificate
+//! authority (certificate pinning).
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::{Fingerprint, H2, provider};
 /// of the fingerprints.
 pub fn pinned(authorities: &[Fingerprint]) -> Result<Arc<ClientConfig>, Error> {
     let provider = provider();
-    let verifier = Pinned {
+    let verifier = PinnedCaVerifier {
         authorities: authorities.to_vec(),
         provider: provider.clone(),
     };
@@ -34,33 +35,34 @@ pub fn pinned(authorities: &[Fingerprint]) -> Result<Arc<ClientConfig>, Error> {
 }
 
 #[derive(Debug)]
-struct Pinned {
+struct PinnedCaVerifier {
     authorities: Vec<Fingerprint>,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Pinned {
-    /// A node sends its authority's certificate after its own. Only a pinned one is used as a root.
+impl ServerCertVerifier for PinnedCaVerifier {
+    /// A node sends its authority's certificate after its own. That certificate is used as a root
+    /// only if it has one of the fingerprints.
     fn verify_server_cert(
         &self,
         node: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         host: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let mut roots = RootCertStore::empty();
-        for other in others {
-            if self.authorities.contains(&Fingerprint::of(other)) {
-                roots.add(other.clone().into_owned())?;
+        for certificate in intermediates {
+            if self.authorities.contains(&Fingerprint::of(certificate)) {
+                roots.add(certificate.clone().into_owned())?;
             }
         }
         if roots.is_empty() {
             return Err(CertificateError::UnknownIssuer.into());
         }
         let node = ParsedCertificate::try_from(node)?;
-        let known = self.provider.signature_verification_algorithms;
-        verify_server_cert_signed_by_trust_anchor(&node, &roots, &[], now, known.all)?;
+        let algorithms = self.provider.signature_verification_algorithms;
+        verify_server_cert_signed_by_trust_anchor(&node, &roots, &[], now, algorithms.all)?;
         rustls::client::verify_server_name(&node, host)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -80,8 +82,8 @@ impl ServerCertVerifier for Pinned {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let known = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signed, known)
+        let algorithms = &self.provider.signature_verification_algorithms;
+        verify_tls13_signature(message, certificate, signed, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -1,5 +1,7 @@
-//! Encrypts the secrets in the replicated state, and thus in snapshots and backups. The cluster key
-//! is stored only in a file on each control node.
+//! Encrypts the secrets in the replicated state, and thus in Raft snapshots and backups. The
+//! cluster key is stored only in a file on each control node.
+//!
+//! To seal is to encrypt and authenticate, and to open is the reverse.
 
 use std::fmt;
 
@@ -112,11 +114,11 @@ mod tests {
 
     #[test]
     fn only_the_same_key_and_purpose_open() {
-        let seal = ClusterKey::generate();
-        let sealed = seal.seal("a", b"plain");
+        let key = ClusterKey::generate();
+        let sealed = key.seal("a", b"plain");
         assert!(!sealed.windows(5).any(|window| window == b"plain"));
-        assert_eq!(seal.open("a", &sealed).as_deref(), Ok(&b"plain"[..]));
-        assert_eq!(seal.open("b", &sealed), Err(SealError::Undecryptable));
+        assert_eq!(key.open("a", &sealed).as_deref(), Ok(&b"plain"[..]));
+        assert_eq!(key.open("b", &sealed), Err(SealError::Undecryptable));
         assert_eq!(
             ClusterKey::generate().open("a", &sealed),
             Err(SealError::Undecryptable)
@@ -124,12 +126,12 @@ mod tests {
         for at in 0..sealed.len() {
             let mut other = sealed.clone();
             other[at] ^= 1;
-            assert_eq!(seal.open("a", &other), Err(SealError::Undecryptable));
-            assert!(seal.open("a", &sealed[..at]).is_err());
+            assert_eq!(key.open("a", &other), Err(SealError::Undecryptable));
+            assert!(key.open("a", &sealed[..at]).is_err());
         }
-        let again = ClusterKey::parse(&seal.reveal());
+        let again = ClusterKey::parse(&key.reveal());
         assert_eq!(
-            again.map(|seal| seal.open("a", &sealed)),
+            again.map(|key| key.open("a", &sealed)),
             Ok(Ok(b"plain".to_vec()))
         );
     }

@@ -21,14 +21,14 @@ fn new_authority() -> Authority {
 
 /// Returns the credentials of the node `id`, signed at `now`, which trust all of `trusted`.
 fn node(
-    by: &Authority,
+    issuer: &Authority,
     id: u64,
     roles: &[&str],
     now: SystemTime,
     trusted: &[&Authority],
 ) -> Credentials {
     let key = NodeKey::generate().unwrap();
-    let signed = by
+    let signed = issuer
         .sign(id, roles.iter().copied(), &key.public(), now)
         .unwrap();
     let authorities = trusted.iter().map(|a| a.certificate().clone()).collect();
@@ -127,8 +127,8 @@ async fn both_sides_refuse_another_authority() {
 async fn certificates_are_valid_until_they_expire() {
     let (authority, now) = (new_authority(), SystemTime::now());
     let hour = Duration::from_secs(3600);
-    let good = || node(&authority, 1, &["control"], now, &[&authority]);
-    for (signed, is_valid) in [
+    let valid_node = || node(&authority, 1, &["control"], now, &[&authority]);
+    for (signed_at, is_valid) in [
         (now - LIFETIME + hour, true),
         (now - LIFETIME - hour, false),
         // These were signed by an authority whose clock is ahead.
@@ -136,10 +136,10 @@ async fn certificates_are_valid_until_they_expire() {
         (now + 10 * LIFETIME, true),
     ] {
         // A node can start with this certificate. Only its peers check the validity.
-        let other = || node(&authority, 2, &["control"], signed, &[&authority]);
-        let as_client = call(good(), ExpectedPeer::Control, other().client_config()).await;
+        let other = || node(&authority, 2, &["control"], signed_at, &[&authority]);
+        let as_client = call(valid_node(), ExpectedPeer::Control, other().client_config()).await;
         assert_eq!(as_client.is_ok(), is_valid, "{as_client:?}");
-        let as_server = call(other(), ExpectedPeer::Control, good().client_config()).await;
+        let as_server = call(other(), ExpectedPeer::Control, valid_node().client_config()).await;
         assert_eq!(as_server.is_ok(), is_valid, "{as_server:?}");
     }
 }
@@ -148,21 +148,25 @@ async fn certificates_are_valid_until_they_expire() {
 async fn a_client_connects_with_only_a_fingerprint() {
     let (authority, other, now) = (new_authority(), new_authority(), SystemTime::now());
     let server = || node(&authority, 1, &["control"], now, &[&authority, &other]);
-    let by = |authorities: &[&Authority]| {
+    let pinned_to = |authorities: &[&Authority]| {
         let fingerprints: Vec<Fingerprint> = authorities.iter().map(|a| a.fingerprint()).collect();
         pinned(&fingerprints).unwrap()
     };
-    let caller = call(server(), ExpectedPeer::Control, by(&[&authority]))
+    let caller = call(server(), ExpectedPeer::Control, pinned_to(&[&authority]))
         .await
         .unwrap();
     assert_eq!(caller.peer, None, "the client has no certificate");
-    call(server(), ExpectedPeer::Control, by(&[&other, &authority]))
-        .await
-        .unwrap();
+    call(
+        server(),
+        ExpectedPeer::Control,
+        pinned_to(&[&other, &authority]),
+    )
+    .await
+    .unwrap();
     for (expected, wrong) in [
-        (ExpectedPeer::Control, by(&[&other])),
-        (ExpectedPeer::Control, by(&[])),
-        (ExpectedPeer::Node(2), by(&[&authority])),
+        (ExpectedPeer::Control, pinned_to(&[&other])),
+        (ExpectedPeer::Control, pinned_to(&[])),
+        (ExpectedPeer::Node(2), pinned_to(&[&authority])),
     ] {
         let error = call(server(), expected, wrong).await.unwrap_err();
         assert!(error.contains("certificate"), "{error}");

@@ -1,4 +1,5 @@
-//! Validation of uploaded certificates, and the block that each error names.
+//! Validation of uploaded certificates, and the block (the certificate, chain or key input) that
+//! each error names.
 #![allow(clippy::unwrap_used)]
 
 use fleet_trust::{
@@ -18,10 +19,12 @@ struct TestCertificate {
 }
 
 impl TestCertificate {
-    fn signed(params: CertificateParams, by: Option<&TestCertificate>) -> Self {
+    fn signed(params: CertificateParams, issuer: Option<&TestCertificate>) -> Self {
         let key = KeyPair::generate().unwrap();
-        let certificate = match by {
-            Some(by) => params.signed_by(&key, &Issuer::from_params(&by.params, &by.key)),
+        let certificate = match issuer {
+            Some(issuer) => {
+                params.signed_by(&key, &Issuer::from_params(&issuer.params, &issuer.key))
+            }
             None => params.self_signed(&key),
         };
         let pem = certificates_to_pem([certificate.unwrap().der()]);
@@ -51,7 +54,8 @@ fn authority(name: &str) -> CertificateParams {
     params
 }
 
-/// A root, two intermediates and a server certificate.
+/// A root, two intermediates and a server certificate. Each is signed by the one in the previous
+/// field.
 struct Chain {
     root: TestCertificate,
     high: TestCertificate,
@@ -115,8 +119,8 @@ fn a_valid_certificate_is_accepted_and_parsed() {
     let read = WebCertificate::read(&blocks(&full, &[], &server.key())).unwrap();
     assert_eq!(read.chain.len(), 3);
     // White space and CRLF line endings are accepted.
-    let dos = format!("\r\n{}\r\n", server.pem.replace('\n', "\r\n"));
-    WebCertificate::read(&blocks(&dos, &["\n"], &server.key())).unwrap();
+    let with_crlf = format!("\r\n{}\r\n", server.pem.replace('\n', "\r\n"));
+    WebCertificate::read(&blocks(&with_crlf, &["\n"], &server.key())).unwrap();
 }
 
 #[test]
@@ -141,12 +145,12 @@ fn a_pkcs1_rsa_key_is_accepted() {
 fn invalid_pem_is_reported_with_its_block_and_line() {
     let server = chain().server;
     let (pem, key) = (&*server.pem, &*server.key());
-    let cut = pem.rsplit_once("-----END").unwrap().0;
+    let truncated = pem.rsplit_once("-----END").unwrap().0;
     let damaged = pem.replacen('M', "!", 2);
     let large = "x".repeat(257 << 10);
     let encrypted =
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
-    let old = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nAAAA\n-----END RSA PRIVATE KEY-----\n";
+    let legacy_encrypted = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nAAAA\n-----END RSA PRIVATE KEY-----\n";
     let twice = format!("{key}{key}");
     let commented = format!("subject=CN = shop\n{pem}");
     let garbage = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
@@ -171,7 +175,7 @@ fn invalid_pem_is_reported_with_its_block_and_line() {
             "the certificate block has text outside its PEM sections, at line 1",
         ),
         (
-            blocks(cut, &[], key),
+            blocks(truncated, &[], key),
             "the certificate block is truncated: the section that begins at line 1 has no end",
         ),
         (
@@ -194,7 +198,10 @@ fn invalid_pem_is_reported_with_its_block_and_line() {
             blocks(pem, &[], encrypted),
             "the private key block is encrypted",
         ),
-        (blocks(pem, &[], old), "the private key block is encrypted"),
+        (
+            blocks(pem, &[], legacy_encrypted),
+            "the private key block is encrypted",
+        ),
         (
             blocks(pem, &[], &twice),
             "the private key block contains 2 keys",
@@ -259,10 +266,10 @@ fn a_certificate_that_is_not_for_servers_is_refused() {
 
 #[test]
 fn a_ca_certificate_with_a_host_is_accepted_only_if_self_signed() {
-    let read = |by: Option<&TestCertificate>| {
+    let read = |issuer: Option<&TestCertificate>| {
         let mut params = named("shop", &["shop.test"]);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let generated = TestCertificate::signed(params, by);
+        let generated = TestCertificate::signed(params, issuer);
         WebCertificate::read(&blocks(&generated.pem, &[], &generated.key())).map_err(|f| f.fault)
     };
     assert_eq!(read(None).unwrap().names, ["shop.test"]);
@@ -346,9 +353,9 @@ fn a_misordered_or_invalid_chain_is_refused() {
 #[test]
 fn the_self_signed_issuer_signs_for_hosts() {
     let now = std::time::SystemTime::now();
-    let own = SelfSignedIssuer::generate("shop.test", now).unwrap();
-    assert_eq!(own.names, ["shop.test", "*.shop.test"]);
-    let issuer = SelfSignedIssuer::restore("shop.test", &own.chain[0], &own.key).unwrap();
+    let ca = SelfSignedIssuer::generate("shop.test", now).unwrap();
+    assert_eq!(ca.names, ["shop.test", "*.shop.test"]);
+    let issuer = SelfSignedIssuer::restore("shop.test", &ca.chain[0], &ca.key).unwrap();
     for host in [None, Some("www.prod.shop.shop.test")] {
         issuer.identity(host, now).unwrap();
     }

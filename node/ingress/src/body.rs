@@ -19,7 +19,7 @@ use self::http2_reader::Http2BodyReader;
 use crate::clock::now_ms;
 use crate::net::shared_conn::RequestBodyReader;
 use crate::observe::ByteCounter;
-use crate::protocol::headers::trailers_to_upstream;
+use crate::protocol::headers::filter_request_trailers;
 
 #[derive(Debug, Default)]
 pub(crate) enum RequestBody {
@@ -62,10 +62,11 @@ pub(crate) struct Progress {
     started_at: Instant,
     /// Milliseconds since `started_at`.
     last_activity_ms: AtomicU64,
-    stage: AtomicU8,
+    /// One of `OPEN`, `DONE`, `FAILED` and `TOO_LARGE`.
+    state: AtomicU8,
     bytes: AtomicU64,
     /// The size limit in bytes. 0 means unlimited.
-    max: AtomicU64,
+    max_bytes: AtomicU64,
     /// The last poll found no data from the client.
     waiting_for_client: AtomicBool,
 }
@@ -80,9 +81,9 @@ impl Default for Progress {
         Self {
             started_at: Instant::now(),
             last_activity_ms: AtomicU64::new(0),
-            stage: AtomicU8::new(OPEN),
+            state: AtomicU8::new(OPEN),
             bytes: AtomicU64::new(0),
-            max: AtomicU64::new(0),
+            max_bytes: AtomicU64::new(0),
             waiting_for_client: AtomicBool::new(false),
         }
     }
@@ -90,23 +91,23 @@ impl Default for Progress {
 
 impl Progress {
     pub(crate) fn is_done(&self) -> bool {
-        self.stage.load(Ordering::Acquire) == DONE
+        self.state.load(Ordering::Acquire) == DONE
     }
 
     /// Returns whether the client aborted the body or sent an invalid one.
     pub(crate) fn has_failed(&self) -> bool {
-        self.stage.load(Ordering::Acquire) == FAILED
+        self.state.load(Ordering::Acquire) == FAILED
     }
 
     pub(crate) fn is_too_large(&self) -> bool {
-        self.stage.load(Ordering::Acquire) == TOO_LARGE
+        self.state.load(Ordering::Acquire) == TOO_LARGE
     }
 
     /// Adds received bytes. Returns false if the body exceeds its limit.
-    fn count(&self, bytes: u64) -> bool {
+    fn add_bytes(&self, bytes: u64) -> bool {
         let sum = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let max = self.max.load(Ordering::Relaxed);
-        max == 0 || sum <= max
+        let max_bytes = self.max_bytes.load(Ordering::Relaxed);
+        max_bytes == 0 || sum <= max_bytes
     }
 
     pub(crate) fn waits_for_client(&self) -> bool {
@@ -127,8 +128,8 @@ impl Progress {
         self.waiting_for_client.store(is_pending, Ordering::Release);
     }
 
-    fn set(&self, stage: u8) {
-        self.stage.store(stage, Ordering::Release);
+    fn set_state(&self, state: u8) {
+        self.state.store(state, Ordering::Release);
     }
 }
 
@@ -151,7 +152,8 @@ impl RequestBody {
         Self::streamed(Source::Http2(stream))
     }
 
-    /// The body of a request on the HTTP/1.1 fast path.
+    /// The body of a request that the ingress has parsed without hyper
+    /// (`server::http1::fast_path`).
     pub(crate) fn http1(reader: RequestBodyReader) -> Self {
         Self::streamed(Source::Http1(reader))
     }
@@ -161,12 +163,12 @@ impl RequestBody {
         Self::Streamed { source, progress }
     }
 
-    /// Limits the body to `max` bytes. Returns false if it is already known to be longer.
-    pub(crate) fn limit(&self, max: u64) -> bool {
+    /// Limits the body to `max_bytes` bytes. Returns false if it is already known to be longer.
+    pub(crate) fn limit(&self, max_bytes: u64) -> bool {
         if let Self::Streamed { progress, .. } = self {
-            progress.max.store(max, Ordering::Relaxed);
+            progress.max_bytes.store(max_bytes, Ordering::Relaxed);
         }
-        self.size_hint().lower() <= max
+        self.size_hint().lower() <= max_bytes
     }
 
     /// Returns whether the whole body is known to be in memory already.
@@ -203,17 +205,17 @@ impl Body for RequestBody {
         match &frame {
             Some(Ok(frame)) => {
                 let bytes = frame.data_ref().map_or(0, Bytes::len);
-                if !progress.count(bytes as u64) {
-                    progress.set(TOO_LARGE);
+                if !progress.add_bytes(bytes as u64) {
+                    progress.set_state(TOO_LARGE);
                     return Poll::Ready(Some(Err(BodyError::TooLarge)));
                 }
                 // Detect the end now: hyper does not poll again after the last byte of a body with
                 // a known length, or after trailers.
                 let is_last = frame.is_trailers() || source.is_end_stream();
-                progress.set(if is_last { DONE } else { OPEN });
+                progress.set_state(if is_last { DONE } else { OPEN });
             }
-            Some(Err(_)) => progress.set(FAILED),
-            None => progress.set(DONE),
+            Some(Err(_)) => progress.set_state(FAILED),
+            None => progress.set_state(DONE),
         }
         Poll::Ready(frame)
     }
@@ -245,14 +247,14 @@ impl Source {
             Self::Http2(stream) => stream.poll_frame(cx).map_err(BodyError::Http2),
             Self::Http1(reader) if reader.remaining() == 0 => Poll::Ready(None),
             Self::Http1(reader) => {
-                let piece = ready!(reader.poll(cx));
-                Poll::Ready(Some(piece.map(Frame::data).map_err(BodyError::Io)))
+                let chunk = ready!(reader.poll(cx));
+                Poll::Ready(Some(chunk.map(Frame::data).map_err(BodyError::Io)))
             }
         });
         if let Some(Ok(frame)) = &mut frame
             && let Some(trailers) = frame.trailers_mut()
         {
-            trailers_to_upstream(trailers);
+            filter_request_trailers(trailers);
         }
         Poll::Ready(frame)
     }

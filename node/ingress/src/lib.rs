@@ -8,8 +8,8 @@
 //! Invariants:
 //! - Each request is routed by a single table. After a route version is acknowledged, no new
 //!   request is routed by an older one (see `route::router`).
-//! - An upstream that is neither in the acknowledged table nor reported as busy receives no more
-//!   traffic from this process.
+//! - An upstream that is neither in the acknowledged table nor reported as busy (it has requests
+//!   in flight) receives no more traffic from this process.
 //! - Without the control plane, the last table stays in use, also after a restart
 //!   (`control::table_store`).
 //! - A request is sent twice only if no upstream processed it, or if it is idempotent
@@ -25,7 +25,7 @@
 //! |---|---|
 //! | `process` | startup, signals, draining |
 //! | `control` | the session with the control plane, the stored table |
-//! | `stream` | balancers: TCP and UDP ports |
+//! | `stream` | balancers: public TCP and UDP ports that are forwarded to a service |
 //! | `server` | client connections: listeners, TLS, HTTP/1.1, HTTP/2 |
 //! | `proxy` | forwarding, retries, upstream connections, tunnels |
 //! | `route` | the route table, load balancing, ejection, affinity |

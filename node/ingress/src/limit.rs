@@ -2,6 +2,9 @@
 //!
 //! This file has the fixed limits. The configurable ones are settings of the node or of an
 //! environment.
+//!
+//! A balancer is a public TCP or UDP port that the ingress forwards to a service. A flow is the UDP
+//! traffic of one client address and port.
 
 pub(crate) mod allowlist;
 pub(crate) mod connection_limits;
@@ -121,10 +124,10 @@ pub(crate) const FRAMES_PER_YIELD: u32 = 64;
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// How long WebSockets stay open after this process begins to drain. It is also the default for how
-/// long they stay open after their upstream has left the route table.
+/// long they stay open after their upstream is removed from the route table.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a replaced process waits for requests in flight. The new process serves meanwhile, so
-/// letting downloads and event streams finish only costs memory.
+/// How long an ingress process waits for requests in flight after another has replaced it. The new
+/// process serves meanwhile, so letting downloads and event streams finish only costs memory.
 pub(crate) const RETIRE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// How long a closing connection waits for its peer: for a lingering close, and for the WebSocket
 /// closing handshake.
@@ -170,10 +173,10 @@ pub(crate) const MAX_IDLE_CONNECTIONS: usize = 256;
 /// The TCP connections of all balancers, and separately their UDP flows. They do not count towards
 /// [`MAX_CLIENT_CONNECTIONS`], so that they cannot displace HTTP.
 pub(crate) const MAX_BALANCER_CONNECTIONS: usize = 20_000;
-/// A balancer's TCP connection is closed after this time without data, as on Convox.
+/// A balancer's TCP connection is closed after this time without data, as on the Convox platform.
 pub(crate) const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// A UDP flow ends after this time without datagrams. NATs use the same (RFC 4787, REQ-5), so
-/// protocols send keepalives more often.
+/// A UDP flow ends after this time without datagrams. NATs use the same timeout (RFC 4787, REQ-5),
+/// so protocols send keepalives more often.
 pub(crate) const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The datagrams that wait for one flow's socket, and the bytes that wait for all of them.
 pub(crate) const MAX_QUEUED_DATAGRAMS: usize = 1_024;

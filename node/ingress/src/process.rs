@@ -71,7 +71,9 @@ pub struct Options {
     pub node: Option<Node>,
     /// The path of the stored route table.
     pub table_path: PathBuf,
+    /// Connects directly to the containers on this node.
     pub handoff: Handoff,
+    /// The options for public TCP and UDP ports.
     pub balancers: BalancerOptions,
     /// Connections from these networks must begin with a PROXY header.
     pub proxy_protocol_sources: Vec<Network>,
@@ -123,12 +125,12 @@ async fn run_ingress(node: &Node, duplicate: Duplicate) -> anyhow::Result<()> {
         }
     }
     let paths = node.paths();
-    let peers = node.control_addresses();
+    let control_addresses = node.control_addresses();
     let options = Options {
         cluster_id: node.identity.cluster_id.clone(),
         node_id: node.identity.node_id,
         trust: node.trust.clone(),
-        control: peers.iter().map(ToString::to_string).collect(),
+        control: control_addresses.iter().map(ToString::to_string).collect(),
         node: Some(node.clone()),
         table_path: paths.route_table(),
         handoff: Handoff::new(
@@ -188,7 +190,8 @@ pub async fn serve(
     let (session, mut control_status) = ingress.session(options);
     let had_table = ingress.proxy.router.has_table();
     let session = tokio::spawn(session.run());
-    let sweeper = tokio::spawn(sweep(Arc::clone(&ingress.proxy.router)));
+    let idle_connection_closer =
+        tokio::spawn(close_idle_connections(Arc::clone(&ingress.proxy.router)));
 
     let stopped_early = tokio::select! {
         () = wait_for_table(&mut control_status, had_table, first_table_timeout) => false,
@@ -226,7 +229,7 @@ pub async fn serve(
     {
         session_abort.abort();
     }
-    sweeper.abort();
+    idle_connection_closer.abort();
     if let Some(log) = log {
         let _ = tokio::task::spawn_blocking(move || log.flush(LOG_FLUSH_TIMEOUT)).await;
     }
@@ -247,7 +250,7 @@ impl Ingress {
             lifecycle: Arc::new(Lifecycle::new()),
             health: Health::default(),
             observer: Observer::new(log),
-            tasks: TaskTracker::new(),
+            tunnels: TaskTracker::new(),
             timeouts: options.timeouts,
             http2_window_quota: Quota::new(limit::MAX_WINDOW_GROWTH),
             buffers: Buffers::new(options.table_path.with_file_name(""), options.buffers),
@@ -307,9 +310,9 @@ impl Ingress {
 
     /// Loads the stored table, and prepares the session that receives newer ones.
     fn session(&self, options: Options) -> (Session, watch::Receiver<ControlStatus>) {
-        let last = load_table(&options, &self.proxy.router);
+        let stored = load_table(&options, &self.proxy.router);
         let mut control = options.control;
-        for address in last.control_addresses {
+        for address in stored.control_addresses {
             if !control.contains(&address) {
                 control.push(address);
             }
@@ -328,7 +331,7 @@ impl Ingress {
             balancers: Arc::clone(&self.balancers),
             control_status,
             started: self.proxy.started,
-            fence: last.obeyed.unwrap_or_default(),
+            fence: stored.obeyed.unwrap_or_default(),
             report_state: ReportState::default(),
         };
         (session, status_receiver)
@@ -356,10 +359,10 @@ impl Ingress {
         }
         let resolver = Arc::new(TableCertResolver(Arc::clone(&self.proxy.router)));
         let acceptor = WebAcceptor::new(resolver).map_err(io::Error::other)?;
-        let handshakes = Arc::new(Handshaker::new(acceptor));
+        let handshaker = Arc::new(Handshaker::new(acceptor));
         for listener in listeners.https {
             let (port, listener) = (secure_port(&listener), prepare(listener)?);
-            let kind = ListenerKind::Tls(Arc::clone(&handshakes));
+            let kind = ListenerKind::Tls(Arc::clone(&handshaker));
             tokio::spawn(Arc::clone(&self.server).accept(listener, port, kind));
         }
         Ok(())
@@ -372,7 +375,7 @@ impl Ingress {
         retire_timeout: Duration,
         mut commands: watch::Receiver<Command>,
     ) -> DrainOutcome {
-        let (connections, tunnels) = (&self.server.connections, &self.proxy.tasks);
+        let (connections, tunnels) = (&self.server.connections, &self.proxy.tunnels);
         tracing::info!(connections = connections.len(), "draining");
         let until = tokio::time::Instant::now() + drain;
         self.proxy.lifecycle.enter(Phase::Draining);
@@ -421,7 +424,8 @@ impl Ingress {
     }
 }
 
-/// Waits until no upstream is busy. HTTP/2 streams end shortly after their connection.
+/// Waits until no upstream has requests in flight. HTTP/2 streams end shortly after their
+/// connection.
 async fn wait_until_idle(router: &Router<ConnectionPool>) {
     let mut ticks = tokio::time::interval(Duration::from_millis(10));
     while !router.in_flight().busy.is_empty() {
@@ -429,7 +433,8 @@ async fn wait_until_idle(router: &Router<ConnectionPool>) {
     }
 }
 
-/// Applies the stored table if it belongs to this node. Returns the other stored fields.
+/// Applies the stored table if it belongs to this node. Returns the other stored fields, such as
+/// `obeyed`: the Raft term and index of the last update that the ingress accepted.
 fn load_table(options: &Options, router: &Router<ConnectionPool>) -> DurableTable {
     let mut stored = match TableStore::new(options.table_path.clone()).load() {
         Ok(stored) => stored.unwrap_or_default(),
@@ -453,7 +458,8 @@ fn load_table(options: &Options, router: &Router<ConnectionPool>) -> DurableTabl
     stored
 }
 
-/// Waits until the control plane has sent a table, or until waiting longer is pointless.
+/// Waits until the control plane has sent a table, or until the timeout. With a stored table, it
+/// also returns as soon as the control plane is known to be unreachable.
 async fn wait_for_table(
     control_status: &mut watch::Receiver<ControlStatus>,
     had_table: bool,
@@ -473,7 +479,7 @@ async fn wait_for_table(
 }
 
 /// Periodically closes idle upstream connections.
-async fn sweep(router: Arc<Router<ConnectionPool>>) {
+async fn close_idle_connections(router: Arc<Router<ConnectionPool>>) {
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     loop {
         ticks.tick().await;

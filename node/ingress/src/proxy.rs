@@ -33,12 +33,13 @@ pub(crate) struct Proxy {
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) health: Health,
     pub(crate) observer: Arc<Observer>,
-    /// Tunnels, which outlive their HTTP connections.
-    pub(crate) tasks: TaskTracker,
+    /// The tasks of upgraded connections, such as WebSockets. They outlive their HTTP connections.
+    pub(crate) tunnels: TaskTracker,
     pub(crate) timeouts: Timeouts,
     /// The quota for growing HTTP/2 receive windows.
     pub(crate) http2_window_quota: Quota,
     pub(crate) buffers: Buffers,
+    /// Connects directly to the containers on this node.
     pub(crate) handoff: Handoff,
     pub(crate) webhooks: WebhookRelay,
     pub(crate) per_ip: Arc<PerIpTable>,

@@ -5,11 +5,11 @@
 //! called `generation`.
 
 mod affinity;
-mod balancer;
 mod certificates;
 mod ejection;
 pub(crate) mod environment;
 pub(crate) mod load;
+mod load_balancing;
 pub(crate) mod request_guard;
 pub(crate) mod router;
 pub(crate) mod table;

@@ -1,7 +1,9 @@
-//! Balancers: forwards TCP connections and UDP datagrams, like the stream module of nginx.
+//! Forwards TCP connections and UDP datagrams, like the stream module of nginx. A balancer is a
+//! public TCP or UDP port that the ingress forwards to a service. A flow is the UDP traffic of one
+//! client address and port.
 //!
-//! A connection or UDP flow is routed like one long request. It keeps its upstream busy, and counts
-//! as load and towards the limits of its environment.
+//! A connection or UDP flow is routed like one long request. It counts as in flight at its
+//! upstream, in the load reports, and towards the limits of its environment.
 
 mod datagram_socket;
 mod forwarder;

@@ -55,22 +55,22 @@ impl WebCertificate {
 
 impl Identity {
     /// Returns the certificate for a TLS-ALPN-01 challenge (RFC 8737, section 3). It is
-    /// self-signed, names only `host`, and contains the digest of `proof`.
+    /// self-signed, names only `host`, and contains the digest of `key_authorisation`.
     ///
     /// # Errors
     /// If the host is not valid in a certificate, or the system has no randomness.
-    pub fn acme_challenge(host: &str, proof: &str) -> Result<Self, AuthorityError> {
+    pub fn acme_challenge(host: &str, key_authorisation: &str) -> Result<Self, AuthorityError> {
         let key = NodeKey::generate()?;
         let mut params = for_hosts([host])?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.custom_extensions = vec![CustomExtension::new_acme_identifier(&sha256(
-            proof.as_bytes(),
+            key_authorisation.as_bytes(),
         ))];
         let certificate = params.self_signed(key.pair())?;
-        // Skip verification, which would refuse the critical extension, which only ACME servers
-        // know.
+        // Skip verification, because the verifier does not know the critical ACME extension and
+        // would refuse it.
         Self::unchecked(&[certificate.der()], &key.to_pkcs8())
             .map_err(|_| AuthorityError::Name(host.to_owned()))
     }
@@ -108,7 +108,7 @@ impl WebConnector {
         Ok(Self(TlsConnector::from(Arc::new(config))))
     }
 
-    /// Returns its settings, for an HTTP client that makes its own connections.
+    /// Returns the TLS configuration, for an HTTP client that makes its own connections.
     #[must_use]
     pub fn config(&self) -> ClientConfig {
         ClientConfig::clone(self.0.config())
@@ -126,15 +126,15 @@ impl WebConnector {
 /// Tries the addresses of a host in order. Many machines have an IPv6 address without connectivity,
 /// for which the kernel would wait for minutes.
 async fn connect_any(host: &str, port: u16) -> io::Result<TcpStream> {
-    let mut last = io::ErrorKind::NotFound.into();
+    let mut last_error = io::ErrorKind::NotFound.into();
     for address in lookup_host((host, port)).await? {
         match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => last = error,
-            Err(_) => last = io::ErrorKind::TimedOut.into(),
+            Ok(Err(error)) => last_error = error,
+            Err(_) => last_error = io::ErrorKind::TimedOut.into(),
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 impl std::fmt::Debug for WebConnector {
@@ -150,9 +150,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_challenge_certificate_contains_the_digest_of_the_proof() {
-        let answer = Identity::acme_challenge("shop.test", "token.thumb").unwrap();
-        let der = answer.certificate();
+    fn a_challenge_certificate_contains_the_digest_of_the_key_authorisation() {
+        let identity = Identity::acme_challenge("shop.test", "token.thumb").unwrap();
+        let der = identity.certificate();
         let contains = |bytes: &[u8]| der.windows(bytes.len()).any(|window| window == bytes);
         // 1.3.6.1.5.5.7.1.31, critical, an octet string in an octet string (RFC 8737, 3).
         let extension = [

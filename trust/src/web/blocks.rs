@@ -1,4 +1,5 @@
-//! Splits the certificate, chain and key blocks into PEM sections.
+//! Splits an uploaded certificate into PEM sections. The upload consists of three texts, called
+//! blocks: the certificate, the chain and the key.
 //!
 //! Unlike RFC 7468, this refuses text around the sections. Such text indicates a copying mistake,
 //! and it may be part of a key.
@@ -25,7 +26,7 @@ pub struct Blocks {
 pub(super) struct Sections {
     pub(super) certificates: Vec<Vec<u8>>,
     /// The index of the first certificate from the chain block.
-    pub(super) chain_from: usize,
+    pub(super) chain_start: usize,
     pub(super) key: Vec<u8>,
 }
 
@@ -42,16 +43,16 @@ impl Blocks {
         let mut certificates = certificates(&self.certificate, Block::Certificate)?;
         let found = certificates.len();
         if found == 0 {
-            return Err(Block::Certificate.with(Fault::Empty));
+            return Err(Block::Certificate.with_fault(Fault::Empty));
         }
         let chain = certificates_or_none(&self.chain)?;
         if found > 1 && !chain.is_empty() {
-            return Err(Block::Certificate.with(Fault::SeveralCertificates(found)));
+            return Err(Block::Certificate.with_fault(Fault::SeveralCertificates(found)));
         }
         certificates.extend(chain);
         Ok(Sections {
             certificates,
-            chain_from: found,
+            chain_start: found,
             key: key(&self.key)?,
         })
     }
@@ -74,7 +75,7 @@ fn certificates(text: &[u8], block: Block) -> Result<Vec<Vec<u8>>, InvalidCertif
     let sections = sections(text, block)?;
     let wrong = sections.iter().find(|section| section.label != CERTIFICATE);
     if let Some(Section { label, line, .. }) = wrong {
-        return Err(block.with(Fault::Label {
+        return Err(block.with_fault(Fault::Label {
             found: label.clone(),
             wanted: CERTIFICATE,
             line: *line,
@@ -88,7 +89,7 @@ fn key(text: &[u8]) -> Result<Vec<u8>, InvalidCertificate> {
     keys.retain(|section| section.label != PARAMETERS);
     let is_key = |section: &Section| section.label.ends_with("PRIVATE KEY");
     if let Some(Section { label, line, .. }) = keys.iter().find(|section| !is_key(section)) {
-        return Err(Block::Key.with(Fault::Label {
+        return Err(Block::Key.with_fault(Fault::Label {
             found: label.clone(),
             wanted: "PRIVATE KEY",
             line: *line,
@@ -96,10 +97,10 @@ fn key(text: &[u8]) -> Result<Vec<u8>, InvalidCertificate> {
     }
     let found = keys.len();
     match (keys.pop(), found) {
-        (Some(key), 1) if key.encrypted => Err(Block::Key.with(Fault::Encrypted)),
+        (Some(key), 1) if key.encrypted => Err(Block::Key.with_fault(Fault::Encrypted)),
         (Some(key), 1) => Ok(key.der),
-        (None, _) => Err(Block::Key.with(Fault::Empty)),
-        _ => Err(Block::Key.with(Fault::SeveralKeys(found))),
+        (None, _) => Err(Block::Key.with_fault(Fault::Empty)),
+        _ => Err(Block::Key.with_fault(Fault::SeveralKeys(found))),
     }
 }
 
@@ -112,14 +113,14 @@ pub fn separate_pem_sections(text: &str) -> String {
 
 fn sections(text: &[u8], block: Block) -> Result<Vec<Section>, InvalidCertificate> {
     if text.len() > MAX_BLOCK_BYTES {
-        return Err(block.with(Fault::TooLarge));
+        return Err(block.with_fault(Fault::TooLarge));
     }
     if text.trim_ascii().is_empty() {
-        return Err(block.with(Fault::Empty));
+        return Err(block.with_fault(Fault::Empty));
     }
-    let text = std::str::from_utf8(text).map_err(|_| block.with(Fault::NotPem))?;
+    let text = std::str::from_utf8(text).map_err(|_| block.with_fault(Fault::NotPem))?;
     if !text.contains("-----BEGIN ") {
-        return Err(block.with(Fault::NotPem));
+        return Err(block.with_fault(Fault::NotPem));
     }
     let text = separate_pem_sections(text);
     let mut lines = text.lines().map(str::trim).zip(1..);
@@ -131,8 +132,8 @@ fn sections(text: &[u8], block: Block) -> Result<Vec<Section>, InvalidCertificat
         let label = line
             .strip_prefix("-----BEGIN ")
             .and_then(|rest| rest.strip_suffix("-----"));
-        let label = label.ok_or_else(|| block.with(Fault::Text { line: number }))?;
-        sections.push(section(label, number, &mut lines).map_err(|fault| block.with(fault))?);
+        let label = label.ok_or_else(|| block.with_fault(Fault::Text { line: number }))?;
+        sections.push(section(label, number, &mut lines).map_err(|fault| block.with_fault(fault))?);
     }
     Ok(sections)
 }

@@ -1,6 +1,7 @@
 //! Parses a certificate and checks that its chain and key match.
 //!
-//! Expiry is not checked here, because the state machine decides that by the time in the log.
+//! Expiry is not checked here, because the state machine checks it against the time in the Raft log
+//! entry.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -33,42 +34,47 @@ pub struct WebCertificate {
 }
 
 impl WebCertificate {
-    /// Parses and validates the three blocks. Returns the first fault and its block.
+    /// Parses and validates the three PEM texts (blocks) of an upload. Returns the first error, and
+    /// the block that contains it.
     pub fn read(blocks: &Blocks) -> Result<Self, InvalidCertificate> {
         let Sections {
             certificates,
-            chain_from,
+            chain_start,
             key,
         } = blocks.sections()?;
-        let block_of = |at: usize| match at < chain_from {
+        let block_of = |at: usize| match at < chain_start {
             true => Block::Certificate,
             false => Block::Chain,
         };
         let mut fields = Vec::new();
         for (at, der) in certificates.iter().enumerate() {
-            let section = if at < chain_from { at } else { at - chain_from };
-            let whole = CertificateDer::from(&**der);
-            let parsed = EndEntityCert::try_from(&whole);
+            let section = if at < chain_start {
+                at
+            } else {
+                at - chain_start
+            };
+            let certificate = CertificateDer::from(&**der);
+            let parsed = EndEntityCert::try_from(&certificate);
             let fault = match parsed {
                 Err(VerifyError::UnsupportedCertVersion) => Fault::OldVersion(section + 1),
                 _ => Fault::NotX509(section + 1),
             };
-            let one = der::fields(der).filter(|_| parsed.is_ok());
-            fields.push(one.ok_or_else(|| block_of(at).with(fault))?);
+            let entry = der::fields(der).filter(|_| parsed.is_ok());
+            fields.push(entry.ok_or_else(|| block_of(at).with_fault(fault))?);
         }
         // Check the key first, because a weak key would otherwise be reported as a bad signature.
         check_key(&certificates, &key).map_err(|fault| {
             let matches_key = |at: usize| check_key(&certificates[at..], &key).is_ok();
             match fault {
                 Fault::OtherKey if (1..certificates.len()).any(matches_key) => {
-                    Block::Certificate.with(Fault::NotFirst)
+                    Block::Certificate.with_fault(Fault::NotFirst)
                 }
-                fault => Block::Key.with(fault),
+                fault => Block::Key.with_fault(fault),
             }
         })?;
         let names = server_names(&certificates[0], &fields[0]);
-        let names = names.map_err(|fault| Block::Certificate.with(fault))?;
-        check_chain(&certificates, &fields, chain_from)?;
+        let names = names.map_err(|fault| Block::Certificate.with_fault(fault))?;
+        check_chain(&certificates, &fields, chain_start)?;
         Ok(Self {
             key,
             names,
@@ -76,7 +82,7 @@ impl WebCertificate {
             organization: fields[0].organization.clone(),
             begins: fields[0].begins,
             expires: fields[0].expires,
-            chain_expires: fields[1..].iter().map(|one| one.expires).min(),
+            chain_expires: fields[1..].iter().map(|entry| entry.expires).min(),
             chain: certificates,
         })
     }
@@ -142,10 +148,10 @@ fn verify(chain: &[Vec<u8>], at: SystemTime) -> Result<(), VerifyError> {
     let (last, intermediates) = others.split_last().unwrap_or((leaf, &[]));
     let anchors = [webpki::anchor_from_trusted_cert(last)?];
     let at = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let known = provider().signature_verification_algorithms;
+    let algorithms = provider().signature_verification_algorithms;
     EndEntityCert::try_from(leaf)?
         .verify_for_usage(
-            known.all,
+            algorithms.all,
             &anchors,
             intermediates,
             UnixTime::since_unix_epoch(at),
@@ -159,7 +165,7 @@ fn verify(chain: &[Vec<u8>], at: SystemTime) -> Result<(), VerifyError> {
 fn check_chain(
     chain: &[Vec<u8>],
     fields: &[Fields],
-    chain_from: usize,
+    chain_start: usize,
 ) -> Result<(), InvalidCertificate> {
     let [leaf, others @ ..] = chain else {
         return Ok(());
@@ -168,28 +174,28 @@ fn check_chain(
         return Ok(());
     }
     // If the certificate block had several certificates, it contained the chain.
-    let block = if chain_from > 1 {
+    let block = if chain_start > 1 {
         Block::Certificate
     } else {
         Block::Chain
     };
-    check_order(chain, leaf, others).map_err(|fault| block.with(fault))?;
+    check_order(chain, leaf, others).map_err(|fault| block.with_fault(fault))?;
     for (der, fields) in others.iter().zip(&fields[1..]) {
         if !matches!(
             verify_alone(der, fields),
             Err(VerifyError::CaUsedAsEndEntity)
         ) {
-            return Err(block.with(Fault::MayNotSign(fields.common_name.clone())));
+            return Err(block.with_fault(Fault::MayNotSign(fields.common_name.clone())));
         }
     }
-    let begins = fields.iter().map(|one| one.begins).max();
-    let ends = fields.iter().map(|one| one.expires).min();
+    let begins = fields.iter().map(|entry| entry.begins).max();
+    let ends = fields.iter().map(|entry| entry.expires).min();
     let (Some(begins), true) = (begins, begins <= ends) else {
-        return Err(block.with(Fault::DisjointValidity));
+        return Err(block.with_fault(Fault::DisjointValidity));
     };
     match verify(chain, begins) {
         Err(error) if !is_unsupported_algorithm(&error) => {
-            Err(block.with(Fault::Path(error.to_string())))
+            Err(block.with_fault(Fault::Path(error.to_string())))
         }
         _ => Ok(()),
     }
@@ -211,30 +217,30 @@ fn check_order(chain: &[Vec<u8>], leaf: &[u8], others: &[Vec<u8>]) -> Result<(),
         return Err(Fault::Repeats);
     }
     let mut rest = others.iter().enumerate();
-    if rest.any(|(at, one)| others[at + 1..].contains(one)) {
+    if rest.any(|(at, entry)| others[at + 1..].contains(entry)) {
         return Err(Fault::Duplicate);
     }
     let subject_and_issuer: Vec<(Vec<u8>, Vec<u8>)> =
         chain.iter().map(|der| subject_and_issuer(der)).collect();
-    let signed_by = |at: usize| &subject_and_issuer[at].1;
+    let issuer_at = |at: usize| &subject_and_issuer[at].1;
     for at in 0..subject_and_issuer.len() - 1 {
-        if *signed_by(at) == subject_and_issuer[at + 1].0 {
+        if *issuer_at(at) == subject_and_issuer[at + 1].0 {
             continue;
         }
-        let elsewhere = subject_and_issuer[1..]
+        let issuer_is_in_chain = subject_and_issuer[1..]
             .iter()
-            .any(|(subject, _)| subject == signed_by(at));
-        return Err(match (at, elsewhere) {
+            .any(|(subject, _)| subject == issuer_at(at));
+        return Err(match (at, issuer_is_in_chain) {
             (0, false) => Fault::NotIssuer {
-                issuer: der::common_name(signed_by(0)),
+                issuer: der::common_name(issuer_at(0)),
             },
             // The issuer is later in the chain, so report the first entry as misplaced.
             (0, true) => Fault::Order {
-                early: 1,
+                position: 1,
                 name: der::common_name(&subject_and_issuer[1].0),
             },
             (at, _) => Fault::Order {
-                early: at,
+                position: at,
                 name: der::common_name(&subject_and_issuer[at].0),
             },
         });

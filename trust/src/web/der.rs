@@ -53,8 +53,9 @@ pub(super) fn fields(certificate: &[u8]) -> Option<Fields> {
     })
 }
 
-/// The key identifier of the issuer and the serial number, without tags and lengths. They identify a certificate
-/// to an ACME server (RFC 9773, 4.1). `None` if it has no such key identifier.
+/// Returns the key identifier of the issuer and the serial number, without tags and lengths. They
+/// identify a certificate to an ACME server (RFC 9773, 4.1). Returns `None` if the certificate has
+/// no such key identifier.
 #[must_use]
 pub fn authority_key_and_serial(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut fields = Reader(certificate).expect(SEQUENCE)?.expect(SEQUENCE)?;

@@ -1,5 +1,6 @@
-//! The errors in an uploaded certificate. Each names its block, so that the user knows which of the
-//! three inputs to fix.
+//! The errors in an uploaded certificate. An upload has three inputs, called blocks: the
+//! certificate, the chain and the key. Each error names its block, so that the user knows which
+//! input to fix.
 
 /// The maximum size of one block in bytes: forty times a long chain.
 pub(super) const MAX_BLOCK_BYTES: usize = 256 << 10;
@@ -72,9 +73,9 @@ pub enum Fault {
     #[error("does not begin with the one that signed the certificate, which is {issuer:?}")]
     NotIssuer { issuer: String },
     #[error(
-        "is in the wrong order: its certificate {early} ({name:?}) was not signed by the next one"
+        "is in the wrong order: its certificate {position} ({name:?}) was not signed by the next one"
     )]
-    Order { early: usize, name: String },
+    Order { position: usize, name: String },
     #[error("contains a certificate that may not sign others: {0:?}")]
     MayNotSign(String),
     #[error("contains certificates whose validity periods do not overlap")]
@@ -95,7 +96,7 @@ impl Block {
         }
     }
 
-    pub(super) fn with(self, fault: Fault) -> InvalidCertificate {
+    pub(super) fn with_fault(self, fault: Fault) -> InvalidCertificate {
         InvalidCertificate { block: self, fault }
     }
 }

@@ -6,10 +6,11 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::content::{check_key, subject_and_issuer};
 use crate::certificates_from_pem;
 
-/// The certificate of `key`, then the issuer of each, without duplicates. Certificates outside that
-/// path come last, so that validation reports them. Both arguments are PEM.
+/// Returns the certificate that belongs to `key`, followed by its issuer, the issuer of that, and
+/// so on, without duplicates. Certificates outside that path come last, so that validation reports
+/// them. Both arguments are PEM.
 ///
-/// `None` if either is malformed or no certificate matches the key.
+/// Returns `None` if either argument is malformed or no certificate matches the key.
 #[must_use]
 pub fn ordered_chain(certificates: &str, key: &str) -> Option<Vec<CertificateDer<'static>>> {
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).ok()?;

@@ -1,9 +1,9 @@
 //! The self-signed certificate of a cluster.
 //!
-//! It is an authority that a name constraint limits to the cluster's domain. Hosts have the form
-//! `<service>.<environment>.<app>.<domain>`. A wildcard cannot cover that many labels, and hosts
-//! change often, so the ingress signs a certificate for each host on demand. A client that trusts
-//! the authority can verify all of them, for example with `curl --cacert`.
+//! It is a certificate authority, and a name constraint limits it to the cluster's domain. Hosts
+//! have the form `<service>.<environment>.<app>.<domain>`. A wildcard cannot cover that many
+//! labels, and hosts change often, so the ingress signs a certificate for each host on demand. A
+//! client that trusts the authority can verify all of them, for example with `curl --cacert`.
 
 use std::time::{Duration, SystemTime};
 
@@ -72,7 +72,8 @@ impl SelfSignedIssuer {
         &self.certificate
     }
 
-    /// Signs a certificate for `host`, or without one for the domain and its direct subdomains.
+    /// Signs a certificate for `host`. If `host` is `None`, the certificate is for the domain and
+    /// its direct subdomains.
     ///
     /// # Errors
     /// If the host is not valid in a certificate, or the clock is before 1970.

@@ -55,8 +55,8 @@ impl TicketKeys {
             rand::random::<[u8; NONCE_LEN]>(),
         );
         let mut text = plain.to_vec();
-        let sealing = Nonce::assume_unique_for_key(nonce);
-        key.seal_in_place_append_tag(sealing, Aad::from(id), &mut text)
+        let aead_nonce = Nonce::assume_unique_for_key(nonce);
+        key.seal_in_place_append_tag(aead_nonce, Aad::from(id), &mut text)
             .ok()?;
         Some([&id[..], &nonce, &text].concat())
     }
@@ -98,8 +98,8 @@ mod tests {
         }
         // The first ingress to learn of a rotation encrypts with a key that the others already
         // have.
-        let early = keys(&[1, 2, 3], 2).seal(b"session").unwrap();
-        assert!(keys(&[1, 2], 1).open(&early).is_some());
+        let ticket_of_new_key = keys(&[1, 2, 3], 2).seal(b"session").unwrap();
+        assert!(keys(&[1, 2], 1).open(&ticket_of_new_key).is_some());
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Reads a request body before an upstream is chosen, so that a slow client occupies no worker of
-//! the app.
+//! Reads a request body before an upstream is chosen, so that a slow client occupies no worker
+//! process of the app.
 //!
 //! A lack of space never fails a request: what was buffered is sent first, and the rest is
 //! streamed.

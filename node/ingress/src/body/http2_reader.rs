@@ -22,7 +22,7 @@ pub(crate) struct Http2Counters {
     pub(crate) body_chunks_sent: AtomicU64,
     /// Requests and DATA frames received.
     pub(crate) frames_received: AtomicU64,
-    /// Bytes of request bodies that came in large frames and were passed on.
+    /// Bytes of request bodies that were read in frames of at least `LARGE_FRAME` bytes.
     pub(crate) uploaded: AtomicU64,
 }
 

@@ -1,4 +1,5 @@
-//! Paces the ingress's search for the leader.
+//! Decides which control node the ingress tries next while it searches for the leader, and how long
+//! it waits between attempts.
 
 use std::time::Duration;
 
@@ -41,8 +42,8 @@ impl ControlAddresses {
             self.search.add(leader.clone());
             self.search.follow(leader);
         }
-        let round = self.search.addresses().len().max(1) + 1;
-        match self.failures.is_multiple_of(round) {
+        let attempts_per_round = self.search.addresses().len().max(1) + 1;
+        match self.failures.is_multiple_of(attempts_per_round) {
             true => self.backoff.delay(),
             false => Duration::ZERO,
         }
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hint_is_followed_immediately_and_the_leader_is_tried_first() {
+    fn a_redirect_is_followed_immediately_and_the_leader_is_tried_first() {
         let mut addresses = addresses(&["a", "b", "c"]);
         assert_eq!(addresses.search.next_address().as_deref(), Some("a"));
         assert_eq!(addresses.failed(Some("c".to_owned())), Duration::ZERO);
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn circular_hints_do_not_cause_a_busy_loop() {
+    fn circular_redirects_do_not_cause_a_busy_loop() {
         let mut addresses = addresses(&["a", "b"]);
         let total: Duration = (0..100)
             .map(|_| {
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hinted_address_is_remembered_after_many_failures() {
+    fn the_address_of_a_redirect_is_remembered_after_many_failures() {
         let mut addresses = addresses(&["a", "b"]);
         for _ in 0..20 {
             addresses.search.next_address();

@@ -57,6 +57,7 @@ pub(crate) struct Session {
     pub(crate) store: TableStore,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) connections: TaskTracker,
+    /// The listeners of the TCP and UDP ports. Their errors are part of the status report.
     pub(crate) balancers: Arc<BalancerListeners>,
     pub(crate) control_status: watch::Sender<ControlStatus>,
     pub(crate) started: Instant,
@@ -69,9 +70,13 @@ pub(crate) struct Session {
 /// The state that is carried from one report to the next.
 #[derive(Debug)]
 pub(crate) struct ReportState {
+    /// Identifies this process, so that the leader can distinguish a reconnect from a restart.
     nonce: u64,
+    /// The number of the last status report.
     sequence: u64,
+    /// The last update was invalid, so the ingress requests a full table.
     wants_full: bool,
+    /// Why the last update was rejected or could not be stored. Empty if there is no problem.
     reason: String,
     /// The current table could not be stored.
     unsaved: bool,
@@ -185,8 +190,8 @@ impl Session {
             if *phase.borrow() == Phase::Stopped {
                 drop(reports_sender);
                 // The control plane closes its stream after it has read all reports.
-                let rest = async { while let Ok(Some(_)) = orders.message().await {} };
-                tokio::time::timeout(TIMEOUT, rest).await?;
+                let end_of_stream = async { while let Ok(Some(_)) = orders.message().await {} };
+                tokio::time::timeout(TIMEOUT, end_of_stream).await?;
                 return Err(SessionEnd::Stopped);
             }
         }

@@ -92,16 +92,16 @@ mod tests {
     #[test]
     fn a_client_must_be_in_every_list() {
         let office = networks(&["10.0.0.0/8", "2001:db8::/32"]);
-        let guests = networks(&["10.1.0.0/16"]);
+        let guest_network = networks(&["10.1.0.0/16"]);
         let table: [(&[&Vec<Network>], &str, bool); 9] = [
             (&[], "192.0.2.7", true),
             (&[&office], "10.1.2.3", true),
             (&[&office], "::ffff:10.1.2.3", true),
             (&[&office], "2001:db8::7", true),
             (&[&office], "192.0.2.7", false),
-            (&[&office, &guests], "10.1.2.3", true),
-            (&[&office, &guests], "10.2.2.3", false),
-            (&[&office, &guests], "2001:db8::7", false),
+            (&[&office, &guest_network], "10.1.2.3", true),
+            (&[&office, &guest_network], "10.2.2.3", false),
+            (&[&office, &guest_network], "2001:db8::7", false),
             (&[&Vec::new()], "10.1.2.3", false),
         ];
         for (lists, address, expected) in table {

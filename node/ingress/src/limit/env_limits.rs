@@ -22,8 +22,9 @@ pub(crate) struct EnvironmentUsage {
     /// Separates this environment's entries in the [`PerIpTable`] from those of others.
     scope: u64,
     in_flight: AtomicU32,
-    /// The state of the rate limit: when the next request is due.
-    due: AtomicU64,
+    /// The state of the rate limit: when the next request is due at an even rate, in nanoseconds
+    /// since the ingress started.
+    next_due_ns: AtomicU64,
 }
 
 /// Counts a request as in flight until it is dropped, after the last byte of the response.
@@ -35,7 +36,8 @@ pub(crate) struct Permit {
     pub(crate) max_body: Option<NonZeroU64>,
 }
 
-/// Returns whether `routes`, which must be in canonical form, has any limit.
+/// Returns whether `routes` has any limit. Limits whose values are all 0 must already have been
+/// removed from `routes`.
 pub(crate) fn has_limits(routes: &EnvironmentRoutes) -> bool {
     routes.requests.is_some() || routes.address_requests.is_some() || routes.body_bytes != 0
 }
@@ -45,7 +47,7 @@ impl EnvironmentUsage {
         Self {
             scope: NEXT_SCOPE.fetch_add(1, Ordering::Relaxed),
             in_flight: AtomicU32::new(0),
-            due: AtomicU64::new(0),
+            next_due_ns: AtomicU64::new(0),
         }
     }
 
@@ -55,33 +57,43 @@ impl EnvironmentUsage {
         routes: &EnvironmentRoutes,
         per_ip: &Arc<PerIpTable>,
         client: IpAddr,
-        now: u64,
+        now_ns: u64,
     ) -> Result<Permit, RetryAfter> {
         let total = routes.requests.unwrap_or_default();
         // Check the total limit first, so that its rejection does not use up the client's own
         // allowance.
-        self.check_total(total, now)?;
+        self.check_total(total, now_ns)?;
         let ip_permit = routes.address_requests.map(|limit| {
-            per_ip.acquire(self.scope, client, max_in_flight(limit), rate(limit), now)
+            per_ip.acquire(
+                self.scope,
+                client,
+                max_in_flight(limit),
+                rate(limit),
+                now_ns,
+            )
         });
         let ip_permit = ip_permit.transpose()?;
-        let mut permit = self.acquire_total(total, now)?;
+        let mut permit = self.acquire_total(total, now_ns)?;
         permit.ip_permit = ip_permit;
         permit.max_body = NonZeroU64::new(routes.body_bytes);
         Ok(permit)
     }
 
     /// Checks whether one more request would be admitted, without counting it.
-    fn check_total(&self, limit: RouteLimit, now: u64) -> Result<(), RetryAfter> {
+    fn check_total(&self, limit: RouteLimit, now_ns: u64) -> Result<(), RetryAfter> {
         if self.in_flight.load(Ordering::Acquire) >= max_in_flight(limit).unwrap_or(u32::MAX) {
             return Err(RetryAfter(0));
         }
-        let due = self.due.load(Ordering::Acquire);
-        let next = rate(limit).map(|rate| rate.admit(due, now));
+        let next_due_ns = self.next_due_ns.load(Ordering::Acquire);
+        let next = rate(limit).map(|rate| rate.admit(next_due_ns, now_ns));
         next.transpose().map(drop)
     }
 
-    fn acquire_total(self: &Arc<Self>, limit: RouteLimit, now: u64) -> Result<Permit, RetryAfter> {
+    fn acquire_total(
+        self: &Arc<Self>,
+        limit: RouteLimit,
+        now_ns: u64,
+    ) -> Result<Permit, RetryAfter> {
         let (set_order, fetch_order) = (Ordering::AcqRel, Ordering::Acquire);
         // Count the request as in flight before applying the rate limit, because only the count can
         // be undone: if the rate limit rejects the request, the permit is dropped.
@@ -96,8 +108,16 @@ impl EnvironmentUsage {
         }
         if let Some(rate) = rate(limit) {
             let mut retry_after = RetryAfter(0);
-            let next = |due| rate.admit(due, now).map_err(|wait| retry_after = wait).ok();
-            if self.due.fetch_update(set_order, fetch_order, next).is_err() {
+            let next = |next_due_ns| {
+                rate.admit(next_due_ns, now_ns)
+                    .map_err(|wait| retry_after = wait)
+                    .ok()
+            };
+            if self
+                .next_due_ns
+                .fetch_update(set_order, fetch_order, next)
+                .is_err()
+            {
                 return Err(retry_after);
             }
         }
@@ -156,8 +176,8 @@ mod tests {
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
-                    for now in 0..5_000 {
-                        let Ok(permit) = usage.acquire_total(limit(2, 0, 0), now) else {
+                    for now_ns in 0..5_000 {
+                        let Ok(permit) = usage.acquire_total(limit(2, 0, 0), now_ns) else {
                             continue;
                         };
                         highest.fetch_max(usage.in_flight.load(Ordering::SeqCst), Ordering::SeqCst);

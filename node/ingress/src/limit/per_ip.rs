@@ -29,11 +29,11 @@ type Bucket = [Entry; BUCKET_SIZE];
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Entry {
-    /// The hash of the scope and the address. 0 means that the entry is free.
+    /// The hash of the address and the scope (see `acquire`). 0 means that the entry is free.
     tag: u64,
     /// The state of the rate limit: when the next request is due at an even rate, in nanoseconds
     /// since the ingress started.
-    due: u64,
+    next_due_ns: u64,
     in_flight: u32,
 }
 
@@ -57,7 +57,7 @@ impl PerIpTable {
         address: IpAddr,
         max: Option<u32>,
         rate: Option<RateLimit>,
-        now: u64,
+        now_ns: u64,
     ) -> Result<IpPermit, RetryAfter> {
         let tag = self.tag(scope, address);
         let mut bucket = self.bucket(tag);
@@ -72,7 +72,7 @@ impl PerIpTable {
             return Err(RetryAfter(0));
         }
         if let Some(rate) = rate {
-            entry.due = rate.admit(entry.due, now)?;
+            entry.next_due_ns = rate.admit(entry.next_due_ns, now_ns)?;
         }
         if max.is_none() {
             return Ok(ip_permit(0));
@@ -99,7 +99,8 @@ impl PerIpTable {
     }
 }
 
-/// Returns the part of an address that identifies a client.
+/// Returns what identifies a client: whether the address is IPv4, and the IPv4 address or the IPv6
+/// /64 prefix.
 pub(crate) fn client_key(address: IpAddr) -> impl Hash {
     match address.to_canonical() {
         IpAddr::V4(address) => (true, u64::from(address.to_bits())),
@@ -114,7 +115,7 @@ fn find_or_evict(bucket: &mut Bucket, tag: u64) -> Option<&mut Entry> {
     let evict = || {
         let entries = bucket.iter().enumerate();
         let free = entries.filter(|(_, entry)| entry.in_flight == 0);
-        free.min_by_key(|(_, entry)| entry.due)
+        free.min_by_key(|(_, entry)| entry.next_due_ns)
             .map(|(index, _)| index)
     };
     let entry = &mut bucket[existing.or_else(evict)?];
@@ -158,16 +159,16 @@ mod tests {
     fn each_ipv4_address_and_ipv6_prefix_is_counted_separately() {
         let table = Arc::new(PerIpTable::default());
         let acquire = |client: &str| table.acquire(1, address(client), Some(2), None, 0);
-        let held = [acquire("192.0.2.1").unwrap(), acquire("192.0.2.1").unwrap()];
+        let in_flight_permits = [acquire("192.0.2.1").unwrap(), acquire("192.0.2.1").unwrap()];
         assert_eq!(acquire("192.0.2.1").unwrap_err(), RetryAfter(0));
         assert_eq!(acquire("::ffff:192.0.2.1").unwrap_err(), RetryAfter(0));
         drop(acquire("192.0.2.2").unwrap());
         let other = table.acquire(2, address("192.0.2.1"), Some(2), None, 0);
         drop(other.expect("another scope"));
-        drop(held);
+        drop(in_flight_permits);
         drop(acquire("192.0.2.1").unwrap());
 
-        let _held = [
+        let _permits = [
             acquire("2001:db8::1").unwrap(),
             acquire("2001:db8::ffff:2").unwrap(),
         ];
@@ -179,8 +180,8 @@ mod tests {
     fn a_rate_limited_request_gets_a_retry_time_and_is_not_counted() {
         let table = Arc::new(PerIpTable::default());
         let client = address("192.0.2.1");
-        let acquire = |now| table.acquire(1, client, Some(9), one_per_second(), now);
-        let _held = [acquire(5).unwrap(), acquire(5).unwrap()];
+        let acquire = |now_ns| table.acquire(1, client, Some(9), one_per_second(), now_ns);
+        let _permits = [acquire(5).unwrap(), acquire(5).unwrap()];
         assert_eq!(acquire(5).unwrap_err(), RetryAfter(1_000_000_000));
         let tag = table.tag(1, client);
         let in_flight = table
@@ -196,7 +197,7 @@ mod tests {
     fn a_flood_of_addresses_evicts_only_idle_entries() {
         let table = Arc::new(PerIpTable::default());
         let busy_client = address("192.0.2.1");
-        let mut held: Vec<IpPermit> = (0..3)
+        let mut in_flight_permits: Vec<IpPermit> = (0..3)
             .map(|_| table.acquire(1, busy_client, Some(3), None, 0).unwrap())
             .collect();
         let flood = 3 * (BUCKETS * BUCKET_SIZE) as u128;
@@ -207,8 +208,8 @@ mod tests {
         }
         // An entry with something in flight is never evicted.
         assert!(table.acquire(1, busy_client, Some(3), None, 0).is_err());
-        held.pop();
-        held.push(table.acquire(1, busy_client, Some(3), None, 0).unwrap());
+        in_flight_permits.pop();
+        in_flight_permits.push(table.acquire(1, busy_client, Some(3), None, 0).unwrap());
         assert!(table.acquire(1, busy_client, Some(3), None, 0).is_err());
 
         // When all entries have something in flight, further clients are admitted without being
@@ -220,7 +221,7 @@ mod tests {
             })
             .collect();
         assert!(permits.iter().any(|ip_permit| ip_permit.tag == 0));
-        drop((permits, held));
+        drop((permits, in_flight_permits));
         let buckets = table.buckets.get().unwrap().iter();
         let all = buckets.flat_map(|bucket| *bucket.lock().unwrap());
         assert_eq!(all.map(|entry| entry.in_flight).sum::<u32>(), 0);

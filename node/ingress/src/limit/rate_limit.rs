@@ -12,7 +12,8 @@ pub(crate) struct RateLimit {
     tolerance: u64,
 }
 
-/// A request exceeds a limit. Contains the nanoseconds until it would be admitted.
+/// A request exceeds a limit. Contains the nanoseconds until it would be admitted, or 0 for a
+/// concurrency limit, where that time is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RetryAfter(pub(crate) u64);
 

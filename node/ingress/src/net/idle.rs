@@ -6,36 +6,36 @@ use std::time::{Duration, Instant};
 use crate::clock::now_ms;
 
 #[derive(Debug)]
-pub(crate) struct Idle {
+pub(crate) struct IdleTimer {
     created: Instant,
     /// Milliseconds from `created` to the last activity.
-    active_ms: AtomicU64,
+    last_activity_ms: AtomicU64,
 }
 
-impl Idle {
+impl IdleTimer {
     pub(crate) fn new() -> Self {
         Self {
             created: Instant::now(),
-            active_ms: AtomicU64::new(0),
+            last_activity_ms: AtomicU64::new(0),
         }
     }
 
     pub(crate) fn reset(&self) {
-        self.active_ms
+        self.last_activity_ms
             .store(now_ms(self.created), Ordering::Relaxed);
     }
 
     /// Returns the time of the last activity.
-    pub(crate) fn since(&self) -> Instant {
-        self.created + Duration::from_millis(self.active_ms.load(Ordering::Relaxed))
+    pub(crate) fn last_activity(&self) -> Instant {
+        self.created + Duration::from_millis(self.last_activity_ms.load(Ordering::Relaxed))
     }
 
     /// Waits until there has been no activity for `timeout`.
     pub(crate) async fn elapsed(&self, timeout: Duration) {
         loop {
-            let since = self.since();
-            tokio::time::sleep_until((since + timeout).into()).await;
-            if self.since() == since {
+            let last_activity = self.last_activity();
+            tokio::time::sleep_until((last_activity + timeout).into()).await;
+            if self.last_activity() == last_activity {
                 return;
             }
         }

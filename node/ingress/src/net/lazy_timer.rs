@@ -14,19 +14,19 @@ use tokio::time::{Instant, Sleep};
 pub(crate) struct LazyTimer(Option<Pin<Box<Sleep>>>);
 
 impl LazyTimer {
-    /// Returns `Ready` once `at` has passed.
-    pub(crate) fn poll(&mut self, at: Instant, cx: &mut Context<'_>) -> Poll<()> {
+    /// Returns `Ready` once `deadline` has passed.
+    pub(crate) fn poll(&mut self, deadline: Instant, cx: &mut Context<'_>) -> Poll<()> {
         let sleep = self
             .0
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at)));
-        if sleep.deadline() > at {
-            sleep.as_mut().reset(at);
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
+        if sleep.deadline() > deadline {
+            sleep.as_mut().reset(deadline);
         }
         while sleep.as_mut().poll(cx).is_ready() {
-            if sleep.deadline() >= at {
+            if sleep.deadline() >= deadline {
                 return Poll::Ready(());
             }
-            sleep.as_mut().reset(at);
+            sleep.as_mut().reset(deadline);
         }
         Poll::Pending
     }
@@ -40,18 +40,24 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_timer_fires_at_the_latest_requested_deadline() {
+    async fn the_timer_fires_at_the_deadline_of_the_last_poll() {
         let (mut timer, started_at) = (LazyTimer::default(), Instant::now());
-        let due = |millis| started_at + Duration::from_millis(millis);
+        let deadline_after = |millis| started_at + Duration::from_millis(millis);
         // Poll without waiting: a late deadline, an earlier one, and a late one again.
         for millis in [60_000, 200, 30_000] {
-            let polled = poll_fn(|cx| Poll::Ready(timer.poll(due(millis), cx)));
+            let polled = poll_fn(|cx| Poll::Ready(timer.poll(deadline_after(millis), cx)));
             assert!(polled.await.is_pending());
         }
         for millis in [400, 400, 500] {
-            poll_fn(|cx| timer.poll(due(millis), cx)).await;
-            assert!(Instant::now() >= due(millis), "{millis} ms too early");
+            poll_fn(|cx| timer.poll(deadline_after(millis), cx)).await;
+            assert!(
+                Instant::now() >= deadline_after(millis),
+                "{millis} ms too early"
+            );
         }
-        assert!(Instant::now() < due(20_000), "the timer did not fire");
+        assert!(
+            Instant::now() < deadline_after(20_000),
+            "the timer did not fire"
+        );
     }
 }

@@ -26,7 +26,7 @@ pub(crate) fn prepare(listener: TcpListener) -> io::Result<tokio::net::TcpListen
     tokio::net::TcpListener::from_std(listener)
 }
 
-/// Logs an error of a listening socket, and pauses so that a lasting one causes no busy loop.
+/// Logs an error of a listening socket, and pauses so that a persistent error causes no busy loop.
 pub(crate) async fn back_off(error: &io::Error) {
     tracing::warn!(%error, "failed to accept a connection");
     tokio::time::sleep(ACCEPT_BACKOFF).await;

@@ -1,4 +1,7 @@
 //! An HTTP/1.1 client connection that the request body reader and the response writer share.
+//!
+//! The ingress serves common requests on this connection itself. At the first other request, it
+//! hands the connection over to hyper (see `server::http1`).
 
 use std::io;
 use std::pin::Pin;
@@ -63,9 +66,9 @@ impl RequestBodyReader {
             }
             state.unread = unread;
         }
-        let piece = head::take(&mut state.unread, &mut self.remaining);
+        let chunk = head::take_up_to(&mut state.unread, &mut self.remaining);
         state.body_remaining = self.remaining;
-        Poll::Ready(Ok(piece))
+        Poll::Ready(Ok(chunk))
     }
 
     /// Returns whether the whole body has been read from the socket.
@@ -150,7 +153,7 @@ impl ConnState {
     pub(crate) fn skip_body(&mut self) -> bool {
         let is_complete = self.body_received();
         self.end_request();
-        head::take(&mut self.unread, &mut self.body_remaining);
+        head::take_up_to(&mut self.unread, &mut self.body_remaining);
         is_complete
     }
 

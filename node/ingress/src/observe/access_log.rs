@@ -24,7 +24,7 @@ pub(crate) struct AccessLog(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     queue: SyncSender<Message>,
-    lines: AccessLogMode,
+    mode: AccessLogMode,
     counts: Arc<Counts>,
 }
 
@@ -50,11 +50,11 @@ pub(super) struct Queue {
 
 impl AccessLog {
     /// Starts the writer thread. Returns `None` if the log is disabled.
-    pub(crate) fn start(lines: AccessLogMode, file: PathBuf) -> Option<Self> {
-        if lines == AccessLogMode::Off {
+    pub(crate) fn start(mode: AccessLogMode, file: PathBuf) -> Option<Self> {
+        if mode == AccessLogMode::Off {
             return None;
         }
-        let (log, queue) = Self::queue(lines);
+        let (log, queue) = Self::queue(mode);
         let writer = std::thread::Builder::new().name("access-log".to_owned());
         match writer.spawn(move || queue.write_to(LogFile::new(file))) {
             Ok(_) => Some(log),
@@ -65,12 +65,12 @@ impl AccessLog {
         }
     }
 
-    pub(super) fn queue(lines: AccessLogMode) -> (Self, Queue) {
+    pub(super) fn queue(mode: AccessLogMode) -> (Self, Queue) {
         let (queue, messages) = sync_channel(QUEUE_LINES);
         let counts = Arc::<Counts>::default();
         let shared = Shared {
             queue,
-            lines,
+            mode,
             counts: Arc::clone(&counts),
         };
         (Self(Arc::new(shared)), Queue { messages, counts })
@@ -78,7 +78,7 @@ impl AccessLog {
 
     /// Decides whether a request is logged even if it succeeds.
     pub(super) fn sample(&self) -> bool {
-        match self.0.lines {
+        match self.0.mode {
             AccessLogMode::Off => false,
             AccessLogMode::All => true,
             AccessLogMode::OneIn(interval) => rand::random_range(0..interval.get()) == 0,

@@ -54,6 +54,7 @@ pub(super) struct ChosenUpstream {
 pub(super) struct FinishedRequest {
     pub(super) summary: RequestSummary,
     pub(super) duration: Duration,
+    /// "client" or "frontend", or `None` if the response was complete.
     pub(super) aborted_by: Option<&'static str>,
 }
 
@@ -165,9 +166,9 @@ impl LogEntry {
             aborted_by: finished.aborted_by,
         };
         // Serialising strings and numbers cannot fail.
-        let mut entry = serde_json::to_string(&json).unwrap_or_default();
-        entry.push('\n');
-        entry
+        let mut line = serde_json::to_string(&json).unwrap_or_default();
+        line.push('\n');
+        line
     }
 }
 

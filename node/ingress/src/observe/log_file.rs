@@ -15,10 +15,11 @@ const ROTATED_FILES: u32 = 4;
 #[derive(Debug)]
 pub(super) struct LogFile {
     path: PathBuf,
-    limit: u64,
+    max_bytes: u64,
     open: Option<OpenFile>,
     /// The last write stopped in the middle of a line.
     partial_line: bool,
+    /// The last write failed.
     failing: bool,
 }
 
@@ -33,7 +34,7 @@ impl LogFile {
     pub(super) fn new(path: PathBuf) -> Self {
         Self {
             path,
-            limit: MAX_FILE_BYTES,
+            max_bytes: MAX_FILE_BYTES,
             open: None,
             partial_line: false,
             failing: false,
@@ -69,9 +70,9 @@ impl LogFile {
         {
             let metadata = open.file.metadata()?;
             let is_current =
-                || fs::metadata(&self.path).is_ok_and(|named| named.ino() == metadata.ino());
+                || fs::metadata(&self.path).is_ok_and(|at_path| at_path.ino() == metadata.ino());
             let current = is_current();
-            if current && metadata.len() >= self.limit {
+            if current && metadata.len() >= self.max_bytes {
                 // The other ingress process may be rotating at the same time. Closing the file
                 // releases the lock.
                 open.file.lock()?;
@@ -79,7 +80,7 @@ impl LogFile {
                     rotate(&self.path)?;
                 }
             }
-            if !current || metadata.len() >= self.limit {
+            if !current || metadata.len() >= self.max_bytes {
                 self.open = None;
             }
         }
@@ -152,7 +153,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("logs/access.log");
         let small_log = || LogFile {
-            limit: 10,
+            max_bytes: 10,
             ..LogFile::new(path.clone())
         };
         let (mut log, mut other) = (small_log(), small_log());

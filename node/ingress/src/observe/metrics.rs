@@ -21,7 +21,7 @@ pub(crate) struct RouteMetrics {
     pub(crate) ejected: u64,
     pub(crate) in_flight: u64,
     /// Requests that have no available upstream, and wait for a new route table.
-    pub(crate) held: u64,
+    pub(crate) waiting_for_table: u64,
     /// The releases that have had requests, sorted by their labels.
     pub(crate) releases: Vec<ReleaseMetrics>,
     /// The totals of releases that are no longer in use.
@@ -44,10 +44,10 @@ struct View<'a> {
     connections: usize,
 }
 
-type Write = fn(&mut Samples<'_>, &View<'_>);
+type WriteSamples = fn(&mut Samples<'_>, &View<'_>);
 
-const NONE: &[&str] = &[];
-const RELEASE: &[&str] = &["app", "environment", "release"];
+const NO_LABELS: &[&str] = &[];
+const RELEASE_LABELS: &[&str] = &["app", "environment", "release"];
 
 pub(crate) fn render(
     observer: &Observer,
@@ -68,7 +68,7 @@ pub(crate) fn render(
         connections,
     };
     let mut page = Page::new();
-    for (family, write) in INGRESS.iter().chain(&RELEASES) {
+    for (family, write) in INGRESS_FAMILIES.iter().chain(&RELEASE_FAMILIES) {
         write(&mut page.family(family), &view);
     }
     port_stats::write(&mut page, ports);
@@ -76,7 +76,7 @@ pub(crate) fn render(
     page.into_text()
 }
 
-const INGRESS: [(Family, Write); 22] = [
+const INGRESS_FAMILIES: [(Family, WriteSamples); 22] = [
     (
         Family::new(
             Kind::Counter,
@@ -90,7 +90,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Gauge,
             "fleet_ingress_requests_in_flight",
-            NONE,
+            NO_LABELS,
             "requests and upgraded connections in progress at frontends",
         ),
         |samples, view| scalar(samples, view.routes.in_flight),
@@ -99,16 +99,16 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Gauge,
             "fleet_ingress_requests_held",
-            NONE,
+            NO_LABELS,
             "requests waiting for a route table with an available frontend",
         ),
-        |samples, view| scalar(samples, view.routes.held),
+        |samples, view| scalar(samples, view.routes.waiting_for_table),
     ),
     (
         Family::new(
             Kind::Histogram,
             "fleet_ingress_request_duration_seconds",
-            NONE,
+            NO_LABELS,
             "time from the start of a request to its response headers",
         ),
         |samples, view| latency(samples, &[], &view.total),
@@ -117,7 +117,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Counter,
             "fleet_ingress_received_bytes_total",
-            NONE,
+            NO_LABELS,
             "bytes received in request bodies and upgraded connections",
         ),
         |samples, view| scalar(samples, view.total.received()),
@@ -126,7 +126,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Counter,
             "fleet_ingress_sent_bytes_total",
-            NONE,
+            NO_LABELS,
             "bytes sent in response bodies and upgraded connections",
         ),
         |samples, view| scalar(samples, view.total.sent()),
@@ -135,7 +135,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Counter,
             "fleet_ingress_retries_total",
-            NONE,
+            NO_LABELS,
             "retries after a failed attempt",
         ),
         |samples, view| scalar(samples, view.total.retries()),
@@ -144,7 +144,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Counter,
             "fleet_ingress_resends_total",
-            NONE,
+            NO_LABELS,
             "retries of requests that a frontend may already have received",
         ),
         |samples, view| scalar(samples, view.total.resends()),
@@ -153,7 +153,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Counter,
             "fleet_ingress_ejections_total",
-            NONE,
+            NO_LABELS,
             "ejections of frontends after repeated failures",
         ),
         |samples, view| scalar(samples, view.total.ejections()),
@@ -171,7 +171,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Counter,
             "fleet_ingress_connections_total",
-            NONE,
+            NO_LABELS,
             "client connections accepted",
         ),
         |samples, view| scalar(samples, view.observer.counters.accepted.get()),
@@ -180,7 +180,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Gauge,
             "fleet_ingress_connections_open",
-            NONE,
+            NO_LABELS,
             "client connections open",
         ),
         |samples, view| scalar(samples, view.connections as u64),
@@ -189,7 +189,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Counter,
             "fleet_ingress_connections_refused_total",
-            NONE,
+            NO_LABELS,
             "connections closed because of a missing PROXY header or a per-address limit",
         ),
         |samples, view| scalar(samples, view.observer.counters.refused.get()),
@@ -198,7 +198,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Counter,
             "fleet_ingress_connections_malformed_total",
-            NONE,
+            NO_LABELS,
             "connections closed because of invalid or ambiguous HTTP",
         ),
         |samples, view| scalar(samples, view.observer.counters.malformed.get()),
@@ -207,7 +207,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Counter,
             "fleet_ingress_accept_errors_total",
-            NONE,
+            NO_LABELS,
             "failures to accept a connection because descriptors or memory ran out",
         ),
         |samples, view| scalar(samples, view.observer.counters.accept_errors.get()),
@@ -216,7 +216,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Counter,
             "fleet_ingress_buffer_overflows_total",
-            NONE,
+            NO_LABELS,
             "request bodies that were streamed because there was no space to buffer them",
         ),
         |samples, view| scalar(samples, view.observer.counters.unbuffered.get()),
@@ -234,7 +234,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Gauge,
             "fleet_ingress_table_generation",
-            NONE,
+            NO_LABELS,
             "version of the current route table; 0 before the first one",
         ),
         |samples, view| scalar(samples, view.routes.route_version),
@@ -243,7 +243,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Gauge,
             "fleet_ingress_table_age_seconds",
-            NONE,
+            NO_LABELS,
             "time since the current route table was applied",
         ),
         |samples, view| {
@@ -256,7 +256,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Gauge,
             "fleet_ingress_frontends",
-            NONE,
+            NO_LABELS,
             "frontends in the route table",
         ),
         |samples, view| scalar(samples, view.routes.upstreams),
@@ -265,7 +265,7 @@ const INGRESS: [(Family, Write); 22] = [
         Family::new(
             Kind::Gauge,
             "fleet_ingress_frontends_ejected",
-            NONE,
+            NO_LABELS,
             "frontends that are currently ejected after repeated failures",
         ),
         |samples, view| scalar(samples, view.routes.ejected),
@@ -287,7 +287,7 @@ const INGRESS: [(Family, Write); 22] = [
     ),
 ];
 
-const RELEASES: [(Family, Write); 9] = [
+const RELEASE_FAMILIES: [(Family, WriteSamples); 9] = [
     (
         Family::new(
             Kind::Counter,
@@ -305,7 +305,7 @@ const RELEASES: [(Family, Write); 9] = [
         Family::new(
             Kind::Gauge,
             "fleet_release_requests_in_flight",
-            RELEASE,
+            RELEASE_LABELS,
             "requests in progress at frontends of the release",
         ),
         |samples, view| per_release(samples, view, |release| release.in_flight),
@@ -314,7 +314,7 @@ const RELEASES: [(Family, Write); 9] = [
         Family::new(
             Kind::Histogram,
             "fleet_release_request_duration_seconds",
-            RELEASE,
+            RELEASE_LABELS,
             "time from the start of a request to its response headers",
         ),
         |samples, view| {
@@ -327,7 +327,7 @@ const RELEASES: [(Family, Write); 9] = [
         Family::new(
             Kind::Counter,
             "fleet_release_received_bytes_total",
-            RELEASE,
+            RELEASE_LABELS,
             "bytes received in request bodies and upgraded connections",
         ),
         |samples, view| per_release(samples, view, |release| release.totals.received()),
@@ -336,7 +336,7 @@ const RELEASES: [(Family, Write); 9] = [
         Family::new(
             Kind::Counter,
             "fleet_release_sent_bytes_total",
-            RELEASE,
+            RELEASE_LABELS,
             "bytes sent in response bodies and upgraded connections",
         ),
         |samples, view| per_release(samples, view, |release| release.totals.sent()),
@@ -345,7 +345,7 @@ const RELEASES: [(Family, Write); 9] = [
         Family::new(
             Kind::Counter,
             "fleet_release_retries_total",
-            RELEASE,
+            RELEASE_LABELS,
             "retries after a failed attempt",
         ),
         |samples, view| per_release(samples, view, |release| release.totals.retries()),
@@ -354,7 +354,7 @@ const RELEASES: [(Family, Write); 9] = [
         Family::new(
             Kind::Counter,
             "fleet_release_resends_total",
-            RELEASE,
+            RELEASE_LABELS,
             "retries of requests that a frontend may already have received",
         ),
         |samples, view| per_release(samples, view, |release| release.totals.resends()),
@@ -363,7 +363,7 @@ const RELEASES: [(Family, Write); 9] = [
         Family::new(
             Kind::Counter,
             "fleet_release_ejections_total",
-            RELEASE,
+            RELEASE_LABELS,
             "ejections of frontends after repeated failures",
         ),
         |samples, view| per_release(samples, view, |release| release.totals.ejections()),

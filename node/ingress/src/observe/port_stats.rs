@@ -1,4 +1,5 @@
-//! The counters and metrics of the ports of balancers. A UDP flow counts as a connection.
+//! The counters and metrics of balancers: the public TCP and UDP ports that the ingress forwards to
+//! services. A UDP flow (the traffic of one client address and port) counts as a connection.
 
 use std::sync::Arc;
 
@@ -69,13 +70,13 @@ impl Drop for OpenConnection<'_> {
 
 #[derive(Debug)]
 pub(crate) struct PortMetrics {
-    /// The values of [`PORT`].
+    /// The values of [`PORT_LABELS`].
     pub(crate) labels: [String; 4],
     pub(crate) listening: bool,
     pub(crate) stats: Arc<PortStats>,
 }
 
-const PORT: &[&str] = &["app", "environment", "balancer", "port"];
+const PORT_LABELS: &[&str] = &["app", "environment", "balancer", "port"];
 
 pub(super) fn write(page: &mut Page, ports: &[PortMetrics]) {
     let mut samples = page.family(&CONNECTIONS);
@@ -108,7 +109,7 @@ const SCALARS: [(Family, Value); 6] = [
         Family::new(
             Kind::Gauge,
             "fleet_balancer_connections_open",
-            PORT,
+            PORT_LABELS,
             "TCP connections and UDP flows that are being forwarded",
         ),
         |port| port.stats.open(),
@@ -117,7 +118,7 @@ const SCALARS: [(Family, Value); 6] = [
         Family::new(
             Kind::Counter,
             "fleet_balancer_received_bytes_total",
-            PORT,
+            PORT_LABELS,
             "bytes forwarded from clients",
         ),
         |port| port.stats.received.get(),
@@ -126,7 +127,7 @@ const SCALARS: [(Family, Value); 6] = [
         Family::new(
             Kind::Counter,
             "fleet_balancer_sent_bytes_total",
-            PORT,
+            PORT_LABELS,
             "bytes forwarded to clients",
         ),
         |port| port.stats.sent.get(),
@@ -135,7 +136,7 @@ const SCALARS: [(Family, Value); 6] = [
         Family::new(
             Kind::Counter,
             "fleet_balancer_connect_errors_total",
-            PORT,
+            PORT_LABELS,
             "connections and flows that a frontend did not accept",
         ),
         |port| port.stats.connect_errors.get(),
@@ -144,7 +145,7 @@ const SCALARS: [(Family, Value); 6] = [
         Family::new(
             Kind::Counter,
             "fleet_balancer_dropped_datagrams_total",
-            PORT,
+            PORT_LABELS,
             "datagrams of open flows that could not be queued or sent",
         ),
         |port| port.stats.dropped_datagrams.get(),
@@ -153,7 +154,7 @@ const SCALARS: [(Family, Value); 6] = [
         Family::new(
             Kind::Gauge,
             "fleet_balancer_listening",
-            PORT,
+            PORT_LABELS,
             "1 if the port is open, 0 if it could not be opened",
         ),
         |port| port.listening.into(),

@@ -24,6 +24,7 @@ struct Inner {
     /// The counters of the request's release.
     shard: ShardRef,
     started_at: Instant,
+    /// The status of the response, and the time until its head.
     head: Option<(u16, Duration)>,
     /// For an error page, the index of its reason in `error_page::REASON_LABELS`.
     reason: Option<usize>,
@@ -31,6 +32,7 @@ struct Inner {
     received: u64,
     sent: u64,
     retries: u32,
+    /// The retries of a request that an upstream may already have received.
     resends: u32,
     /// Set after a failed attempt: whether the upstream may have received the request.
     previous_attempt_sent: Option<bool>,

@@ -54,6 +54,7 @@ pub(super) struct RequestSummary {
     pub(super) received: u64,
     pub(super) sent: u64,
     pub(super) retries: u32,
+    /// The retries of a request that an upstream may already have received.
     pub(super) resends: u32,
     /// For an error page, the index of its reason in `error_page::REASON_LABELS`.
     pub(super) reason: Option<usize>,
@@ -185,8 +186,8 @@ impl Default for Totals {
 
 impl Totals {
     pub(super) fn add(&mut self, other: &Self) {
-        for (totals, value) in self.0.iter_mut().zip(&other.0) {
-            *totals += value;
+        for (total, value) in self.0.iter_mut().zip(&other.0) {
+            *total += value;
         }
     }
 

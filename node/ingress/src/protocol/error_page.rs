@@ -27,7 +27,7 @@ pub(crate) enum Reason<'a> {
     /// The request body exceeds the environment's limit.
     TooLarge(&'a str),
     Maintenance(&'a str),
-    /// No upstream became available within the hold timeout.
+    /// No upstream became available while the request waited for one.
     NoHealthyUpstream(&'a str),
     /// The upstream was reached but sent no valid response.
     BadGateway(&'a str),
@@ -183,7 +183,7 @@ fn render(reason: Reason<'_>, request_headers: &HeaderMap) -> Response<String> {
     {
         return grpc(reason, status);
     }
-    let html = request_headers.get_all(ACCEPT).iter().any(|accept| {
+    let accepts_html = request_headers.get_all(ACCEPT).iter().any(|accept| {
         accept
             .to_str()
             .is_ok_and(|accept| accept.contains("text/html"))
@@ -195,7 +195,7 @@ fn render(reason: Reason<'_>, request_headers: &HeaderMap) -> Response<String> {
         status.canonical_reason().unwrap_or_default()
     );
     let message = reason.message();
-    let (kind, body) = if html {
+    let (content_type, body) = if accepts_html {
         let (title, message) = (escape(&title), escape(&message));
         let body = format!(
             "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
@@ -208,7 +208,7 @@ fn render(reason: Reason<'_>, request_headers: &HeaderMap) -> Response<String> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if reason == Reason::Method {
         // Required by RFC 9110, 15.5.6. The upstream may allow fewer methods.

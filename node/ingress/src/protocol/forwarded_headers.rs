@@ -31,8 +31,9 @@ pub(crate) struct Client {
 
 /// The headers that the ingress adds to a request.
 #[derive(Clone, Debug)]
-pub(crate) struct Forwarded<'a> {
-    client: &'a str,
+pub(crate) struct ForwardedHeaders<'a> {
+    /// The client's `X-Forwarded-*` header lines.
+    client_lines: &'a str,
     /// As the client sent it, including the port.
     pub(crate) host: &'a HeaderValue,
     /// `None` if the client's own id is passed on.
@@ -99,11 +100,11 @@ fn push_number(into: &mut String, number: u16) {
     into.push(char::from(b'0' + (number % 10) as u8));
 }
 
-impl<'a> Forwarded<'a> {
+impl<'a> ForwardedHeaders<'a> {
     /// `request_id` is `None` if the client has sent a valid id.
     pub(crate) fn new(client: &'a Client, host: &'a HeaderValue, request_id: Option<u128>) -> Self {
         Self {
-            client: &client.lines,
+            client_lines: &client.lines,
             host,
             request_id: request_id.map(hexadecimal),
         }
@@ -122,7 +123,7 @@ impl<'a> Forwarded<'a> {
         into.extend_from_slice(b"\r\nx-forwarded-host: ");
         into.extend_from_slice(host);
         into.extend_from_slice(b"\r\n");
-        into.extend_from_slice(self.client.as_bytes());
+        into.extend_from_slice(self.client_lines.as_bytes());
         if let Some(id) = &self.request_id {
             into.extend_from_slice(b"x-request-id: ");
             into.extend_from_slice(id);
@@ -130,16 +131,20 @@ impl<'a> Forwarded<'a> {
         }
     }
 
-    /// Returns an upper bound for the bytes that [`Forwarded::write`] writes.
+    /// Returns an upper bound for the bytes that [`ForwardedHeaders::write`] writes.
     pub(crate) fn max_len(&self) -> usize {
-        2 * self.host.len() + self.client.len() + 96
+        2 * self.host.len() + self.client_lines.len() + 96
     }
 
     /// Inserts the same headers into a map, replacing existing values.
     pub(crate) fn add_to(&self, headers: &mut HeaderMap) {
         headers.insert(HOST, self.host.clone());
         headers.insert(X_FORWARDED_HOST, self.host.clone());
-        for (name, value) in self.client.lines().filter_map(|line| line.split_once(": ")) {
+        for (name, value) in self
+            .client_lines
+            .lines()
+            .filter_map(|line| line.split_once(": "))
+        {
             if let (Ok(name), Ok(value)) =
                 (HeaderName::try_from(name), HeaderValue::try_from(value))
             {
@@ -187,7 +192,7 @@ mod tests {
         let client = Client::new("[::ffff:192.0.2.7]:999".parse().unwrap(), 8443, "https");
         let host = HeaderValue::from_static("a.test:8443");
         for id in [None, Some(0xabc)] {
-            let forwarded = Forwarded::new(&client, &host, id);
+            let forwarded = ForwardedHeaders::new(&client, &host, id);
             let mut headers = HeaderMap::new();
             forwarded.add_to(&mut headers);
             let mut as_headers: Vec<String> = headers

@@ -26,12 +26,12 @@ pub(crate) struct FrameBudget {
     /// RST_STREAM frames that are free.
     free_resets: u64,
     /// How many more streams the client may reset before their response.
-    early_resets: i64,
+    early_resets_allowed: i64,
     /// Body bytes that do not add up to a KiB yet.
     uncredited_bytes: u64,
     credited_until_ms: u64,
-    /// Frames that have started since the last `take_started`.
-    started: u32,
+    /// Frames whose header has been read since the last `take_frame_count`.
+    frame_count: u32,
 }
 
 /// The client has exceeded its budget. The bytes from index `at` on must not reach h2.
@@ -72,33 +72,33 @@ const MAX_FREE_REPLIES: u64 = 10_000 * REPLIES_PER_FRAME;
 const MAX_FREE_RESETS: u64 = 2 * crate::limit::MAX_STREAMS as u64;
 /// The rate per second and the burst size for streams that are reset before their response, such as
 /// gRPC calls whose deadline expires.
-const EARLY_RESETS: i64 = 500;
+const MAX_EARLY_RESETS: i64 = 500;
 
 impl FrameBudget {
-    pub(crate) fn new(preface: usize, now_ms: u64) -> Self {
+    pub(crate) fn new(preface_len: usize, now_ms: u64) -> Self {
         Self {
             header: [0; HEADER_LEN],
             header_len: 0,
-            remaining: preface,
+            remaining: preface_len,
             balance: MAX_BALANCE,
             free_replies: 0,
             free_resets: 0,
-            early_resets: EARLY_RESETS,
+            early_resets_allowed: MAX_EARLY_RESETS,
             uncredited_bytes: 0,
             credited_until_ms: now_ms,
-            started: 0,
+            frame_count: 0,
         }
     }
 
-    /// Returns the number of frames that have started since the last call.
-    pub(crate) fn take_started(&mut self) -> u32 {
-        std::mem::take(&mut self.started)
+    /// Returns the number of frames whose header has been read since the last call.
+    pub(crate) fn take_frame_count(&mut self) -> u32 {
+        std::mem::take(&mut self.frame_count)
     }
 
-    /// Records how many response heads (`responses`) and body chunks (`pieces`) were sent since the
+    /// Records how many response heads (`responses`) and body chunks (`chunks`) were sent since the
     /// last call.
-    pub(crate) fn sent(&mut self, responses: u64, pieces: u64) {
-        let replies = (responses + pieces) * REPLIES_PER_FRAME;
+    pub(crate) fn record_sent(&mut self, responses: u64, chunks: u64) {
+        let replies = (responses + chunks) * REPLIES_PER_FRAME;
         self.free_replies = (self.free_replies + replies).min(MAX_FREE_REPLIES);
         self.free_resets = (self.free_resets + responses).min(MAX_FREE_RESETS);
     }
@@ -122,7 +122,7 @@ impl FrameBudget {
             at += step;
             if self.remaining == 0
                 && self.header_len == 0
-                && self.balance.min(self.early_resets) < 0
+                && self.balance.min(self.early_resets_allowed) < 0
             {
                 return Err(BudgetExceeded { at });
             }
@@ -136,14 +136,14 @@ impl FrameBudget {
             at += step;
             if self.header_len == HEADER_LEN {
                 self.header_len = 0;
-                self.frame();
+                self.charge_frame();
             }
         }
     }
 
     /// Charges for the frame whose header has just been read.
-    fn frame(&mut self) {
-        self.started += 1;
+    fn charge_frame(&mut self) {
+        self.frame_count += 1;
         let [high, middle, low, kind, flags, ..] = self.header;
         self.remaining = usize::from(high) << 16 | usize::from(middle) << 8 | usize::from(low);
         let empty = self.remaining == 0;
@@ -158,7 +158,7 @@ impl FrameBudget {
             RST_STREAM => {
                 match self.free_resets.checked_sub(1) {
                     Some(remaining) => self.free_resets = remaining,
-                    None => self.early_resets -= 1,
+                    None => self.early_resets_allowed -= 1,
                 }
                 0
             }
@@ -180,8 +180,8 @@ impl FrameBudget {
             self.credited_until_ms = now_ms;
             let earned = earned.min(MAX_BALANCE as u64) as i64;
             self.credit(earned);
-            let resets = earned * EARLY_RESETS / CREDIT_PER_SECOND;
-            self.early_resets = (self.early_resets + resets).min(EARLY_RESETS);
+            let resets = earned * MAX_EARLY_RESETS / CREDIT_PER_SECOND;
+            self.early_resets_allowed = (self.early_resets_allowed + resets).min(MAX_EARLY_RESETS);
         }
     }
 
@@ -273,10 +273,10 @@ mod tests {
         let update = frame(WINDOW_UPDATE, 0, 4);
         let replies = [update.clone(), update, frame(PING, 0, 8)].concat();
         let cancelled = [frame(HEADERS, 5, 20), frame(RST_STREAM, 0, 4)].concat();
-        for (round, (responses, pieces)) in [(replies, (0, 1)), (cancelled, (1, 0))] {
+        for (round, (responses, chunks)) in [(replies, (0, 1)), (cancelled, (1, 0))] {
             let mut budget = FrameBudget::new(0, 0);
             let mut is_accepted = |bytes: &[u8]| {
-                budget.sent(responses, pieces);
+                budget.record_sent(responses, chunks);
                 budget.scan(bytes, 0, 0).is_ok()
             };
             assert!((0..50_000).all(|_| is_accepted(&round)));
@@ -344,21 +344,21 @@ mod tests {
             // A low initial balance makes the budget run out within the sample.
             let low_balance = || FrameBudget { balance: 50, ..FrameBudget::new(24, 0) };
             let bytes = frames.concat();
-            let whole = low_balance().scan(&bytes, 0, 0).err().map(|exceeded| exceeded.at);
+            let whole_result = low_balance().scan(&bytes, 0, 0).err().map(|exceeded| exceeded.at);
             let (mut budget, mut started, mut cuts) = (low_balance(), 0, cuts.iter().cycle());
-            let mut pieces = None;
-            while started < bytes.len() && pieces.is_none() {
+            let mut split_result = None;
+            while started < bytes.len() && split_result.is_none() {
                 let end = bytes.len().min(started + cuts.next().expect("endless"));
                 let result = budget.scan(&bytes[started..end], 0, 0);
-                pieces = result.err().map(|exceeded| started + exceeded.at);
+                split_result = result.err().map(|exceeded| started + exceeded.at);
                 started = end;
             }
-            prop_assert_eq!(whole, pieces);
+            prop_assert_eq!(whole_result, split_result);
             let starts: Vec<usize> = frames
                 .iter()
                 .scan(0, |at, frame| { *at += frame.len(); Some(*at) })
                 .collect();
-            prop_assert!(whole.is_none_or(|at| starts.contains(&at)));
+            prop_assert!(whole_result.is_none_or(|at| starts.contains(&at)));
         }
     }
 }

@@ -54,18 +54,18 @@ const PROTECTED: [HeaderName; 6] = [
 const MAX_REQUEST_ID_BYTES: usize = 128;
 
 /// Removes the request headers that an upstream must not get. Returns whether a valid request id
-/// remains. `Host` stays in the map, but [`Forwarded`] sends it.
+/// remains. `Host` stays in the map, but [`ForwardedHeaders`] sends it.
 ///
-/// [`Forwarded`]: super::forwarded_headers::Forwarded
-pub(crate) fn to_upstream(headers: &mut HeaderMap) -> bool {
+/// [`ForwardedHeaders`]: super::forwarded_headers::ForwardedHeaders
+pub(crate) fn filter_for_upstream(headers: &mut HeaderMap) -> bool {
     // `TE` is dropped too, but `TE: trailers` is restored below.
     let is_dropped = |name: &str| is_hop_by_hop(name) || is_forgeable(name) || name == "te";
-    let [mut any_dropped, mut cookies, mut length, mut id] = [false; 4];
+    let [mut any_dropped, mut has_cookies, mut has_length, mut has_id] = [false; 4];
     for name in headers.keys() {
         match name.as_str() {
-            "cookie" => cookies = true,
-            "content-length" => length = true,
-            "x-request-id" => id = true,
+            "cookie" => has_cookies = true,
+            "content-length" => has_length = true,
+            "x-request-id" => has_id = true,
             name => any_dropped |= is_dropped(name),
         }
     }
@@ -76,13 +76,13 @@ pub(crate) fn to_upstream(headers: &mut HeaderMap) -> bool {
             headers.insert(TE, HeaderValue::from_static("trailers"));
         }
     }
-    if cookies {
+    if has_cookies {
         join_cookies(headers);
     }
-    if length {
+    if has_length {
         normalise_length(headers);
     }
-    id && has_valid_request_id(headers)
+    has_id && has_valid_request_id(headers)
 }
 
 /// Returns whether the client sent exactly one valid request id. Removes any other.
@@ -100,7 +100,7 @@ fn has_valid_request_id(headers: &mut HeaderMap) -> bool {
 }
 
 /// Removes the response headers that the client must not get.
-pub(crate) fn to_client(headers: &mut HeaderMap) {
+pub(crate) fn filter_for_client(headers: &mut HeaderMap) {
     let any_dropped = headers.keys().any(|name| is_hop_by_hop(name.as_str()));
     // If both are present, the length was ignored for framing and must not be passed on.
     if any_dropped && headers.contains_key(TRANSFER_ENCODING) {
@@ -214,7 +214,7 @@ pub(crate) fn is_allowed_trailer(name: &str) -> bool {
 }
 
 /// Removes the trailers that are not allowed in a request.
-pub(crate) fn trailers_to_upstream(trailers: &mut HeaderMap) {
+pub(crate) fn filter_request_trailers(trailers: &mut HeaderMap) {
     let dropped = trailers
         .keys()
         .filter(|name| !is_allowed_trailer(name.as_str()));

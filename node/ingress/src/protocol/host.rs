@@ -54,8 +54,8 @@ pub(crate) fn normalise(authority: &str) -> Result<Cow<'_, str>, InvalidHost> {
 fn is_normal(text: &str) -> bool {
     let mut previous = DOT;
     let valid = |byte: u8| {
-        let valid = KINDS[usize::from(byte)] + previous < OTHER;
-        previous = KINDS[usize::from(byte)];
+        let valid = BYTE_CLASSES[usize::from(byte)] + previous < OTHER;
+        previous = BYTE_CLASSES[usize::from(byte)];
         valid
     };
     text.len() <= MAX_HOST_BYTES && text.bytes().all(valid) && previous != DOT
@@ -66,21 +66,21 @@ fn is_normal(text: &str) -> bool {
 const LETTER: u8 = 1;
 const DOT: u8 = 2;
 const OTHER: u8 = 4;
-const KINDS: [u8; 256] = {
-    let (mut kinds, mut byte) = ([OTHER; 256], 0);
+const BYTE_CLASSES: [u8; 256] = {
+    let (mut classes, mut byte) = ([OTHER; 256], 0);
     while byte < 256 {
-        kinds[byte] = match byte as u8 {
+        classes[byte] = match byte as u8 {
             b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' => LETTER,
             b'.' => DOT,
             _ => OTHER,
         };
         byte += 1;
     }
-    kinds
+    classes
 };
 
 /// Normalises a host of the route table: a name, optionally with `*` as its first label.
-pub(crate) fn pattern(input: &str) -> Option<String> {
+pub(crate) fn normalise_pattern(input: &str) -> Option<String> {
     let (wildcard, name) = match input.strip_prefix("*.") {
         Some(name) => ("*.", name),
         None => ("", input),
@@ -151,9 +151,12 @@ mod tests {
     #[test]
     fn host_patterns_are_normalised_or_rejected() {
         for good in ["www.test", "*.www.test", "127.0.0.1"] {
-            assert_eq!(pattern(good).as_deref(), Some(good));
+            assert_eq!(normalise_pattern(good).as_deref(), Some(good));
         }
-        assert_eq!(pattern("*.WWW.test.").as_deref(), Some("*.www.test"));
+        assert_eq!(
+            normalise_pattern("*.WWW.test.").as_deref(),
+            Some("*.www.test")
+        );
         for bad in [
             "",
             "*",
@@ -163,7 +166,7 @@ mod tests {
             "*.10.0.0.1",
             "*.*.test",
         ] {
-            assert_eq!(pattern(bad), None, "{bad}");
+            assert_eq!(normalise_pattern(bad), None, "{bad}");
         }
     }
 }

@@ -20,7 +20,7 @@ use super::http1::head::write_interim;
 #[derive(Debug, Default)]
 pub(crate) struct InterimQueue {
     heads: Mutex<Vec<Parts>>,
-    /// Avoids taking the lock for nearly all requests.
+    /// Whether `heads` is not empty. Nearly all requests read only this flag, and take no lock.
     filled: AtomicBool,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct InterimWriter {
 
 impl InterimQueue {
     pub(crate) fn push(&self, mut head: Parts) {
-        headers::to_client(&mut head.headers);
+        headers::filter_for_client(&mut head.headers);
         head.headers.remove(CONTENT_LENGTH);
         let mut heads = self.heads.lock().unwrap_or_else(PoisonError::into_inner);
         heads.push(head);

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 pub(crate) struct ProxyHeader {
     pub(crate) client: SocketAddr,
     pub(crate) local: SocketAddr,
-    /// The client connected to the balancer with TLS.
+    /// The client connected to the load balancer with TLS.
     pub(crate) tls: bool,
 }
 
@@ -36,7 +36,7 @@ const MAX_LINE_BYTES: usize = 107;
 /// The limit for the addresses and TLV fields after the first 16 bytes of a version 2 header.
 const MAX_PAYLOAD_BYTES: usize = 4 << 10;
 
-/// Reads the header. Returns `None` for the balancer's own connections, such as health checks.
+/// Reads the header. Returns `None` for the load balancer's own connections, such as health checks.
 pub(crate) async fn read(stream: &mut TcpStream) -> Result<Option<ProxyHeader>, ProxyHeaderError> {
     // Every header has at least 12 bytes.
     let mut first = [0; 12];
@@ -79,7 +79,8 @@ pub(crate) async fn read(stream: &mut TcpStream) -> Result<Option<ProxyHeader>, 
     parse_v1(&line).ok_or(ProxyHeaderError::Invalid)
 }
 
-/// Parses a version 1 header, including the CRLF.
+/// Parses a version 1 header, including the CRLF. Returns `None` if it is invalid, and `Some(None)`
+/// if it is valid but has no client address.
 fn parse_v1(line: &[u8]) -> Option<Option<ProxyHeader>> {
     let line = std::str::from_utf8(line).ok()?.strip_suffix("\r\n")?;
     let words: Vec<&str> = line.split(' ').collect();
@@ -109,7 +110,8 @@ fn parse_v1(line: &[u8]) -> Option<Option<ProxyHeader>> {
     }))
 }
 
-/// Parses the part of a version 2 header that follows the signature.
+/// Parses the part of a version 2 header that follows the signature. The result is as for
+/// `parse_v1`.
 fn parse_v2(version_command: u8, family: u8, rest: &[u8]) -> Option<Option<ProxyHeader>> {
     const LOCAL: u8 = 0x20;
     const PROXY: u8 = 0x21;

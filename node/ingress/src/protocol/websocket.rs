@@ -62,7 +62,7 @@ impl FrameTracker {
         }
         self.head[self.head_len] = bytes[0];
         self.head_len += 1;
-        if let Some(length) = self.payload() {
+        if let Some(length) = self.payload_length() {
             self.closed |= self.head[0] & OPCODE == CLOSE & OPCODE;
             self.head_len = 0;
             self.payload_remaining = length;
@@ -71,7 +71,7 @@ impl FrameTracker {
     }
 
     /// Returns the payload length once the header is complete (5.2).
-    fn payload(&self) -> Option<u64> {
+    fn payload_length(&self) -> Option<u64> {
         let (_, rest) = self.head[..self.head_len].split_first()?;
         let (second, rest) = rest.split_first()?;
         let mask = if second & MASKED == 0 { 0 } else { 4 };

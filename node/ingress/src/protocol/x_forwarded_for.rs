@@ -105,7 +105,7 @@ fn single_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::forwarded_headers::Forwarded;
+    use crate::protocol::forwarded_headers::ForwardedHeaders;
 
     fn trusted() -> TrustedProxies {
         let networks = ["10.0.0.0/8", "2001:db8:1::/48"];
@@ -116,7 +116,7 @@ mod tests {
     fn chain_of(client: &Client) -> String {
         let mut headers = HeaderMap::new();
         let host = HeaderValue::from_static("a.test");
-        Forwarded::new(client, &host, None).add_to(&mut headers);
+        ForwardedHeaders::new(client, &host, None).add_to(&mut headers);
         headers[X_FORWARDED_FOR].to_str().unwrap().to_owned()
     }
 

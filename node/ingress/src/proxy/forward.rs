@@ -1,4 +1,7 @@
 //! Handles one request: applies limits, forwards it to an upstream, and builds the response.
+//!
+//! An `Exchange` is one request and its response on an upstream connection. Its guard counts the
+//! request as in flight at that upstream. A tunnel relays bytes after a protocol upgrade.
 
 use std::sync::Arc;
 
@@ -25,7 +28,7 @@ use crate::limit::env_limits::Permit;
 use crate::limit::rate_limit::RetryAfter;
 use crate::observe::{ByteCounter, RequestRecord};
 use crate::protocol::error_page::{self, Reason};
-use crate::protocol::forwarded_headers::{Client, Forwarded};
+use crate::protocol::forwarded_headers::{Client, ForwardedHeaders};
 use crate::protocol::headers;
 use crate::protocol::interim::InterimQueue;
 use crate::protocol::target::{InvalidTarget, RequestTarget};
@@ -72,14 +75,14 @@ impl Proxy {
         let version = request.version();
         let mut body = std::mem::take(request.body_mut());
         let progress = body.progress();
-        let upgrade = upgrade(request, progress.is_none());
+        let upgrade = take_upgrade(request, progress.is_none());
         let protocol = upgrade.as_ref().map(|(protocol, _)| protocol.clone());
-        let mut outgoing = outgoing(client, request, target, protocol, progress.clone());
+        let mut outgoing = upstream_request(client, request, target, protocol, progress.clone());
         record.set_request_id(|| outgoing.request_id());
         let failure_page = |failure, headers: &HeaderMap| {
             error_page_for(failure, &target.host, progress.as_deref(), headers, version)
         };
-        if progress.is_some() && self.is_buffered(client, target, &outgoing.headers, &body) {
+        if progress.is_some() && self.should_buffer(client, target, &outgoing.headers, &body) {
             outgoing.headers.remove(EXPECT);
             let buffered = Box::pin(self.buffer(body)).await;
             body = buffered.map_err(|failure| failure_page(failure, &outgoing.headers))?;
@@ -108,7 +111,7 @@ impl Proxy {
         if headers::is_event_stream(&head.headers) {
             exchange.mark_long_lived();
         }
-        headers::to_client(&mut head.headers);
+        headers::filter_for_client(&mut head.headers);
         if head.status == StatusCode::NO_CONTENT {
             // A 204 must not have a length (RFC 9110, 8.6), and some clients would wait for the
             // body.
@@ -119,9 +122,9 @@ impl Proxy {
         Ok(Response::from_parts(head, ResponseBody::streamed(exchange)))
     }
 
-    /// Returns whether the body is buffered before an upstream is selected. It is not if the
-    /// request will be rejected anyway.
-    fn is_buffered(
+    /// Returns whether the body must be buffered before an upstream is selected. The body of a
+    /// request that will be rejected anyway is not buffered.
+    fn should_buffer(
         &self,
         client: &Client,
         target: &RequestTarget,
@@ -172,20 +175,20 @@ impl Proxy {
     /// upgrade.
     fn start_tunnel(
         &self,
-        client_info: &Client,
+        client: &Client,
         target: &RequestTarget,
         response: UpstreamResponse,
         upgrade: Option<(HeaderValue, OnUpgrade)>,
         record: &mut RequestRecord,
     ) -> Option<Response<ResponseBody>> {
-        let (_, client) = upgrade?;
+        let (_, client_upgrade) = upgrade?;
         let UpstreamResponse {
             mut head,
             mut exchange,
         } = response;
         exchange.mark_long_lived();
         let protocol = head.headers.get(UPGRADE).cloned();
-        set_cookie(&mut head.headers, client_info, &exchange);
+        set_cookie(&mut head.headers, client, &exchange);
         record.responded(head.status.as_u16());
         let tunnel_protocol = match protocol.as_ref().map(HeaderValue::as_bytes) {
             Some(name) if name.eq_ignore_ascii_case(b"websocket") => Protocol::WebSocket,
@@ -194,20 +197,20 @@ impl Proxy {
         let lifetime = TunnelLifetime {
             router: Arc::clone(&self.router),
             phase: self.lifecycle.watch(),
-            last_phase: Phase::ClosingTunnels,
+            closing_phase: Phase::ClosingTunnels,
             destination: Destination::Host(target.host.to_string()),
             upstream: exchange.guard().upstream.id,
             drain_timeout: exchange.guard().drain_timeout(),
         };
         let (expired, record) = (lifetime.expired(), record.take());
-        self.tasks.spawn(tunnel::run(
-            client,
+        self.tunnels.spawn(tunnel::run(
+            client_upgrade,
             tunnel_protocol,
             *exchange,
             record,
             expired,
         ));
-        headers::to_client(&mut head.headers);
+        headers::filter_for_client(&mut head.headers);
         head.headers
             .insert(CONNECTION, HeaderValue::from_static("upgrade"));
         if let Some(protocol) = protocol {
@@ -223,7 +226,7 @@ impl Proxy {
 }
 
 /// Builds the request head for the upstream.
-fn outgoing<'a>(
+fn upstream_request<'a>(
     client: &'a Client,
     request: &mut Request<RequestBody>,
     target: &'a RequestTarget,
@@ -231,7 +234,7 @@ fn outgoing<'a>(
     progress: Option<Arc<Progress>>,
 ) -> UpstreamRequest<'a> {
     let mut headers = std::mem::take(request.headers_mut());
-    let has_id = headers::to_upstream(&mut headers);
+    let has_id = headers::filter_for_upstream(&mut headers);
     let id = (!has_id).then(rand::random);
     if let Some(protocol) = upgrade {
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
@@ -241,7 +244,7 @@ fn outgoing<'a>(
         method: request.method().clone(),
         path: &target.path,
         headers,
-        forwarded: Forwarded::new(client, &target.authority, id),
+        forwarded: ForwardedHeaders::new(client, &target.authority, id),
         progress,
     }
 }
@@ -254,7 +257,10 @@ fn set_cookie(headers: &mut HeaderMap, client: &Client, exchange: &Exchange) {
 }
 
 /// Returns the requested protocol and the client's end of the tunnel.
-fn upgrade(request: &mut Request<RequestBody>, no_body: bool) -> Option<(HeaderValue, OnUpgrade)> {
+fn take_upgrade(
+    request: &mut Request<RequestBody>,
+    no_body: bool,
+) -> Option<(HeaderValue, OnUpgrade)> {
     let client = request.extensions_mut().remove::<OnUpgrade>()?;
     if request.version() != Version::HTTP_11 || !no_body {
         return None;

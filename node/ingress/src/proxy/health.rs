@@ -12,14 +12,14 @@ use crate::protocol::HEALTH_PATH;
 
 /// A load balancer counts as present for this long after its last check: twice Cloudflare's default
 /// interval.
-const BALANCER_PRESENT_MS: u64 = 120_000;
+const LOAD_BALANCER_PRESENT_MS: u64 = 120_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     /// The process is stopping, and no other process takes over its sockets.
     stopping: AtomicBool,
     /// The time until which a load balancer counts as present.
-    checked_until_ms: AtomicU64,
+    load_balancer_present_until_ms: AtomicU64,
 }
 
 /// OPTIONS is accepted because haproxy uses it for checks by default.
@@ -30,11 +30,13 @@ pub(crate) fn is_health_check<B>(request: &Request<B>) -> bool {
 
 impl Health {
     pub(crate) fn respond(&self, proxy: &Proxy) -> Response<ResponseBody> {
-        let until_ms = now_ms(proxy.started) + BALANCER_PRESENT_MS;
-        self.checked_until_ms.store(until_ms, Ordering::Relaxed);
+        let until_ms = now_ms(proxy.started) + LOAD_BALANCER_PRESENT_MS;
+        self.load_balancer_present_until_ms
+            .store(until_ms, Ordering::Relaxed);
         let (status, text) = if self.stopping.load(Ordering::Relaxed) {
             (StatusCode::SERVICE_UNAVAILABLE, "stopping\n")
         } else if proxy.router.current.load().epoch == 0 {
+            // The epoch counts the tables that this process has applied.
             (StatusCode::SERVICE_UNAVAILABLE, "no route table\n")
         } else {
             (StatusCode::OK, "ready\n")
@@ -50,6 +52,6 @@ impl Health {
     /// Fails all further checks. Returns whether a load balancer has checked recently.
     pub(crate) fn stop(&self, now_ms: u64) -> bool {
         self.stopping.store(true, Ordering::Relaxed);
-        now_ms < self.checked_until_ms.load(Ordering::Relaxed)
+        now_ms < self.load_balancer_present_until_ms.load(Ordering::Relaxed)
     }
 }

@@ -89,7 +89,8 @@ impl Drop for ResponseBody {
     }
 }
 
-/// A response body that updates the request's record, and keeps a guard alive until it is dropped.
+/// A response body that updates the request's record, and owns an RAII guard `T` that must live as
+/// long as the body.
 #[derive(Debug)]
 pub(crate) struct TrackedBody<T> {
     body: ResponseBody,

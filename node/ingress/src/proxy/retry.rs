@@ -1,4 +1,8 @@
 //! Sends a request to an upstream, and retries it on another one when that is safe.
+//!
+//! If no upstream is available, the request waits for a new route table, for at most the
+//! environment's hold timeout. A revision is one version of an environment's routes. A
+//! `RequestGuard` counts the request as in flight at the selected upstream.
 
 pub(crate) mod policy;
 mod response_timeout;
@@ -75,9 +79,9 @@ struct RetryState {
     /// The last attempt failed, and the retry has not been approved yet.
     retry_pending: bool,
     /// An idle connection has failed, so further attempts use new connections.
-    fresh_only: bool,
+    needs_new_connection: bool,
     /// The upstream whose connection broke during the request. The request may have crashed it.
-    broken: Option<BrokenConnection>,
+    broken_connection: Option<BrokenConnection>,
     has_added_to_budget: bool,
     failure: Option<Failure>,
     /// Set when the request first waits for a new table.
@@ -95,7 +99,8 @@ struct BrokenConnection {
 /// The state of a request that waits for a new table.
 #[derive(Debug)]
 struct TableWait {
-    /// Subscribed only while waiting, because the metrics count each subscriber as a held request.
+    /// Subscribed only while waiting, because the metrics count each subscriber as a waiting
+    /// request.
     changes: Option<watch::Receiver<u64>>,
     /// The version of the environment's routes that could not serve the request.
     revision: Option<Arc<Environment<ConnectionPool>>>,
@@ -113,9 +118,9 @@ struct FailedAttempt {
     failure: Failure,
     /// The request body, unless part of it has been consumed.
     body: Option<RequestBody>,
-    /// The connection had been idle. Its failure does not count against the upstream, which may be
-    /// tried again.
-    stale: bool,
+    /// Only this connection is unusable: it had been idle, or it refused an HTTP/2 stream. The
+    /// failure does not count against the upstream, which may be tried again.
+    is_stale_connection: bool,
 }
 
 impl Attempts<'_> {
@@ -143,7 +148,7 @@ impl Attempts<'_> {
                 guard.environment.retry_budget.deposit();
             }
             let requirements = ConnectionRequirements {
-                fresh: state.fresh_only,
+                must_be_new: state.needs_new_connection,
                 retryable,
                 now: started_at,
             };
@@ -159,7 +164,7 @@ impl Attempts<'_> {
                 Attempt::Failed(failed) => failed,
             };
             let failure = failed.failure;
-            let broken_again = failure == Failure::ClosedEarly && state.broken.is_some();
+            let broken_again = failure == Failure::ClosedEarly && state.broken_connection.is_some();
             state.record_failure(id, &failed);
             record.attempt_failed(failure != Failure::NotConnected);
             // A request without a body can always be rebuilt.
@@ -171,8 +176,8 @@ impl Attempts<'_> {
         }
     }
 
-    /// Selects an upstream, and returns it with the time of selection. If none is available, holds
-    /// the request until a new route table arrives or the hold timeout expires.
+    /// Selects an upstream, and returns it with the time of selection. If none is available, waits
+    /// until a new route table arrives or the hold timeout expires.
     async fn choose(
         &self,
         state: &mut RetryState,
@@ -216,7 +221,7 @@ impl Attempts<'_> {
                 Selection::UnknownHost => return Err(ForwardError::NoTable),
                 Selection::NoUpstream { hold } => hold,
             };
-            if hold.is_zero() || !Box::pin(state.wait(self, hold)).await {
+            if hold.is_zero() || !Box::pin(state.wait_for_routes(self, hold)).await {
                 let failed = state.failure.map(ForwardError::Failed);
                 return Err(failed.unwrap_or(ForwardError::NoHealthyUpstream));
             }
@@ -280,8 +285,15 @@ impl Attempts<'_> {
             // One refusal is normal when a connection is full or closing, so the same upstream may
             // be tried again.
             SendError::Refused(body) => {
-                let (stale, failed) = (!requirements.fresh, FailedAttempt::not_sent(body));
-                (FailedAttempt { stale, ..failed }, !stale)
+                let (is_stale_connection, failed) =
+                    (!requirements.must_be_new, FailedAttempt::not_sent(body));
+                (
+                    FailedAttempt {
+                        is_stale_connection,
+                        ..failed
+                    },
+                    !is_stale_connection,
+                )
             }
             SendError::Failed(error) => {
                 tracing::debug!(frontend = guard.upstream.id, %error, "no response from an upstream");
@@ -326,11 +338,11 @@ impl FailedAttempt {
         Self {
             failure: Failure::NotConnected,
             body: Some(body),
-            stale: false,
+            is_stale_connection: false,
         }
     }
 
-    /// Also returns whether the failure counts against the upstream.
+    /// Classifies `error`. Also returns whether the failure counts against the upstream.
     fn from_error(
         error: &UpstreamError,
         reused: bool,
@@ -341,14 +353,18 @@ impl FailedAttempt {
         // or the upstream failed.
         by_client |= progress.is_some_and(|body| body.has_failed() || body.is_too_large());
         let maybe_stale = [Failure::ClosedEarly, Failure::Malformed].contains(&failure);
-        let stale = reused && maybe_stale && !by_client;
+        let is_stale_connection = reused && maybe_stale && !by_client;
         let failed = Self {
             // Unparsable bytes on a reused connection may be left over from the previous response.
-            failure: if stale { Failure::ClosedEarly } else { failure },
+            failure: if is_stale_connection {
+                Failure::ClosedEarly
+            } else {
+                failure
+            },
             body: None,
-            stale,
+            is_stale_connection,
         };
-        (failed, !stale && !by_client)
+        (failed, !is_stale_connection && !by_client)
     }
 
     /// A failure after which the request must not be retried.
@@ -356,7 +372,7 @@ impl FailedAttempt {
         Self {
             failure,
             body: None,
-            stale: false,
+            is_stale_connection: false,
         }
     }
 }
@@ -367,11 +383,11 @@ impl RetryState {
         self.delivered_attempts += u32::from(failed.failure != Failure::NotConnected);
         self.failure = Some(failed.failure);
         if failed.failure == Failure::ClosedEarly {
-            let (upstream, reused) = (id, failed.stale);
-            self.broken = Some(BrokenConnection { upstream, reused });
+            let (upstream, reused) = (id, failed.is_stale_connection);
+            self.broken_connection = Some(BrokenConnection { upstream, reused });
         }
-        if failed.stale {
-            self.fresh_only = true;
+        if failed.is_stale_connection {
+            self.needs_new_connection = true;
         } else {
             self.tried.push(id);
         }
@@ -380,13 +396,13 @@ impl RetryState {
     /// Returns whether `chosen` must be skipped: the request may have crashed another upstream, and
     /// crashing this one would leave no healthy upstream.
     fn must_skip(&self, chosen: &RequestGuard, now_ms: u64) -> bool {
-        let Some(broken) = self.broken else {
+        let Some(broken_connection) = self.broken_connection else {
             return false;
         };
-        if broken.reused && chosen.upstream.id == broken.upstream {
+        if broken_connection.reused && chosen.upstream.id == broken_connection.upstream {
             return false;
         }
-        let is_other = |id| id != chosen.upstream.id && id != broken.upstream;
+        let is_other = |id| id != chosen.upstream.id && id != broken_connection.upstream;
         let mut others = chosen
             .pool()
             .iter()
@@ -408,10 +424,11 @@ impl RetryState {
 
     /// Waits until the environment's routes change or the hold timeout expires. Returns whether the
     /// caller should select again.
-    async fn wait(&mut self, attempts: &Attempts<'_>, hold: Duration) -> bool {
+    async fn wait_for_routes(&mut self, attempts: &Attempts<'_>, hold: Duration) -> bool {
         let now = tokio::time::Instant::now();
         let until = *self.hold_deadline.get_or_insert(now + hold);
         let host = Destination::Host(attempts.host.to_owned());
+        // Only the revision is needed, so any upstream id can be passed.
         let revision = || attempts.router.resolve(&host, 0).revision;
         let Some(table_wait) = &mut self.table_wait else {
             // Selecting once more covers a table that arrived before this subscription.
@@ -421,19 +438,19 @@ impl RetryState {
             });
             return true;
         };
-        // Changes to other environments are ignored, because they would make all held requests
-        // retry at once. A revision (one version of the environment's routes) is compared by
-        // address, which stays unique while `table_wait` keeps the old one alive.
-        let known = table_wait
+        // Changes to other environments are ignored, because they would make all waiting requests
+        // retry at once. Revisions are compared by memory address, which stays unique while
+        // `table_wait` keeps the old one alive.
+        let old_address = table_wait
             .revision
             .as_ref()
-            .map(|known| Arc::as_ptr(known).addr());
+            .map(|old| Arc::as_ptr(old).addr());
         let changes = table_wait
             .changes
             .get_or_insert_with(|| attempts.router.changes());
         // This also detects a table that arrived during the last attempt.
         let changed = async {
-            while revision().map(|now| Arc::as_ptr(&now).addr()) == known {
+            while revision().map(|new| Arc::as_ptr(&new).addr()) == old_address {
                 changes.changed().await?;
             }
             Ok::<(), watch::error::RecvError>(())

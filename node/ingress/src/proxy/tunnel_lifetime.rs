@@ -1,12 +1,13 @@
 //! Decides when a tunnel must be closed: an upgraded connection such as a WebSocket, or a
-//! connection of a balancer.
+//! connection to a balancer (a public TCP or UDP port).
 //!
 //! A WebSocket has no natural end, so it could keep a client on a replaced release indefinitely. It
 //! is closed when its host has not been routed to its upstream for the service's drain time. If the
 //! routes change back within that time, it stays open.
 //!
-//! A tunnel checks only when the routes of its own environment change. If its host matched a
-//! wildcard, it also checks periodically, because another environment can take over the host.
+//! A tunnel checks only when the routes of its own environment change, which replaces their
+//! revision (version). If its host matched a wildcard, it also checks periodically, because another
+//! environment can take over the host.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub(crate) struct TunnelLifetime<C> {
     pub(crate) router: Arc<Router<C>>,
     pub(crate) phase: watch::Receiver<Phase>,
     /// The phase of the shutdown in which the tunnel is closed.
-    pub(crate) last_phase: Phase,
+    pub(crate) closing_phase: Phase,
     pub(crate) destination: Destination,
     pub(crate) upstream: UpstreamId,
     pub(crate) drain_timeout: Duration,
@@ -37,21 +38,21 @@ impl<C: Connections> TunnelLifetime<C> {
     pub(crate) async fn expired(mut self) {
         let mut phase = self.phase.clone();
         tokio::select! {
-            () = reached(&mut phase, self.last_phase) => {}
+            () = reached(&mut phase, self.closing_phase) => {}
             () = self.routed_elsewhere() => {}
         }
     }
 
     /// Waits until the host has been routed elsewhere for the drain time.
     async fn routed_elsewhere(&mut self) {
-        let mut since = None;
+        let mut unrouted_since = None;
         loop {
             // Subscribe before the lookup, so that no later table is missed.
             let mut tables = self.router.changes();
             let resolution = self.router.resolve(&self.destination, self.upstream);
-            since = match resolution.includes_upstream {
+            unrouted_since = match resolution.includes_upstream {
                 true => None,
-                false => since.or_else(|| Some(Instant::now())),
+                false => unrouted_since.or_else(|| Some(Instant::now())),
             };
             let changed = async move {
                 match &resolution.revision {
@@ -59,14 +60,14 @@ impl<C: Connections> TunnelLifetime<C> {
                         // Unsubscribe, because the metrics count each subscriber as a request that
                         // waits for a table.
                         drop(tables);
-                        revision.replaced().await;
+                        revision.wait_until_superseded().await;
                     }
                     // The sender lives as long as the process.
                     None => drop(tables.changed().await),
                 }
             };
-            let next_check = match since {
-                Some(since) => since + self.drain_timeout,
+            let next_check = match unrouted_since {
+                Some(unrouted_since) => unrouted_since + self.drain_timeout,
                 None if resolution.exact_match => {
                     changed.await;
                     continue;
@@ -81,7 +82,7 @@ impl<C: Connections> TunnelLifetime<C> {
                     .resolve(&self.destination, self.upstream)
                     .includes_upstream
             };
-            if unchanged && since.is_some() && !still_routed() {
+            if unchanged && unrouted_since.is_some() && !still_routed() {
                 return;
             }
         }

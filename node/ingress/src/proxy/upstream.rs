@@ -40,7 +40,7 @@ use crate::protocol::interim::InterimQueue;
 use crate::route::request_guard;
 use crate::route::upstream::{Connections, Upstream};
 
-/// A request guard for upstreams with a [`ConnectionPool`].
+/// Counts a request as in flight at an upstream until it is dropped.
 pub(crate) type RequestGuard = request_guard::RequestGuard<ConnectionPool>;
 
 /// The connections to one upstream.
@@ -54,7 +54,7 @@ pub(crate) struct ConnectionPool {
 #[derive(Debug)]
 struct IdleList {
     /// Oldest first.
-    connections: Vec<Idle>,
+    connections: Vec<IdleConnection>,
     /// How long an idle connection can be reused. It only shrinks, to stay below the upstream's own
     /// timeout: a non-idempotent request fails if the upstream closes the connection at the same
     /// time.
@@ -78,10 +78,10 @@ impl IdleList {
     }
 
     /// Returns whether a connection can carry a request. See [`ClientConn::is_idle`] for
-    /// `ask_kernel`.
-    fn is_usable(&mut self, idle: &Idle, ask_kernel: bool, now: Instant) -> bool {
+    /// `use_syscall`.
+    fn is_usable(&mut self, idle: &IdleConnection, use_syscall: bool, now: Instant) -> bool {
         let age = now.duration_since(idle.since);
-        let open = idle.conn.is_idle(ask_kernel);
+        let open = idle.conn.is_idle(use_syscall);
         if !open {
             // The upstream's timeout is shorter than `age`. Use half of `age`, because idle
             // connections are checked only once a second and this one may have closed earlier.
@@ -92,7 +92,7 @@ impl IdleList {
 }
 
 #[derive(Debug)]
-struct Idle {
+struct IdleConnection {
     conn: Box<ClientConn>,
     timer: LazyTimer,
     since: Instant,
@@ -116,7 +116,7 @@ enum Inner {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionRequirements {
     /// A new connection is required, because an idle one has failed.
-    pub(crate) fresh: bool,
+    pub(crate) must_be_new: bool,
     /// The request can be retried, so a cheaper check of an idle connection is enough.
     pub(crate) retryable: bool,
     pub(crate) now: Instant,
@@ -139,7 +139,7 @@ impl Connection {
                 timer: LazyTimer::default(),
             });
         }
-        let idle = match requirements.fresh {
+        let idle = match requirements.must_be_new {
             true => None,
             false => upstream
                 .connections
@@ -214,10 +214,10 @@ impl ConnectionPool {
     }
 
     /// Takes the most recently used connection that can carry a request.
-    fn take(&self, ask_kernel: bool, now: Instant) -> Option<Idle> {
+    fn take(&self, use_syscall: bool, now: Instant) -> Option<IdleConnection> {
         let mut idle = self.idle();
         while let Some(last) = idle.connections.pop() {
-            if idle.is_usable(&last, ask_kernel, now) {
+            if idle.is_usable(&last, use_syscall, now) {
                 return Some(last);
             }
         }
@@ -226,13 +226,13 @@ impl ConnectionPool {
 
     fn put(&self, conn: Box<ClientConn>, timer: LazyTimer) {
         let mut idle = self.idle();
-        if let Some(announced) = conn.idle_timeout {
-            idle.shorten(announced * 4 / 5);
+        if let Some(announced_timeout) = conn.idle_timeout {
+            idle.shorten(announced_timeout * 4 / 5);
         }
         if idle.connections.len() >= limit::MAX_IDLE_CONNECTIONS {
             idle.connections.remove(0);
         }
-        idle.connections.push(Idle {
+        idle.connections.push(IdleConnection {
             conn,
             timer,
             since: clock::now(),
@@ -247,7 +247,7 @@ impl ConnectionPool {
 impl Connections for ConnectionPool {
     fn close_idle(&self) {
         self.idle().connections.clear();
-        self.http2.release();
+        self.http2.clear();
     }
 }
 
@@ -331,7 +331,8 @@ impl Exchange {
         };
         if conn.is_reusable() {
             guard.upstream.connections.put(conn, connection.timer);
-            // The upstream may have been withdrawn, and its pool cleared, just before `put`.
+            // The upstream may have been removed from the route table, and its pool cleared, just
+            // before `put`.
             if guard.upstream.is_withdrawn() {
                 guard.upstream.connections.close_idle();
             }
@@ -346,11 +347,11 @@ mod tests {
     use super::*;
 
     /// Puts a connection into the pool, and returns the upstream's end of it.
-    async fn put(pool: &ConnectionPool, announced: Option<Duration>) -> TcpStream {
+    async fn put(pool: &ConnectionPool, announced_timeout: Option<Duration>) -> TcpStream {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let local = TcpStream::connect(listener.local_addr().unwrap()).await;
         let mut conn = ClientConn::new(UpstreamSocket::Plain(local.unwrap()));
-        conn.idle_timeout = announced;
+        conn.idle_timeout = announced_timeout;
         pool.put(Box::new(conn), LazyTimer::default());
         listener.accept().await.unwrap().0
     }

@@ -30,11 +30,12 @@ const MAX_CALLS: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for one control node, before the next is tried.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
-const RETRY_AFTER: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct WebhookRelay {
     node: Option<Node>,
+    /// One permit for each byte of `MAX_BUFFERED`.
     buffered: Semaphore,
     calls: Semaphore,
 }
@@ -138,7 +139,7 @@ impl WebhookRelay {
                     error => tracing::debug!(?error, %address, "cannot deliver a webhook"),
                 }
             }
-            tokio::time::sleep(RETRY_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Session affinity with a cookie that only the cluster can generate.
 //!
 //! The cookie is an HMAC of the upstream's id. All ingresses have the same key, and precompute the
-//! cookies of a pool. Any other value is ignored, whether it is forged, belongs to another service,
-//! or refers to a removed upstream. The cookie does not reveal the number of upstreams.
+//! cookies of each pool (the upstreams of one service). Any other value is ignored, whether it is
+//! forged, belongs to another service, or refers to a removed upstream. The cookie does not reveal
+//! the number of upstreams.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -42,7 +43,7 @@ impl AffinityCookies {
     }
 
     /// Returns the `Set-Cookie` value for the upstream with this index. It is a session cookie.
-    pub(crate) fn set(&self, upstream: usize, secure: bool) -> Option<HeaderValue> {
+    pub(crate) fn set_cookie_header(&self, upstream: usize, secure: bool) -> Option<HeaderValue> {
         let value = self.values.get(upstream)?;
         let secure = if secure { "; Secure" } else { "" };
         let text = format!("{COOKIE}={value}; Path=/; HttpOnly; SameSite=Lax{secure}");
@@ -69,7 +70,9 @@ mod tests {
     }
 
     fn cookie_pair(cookies: &AffinityCookies, upstream: usize) -> String {
-        let set = cookies.set(upstream, false).expect("a cookie");
+        let set = cookies
+            .set_cookie_header(upstream, false)
+            .expect("a cookie");
         let set = set.to_str().expect("ASCII").to_owned();
         set.split(';').next().expect("a value").to_owned()
     }
@@ -111,7 +114,11 @@ mod tests {
 
     #[test]
     fn the_cookie_is_secure_over_tls() {
-        let set = |secure| cookies(1, &[7]).set(0, secure).expect("a cookie");
+        let set = |secure| {
+            cookies(1, &[7])
+                .set_cookie_header(0, secure)
+                .expect("a cookie")
+        };
         assert!(!set(false).to_str().expect("ASCII").contains("Secure"));
         assert!(set(true).to_str().expect("ASCII").ends_with("; Secure"));
     }

@@ -25,11 +25,11 @@ pub(crate) struct Certificates {
 #[derive(Debug)]
 struct Certificate {
     message: wire::ServedCertificate,
-    parsed: Parsed,
+    parsed: ParsedCertificate,
 }
 
 #[derive(Debug)]
-enum Parsed {
+enum ParsedCertificate {
     /// Added by an operator or obtained with ACME.
     Provided(Identity),
     /// The cluster's CA. Boxed, because it is much larger than the other variants.
@@ -45,6 +45,7 @@ impl Certificates {
             let secret = <[u8; 32]>::try_from(&*key.secret).ok()?;
             Some((key.id, secret))
         });
+        // `present` is the id of the key that encrypts new tickets.
         let keys = TicketKeys::new(keys, tickets.present, tickets.lifetime_seconds);
         let certificates = tls.certificates.into_iter().map(Certificate::new);
         Self {
@@ -84,20 +85,22 @@ impl Certificates {
     /// Returns the certificate `name` if it covers `host`, and otherwise a self-signed one.
     pub(crate) fn identity(&self, name: &str, host: &str) -> Option<Identity> {
         match self.parsed(name) {
-            Some(Parsed::Provided(identity)) if identity.covers(host) => Some(identity.clone()),
-            Some(Parsed::Provided(identity)) => self
+            Some(ParsedCertificate::Provided(identity)) if identity.covers(host) => {
+                Some(identity.clone())
+            }
+            Some(ParsedCertificate::Provided(identity)) => self
                 .self_signed(Some(host))
                 .or_else(|| Some(identity.clone())),
-            Some(Parsed::SelfSigned(issuer)) => issuer.identity(Some(host)),
-            Some(Parsed::Invalid) | None => self.self_signed(Some(host)),
+            Some(ParsedCertificate::SelfSigned(issuer)) => issuer.identity(Some(host)),
+            Some(ParsedCertificate::Invalid) | None => self.self_signed(Some(host)),
         }
     }
 
     /// Returns a certificate that the cluster's CA has signed, for `host` or the cluster's domain.
     pub(crate) fn self_signed(&self, host: Option<&str>) -> Option<Identity> {
         match &self.cluster_ca()?.parsed {
-            Parsed::SelfSigned(issuer) => issuer.identity(host),
-            Parsed::Provided(_) | Parsed::Invalid => None,
+            ParsedCertificate::SelfSigned(issuer) => issuer.identity(host),
+            ParsedCertificate::Provided(_) | ParsedCertificate::Invalid => None,
         }
     }
 
@@ -107,15 +110,18 @@ impl Certificates {
 
     /// Returns whether the certificate `name` is valid for `host` and is not self-signed.
     pub(crate) fn covers(&self, name: &str, host: &str) -> bool {
-        matches!(self.parsed(name), Some(Parsed::Provided(identity)) if identity.covers(host))
+        matches!(
+            self.parsed(name),
+            Some(ParsedCertificate::Provided(identity)) if identity.covers(host)
+        )
     }
 
     /// Returns whether environments with the certificate `name` are served a self-signed one.
     pub(crate) fn is_self_signed(&self, name: &str) -> bool {
-        !matches!(self.parsed(name), Some(Parsed::Provided(_)))
+        !matches!(self.parsed(name), Some(ParsedCertificate::Provided(_)))
     }
 
-    fn parsed(&self, name: &str) -> Option<&Parsed> {
+    fn parsed(&self, name: &str) -> Option<&ParsedCertificate> {
         Some(&self.by_name.get(name)?.parsed)
     }
 
@@ -127,14 +133,15 @@ impl Certificates {
 
 impl Certificate {
     /// An invalid certificate does not invalidate the table. Its environments get a self-signed
-    /// one, and the others are not affected.
+    /// one, and other environments are not affected.
     fn new(message: wire::ServedCertificate) -> Self {
+        // `own_domain` is set only for the cluster's CA, which signs the hosts below that domain.
         let parsed = match message.own_domain.as_str() {
             "" => Identity::new(&message.chain, &message.key)
-                .map(Parsed::Provided)
+                .map(ParsedCertificate::Provided)
                 .map_err(|e| e.to_string()),
             domain => SelfSignedCache::new(domain, &message)
-                .map(|issuer| Parsed::SelfSigned(Box::new(issuer)))
+                .map(|issuer| ParsedCertificate::SelfSigned(Box::new(issuer)))
                 .map_err(|e| e.to_string()),
         };
         let parsed = parsed.unwrap_or_else(|error| {
@@ -143,7 +150,7 @@ impl Certificate {
                 error,
                 "cannot use a certificate"
             );
-            Parsed::Invalid
+            ParsedCertificate::Invalid
         });
         Self { message, parsed }
     }

@@ -1,8 +1,8 @@
 //! Passive ejection: an upstream with repeated connection failures temporarily gets no requests.
 //!
 //! The decision is local to this ingress, and the control plane does not act on it, because the
-//! upstream may be reachable from other nodes. If all upstreams of a pool are ejected, the balancer
-//! uses them anyway.
+//! upstream may be reachable from other nodes. If all upstreams of a service are ejected, they get
+//! requests anyway.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
 //! One revision of an environment's routes, built and validated from its protobuf message. Each
 //! change of the environment's routes creates a new revision.
+//!
+//! A pool is the set of upstreams of one service of one release. The messages call an upstream a
+//! `Backend` and an allowlist `Admitted`. A balancer is a public TCP or UDP port that the ingress
+//! forwards to a service. A promotion replaces the active release gradually.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -27,7 +31,8 @@ use crate::shards::{self, Sharded};
 const DEFAULT_RESPONSE_TIMEOUT_MS: u32 = 60_000;
 const DEFAULT_HOLD_MS: u32 = 2_000;
 
-/// One revision of an environment's routes. Tables share it until the routes change.
+/// One revision of an environment's routes. Tables share it until the routes change. `C` is the
+/// connection pool of an upstream.
 #[derive(Debug)]
 pub(crate) struct Environment<C> {
     pub(crate) key: EnvironmentKey,
@@ -43,10 +48,11 @@ pub(crate) struct Environment<C> {
     pub(crate) retry_budget: Arc<RetryBudget>,
     /// Shared by all revisions of the environment.
     pub(crate) usage: Arc<EnvironmentUsage>,
+    /// A newer table has replaced or removed this revision.
     superseded: AtomicBool,
     /// Cancelled after `superseded` is set.
-    replaced: CancellationToken,
-    requests: Sharded<AtomicU64>,
+    superseded_signal: CancellationToken,
+    requests_in_flight: Sharded<AtomicU64>,
 }
 
 /// The upstreams of one service of one release.
@@ -129,8 +135,8 @@ impl<C: Connections> Environment<C> {
             retry_budget,
             usage,
             superseded: AtomicBool::new(false),
-            replaced: CancellationToken::new(),
-            requests: Sharded::new(),
+            superseded_signal: CancellationToken::new(),
+            requests_in_flight: Sharded::new(),
         })
     }
 }
@@ -165,48 +171,55 @@ impl<C> Environment<C> {
     }
 
     /// Counts a request as in flight in the calling thread's counter, and returns that counter's
-    /// index. Pass it to `end_request`, so that the same counter is decremented. No counter is then
-    /// ever too low, and `is_idle` can read them one by one.
+    /// index. Pass it to `end_request`, so that the same counter is decremented. Each request then
+    /// stays visible in one counter, so `is_idle` can read the counters one by one without missing
+    /// it.
     pub(super) fn start_request(&self) -> usize {
         let shard = shards::current_shard();
-        self.requests.at(shard).fetch_add(1, Ordering::SeqCst);
+        self.requests_in_flight
+            .at(shard)
+            .fetch_add(1, Ordering::SeqCst);
         shard
     }
 
     /// Returns true if this was the last request of a superseded revision.
     pub(super) fn end_request(&self, shard: usize) -> bool {
-        let last = self.requests.at(shard).fetch_sub(1, Ordering::SeqCst) == 1;
+        let last = self
+            .requests_in_flight
+            .at(shard)
+            .fetch_sub(1, Ordering::SeqCst)
+            == 1;
         last && self.superseded.load(Ordering::SeqCst) && self.is_idle()
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        let mut shards = self.requests.iter();
-        shards.all(|requests| requests.load(Ordering::SeqCst) == 0)
+        let mut shards = self.requests_in_flight.iter();
+        shards.all(|requests_in_flight| requests_in_flight.load(Ordering::SeqCst) == 0)
     }
 
     /// Marks this revision as replaced or removed.
     pub(super) fn supersede(&self) {
         self.superseded.store(true, Ordering::SeqCst);
-        self.replaced.cancel();
+        self.superseded_signal.cancel();
     }
 
     /// Waits until this revision is superseded.
-    pub(crate) async fn replaced(&self) {
-        self.replaced.cancelled().await;
+    pub(crate) async fn wait_until_superseded(&self) {
+        self.superseded_signal.cancelled().await;
     }
 }
 
 /// Returns the pools of hosts, and then those of balancers.
 fn all_pools(routes: &EnvironmentRoutes) -> impl Iterator<Item = &ReleasePool> {
-    let of_balancers = routes.balancers.iter().flat_map(|route| &route.pool);
-    routes.pools.iter().chain(of_balancers)
+    let balancer_pools = routes.balancers.iter().flat_map(|route| &route.pool);
+    routes.pools.iter().chain(balancer_pools)
 }
 
 /// Like [`all_pools`], and gives an empty pool to each balancer that has none.
 fn all_pools_mut(routes: &mut EnvironmentRoutes) -> impl Iterator<Item = &mut ReleasePool> {
     let balancers = routes.balancers.iter_mut();
-    let of_balancers = balancers.map(|route| route.pool.get_or_insert_default());
-    routes.pools.iter_mut().chain(of_balancers)
+    let balancer_pools = balancers.map(|route| route.pool.get_or_insert_default());
+    routes.pools.iter_mut().chain(balancer_pools)
 }
 
 fn parse_backend(
@@ -261,7 +274,7 @@ fn parse_hosts(
     let index: HashMap<_, usize> = names.zip(0..).collect();
     let mut pools = Vec::with_capacity(routes.hosts.len());
     for route in &mut routes.hosts {
-        let Some(pattern) = host::pattern(&route.host) else {
+        let Some(pattern) = host::normalise_pattern(&route.host) else {
             return Err(InvalidRoutes::Host(key.clone(), route.host.clone()));
         };
         let Some(&pool) = index.get(&(&route.release, &route.service)) else {

@@ -19,7 +19,7 @@ pub(crate) const BUCKETS: usize = 128;
 pub(crate) enum Outcome {
     /// A response head arrived.
     Responded { status: u16, latency: Duration },
-    /// A balancer's connection was accepted, or its UDP flow got a reply.
+    /// The upstream accepted a forwarded TCP connection, or sent its first reply to a UDP client.
     Connected { latency: Duration },
     /// The connection was refused or reset, or the request timed out.
     Failed,
@@ -30,7 +30,9 @@ pub(crate) struct Load(Sharded<Counters>);
 
 #[derive(Debug)]
 struct Counters {
+    /// Requests sent, with or without a response.
     sent: AtomicU64,
+    /// Requests that got a response.
     requests: AtomicU64,
     server_errors: AtomicU64,
     connection_errors: AtomicU64,

@@ -1,4 +1,7 @@
 //! Selects an upstream for a request, and counts the request as in flight there.
+//!
+//! A pool is the set of upstreams of one service. A balancer is a public TCP or UDP port that the
+//! ingress forwards to a service.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,8 +12,8 @@ use http::header::COOKIE;
 use http::{HeaderMap, HeaderValue};
 use tokio::sync::Notify;
 
-use super::balancer::{self, Availability};
 use super::environment::{Environment, Pool};
+use super::load_balancing::{self, Availability};
 use super::table::{Route, Table};
 use super::upstream::{Connections, Upstream, UpstreamId};
 
@@ -24,6 +27,7 @@ pub(crate) struct RouteRequest<'a> {
     pub(crate) headers: &'a HeaderMap,
     /// The upstreams where this request has already failed.
     pub(crate) tried: &'a [UpstreamId],
+    /// A random number for load balancing.
     pub(crate) entropy: u64,
     pub(crate) now_ms: u64,
 }
@@ -35,6 +39,7 @@ pub(crate) struct PortRequest<'a> {
     pub(crate) client: IpAddr,
     /// The upstreams that did not accept the connection.
     pub(crate) tried: &'a [UpstreamId],
+    /// A random number for load balancing.
     pub(crate) entropy: u64,
     pub(crate) now_ms: u64,
 }
@@ -69,7 +74,10 @@ pub(crate) struct RequestGuard<C: Connections> {
     chosen_by_cookie: bool,
     /// A WebSocket or an event stream.
     long_lived: bool,
+    /// The environment's counter that this request has incremented.
     shard: usize,
+    /// Notified if this is the last request of an upstream or of routes that are no longer in the
+    /// table.
     drained: Arc<Notify>,
 }
 
@@ -91,8 +99,8 @@ impl<C: Connections> Selection<C> {
                 .as_ref()
                 .and_then(|cookies| cookies.find(request.headers.get(COOKIE)?))
                 .filter(|index| candidate(*index).availability == Availability::Available);
-            let chosen =
-                sticky.or_else(|| balancer::choose(upstreams.len(), candidate, request.entropy));
+            let chosen = sticky
+                .or_else(|| load_balancing::choose(upstreams.len(), candidate, request.entropy));
             Some((chosen?, sticky.is_some()))
         })
     }
@@ -110,7 +118,7 @@ impl<C: Connections> Selection<C> {
             let upstreams = &pool.upstreams;
             let candidate =
                 |index: usize| upstreams[index].candidate(request.tried, request.now_ms);
-            let chosen = balancer::choose(upstreams.len(), candidate, request.entropy);
+            let chosen = load_balancing::choose(upstreams.len(), candidate, request.entropy);
             Some((chosen?, false))
         })
     }
@@ -183,8 +191,8 @@ impl<C: Connections> RequestGuard<C> {
         self.environment.drain_timeout(self.pool)
     }
 
-    /// Marks the response as long-lived and mostly idle. It stays in flight at the upstream, but no
-    /// longer counts as load for the balancer.
+    /// Marks the response as long-lived and mostly idle. It stays in flight at the upstream, but
+    /// load balancing no longer counts it as load.
     pub(crate) fn mark_long_lived(&mut self) {
         if !std::mem::replace(&mut self.long_lived, true) {
             self.upstream.mark_long_lived();
@@ -195,7 +203,7 @@ impl<C: Connections> RequestGuard<C> {
     /// already has this cookie.
     pub(crate) fn cookie(&self, secure: bool) -> Option<HeaderValue> {
         let cookies = self.environment.pools[self.pool].cookies.as_ref()?;
-        (!self.chosen_by_cookie).then(|| cookies.set(self.index, secure))?
+        (!self.chosen_by_cookie).then(|| cookies.set_cookie_header(self.index, secure))?
     }
 }
 

@@ -45,6 +45,7 @@ use super::upstream::{Connections, Upstream, UpstreamId, UpstreamKey, upstream_k
 use super::{EnvironmentKey, InvalidRoutes};
 use crate::observe::StatsRegistry;
 
+/// `C` is the connection pool of an upstream.
 #[derive(Debug)]
 pub(crate) struct Router<C> {
     pub(crate) current: ArcSwap<Table<C>>,
@@ -52,8 +53,8 @@ pub(crate) struct Router<C> {
     epoch: AtomicU64,
     /// Wakes requests that wait for a new table.
     changed: watch::Sender<u64>,
-    /// Notified after each replacement. Unlike a subscriber of `changed`, its one waiter does not
-    /// count as a held request.
+    /// Wakes the task that opens the TCP and UDP ports after each replacement. That task does not
+    /// subscribe to `changed`, because the metrics count each subscriber as a waiting request.
     installed: Notify,
     /// Notified when the last request ends on an upstream or revision that has left the table.
     drained: Arc<Notify>,
@@ -84,7 +85,7 @@ struct State<C> {
 pub(crate) enum Destination {
     /// A normalised host.
     Host(String),
-    /// The port of a balancer, and the client that uses it.
+    /// A public TCP or UDP port, and the client that uses it.
     Port(wire::ListenPort, IpAddr),
 }
 
@@ -192,7 +193,7 @@ impl<C: Connections> Router<C> {
         self.select(|table| Selection::new(table, request, &self.drained))
     }
 
-    /// Like [`Router::acquire`], for a connection to the port of a balancer.
+    /// Like [`Router::acquire`], for a connection to a public TCP or UDP port.
     pub(crate) fn acquire_port(&self, request: &PortRequest<'_>) -> Selection<C> {
         self.select(|table| Selection::for_port(table, request, &self.drained))
     }
@@ -217,15 +218,15 @@ impl<C: Connections> Router<C> {
     /// Returns how `destination` is routed now, and whether it can reach the upstream `id`.
     pub(crate) fn resolve(&self, destination: &Destination, id: UpstreamId) -> Resolution<C> {
         let table = self.current.load();
-        let (route, admitted, exact_match) = match destination {
+        let (route, is_client_allowed, exact_match) = match destination {
             Destination::Host(host) => (table.lookup(host), true, table.has_exact(host)),
             Destination::Port(port, client) => {
                 let route = table.ports.get(port);
-                let admitted = route.is_some_and(|route| route.admits(*client));
-                (route, admitted, true)
+                let is_client_allowed = route.is_some_and(|route| route.admits(*client));
+                (route, is_client_allowed, true)
             }
         };
-        let includes_upstream = route.filter(|_| admitted).is_some_and(|route| {
+        let includes_upstream = route.filter(|_| is_client_allowed).is_some_and(|route| {
             let pool = &route.environment.pools[route.pool];
             pool.upstreams.iter().any(|upstream| upstream.id == id)
         });
@@ -348,7 +349,8 @@ impl<C: Connections> State<C> {
         (self.environments, self.upstreams) = (environments, upstreams);
     }
 
-    /// Returns the route version, the busy upstreams and the outdated revisions.
+    /// Returns the route version, the upstreams that have requests in flight (`busy`), and the
+    /// replaced revisions that still have some (`outdated`).
     fn in_flight(&self) -> wire::IngressStatus {
         let busy = self
             .all_upstreams()
@@ -377,8 +379,9 @@ impl<C: Connections> State<C> {
     }
 }
 
-/// Indexes upstreams by key. An upstream may be in several pools of one environment, as it is
-/// during a promotion, but only once in each and always with the same address and protocol.
+/// Indexes upstreams by key. An upstream may be in several pools of one environment, as it is while
+/// two releases share the traffic, but only once in each and always with the same address and
+/// protocol.
 fn index_upstreams<C>(environments: &Environments<C>) -> Result<Upstreams<C>, InvalidRoutes> {
     let mut owners = HashMap::new();
     for (key, environment) in environments {

@@ -3,6 +3,8 @@
 //!
 //! A new table is built while the current one is in use. Unchanged environments and upstreams are
 //! shared between the two.
+//!
+//! A balancer is a public TCP or UDP port that the ingress forwards to a service.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -33,7 +35,7 @@ pub(crate) struct Table<C> {
     /// Whether any environment redirects HTTP to HTTPS.
     pub(crate) redirects: bool,
     /// Whether any environment has limits.
-    limits: bool,
+    any_limits: bool,
 }
 
 /// The destination of a host, or of a balancer's port.
@@ -55,11 +57,11 @@ impl<C> Table<C> {
     {
         let (mut exact, mut wildcard) = (HashMap::new(), HashMap::new());
         let mut ports = HashMap::new();
-        let (mut redirects, mut limits) = (false, false);
+        let (mut redirects, mut any_limits) = (false, false);
         for environment in environments {
             let routes = &environment.routes;
             redirects |= routes.redirect;
-            limits |= has_limits(routes);
+            any_limits |= has_limits(routes);
             for (route, &pool) in routes.hosts.iter().zip(&environment.host_pools) {
                 let (map, name) = match route.host.strip_prefix("*.") {
                     Some(suffix) => (&mut wildcard, suffix),
@@ -86,7 +88,7 @@ impl<C> Table<C> {
             domain: tls.cluster_domain().map(Into::into),
             tls,
             redirects,
-            limits,
+            any_limits,
         }
     }
 
@@ -130,7 +132,7 @@ impl<C> Table<C> {
         client: IpAddr,
         now_ns: impl FnOnce() -> u64,
     ) -> Result<Option<Permit>, RetryAfter> {
-        if !self.limits {
+        if !self.any_limits {
             return Ok(None);
         }
         let Some(Route { environment, pool }) = self.lookup(host) else {
@@ -146,7 +148,7 @@ impl<C> Table<C> {
 }
 
 impl<C> Route<C> {
-    /// Returns `None` for the route of a host.
+    /// Returns the balancer that this route belongs to, or `None` for the route of a host.
     pub(crate) fn balancer(&self) -> Option<&BalancerRoute> {
         let routes = &self.environment.routes;
         let index = self.pool.checked_sub(routes.pools.len())?;

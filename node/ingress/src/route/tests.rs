@@ -1,4 +1,7 @@
 //! Validation of route tables, and their stored form.
+//!
+//! In the messages, `generation` is the route version, a `Backend` is an upstream, and `Admitted`
+//! is an allowlist.
 
 use fleet_proto::internal as wire;
 

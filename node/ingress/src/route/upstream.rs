@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use fleet_proto::internal::FrontendLoad;
 use fleet_proto::internal::backend::Protocol;
 
-use super::balancer::{self, Availability, Candidate};
 use super::ejection::Ejection;
 use super::load::{Load, Outcome};
+use super::load_balancing::{self, Availability, Candidate};
 use crate::net::address::Address;
 use crate::observe::RequestStats;
 use crate::shards::Padded;
@@ -28,13 +28,14 @@ impl Connections for () {
 /// The frontend id. It is never reused within a cluster.
 pub(crate) type UpstreamId = u64;
 
-/// Identifies an upstream in a table. A frontend has one upstream for HTTP, and one for each port to
-/// which balancers forward, so that the failures of one port do not eject the others.
+/// Identifies an upstream in a table. A frontend has one upstream for HTTP, and one for each of its
+/// ports that gets plain TCP or UDP traffic, so that the failures of one port do not eject the
+/// others.
 pub(super) type UpstreamKey = (UpstreamId, Option<(Protocol, Address)>);
 
 pub(super) fn upstream_key(id: UpstreamId, protocol: Protocol, address: &Address) -> UpstreamKey {
-    let is_balanced = matches!(protocol, Protocol::Tcp | Protocol::Udp);
-    (id, is_balanced.then(|| (protocol, address.clone())))
+    let is_tcp_or_udp = matches!(protocol, Protocol::Tcp | Protocol::Udp);
+    (id, is_tcp_or_udp.then(|| (protocol, address.clone())))
 }
 
 #[derive(Debug)]
@@ -56,7 +57,8 @@ pub(crate) struct Upstream<C> {
     /// Whether `ejection` has failures that a response would clear.
     failing: AtomicBool,
     ejection: Mutex<Ejection>,
-    /// When the balancer first considered the upstream, which begins its slow start. 0 before that.
+    /// When load balancing first considered the upstream, which begins its slow start. 0 before
+    /// that.
     first_seen_ms: AtomicU64,
 }
 
@@ -108,7 +110,7 @@ impl<C: Connections> Upstream<C> {
         self.withdrawn.load(Ordering::SeqCst)
     }
 
-    /// Returns the upstream's state for the balancer.
+    /// Returns the upstream's state for load balancing.
     pub(crate) fn candidate(&self, tried: &[UpstreamId], now_ms: u64) -> Candidate {
         let availability = if tried.contains(&self.id) {
             Availability::Tried
@@ -137,9 +139,9 @@ impl<C: Connections> Upstream<C> {
         if first_seen_ms == 0 {
             // If two threads race here, either value is fine.
             self.first_seen_ms.store(now_ms.max(1), Ordering::Relaxed);
-            return balancer::slow_start_weight(0);
+            return load_balancing::slow_start_weight(0);
         }
-        balancer::slow_start_weight(now_ms.saturating_sub(first_seen_ms))
+        load_balancing::slow_start_weight(now_ms.saturating_sub(first_seen_ms))
     }
 
     /// Counts the outcome of an attempt, and updates the ejection state.

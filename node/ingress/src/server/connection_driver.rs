@@ -37,7 +37,7 @@ impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
     ) -> Option<C::Output> {
         let mut timer = std::pin::pin!(tokio::time::sleep(activity.idle_timeout));
         let mut next_phase = std::pin::pin!(reached_owned(phase.clone(), closes_at));
-        let (mut closing, mut last_progress, mut wakers_registered) = (false, None, false);
+        let (mut closing, mut last_bytes_written, mut wakers_registered) = (false, None, false);
         loop {
             let event = poll_fn(|cx| {
                 if let Poll::Ready(output) =
@@ -66,11 +66,11 @@ impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
                 Event::Abort => return None,
                 Event::Timer if !closing => activity.idle_time_left(),
                 Event::Timer => {
-                    let idle_progress = activity.idle_progress();
-                    if idle_progress.is_some() && last_progress == idle_progress {
+                    let bytes_written = activity.bytes_written_if_idle();
+                    if bytes_written.is_some() && last_bytes_written == bytes_written {
                         return None;
                     }
-                    last_progress = idle_progress;
+                    last_bytes_written = bytes_written;
                     limit::SEND_TIMEOUT
                 }
             };

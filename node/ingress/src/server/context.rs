@@ -130,7 +130,7 @@ impl Activity {
     }
 
     /// Returns the number of bytes written so far, or `None` while a request is active.
-    pub(crate) fn idle_progress(&self) -> Option<u64> {
+    pub(crate) fn bytes_written_if_idle(&self) -> Option<u64> {
         let idle = self.requests.load(Ordering::Relaxed) == 0;
         idle.then(|| self.written.load(Ordering::Relaxed))
     }

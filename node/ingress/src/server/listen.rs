@@ -1,4 +1,5 @@
-//! Accepts client connections, and serves each until it closes, idles out, or the process drains.
+//! Accepts client connections, and serves each until it closes, reaches its idle timeout, or the
+//! process drains.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -32,10 +33,10 @@ use crate::proxy::Proxy;
 pub(crate) struct Server {
     proxy: Arc<Proxy>,
     /// Connections from these networks must begin with a PROXY header.
-    balancers: Vec<Network>,
+    proxy_protocol_sources: Vec<Network>,
     trusted: Arc<TrustedProxies>,
     pub(crate) connection_limiter: ConnectionLimiter,
-    connection_slots: Arc<Semaphore>,
+    connection_permits: Arc<Semaphore>,
     pub(crate) connections: TaskTracker,
 }
 
@@ -54,7 +55,7 @@ struct Origin {
     address: SocketAddr,
     /// The port that the client connected to.
     port: u16,
-    /// A balancer has terminated the client's TLS.
+    /// A load balancer has terminated the client's TLS.
     tls: bool,
     /// The socket's peer or the address in the PROXY header is a trusted proxy.
     trusted: bool,
@@ -73,7 +74,7 @@ impl Origin {
 impl Server {
     pub(crate) fn new(
         proxy: Arc<Proxy>,
-        balancers: Vec<Network>,
+        proxy_protocol_sources: Vec<Network>,
         trusted: Vec<Network>,
         per_ip: PerIpLimits,
     ) -> Self {
@@ -81,13 +82,13 @@ impl Server {
         let connection_limiter =
             ConnectionLimiter::new(per_ip_table, trusted.clone(), per_ip, proxy.started);
         let trusted = Arc::new(TrustedProxies::new(trusted));
-        let connection_slots = Arc::new(Semaphore::new(limit::MAX_CLIENT_CONNECTIONS));
+        let connection_permits = Arc::new(Semaphore::new(limit::MAX_CLIENT_CONNECTIONS));
         Self {
             proxy,
-            balancers,
+            proxy_protocol_sources,
             trusted,
             connection_limiter,
-            connection_slots,
+            connection_permits,
             connections: TaskTracker::new(),
         }
     }
@@ -104,7 +105,7 @@ impl Server {
         let mut phase = self.proxy.lifecycle.watch();
         let mut closing = std::pin::pin!(reached(&mut phase, Phase::Draining));
         loop {
-            let permit = Arc::clone(&self.connection_slots).acquire_owned();
+            let permit = Arc::clone(&self.connection_permits).acquire_owned();
             let accepted = async {
                 let permit = permit.await.ok();
                 listener.accept().await.map(|accepted| (permit, accepted))
@@ -183,7 +184,7 @@ impl Server {
             WriteTimeout::new(stream, self.proxy.timeouts.send).with_permits((permit, ip_permit));
         // Trusted proxies get a longer time for the first request, because they open connections in
         // advance.
-        let (first_read, idle) = match origin.trusted {
+        let (read_timeout, idle) = match origin.trusted {
             true => (
                 self.proxy.timeouts.proxy_idle,
                 self.proxy.timeouts.proxy_idle,
@@ -192,7 +193,7 @@ impl Server {
         };
         let result = tokio::select! {
             biased;
-            result = tokio::time::timeout(first_read, detect_protocol(&mut stream)) => result,
+            result = tokio::time::timeout(read_timeout, detect_protocol(&mut stream)) => result,
             () = reached(&mut phase, Phase::ClosingIdle) => return Ok(()),
         };
         let Some((protocol, first)) = result.unwrap_or(Ok(None))? else {
@@ -225,13 +226,17 @@ impl Server {
     }
 
     /// Reads the client's address from the PROXY header if the peer is a load balancer. A missing
-    /// header is an error, because the requests would be attributed to the balancer.
+    /// header is an error, because the requests would be attributed to the load balancer.
     pub(crate) async fn proxy_header(
         &self,
         stream: &mut TcpStream,
         peer: IpAddr,
     ) -> std::io::Result<Option<ProxyHeader>> {
-        if !self.balancers.iter().any(|network| network.contains(peer)) {
+        if !self
+            .proxy_protocol_sources
+            .iter()
+            .any(|network| network.contains(peer))
+        {
             return Ok(None);
         }
         let read = tokio::time::timeout(limit::HEAD_TIMEOUT, proxy_protocol::read(stream));
@@ -271,10 +276,10 @@ impl Server {
             ListenerKind::Plain { https } => {
                 Ok(Some((ClientStream::Plain(tcp), Transport::Plain { https })))
             }
-            ListenerKind::Tls(handshakes) => {
+            ListenerKind::Tls(handshaker) => {
                 let client = origin.address.ip();
                 let client = (!self.trusted.contains(client)).then_some(client);
-                let result = Box::pin(handshakes.accept(client, tcp)).await;
+                let result = Box::pin(handshaker.accept(client, tcp)).await;
                 self.proxy.observer.counters.count_handshake(match &result {
                     Ok(Some(stream)) if stream.is_resumed() => HandshakeResult::Resumed,
                     Ok(_) => HandshakeResult::Full,

@@ -1,4 +1,7 @@
 //! A client stream that validates what it reads before hyper or h2 gets it.
+//!
+//! For HTTP/1.1 it checks the message framing. For HTTP/2 it detects floods with a frame budget, in
+//! which frames cost credit and useful traffic earns it.
 
 use std::future::poll_fn;
 use std::io;
@@ -56,6 +59,7 @@ pub(crate) struct ValidatingStream<S> {
     /// frames that are injected after a flood to make h2 close the connection.
     prefix: Bytes,
     validator: Validator,
+    /// The validator has found a violation, so no more input is read from `stream`.
     rejected: bool,
     interim: InterimWriter,
     /// For a partly received request head. Most heads arrive in one read and need no timer.
@@ -163,7 +167,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
             // After a flood, h2 gets frames that make it close the connection.
             Validator::Http2(budget, counters) => {
                 let responses = counters.responses.swap(0, Ordering::Relaxed);
-                budget.sent(
+                budget.record_sent(
                     responses,
                     counters.body_chunks_sent.swap(0, Ordering::Relaxed),
                 );
@@ -173,7 +177,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
                 let new_bytes = written - self.credited;
                 self.credited = written;
                 let result = budget.scan(read, new_bytes, now_ms);
-                self.frames_since_yield += budget.take_started();
+                self.frames_since_yield += budget.take_frame_count();
                 if let Err(exceeded) = result {
                     tracing::debug!("closing an HTTP/2 connection because of a frame flood");
                     into.set_filled(before + exceeded.at);

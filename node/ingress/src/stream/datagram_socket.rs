@@ -1,8 +1,8 @@
-//! The UDP socket of a balancer.
+//! The socket of a public UDP port. A flow is the UDP traffic of one client address and port.
 //!
-//! A socket that is bound to all addresses would send from the one that the kernel's routing
-//! prefers. A client discards such a reply if it sent to another address of the machine. So each
-//! datagram is received with its destination address, and replies are sent from there.
+//! A socket that is bound to all addresses would reply from the address that the kernel's routing
+//! prefers. A client discards that reply if it sent its datagram to another address of the machine.
+//! So each datagram is received with its destination address, and replies are sent from there.
 
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
@@ -24,9 +24,9 @@ pub(super) struct DatagramSocket {
     state: UdpSocketState,
 }
 
-/// The two ends of a flow.
+/// The client's address, and the local address to which it sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Ends {
+pub(super) struct FlowAddresses {
     pub(super) client: SocketAddr,
     local: Option<IpAddr>,
 }
@@ -45,7 +45,7 @@ impl DatagramSocket {
     pub(super) async fn receive<'a>(
         &self,
         buffer: &'a mut [u8],
-    ) -> io::Result<(Ends, impl Iterator<Item = &'a [u8]> + use<'a>)> {
+    ) -> io::Result<(FlowAddresses, impl Iterator<Item = &'a [u8]> + use<'a>)> {
         let mut meta = [RecvMeta::default()];
         let receive = || {
             let mut buffers = [IoSliceMut::new(buffer)];
@@ -54,23 +54,23 @@ impl DatagramSocket {
         };
         self.socket.async_io(Interest::READABLE, receive).await?;
         let [meta] = meta;
-        let ends = Ends {
+        let addresses = FlowAddresses {
             client: meta.addr,
             local: meta.dst_ip,
         };
         let datagrams = buffer[..meta.len].chunks(meta.stride.max(1));
         let empty = (meta.len == 0).then_some(&[][..]);
-        Ok((ends, datagrams.chain(empty)))
+        Ok((addresses, datagrams.chain(empty)))
     }
 
     /// Fails instead of waiting if the send buffer is full.
-    pub(super) fn reply(&self, ends: Ends, contents: &[u8]) -> io::Result<()> {
+    pub(super) fn reply(&self, addresses: FlowAddresses, contents: &[u8]) -> io::Result<()> {
         let transmit = Transmit {
-            destination: ends.client,
+            destination: addresses.client,
             ecn: None,
             contents,
             segment_size: None,
-            src_ip: ends.local,
+            src_ip: addresses.local,
         };
         self.state.try_send((&self.socket).into(), &transmit)
     }

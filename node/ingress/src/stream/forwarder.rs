@@ -1,4 +1,6 @@
-//! What the connections and flows of a port have in common: admission, routing and lifetime.
+//! Admission, routing and lifetime of the TCP connections and UDP flows of a balancer. A balancer
+//! is a public TCP or UDP port that the ingress forwards to a service. A flow is the UDP traffic of
+//! one client address and port.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,11 +31,11 @@ pub(super) struct Forwarder {
     pub(super) proxy: Arc<Proxy>,
     pub(super) server: Arc<Server>,
     pub(super) stats: Arc<PortStats>,
-    /// The limit of this port.
+    /// The maximum number of connections or flows on this port.
     pub(super) max_connections: usize,
-    /// The connections of all ports with its protocol.
-    pub(super) slots: Arc<Semaphore>,
-    /// The queued datagrams of all ports.
+    /// Limits the connections of all TCP ports together, or the flows of all UDP ports.
+    pub(super) connection_permits: Arc<Semaphore>,
+    /// Limits the memory for the queued datagrams of all ports.
     pub(super) queued_bytes: Quota,
 }
 
@@ -46,19 +48,23 @@ impl Forwarder {
         let table = self.proxy.router.current.load();
         let route = table.ports.get(&self.port).ok_or(Admission::Unavailable)?;
         let environment = &route.environment;
-        // These come first, so that refused clients cannot use up the allowance of others.
+        // Check the allowlist and maintenance mode before the limits, so that refused clients
+        // cannot use up the allowance of others.
         if !environment.allows(route.pool, client) {
             return Err(Admission::Forbidden);
         }
         if environment.routes.maintenance {
             return Err(Admission::Maintenance);
         }
-        let of_node = self.server.connection_limiter.acquire(client, false);
-        let of_node = of_node.map_err(|_| Admission::Limited)?;
+        let ip_permit = self.server.connection_limiter.acquire(client, false);
+        let ip_permit = ip_permit.map_err(|_| Admission::Limited)?;
         let (routes, now) = (&environment.routes, now_ns(self.proxy.started));
         let usage = &environment.usage;
-        let of_environment = usage.acquire(routes, &self.proxy.per_ip, client, now);
-        Ok((of_node, of_environment.map_err(|_| Admission::Limited)?))
+        let environment_permit = usage.acquire(routes, &self.proxy.per_ip, client, now);
+        Ok((
+            ip_permit,
+            environment_permit.map_err(|_| Admission::Limited)?,
+        ))
     }
 
     pub(super) fn select(&self, client: IpAddr, tried: &[UpstreamId]) -> Selection<ConnectionPool> {
@@ -80,18 +86,18 @@ impl Forwarder {
     }
 
     /// Waits until new connections of `client` have not been able to reach the upstream for
-    /// `drain_timeout`, or until the process is in `last_phase`.
+    /// `drain_timeout`, or until the process is in `closing_phase`.
     pub(super) async fn expired(
         &self,
         client: IpAddr,
         guard: &RequestGuard,
         drain_timeout: Duration,
-        last_phase: Phase,
+        closing_phase: Phase,
     ) {
         let lifetime = TunnelLifetime {
             router: Arc::clone(&self.proxy.router),
             phase: self.proxy.lifecycle.watch(),
-            last_phase,
+            closing_phase,
             destination: Destination::Port(self.port, client),
             upstream: guard.upstream.id,
             drain_timeout,

@@ -1,4 +1,8 @@
 //! Keeps one socket open for each port of a balancer in the route table.
+//!
+//! A balancer is a public TCP or UDP port that the ingress forwards to a service. A flow is the UDP
+//! traffic of one client address and port. When an ingress process is replaced, it passes these
+//! sockets to its successor (see `takeover`).
 
 use std::collections::HashMap;
 use std::io;
@@ -34,8 +38,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug)]
 pub struct BalancerOptions {
     pub address: IpAddr,
-    /// The ports that the node needs itself, with the names of their settings. Without this check, a
-    /// balancer could take one while its owner restarts.
+    /// The ports that the node needs itself, with the names of their settings. Without this check,
+    /// a balancer could take such a port while the process that uses it restarts.
     pub reserved_tcp: Vec<(RangeInclusive<u32>, &'static str)>,
     pub reserved_udp: Vec<(RangeInclusive<u32>, &'static str)>,
     /// The limit for TCP connections, and separately for UDP flows. One port can have half of it.
@@ -60,11 +64,12 @@ impl From<&Settings> for BalancerOptions {
                 let first = u32::from(address?.port());
                 Some((first..=first + count - 1, setting))
             });
-        // A connection needs two descriptors and a flow one. Half of all stay free for HTTP.
+        // A TCP connection needs two descriptors and a UDP flow needs one. Dividing by 6 therefore
+        // keeps half of all descriptors free for HTTP.
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        let affordable = usize::try_from(descriptors / 6).unwrap_or(usize::MAX);
+        let max_by_descriptors = usize::try_from(descriptors / 6).unwrap_or(usize::MAX);
         Self {
-            max_connections: affordable.min(limit::MAX_BALANCER_CONNECTIONS),
+            max_connections: max_by_descriptors.min(limit::MAX_BALANCER_CONNECTIONS),
             address: settings.http_listen.ip(),
             reserved_tcp: listeners.chain([frontends.clone()]).collect(),
             reserved_udp: vec![frontends],
@@ -78,8 +83,8 @@ pub(crate) struct BalancerListeners {
     directory: PathBuf,
     proxy: Arc<Proxy>,
     server: Arc<Server>,
-    tcp_slots: Arc<Semaphore>,
-    udp_slots: Arc<Semaphore>,
+    tcp_permits: Arc<Semaphore>,
+    udp_permits: Arc<Semaphore>,
     queued_bytes: Quota,
     ports: Mutex<HashMap<ListenPort, Port>>,
 }
@@ -103,8 +108,8 @@ impl BalancerListeners {
         server: Arc<Server>,
     ) -> Self {
         Self {
-            tcp_slots: Arc::new(Semaphore::new(options.max_connections)),
-            udp_slots: Arc::new(Semaphore::new(options.max_connections)),
+            tcp_permits: Arc::new(Semaphore::new(options.max_connections)),
+            udp_permits: Arc::new(Semaphore::new(options.max_connections)),
             options,
             directory,
             proxy,
@@ -115,24 +120,24 @@ impl BalancerListeners {
     }
 
     /// Opens the ports of the current table, with the sockets of the previous process if it has
-    /// them. The returned task follows later tables.
+    /// them. The returned task opens and closes ports when the table changes.
     pub(crate) async fn start(self: &Arc<Self>) -> AbortOnDropHandle<()> {
         let inherited = takeover::request(&self.directory).await.into_iter();
         let inherited = inherited.filter_map(|socket| Some((self.port_of(&socket)?, socket)));
         self.reconcile(inherited.collect());
-        let successors = takeover::listen(&self.directory).inspect_err(|error| {
+        let takeover_listener = takeover::listen(&self.directory).inspect_err(|error| {
             tracing::warn!(%error, "the next ingress process cannot take over the ports of balancers");
         });
-        AbortOnDropHandle::new(tokio::spawn(Arc::clone(self).run(successors.ok())))
+        AbortOnDropHandle::new(tokio::spawn(Arc::clone(self).run(takeover_listener.ok())))
     }
 
-    async fn run(self: Arc<Self>, successors: Option<UnixListener>) {
+    async fn run(self: Arc<Self>, takeover_listener: Option<UnixListener>) {
         loop {
             let retry = self.ports().values().any(|port| port.listener.is_err());
             tokio::select! {
                 () = self.proxy.router.installed() => {}
                 () = tokio::time::sleep(RETRY_INTERVAL), if retry => {}
-                Some(accepted) = async { Some(successors.as_ref()?.accept().await) } => match accepted {
+                Some(accepted) = async { Some(takeover_listener.as_ref()?.accept().await) } => match accepted {
                     Ok((successor, _)) => self.hand_over(successor).await,
                     Err(error) => listener::back_off(&error).await,
                 },
@@ -141,7 +146,7 @@ impl BalancerListeners {
         }
     }
 
-    /// Stops accepting. When it returns, every accepted connection is among those of the server.
+    /// Stops accepting. When it returns, `Server::connections` tracks every accepted connection.
     /// `task` is the result of [`Self::start`].
     pub(crate) async fn stop(&self, task: AbortOnDropHandle<()>) {
         task.abort();
@@ -166,14 +171,16 @@ impl BalancerListeners {
         let mut ports = self.ports();
         ports.retain(|port, _| table.ports.contains_key(port));
         for &port in table.ports.keys() {
-            let before = ports.get(&port).map(|known| known.listener.as_ref().err());
-            if before == Some(None) {
+            // `None` for a new port, `Some(None)` for an open one, and `Some(Some(_))` if the last
+            // attempt to open it failed.
+            let previous_error = ports.get(&port).map(|known| known.listener.as_ref().err());
+            if previous_error == Some(None) {
                 continue;
             }
             let stats = Arc::default();
             let listener = self.open(port, inherited.remove(&port), &stats);
             if let Err(error) = &listener
-                && before != Some(Some(error))
+                && previous_error != Some(Some(error))
             {
                 tracing::warn!(
                     port = label(port),
@@ -191,9 +198,9 @@ impl BalancerListeners {
         inherited: Option<OwnedFd>,
         stats: &Arc<PortStats>,
     ) -> Result<Listener, String> {
-        let (mut reserved, slots) = match port.udp {
-            true => (self.options.reserved_udp.iter(), &self.udp_slots),
-            false => (self.options.reserved_tcp.iter(), &self.tcp_slots),
+        let (mut reserved, connection_permits) = match port.udp {
+            true => (self.options.reserved_udp.iter(), &self.udp_permits),
+            false => (self.options.reserved_tcp.iter(), &self.tcp_permits),
         };
         if let Some((_, setting)) = reserved.find(|(range, _)| range.contains(&port.number)) {
             return Err(format!("the node uses it for {setting}"));
@@ -204,7 +211,7 @@ impl BalancerListeners {
             server: Arc::clone(&self.server),
             stats: Arc::clone(stats),
             max_connections: self.options.max_connections / 2,
-            slots: Arc::clone(slots),
+            connection_permits: Arc::clone(connection_permits),
             queued_bytes: self.queued_bytes.clone(),
         });
         let socket = inherited.map_or_else(|| self.bind(port), Ok);
@@ -225,7 +232,8 @@ impl BalancerListeners {
         })
     }
 
-    /// Returns `None` for a socket at another address, which the previous settings had.
+    /// Returns the port of an inherited socket. Returns `None` if the socket is bound to another
+    /// address, because the settings have changed since the previous process started.
     fn port_of(&self, socket: &OwnedFd) -> Option<ListenPort> {
         let address = SocketAddr::try_from(rustix::net::getsockname(socket).ok()?).ok()?;
         let udp = sockopt::socket_type(socket).ok()? == SocketType::DGRAM;
@@ -270,10 +278,16 @@ impl BalancerListeners {
 }
 
 fn serve(forwarder: Arc<Forwarder>, socket: OwnedFd) -> io::Result<Listener> {
-    let own = socket.try_clone()?;
+    let task_socket = socket.try_clone()?;
     let task = match forwarder.port.udp {
-        true => tokio::spawn(udp::receive(forwarder, DatagramSocket::new(own.into())?)),
-        false => tokio::spawn(tcp::accept(forwarder, listener::prepare(own.into())?)),
+        true => tokio::spawn(udp::receive(
+            forwarder,
+            DatagramSocket::new(task_socket.into())?,
+        )),
+        false => tokio::spawn(tcp::accept(
+            forwarder,
+            listener::prepare(task_socket.into())?,
+        )),
     };
     Ok(Listener {
         socket: Arc::new(socket),

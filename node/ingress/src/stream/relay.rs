@@ -12,7 +12,7 @@ use rustix::net::{RecvFlags, Shutdown};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use crate::net::idle::Idle;
+use crate::net::idle::IdleTimer;
 use crate::observe::PortStats;
 
 const READ_SIZE: usize = 64 << 10;
@@ -29,7 +29,7 @@ pub(super) async fn relay(
     stats: &PortStats,
     idle_timeout: Duration,
 ) -> io::Result<()> {
-    let idle = Idle::new();
+    let idle = IdleTimer::new();
     let mut up = pin!(copy(client, upstream, |bytes| {
         stats.received.add(bytes);
         idle.reset();
@@ -58,7 +58,8 @@ async fn finish(
     remaining: impl Future<Output = io::Result<()>>,
 ) -> io::Result<()> {
     if let Err(error) = result.and_then(|()| close(to)) {
-        // A peer that has reset its connection may have sent the reason before.
+        // If the peer of `to` has reset its connection, it may first have sent a message that
+        // explains why. Forward that message.
         if to.peer_addr().is_err() {
             let _ = tokio::time::timeout(LAST_BYTES_TIMEOUT, remaining).await;
         }
@@ -67,8 +68,8 @@ async fn finish(
     tokio::select! {
         biased;
         result = remaining => result.and_then(|()| close(from)),
-        // `from` is no longer read, so only this detects that its peer has gone, which keepalive
-        // probes reveal.
+        // Failed keepalive probes set an error on `from` if its peer has disappeared. `from` is no
+        // longer read, so only this branch detects that error.
         _ = from.ready(Interest::ERROR) => Err(io::ErrorKind::ConnectionReset.into()),
     }
 }

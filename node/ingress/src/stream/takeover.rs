@@ -1,4 +1,5 @@
-//! Passes the sockets of balancers from an ingress process to its successor.
+//! Passes the listening sockets of balancers (public TCP and UDP ports) from an ingress process to
+//! its successor.
 //!
 //! Both processes then use the same sockets, so no client is refused. With `SO_REUSEPORT`, each
 //! would have its own backlog, and closing the old socket would reset the connections in it.
@@ -21,7 +22,7 @@ use crate::net::descriptor;
 
 const FILE_NAME: &str = "balancers.sock";
 
-/// For the whole exchange. A frozen process must not block the other.
+/// The timeout for passing all sockets, so that a frozen process cannot block the other process.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the sockets of the process that serves in `directory`, if there is one.
@@ -44,11 +45,11 @@ pub(super) async fn request(directory: &Path) -> Vec<OwnedFd> {
     sockets
 }
 
-/// Takes the place of the previous process in `directory`.
+/// Listens on the Unix socket in `directory`, which replaces that of the previous process.
 pub(super) fn listen(directory: &Path) -> io::Result<UnixListener> {
     std::fs::create_dir_all(directory)?;
     let (_directory, path) = short_path(directory)?;
-    // If this fails for another reason than a missing file, so does `bind`.
+    // The error can be ignored: unless the file was missing, `bind` fails too.
     let _ = std::fs::remove_file(&path);
     UnixListener::bind(path)
 }

@@ -1,4 +1,4 @@
-//! Accepts the TCP connections of a balancer, and connects each to an upstream.
+//! Accepts the TCP connections of a balancer (a public TCP port), and connects each to an upstream.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,11 +23,13 @@ const MAX_ATTEMPTS: usize = 3;
 
 /// Accepts connections until it is dropped. Above the limits, clients wait in the backlog.
 pub(super) async fn accept(forwarder: Arc<Forwarder>, socket: TcpListener) {
-    let own_slots = Arc::new(Semaphore::new(forwarder.max_connections));
+    let port_permits = Arc::new(Semaphore::new(forwarder.max_connections));
     loop {
-        let slots = (
-            Arc::clone(&own_slots).acquire_owned().await,
-            Arc::clone(&forwarder.slots).acquire_owned().await,
+        let permits = (
+            Arc::clone(&port_permits).acquire_owned().await,
+            Arc::clone(&forwarder.connection_permits)
+                .acquire_owned()
+                .await,
         );
         let (client, peer) = match socket.accept().await {
             Ok(accepted) => accepted,
@@ -37,14 +39,14 @@ pub(super) async fn accept(forwarder: Arc<Forwarder>, socket: TcpListener) {
                 continue;
             }
         };
-        let own = Arc::clone(&forwarder);
+        let task_forwarder = Arc::clone(&forwarder);
         forwarder.server.connections.spawn(Box::pin(async move {
             let mut client = client;
-            if let Err(admission) = serve(&own, &mut client, peer.ip()).await {
-                own.stats.count(admission);
+            if let Err(admission) = serve(&task_forwarder, &mut client, peer.ip()).await {
+                task_forwarder.stats.count(admission);
                 reset_when_dropped(&client);
             }
-            drop(slots);
+            drop(permits);
         }));
     }
 }
@@ -75,7 +77,8 @@ async fn serve(
     Ok(())
 }
 
-/// Tries upstreams until one accepts. If none does, waits for other routes until the hold timeout.
+/// Tries upstreams until one accepts. If none does, waits for the environment's routes to change,
+/// for at most its hold timeout.
 async fn connect(
     forwarder: &Forwarder,
     client: IpAddr,
@@ -83,7 +86,8 @@ async fn connect(
     let mut tried = Vec::new();
     let mut deadline = None;
     loop {
-        // Read before the selection, so that no later revision is missed.
+        // Get the current revision (version) of the environment's routes before selecting an
+        // upstream, so that no later change is missed.
         let revision = {
             let table = forwarder.proxy.router.current.load();
             let route = table.ports.get(&forwarder.port);
@@ -104,7 +108,7 @@ async fn connect(
         }
         let now = tokio::time::Instant::now();
         let deadline = *deadline.get_or_insert(now + revision.hold_timeout());
-        let replaced = tokio::time::timeout_at(deadline, revision.replaced());
+        let replaced = tokio::time::timeout_at(deadline, revision.wait_until_superseded());
         if now >= deadline || replaced.await.is_err() {
             return Err(Admission::Unavailable);
         }
@@ -119,7 +123,8 @@ async fn attempt(forwarder: &Forwarder, guard: &RequestGuard) -> Option<TcpStrea
             guard.upstream.attempt_started();
             let latency = started.elapsed();
             forwarder.record(guard, Outcome::Connected { latency });
-            // The frequent probes of HTTP requests would be wasted on thousands of idle connections.
+            // `connect` enables frequent keepalive probes for HTTP requests. Reduce their
+            // frequency, because there can be thousands of idle connections here.
             let _ = sockopt::set_tcp_keepidle(&upstream, limit::CLIENT_KEEPALIVE_IDLE);
             Some(upstream)
         }
@@ -133,7 +138,8 @@ async fn attempt(forwarder: &Forwarder, guard: &RequestGuard) -> Option<TcpStrea
     }
 }
 
-/// A peer would take an orderly close for the end of complete data.
+/// Makes the socket close with a TCP reset. After a normal close, the peer would assume that it has
+/// received all data.
 fn reset_when_dropped(socket: &TcpStream) {
     // It fails only if the connection is already gone.
     let _ = sockopt::set_socket_linger(socket, Some(Duration::ZERO));

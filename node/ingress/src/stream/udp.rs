@@ -1,11 +1,11 @@
-//! Forwards the datagrams of a balancer, and their replies.
+//! Forwards the datagrams of a balancer (a public UDP port), and their replies.
 //!
 //! A flow is the traffic of one client address and port. It has its own socket to one upstream, by
 //! which replies are matched to the client.
 //!
-//! A client cannot notice that its upstream has gone, and UDP has no end of a conversation. So when
-//! an upstream leaves the routes, the client's next datagram starts a new flow, and the old flow
-//! only passes on the outstanding replies.
+//! A client cannot notice that its upstream has gone, because UDP has no connection that could be
+//! closed. So when an upstream is removed from the route table, the client's next datagram starts a
+//! new flow, and the old flow only passes on the outstanding replies.
 
 use std::collections::HashMap;
 use std::io;
@@ -19,12 +19,12 @@ use tokio::net::UdpSocket;
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::task::AbortHandle;
 
-use super::datagram_socket::{BUFFER_SIZE, DatagramSocket, Ends};
+use super::datagram_socket::{BUFFER_SIZE, DatagramSocket, FlowAddresses};
 use super::forwarder::Forwarder;
 use crate::lifecycle::Phase;
 use crate::limit;
 use crate::limit::quota::Share;
-use crate::net::idle::Idle;
+use crate::net::idle::IdleTimer;
 use crate::net::listener;
 use crate::observe::Admission;
 use crate::proxy::upstream::RequestGuard;
@@ -32,22 +32,22 @@ use crate::route::load::Outcome;
 use crate::route::request_guard::Selection;
 
 /// A datagram, with its share of the memory for queues.
-type Queued = (Vec<u8>, Share);
+type QueuedDatagram = (Vec<u8>, Share);
 
-/// The table's view of a flow.
-struct Entry {
-    queue: mpsc::Sender<Queued>,
-    idle: Arc<Idle>,
+/// Lets the receiving task pass datagrams to a flow's task, and end it.
+struct FlowHandle {
+    queue: mpsc::Sender<QueuedDatagram>,
+    idle: Arc<IdleTimer>,
     task: AbortHandle,
 }
 
 /// Receives datagrams until it is dropped.
 pub(super) async fn receive(forwarder: Arc<Forwarder>, socket: DatagramSocket) {
     let socket = Arc::new(socket);
-    let mut flows: HashMap<Ends, Entry> = HashMap::new();
+    let mut flows: HashMap<FlowAddresses, FlowHandle> = HashMap::new();
     let mut buffer = vec![0; BUFFER_SIZE];
     loop {
-        let (ends, datagrams) = match socket.receive(&mut buffer).await {
+        let (addresses, datagrams) = match socket.receive(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
                 listener::back_off(&error).await;
@@ -56,17 +56,17 @@ pub(super) async fn receive(forwarder: Arc<Forwarder>, socket: DatagramSocket) {
         };
         for datagram in datagrams {
             let mut share = forwarder.queued_bytes.share();
-            if !share.grow_to((size_of::<Queued>() + datagram.len()) as u64) {
+            if !share.grow_to((size_of::<QueuedDatagram>() + datagram.len()) as u64) {
                 forwarder.stats.dropped_datagrams.increment();
                 continue;
             }
             let mut queued = (datagram.to_vec(), share);
-            while let Some(unsent) = enqueue(&forwarder, flows.get(&ends), queued) {
+            while let Some(unsent) = enqueue(&forwarder, flows.get(&addresses), queued) {
                 queued = unsent;
-                match Flow::start(&forwarder, &socket, ends) {
-                    Ok(entry) => {
-                        make_room(&mut flows, forwarder.max_connections);
-                        flows.insert(ends, entry);
+                match Flow::start(&forwarder, &socket, addresses) {
+                    Ok(handle) => {
+                        evict_flows(&mut flows, forwarder.max_connections);
+                        flows.insert(addresses, handle);
                     }
                     Err(admission) => {
                         forwarder.stats.count(admission);
@@ -78,8 +78,12 @@ pub(super) async fn receive(forwarder: Arc<Forwarder>, socket: DatagramSocket) {
     }
 }
 
-/// Returns the datagram if it needs a new flow.
-fn enqueue(forwarder: &Forwarder, flow: Option<&Entry>, datagram: Queued) -> Option<Queued> {
+/// Queues a datagram on `flow`. Returns the datagram if there is no flow or it has ended.
+fn enqueue(
+    forwarder: &Forwarder,
+    flow: Option<&FlowHandle>,
+    datagram: QueuedDatagram,
+) -> Option<QueuedDatagram> {
     let Some(flow) = flow else {
         return Some(datagram);
     };
@@ -91,21 +95,23 @@ fn enqueue(forwarder: &Forwarder, flow: Option<&Entry>, datagram: Queued) -> Opt
     None
 }
 
-/// If the table is full, removes the flows that have ended, and then those that have been idle
-/// longest. Refusing new flows instead would stop protocols such as DNS, whose clients use a new
-/// port for each query.
-fn make_room(flows: &mut HashMap<Ends, Entry>, max: usize) {
+/// If `flows` has `max` entries, removes the flows that have ended, and then those that have been
+/// idle longest. Refusing new flows instead would stop protocols such as DNS, whose clients use a
+/// new port for each query.
+fn evict_flows(flows: &mut HashMap<FlowAddresses, FlowHandle>, max: usize) {
     if flows.len() < max {
         return;
     }
     flows.retain(|_, flow| !flow.queue.is_closed());
-    // Free an eighth of the table, which spreads the cost of the scan.
+    // Free an eighth of the entries, which spreads the cost of the scan.
     let surplus = flows.len().saturating_sub(max * 7 / 8);
-    let by_age = flows.iter().map(|(ends, flow)| (flow.idle.since(), *ends));
+    let by_age = flows
+        .iter()
+        .map(|(addresses, flow)| (flow.idle.last_activity(), *addresses));
     let mut by_age: Vec<_> = by_age.collect();
     by_age.sort_unstable_by_key(|(since, _)| *since);
-    for (_, ends) in &by_age[..surplus] {
-        if let Some(flow) = flows.remove(ends) {
+    for (_, addresses) in &by_age[..surplus] {
+        if let Some(flow) = flows.remove(addresses) {
             flow.task.abort();
         }
     }
@@ -114,50 +120,50 @@ fn make_room(flows: &mut HashMap<Ends, Entry>, max: usize) {
 struct Flow {
     forwarder: Arc<Forwarder>,
     listener: Arc<DatagramSocket>,
-    ends: Ends,
+    addresses: FlowAddresses,
     guard: RequestGuard,
-    idle: Arc<Idle>,
+    idle: Arc<IdleTimer>,
 }
 
 impl Flow {
     fn start(
         forwarder: &Arc<Forwarder>,
         listener: &Arc<DatagramSocket>,
-        ends: Ends,
-    ) -> Result<Entry, Admission> {
-        let permits = forwarder.admit(ends.client.ip())?;
-        let slot = Arc::clone(&forwarder.slots).try_acquire_owned();
-        let slot = slot.map_err(|_| Admission::Limited)?;
-        let Selection::Upstream(guard) = forwarder.select(ends.client.ip(), &[]) else {
+        addresses: FlowAddresses,
+    ) -> Result<FlowHandle, Admission> {
+        let permits = forwarder.admit(addresses.client.ip())?;
+        let flow_permit = Arc::clone(&forwarder.connection_permits).try_acquire_owned();
+        let flow_permit = flow_permit.map_err(|_| Admission::Limited)?;
+        let Selection::Upstream(guard) = forwarder.select(addresses.client.ip(), &[]) else {
             return Err(Admission::Unavailable);
         };
         let (queue, queued) = mpsc::channel(limit::MAX_QUEUED_DATAGRAMS);
-        let idle = Arc::new(Idle::new());
+        let idle = Arc::new(IdleTimer::new());
         let flow = Self {
             forwarder: Arc::clone(forwarder),
             listener: Arc::clone(listener),
-            ends,
+            addresses,
             guard,
             idle: Arc::clone(&idle),
         };
         let task = forwarder.server.connections.spawn(Box::pin(async move {
             if let Err(error) = flow.run(queued).await {
                 let frontend = flow.guard.upstream.id;
-                tracing::debug!(client = %ends.client, frontend, %error, "a flow failed");
+                tracing::debug!(client = %addresses.client, frontend, %error, "a flow failed");
             }
-            drop((permits, slot));
+            drop((permits, flow_permit));
         }));
         let task = task.abort_handle();
-        Ok(Entry { queue, idle, task })
+        Ok(FlowHandle { queue, idle, task })
     }
 
-    async fn run(&self, queued: mpsc::Receiver<Queued>) -> io::Result<()> {
+    async fn run(&self, queued: mpsc::Receiver<QueuedDatagram>) -> io::Result<()> {
         let (forwarder, guard) = (&self.forwarder, &self.guard);
         let upstream = guard.upstream.address.connect_udp().await;
         let upstream = upstream.inspect_err(|_| forwarder.stats.count(Admission::Unavailable))?;
         guard.upstream.attempt_started();
         let _open = forwarder.stats.count_forwarded();
-        let client = self.ends.client.ip();
+        let client = self.addresses.client.ip();
         let result = tokio::select! {
             result = self.send_requests(&upstream, queued) => result,
             Err(error) = self.send_replies(&upstream) => Err(error),
@@ -172,9 +178,9 @@ impl Flow {
     async fn send_requests(
         &self,
         upstream: &UdpSocket,
-        mut queued: mpsc::Receiver<Queued>,
+        mut queued: mpsc::Receiver<QueuedDatagram>,
     ) -> io::Result<()> {
-        let (forwarder, client) = (&self.forwarder, self.ends.client.ip());
+        let (forwarder, client) = (&self.forwarder, self.addresses.client.ip());
         let mut ended = std::pin::pin!(async {
             tokio::select! {
                 () = self.idle.elapsed(forwarder.proxy.timeouts.udp_idle) => {}
@@ -207,7 +213,7 @@ impl Flow {
         let forward = || {
             let mut buffer = [const { MaybeUninit::uninit() }; BUFFER_SIZE];
             let ((reply, _), _) = rustix::net::recv(upstream, &mut buffer, RecvFlags::empty())?;
-            match self.listener.reply(self.ends, reply) {
+            match self.listener.reply(self.addresses, reply) {
                 Ok(()) => stats.sent.add(reply.len()),
                 Err(_) => stats.dropped_datagrams.increment(),
             }
@@ -229,7 +235,7 @@ impl Flow {
     }
 }
 
-/// Whether one datagram exceeded the limit of the path. That is not a failure of the upstream.
+/// Whether a datagram was too large for the network path. That is not a failure of the upstream.
 fn is_too_large(error: &io::Error) -> bool {
     error.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error())
 }

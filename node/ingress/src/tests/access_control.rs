@@ -1,4 +1,5 @@
-//! Allowlists, request limits, and client addresses behind proxies.
+//! Allowlists, request limits, and client addresses behind proxies. The route table calls an
+//! allowlist `admitted`.
 
 use std::num::NonZeroU32;
 
@@ -36,10 +37,10 @@ async fn start_behind_proxy(
     let mut setup = Setup::new(&[&control]);
     match as_trusted_proxy {
         true => setup.trusted = loopback,
-        false => setup.balancers = loopback,
+        false => setup.proxy_protocol_sources = loopback,
     }
     let ingress = setup.start();
-    control.applied(version).await;
+    control.wait_until_applied(version).await;
     (control, ingress)
 }
 
@@ -99,7 +100,7 @@ async fn the_allowlist_uses_the_address_from_the_proxy_header() {
         ("PROXY TCP6 2001:db8::7 2001:db8::1 4001 443\r\n", 200),
         ("PROXY TCP6 2001:db9::7 2001:db8::1 4001 443\r\n", 403),
         ("PROXY TCP6 ::ffff:192.0.2.7 2001:db8::1 4001 443\r\n", 200),
-        // The balancer's own connections have the balancer's address.
+        // The load balancer's own connections have its own address.
         ("PROXY UNKNOWN\r\n", 403),
     ] {
         let mut client = ingress.connect().await;
@@ -114,7 +115,7 @@ async fn the_allowlist_uses_the_address_from_the_proxy_header() {
     let mut routes = table_allowing(2, &[&upstream], &rules);
     routes.environments[0].pools[0].admitted = vec![networks(&["192.0.2.0/28", "0.0.0.0/1"])];
     control.send_table(routes);
-    control.applied(2).await;
+    control.wait_until_applied(2).await;
     for (client, expected) in [("192.0.2.7", 200), ("192.0.2.99", 403), ("10.0.0.1", 403)] {
         let mut connection = ingress.connect().await;
         connection
@@ -186,7 +187,7 @@ async fn allowlist_changes_apply_to_open_connections() {
                 upsert: table_allowing(new_version, &[&upstream], rules).environments,
                 ..wire::RouteDelta::default()
             });
-            control.applied(new_version).await;
+            control.wait_until_applied(new_version).await;
             // After the acknowledgement, every request uses the new rules.
             for _ in 0..5 {
                 assert_eq!(
@@ -199,7 +200,7 @@ async fn allowlist_changes_apply_to_open_connections() {
     }
     // An empty allowlist rejects all clients.
     control.send_table(table_allowing(100, &[&upstream], &[]));
-    control.applied(100).await;
+    control.wait_until_applied(100).await;
     assert_eq!(status(&mut client, "").await, 403);
 }
 
@@ -210,7 +211,7 @@ async fn allowlists_survive_a_restart_without_the_control_plane() {
     control.send_table(table_allowing(1, &[&upstream], &["10.0.0.0/8"]));
     let mut setup = Setup::new(&[&control]);
     let ingress = setup.start();
-    control.applied(1).await;
+    control.wait_until_applied(1).await;
     assert_eq!(ingress.get(HOST, "/").await.0, 403);
     ingress.kill().await;
     setup.control = Vec::new();
@@ -229,9 +230,9 @@ async fn concurrent_requests_are_limited_per_environment() {
         ..wire::RouteLimit::default()
     });
     let (control, ingress) = start_ingress(routes.clone()).await;
-    let mut held = [ingress.connect().await, ingress.connect().await];
-    for client in &mut held {
-        client.get(HOST, "/held").await;
+    let mut blocked = [ingress.connect().await, ingress.connect().await];
+    for client in &mut blocked {
+        client.get(HOST, "/blocked").await;
     }
     upstream.wait_for_requests(2).await;
     let mut client = ingress.connect().await;
@@ -242,15 +243,15 @@ async fn concurrent_requests_are_limited_per_environment() {
     );
     let grpc = request(&mut client, "Content-Type: application/grpc\r\n").await;
     assert_eq!((grpc.status, grpc.header("grpc-status")), (200, Some("8")));
-    // A new revision of the routes does not reset the count.
+    // A change of the routes does not reset the count.
     routes.generation = 2;
     routes.environments[0].active_release = "R2".to_owned();
     control.send_table(routes);
-    control.applied(2).await;
+    control.wait_until_applied(2).await;
     assert_eq!(status(&mut client, "").await, 429);
     assert_eq!(upstream.requests().len(), 2);
     // A finished response frees a permit, and so does a client that disconnects.
-    let [mut connected_client, disconnecting_client] = held;
+    let [mut connected_client, disconnecting_client] = blocked;
     drop(disconnecting_client);
     let wait_for_permit = async {
         while status(&mut client, "").await != 200 {
@@ -260,7 +261,7 @@ async fn concurrent_requests_are_limited_per_environment() {
     tokio::time::timeout(super::harness::TIMEOUT, wait_for_permit)
         .await
         .expect("a free permit");
-    upstream.release();
+    upstream.unblock();
     assert_eq!(connected_client.response().await.status, 200);
     assert_eq!(status(&mut client, "").await, 200);
 }
@@ -342,7 +343,7 @@ async fn connections_are_limited_per_address() {
         ..Setup::new(&[&control])
     };
     let ingress = setup.start();
-    control.applied(1).await;
+    control.wait_until_applied(1).await;
     let mut first = ingress.connect().await;
     let mut second = ingress.connect().await;
     for client in [&mut first, &mut second] {

@@ -1,4 +1,6 @@
 //! Session affinity.
+//!
+//! A mock upstream responds with its id.
 
 use fleet_proto::internal as wire;
 
@@ -66,7 +68,7 @@ async fn a_client_keeps_its_upstream_until_that_is_removed() {
         .filter(|upstream| upstream.id.to_string() != first)
         .collect();
     control.send_table(table_with_affinity(2, &remaining));
-    control.applied(2).await;
+    control.wait_until_applied(2).await;
     let (second, new_cookie) = request(&mut client, Some(&cookie)).await;
     let new_cookie = new_cookie.expect("a new cookie");
     assert_ne!(second, first);

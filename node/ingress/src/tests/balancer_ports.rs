@@ -1,4 +1,4 @@
-//! The TCP and UDP ports of balancers.
+//! Balancers: public TCP and UDP ports that the ingress forwards to a service.
 
 pub(super) mod fixture;
 mod tcp;

@@ -1,4 +1,7 @@
 //! Request bodies that are buffered before an upstream is selected.
+//!
+//! At `/count`, a mock upstream responds with the number of body bytes and the number of trailers.
+//! The status reports of the ingress list an upstream as `busy` while it has requests in flight.
 
 use bytes::Bytes;
 use http::Request;
@@ -6,9 +9,9 @@ use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
-use super::balancer_ports::fixture::until;
+use super::balancer_ports::fixture::wait_until;
 use super::control::MockControl;
-use super::harness::{HOST, Ingress, Setup, TIMEOUT, start_ingress, table, unbuffered};
+use super::harness::{HOST, Ingress, Setup, TIMEOUT, start_ingress, table, unbuffered_table};
 use super::mock_upstream::MockUpstream;
 use crate::BufferLimits;
 use crate::config::has_space;
@@ -31,7 +34,7 @@ async fn the_upstream_is_chosen_when_the_body_is_complete() {
         assert_eq!(client.response().await.status, 100);
         client.send(vec![b'x'; length - 1]).await;
         control.send_table(table(2, &[&new]));
-        assert_eq!(control.applied(2).await.busy, [0; 0]);
+        assert_eq!(control.wait_until_applied(2).await.busy, [0; 0]);
         client.send("x").await;
         assert_eq!(client.response().await.text(), format!("{length} 0"));
         assert_eq!(old.requests().len(), 0);
@@ -87,7 +90,7 @@ async fn without_space_or_after_a_write_error_the_rest_is_streamed() {
         let ingress = setup.serve(&control, table(1, &[&upstream])).await;
         if !writable {
             // Saving the table would create the directory again.
-            until(async || ingress.table.exists()).await;
+            wait_until(async || ingress.table.exists()).await;
             std::fs::remove_dir_all(ingress.table.parent().unwrap()).unwrap();
         }
         let mut client = ingress.connect().await;
@@ -106,7 +109,10 @@ async fn streaming_requests_reach_the_upstream_at_once() {
         format!("POST /echo HTTP/1.1\r\nHost: {HOST}\r\nTransfer-Encoding: chunked\r\n\r\n");
     let grpc = head("/echo", 9, "Content-Type: application/grpc-web\r\n");
     for (routes, request) in [
-        (unbuffered(1, &[&upstream]), head("/echo", 9, "") + "x"),
+        (
+            unbuffered_table(1, &[&upstream]),
+            head("/echo", 9, "") + "x",
+        ),
         (table(1, &[&upstream]), chunked + "1\r\nx\r\n"),
         (table(1, &[&upstream]), grpc + "x"),
         (

@@ -63,7 +63,7 @@ async fn containers_of_this_node_are_reached_directly_and_all_others_over_tcp() 
         let _proxy = AbortOnDropHandle::new(tokio::spawn(proxy_future));
 
         let ingress = setup.start();
-        control.applied(1).await;
+        control.wait_until_applied(1).await;
         let response = ingress.get(HOST, "/").await;
         assert_eq!(response, (200, expected.to_string()), "{case:?}");
     }

@@ -1,5 +1,10 @@
 //! A mock control plane, and the tests of the ingress's session with it. The control plane sends
 //! orders, which carry route tables, and records the status reports of the ingress.
+//!
+//! An order has a fence: the Raft term and log index of its sender. The ingress rejects a lower
+//! fence than the highest that it has accepted, which it reports as `obeyed`.
+//!
+//! A mock upstream responds with its id.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -73,7 +78,7 @@ impl MockControl {
         }
     }
 
-    /// Rejects sessions as a follower does, optionally with a hint at the leader.
+    /// Rejects sessions as a follower does, optionally with a redirect to the leader.
     pub(super) fn become_follower(&self, leader: Option<SocketAddr>) {
         let mut status = Status::failed_precondition("not the leader");
         if let Some(leader) = leader {
@@ -122,13 +127,13 @@ impl MockControl {
     /// Waits for the first matching status, including those received earlier.
     pub(super) async fn status(
         &self,
-        wanted: impl Fn(&wire::IngressStatus) -> bool,
+        predicate: impl Fn(&wire::IngressStatus) -> bool,
     ) -> wire::IngressStatus {
         let mut from = 0;
         self.wait("a status", |state| {
             let found = state.statuses[from..]
                 .iter()
-                .find(|status| wanted(status))
+                .find(|status| predicate(status))
                 .cloned();
             from = state.statuses.len();
             found
@@ -139,13 +144,13 @@ impl MockControl {
     /// Waits for a matching status that arrives after this call.
     pub(super) async fn next_status(
         &self,
-        wanted: impl Fn(&wire::IngressStatus) -> bool,
+        predicate: impl Fn(&wire::IngressStatus) -> bool,
     ) -> wire::IngressStatus {
         let mut from = self.inner.state.lock().unwrap().statuses.len();
         self.wait("a status", |state| {
             let found = state.statuses[from..]
                 .iter()
-                .find(|status| wanted(status))
+                .find(|status| predicate(status))
                 .cloned();
             from = state.statuses.len();
             found
@@ -153,7 +158,7 @@ impl MockControl {
         .await
     }
 
-    pub(super) async fn applied(&self, version: u64) -> wire::IngressStatus {
+    pub(super) async fn wait_until_applied(&self, version: u64) -> wire::IngressStatus {
         self.status(|status| status.applied_generation >= version)
             .await
     }
@@ -248,15 +253,15 @@ impl IngressSessions for Service {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_ingress_follows_leader_hints_and_failovers() {
+async fn the_ingress_follows_redirects_to_the_leader_and_failovers() {
     let upstream = MockUpstream::start(1).await;
     let first = MockControl::start().await;
     let second = MockControl::start_with(first.authority.clone()).await;
     first.become_follower(Some(second.address));
     second.send_table(table(3, &[&upstream]));
-    // The ingress knows only the follower, and learns the leader from its hint.
+    // The ingress knows only the follower, and learns the leader from its redirect.
     let ingress = Setup::new(&[&first]).start();
-    second.applied(3).await;
+    second.wait_until_applied(3).await;
     assert_eq!(
         ingress.get(super::harness::HOST, "/").await,
         (200, "1".to_owned())
@@ -267,7 +272,7 @@ async fn the_ingress_follows_leader_hints_and_failovers() {
     first.send_table(table(4, &[&upstream]));
     first.become_leader(2);
     second.become_follower(None);
-    first.applied(4).await;
+    first.wait_until_applied(4).await;
     let hello = first.hello(0).await;
     assert_eq!(
         (hello.applied_generation, hello.obeyed.unwrap().term),
@@ -282,7 +287,7 @@ async fn an_order_of_a_replaced_leader_is_refused() {
     control.become_leader(7);
     control.send_table(table(5, &[&new]));
     let ingress = Setup::new(&[&control]).start();
-    control.applied(5).await;
+    control.wait_until_applied(5).await;
 
     control.become_leader(6);
     control.send_table(table(9, &[&old]));
@@ -320,7 +325,7 @@ async fn deltas_are_applied_and_a_wrong_base_requests_a_full_table() {
     );
 
     control.send_delta(delta(3, 4));
-    assert!(!control.applied(4).await.wants_full);
+    assert!(!control.wait_until_applied(4).await.wants_full);
     assert_eq!(
         ingress.get("www.stage.shop.test", "/").await,
         (200, "2".to_owned())
@@ -341,7 +346,7 @@ async fn deltas_are_applied_and_a_wrong_base_requests_a_full_table() {
         remove: vec![name],
         tls: None,
     });
-    control.applied(5).await;
+    control.wait_until_applied(5).await;
     assert_eq!(ingress.get("www.stage.shop.test", "/").await.0, 404);
 }
 

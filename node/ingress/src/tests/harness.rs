@@ -1,4 +1,7 @@
 //! Starts an ingress for a test, and builds route tables for it.
+//!
+//! In the messages, `generation` is the route version, a `Backend` is an upstream, and a pool is
+//! the set of upstreams of one service of one release.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
@@ -31,6 +34,7 @@ pub(super) struct Ingress {
     pub(super) address: SocketAddr,
     pub(super) https: SocketAddr,
     pub(super) ready: Arc<AtomicBool>,
+    /// The path of the stored route table.
     pub(super) table: PathBuf,
     commands: watch::Sender<Command>,
     task: JoinHandle<std::io::Result<DrainOutcome>>,
@@ -48,10 +52,11 @@ pub(super) struct Setup {
     pub(super) https_port: Option<NonZeroU16>,
     pub(super) timeouts: Timeouts,
     pub(super) buffers: BufferLimits,
-    pub(super) balancers: Vec<Network>,
+    pub(super) proxy_protocol_sources: Vec<Network>,
     pub(super) balancer_options: BalancerOptions,
     pub(super) metrics: Option<SocketAddr>,
     pub(super) access_log: AccessLogMode,
+    /// The networks of trusted proxies.
     pub(super) trusted: Vec<Network>,
     pub(super) per_ip: PerIpLimits,
     pub(super) directory: Arc<tempfile::TempDir>,
@@ -73,7 +78,7 @@ impl Setup {
             https_port: None,
             timeouts: Timeouts::default(),
             buffers: BufferLimits::default(),
-            balancers: Vec::new(),
+            proxy_protocol_sources: Vec::new(),
             balancer_options: BalancerOptions {
                 address: [127, 0, 0, 1].into(),
                 reserved_tcp: Vec::new(),
@@ -98,7 +103,7 @@ impl Setup {
         let version = table.generation;
         control.send_table(table);
         let ingress = self.start();
-        control.applied(version).await;
+        control.wait_until_applied(version).await;
         ingress
     }
 
@@ -117,7 +122,7 @@ impl Setup {
             table_path: table.clone(),
             handoff: Handoff::new(self.node_host, self.port_sockets()),
             balancers: self.balancer_options.clone(),
-            proxy_protocol_sources: self.balancers.clone(),
+            proxy_protocol_sources: self.proxy_protocol_sources.clone(),
             trusted_proxies: self.trusted.clone(),
             per_ip: self.per_ip,
             drain_timeout: self.drain,
@@ -199,7 +204,7 @@ pub(super) async fn start_ingress(table: wire::RouteTable) -> (MockControl, Ingr
     let version = table.generation;
     control.send_table(table);
     let ingress = Setup::new(&[&control]).start();
-    control.applied(version).await;
+    control.wait_until_applied(version).await;
     (control, ingress)
 }
 
@@ -218,7 +223,7 @@ pub(super) fn table(version: u64, upstreams: &[&MockUpstream]) -> wire::RouteTab
 }
 
 /// Like `table`, for a service with `bufferRequests: false`.
-pub(super) fn unbuffered(version: u64, upstreams: &[&MockUpstream]) -> wire::RouteTable {
+pub(super) fn unbuffered_table(version: u64, upstreams: &[&MockUpstream]) -> wire::RouteTable {
     let mut table = table(version, upstreams);
     table.environments[0].pools[0].streams_requests = true;
     table

@@ -1,4 +1,8 @@
 //! HTTP/2 upstreams, such as gRPC servers.
+//!
+//! A mock upstream responds with its id. At `/count` it responds with the number of body bytes and
+//! the number of trailers. The status reports of the ingress list an upstream as `busy` while it
+//! has requests in flight.
 
 use std::time::Duration;
 
@@ -21,8 +25,8 @@ use super::http2_frames::{
 };
 use super::mock_upstream::MockUpstream;
 
-type Piece = Result<Frame<Bytes>, std::io::Error>;
-type Streamed = StreamBody<ReceiverStream<Piece>>;
+type BodyFrame = Result<Frame<Bytes>, std::io::Error>;
+type StreamedBody = StreamBody<ReceiverStream<BodyFrame>>;
 
 /// Connects with HTTP/2 prior knowledge.
 pub(super) async fn client<B>(ingress: &Ingress) -> SendRequest<B>
@@ -46,15 +50,15 @@ fn request<B>(path: &str, body: B) -> Request<B> {
 }
 
 /// Returns a request, and the sender for its body frames.
-fn streamed(path: &str) -> (mpsc::Sender<Piece>, Request<Streamed>) {
-    let (sender, pieces) = mpsc::channel(1);
+fn streamed_request(path: &str) -> (mpsc::Sender<BodyFrame>, Request<StreamedBody>) {
+    let (sender, frames) = mpsc::channel(1);
     (
         sender,
-        request(path, StreamBody::new(ReceiverStream::new(pieces))),
+        request(path, StreamBody::new(ReceiverStream::new(frames))),
     )
 }
 
-fn data(text: &'static str) -> Piece {
+fn data(text: &'static str) -> BodyFrame {
     Ok(Frame::data(Bytes::from_static(text.as_bytes())))
 }
 
@@ -72,7 +76,7 @@ async fn both_sides_of_a_call_stream_at_once_and_trailers_pass_both_ways() {
     let upstream = MockUpstream::with_protocol(1, Protocol::Http2).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = client(&ingress).await;
-    let (sender, request) = streamed("/echo");
+    let (sender, request) = streamed_request("/echo");
     let pending = tokio::spawn(client.send_request(request));
     sender.send(data("one")).await.unwrap();
     let mut response = pending.await.unwrap().unwrap();
@@ -139,7 +143,7 @@ async fn many_requests_share_few_connections_and_are_all_counted() {
         let client = &mut clients[call % 2];
         client.ready().await.unwrap();
         calls.push(tokio::spawn(
-            client.send_request(request("/held", Empty::new())),
+            client.send_request(request("/blocked", Empty::new())),
         ));
     }
     upstream.wait_for_requests(CALLS).await;
@@ -149,10 +153,10 @@ async fn many_requests_share_few_connections_and_are_all_counted() {
     // The new table does not affect the open calls, and the upstream is reported as busy until the
     // last one ends.
     control.send_table(table(2, &[&next]));
-    assert_eq!(control.applied(2).await.busy, [1]);
+    assert_eq!(control.wait_until_applied(2).await.busy, [1]);
     // Cancelling one call does not affect the others on its connection.
     calls.pop().expect("calls").abort();
-    upstream.release();
+    upstream.unblock();
     for call in calls {
         assert_eq!(call.await.unwrap().unwrap().status(), 200);
     }
@@ -193,7 +197,7 @@ async fn a_pool_can_override_the_response_timeout() {
         table.environments[0].pools[0].response_timeout_ms = 5_000;
         let (_control, ingress) = start_ingress(table).await;
         let started_at = std::time::Instant::now();
-        assert_eq!(ingress.get(HOST, "/held").await.0, 504, "{protocol:?}");
+        assert_eq!(ingress.get(HOST, "/blocked").await.0, 504, "{protocol:?}");
         assert!(started_at.elapsed() >= Duration::from_secs(5));
         assert_eq!(ingress.get(HOST, "/").await.0, 200, "{protocol:?}");
     }

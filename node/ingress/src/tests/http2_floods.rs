@@ -1,5 +1,7 @@
 //! Floods of HTTP/2 frames. The flooding client is disconnected, and other clients are not
 //! affected.
+//!
+//! A mock upstream responds with its id.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -64,7 +66,7 @@ async fn floods_are_answered_by_goaway() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut other_client = ingress.connect().await;
-    let request = |stream, flags| frame(HEADERS, flags, stream, &header_block("/held"));
+    let request = |stream, flags| frame(HEADERS, flags, stream, &header_block("/blocked"));
     type Round<'a> = Box<dyn Fn(u32) -> Vec<u8> + 'a>;
     let floods: [(&str, Round<'_>); 7] = [
         ("pings", Box::new(|_| frame(PING, 0, 0, &[7; 8]))),
@@ -83,7 +85,7 @@ async fn floods_are_answered_by_goaway() {
         (
             "continuations",
             Box::new(|stream| match stream {
-                1 => frame(HEADERS, END_STREAM, 1, &header_block("/held")),
+                1 => frame(HEADERS, END_STREAM, 1, &header_block("/blocked")),
                 _ => frame(CONTINUATION, 0, 1, &[]),
             }),
         ),
@@ -111,11 +113,11 @@ async fn floods_are_answered_by_goaway() {
             "another client during {name}"
         );
     }
-    // The budget limits how many of the cancelled requests reach the upstream.
+    // The ingress's flood protection limits how many of the cancelled requests reach the upstream.
     let forwarded_count = upstream
         .requests()
         .iter()
-        .filter(|received| received.line == "GET /held")
+        .filter(|received| received.line == "GET /blocked")
         .count();
     assert!(
         forwarded_count < 1_000,
@@ -138,7 +140,7 @@ async fn a_normal_client_can_ping_and_cancel() {
             HEADERS,
             END_HEADERS | END_STREAM,
             stream,
-            &header_block("/held"),
+            &header_block("/blocked"),
         ));
         frames.extend(frame(RST_STREAM, 0, stream, &8u32.to_be_bytes()));
         frames.extend(frame(PING, 0, 0, &u64::from(number).to_be_bytes()));

@@ -1,4 +1,7 @@
 //! Startup without the control plane, and graceful shutdown.
+//!
+//! A mock upstream responds with its id. The status reports of the ingress list an upstream as
+//! `busy` while it has requests in flight.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,7 +18,7 @@ async fn the_stored_table_is_used_without_the_control_plane() {
     control.send_table(table(7, &[&upstream]));
     let setup = Setup::new(&[&control]);
     let first = setup.start();
-    control.applied(7).await;
+    control.wait_until_applied(7).await;
     drop(control);
     // Losing the control plane does not affect clients.
     assert_eq!(first.get(HOST, "/").await, (200, "1".to_owned()));
@@ -57,7 +60,7 @@ async fn startup_prefers_a_new_table_to_the_stored_one() {
     control.send_table(table(1, &[&old]));
     let setup = Setup::new(&[&control]);
     let first = setup.start();
-    control.applied(1).await;
+    control.wait_until_applied(1).await;
     first.kill().await;
     // Set the table without sending it. The session of the killed ingress is still open in this
     // process, and would store the table.
@@ -77,7 +80,7 @@ async fn a_stop_lets_requests_in_flight_finish() {
     let (mut busy, mut idle) = (ingress.connect().await, ingress.connect().await);
     idle.get(HOST, "/").await;
     assert_eq!(idle.response().await.header("connection"), None);
-    busy.get(HOST, "/held").await;
+    busy.get(HOST, "/blocked").await;
     upstream.wait_for_requests(2).await;
 
     ingress.stop();
@@ -97,7 +100,7 @@ async fn a_stop_lets_requests_in_flight_finish() {
         "still accepts"
     );
 
-    upstream.release();
+    upstream.unblock();
     let response = busy.response().await;
     assert_eq!(
         (response.status, response.header("connection")),
@@ -124,11 +127,11 @@ async fn a_replaced_process_waits_until_a_stop_or_its_timeout() {
             false => Duration::from_secs(1),
         };
         let ingress = setup.start();
-        control.applied(1).await;
+        control.wait_until_applied(1).await;
         let (mut busy, mut idle) = (ingress.connect().await, ingress.connect().await);
         idle.get(HOST, "/").await;
         assert_eq!(idle.response().await.status, 200);
-        busy.get(HOST, "/held").await;
+        busy.get(HOST, "/blocked").await;
         upstream.wait_for_requests(2).await;
         ingress.retire();
         // The idle connection is closed before the deadline, and the busy one at the deadline.
@@ -165,7 +168,7 @@ async fn an_http_2_client_gets_a_graceful_goaway() {
             .body(Empty::<Bytes>::new())
             .unwrap()
     };
-    let held = tokio::spawn(sender.send_request(request("/held")));
+    let blocked = tokio::spawn(sender.send_request(request("/blocked")));
     upstream.wait_for_requests(1).await;
     ingress.stop();
     // After GOAWAY, new requests fail and the running one finishes.
@@ -173,8 +176,8 @@ async fn an_http_2_client_gets_a_graceful_goaway() {
     tokio::time::timeout(TIMEOUT, refused)
         .await
         .expect("GOAWAY");
-    upstream.release();
-    let response = held.await.unwrap().unwrap();
+    upstream.unblock();
+    let response = blocked.await.unwrap().unwrap();
     assert_eq!(
         response.into_body().collect().await.unwrap().to_bytes(),
         "1"

@@ -15,7 +15,7 @@ async fn a_request_in_flight_is_in_every_status() {
     let upstream = MockUpstream::start(1).await;
     let (control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
-    client.get(HOST, "/held").await;
+    client.get(HOST, "/blocked").await;
     upstream.wait_for_requests(1).await;
     let busy = |status: &wire::IngressStatus| {
         upstream_load(status).is_some_and(|load| load.in_flight == 1)

@@ -23,11 +23,11 @@ use super::harness::TIMEOUT;
 use super::tls::certificates::TestCertificate;
 
 /// Responds with its id, except at these paths:
-/// - `/held` waits for `release`.
+/// - `/blocked` waits for `unblock`.
 /// - `/echo` streams the request body back.
 /// - `/count` returns the number of body bytes and trailers.
 /// - `/large` returns 32 KiB.
-/// - `/events` sends one event, and another after `release`.
+/// - `/events` sends one event, and another after `unblock`.
 /// - `/break` aborts the connection.
 /// - `/upgrade` accepts any upgrade and echoes the bytes.
 pub(super) struct MockUpstream {
@@ -47,7 +47,7 @@ struct Inner {
     request_count: watch::Sender<usize>,
     /// The number of `/echo` responses that have ended or were aborted.
     finished_echoes: watch::Sender<usize>,
-    released: watch::Sender<bool>,
+    unblocked: watch::Sender<bool>,
     killed: CancellationToken,
     tasks: TaskTracker,
 }
@@ -75,7 +75,7 @@ impl MockUpstream {
             connections: Mutex::new(0),
             request_count: watch::Sender::new(0),
             finished_echoes: watch::Sender::new(0),
-            released: watch::Sender::new(false),
+            unblocked: watch::Sender::new(false),
             killed: CancellationToken::new(),
             tasks: TaskTracker::new(),
         });
@@ -119,9 +119,9 @@ impl MockUpstream {
             .unwrap();
     }
 
-    /// Lets current and future `/held` requests finish.
-    pub(super) fn release(&self) {
-        self.inner.released.send_replace(true);
+    /// Lets current and future `/blocked` requests finish.
+    pub(super) fn unblock(&self) {
+        self.inner.unblocked.send_replace(true);
     }
 
     /// Closes the port and all connections, as `kill -9` would.
@@ -210,15 +210,15 @@ async fn respond(
             .boxed()
     };
     match request.uri().path() {
-        "/held" => {
-            let mut released = inner.released.subscribe();
-            let _ = released.wait_for(|released| *released).await;
+        "/blocked" => {
+            let mut unblocked = inner.unblocked.subscribe();
+            let _ = unblocked.wait_for(|unblocked| *unblocked).await;
         }
         "/events" => {
-            let mut released = inner.released.subscribe();
+            let mut unblocked = inner.unblocked.subscribe();
             let first = futures::stream::once(async { "data: one\n\n" });
             let second = futures::stream::once(async move {
-                let _ = released.wait_for(|released| *released).await;
+                let _ = unblocked.wait_for(|unblocked| *unblocked).await;
                 "data: two\n\n"
             });
             let events = first.chain(second);

@@ -1,4 +1,7 @@
 //! Metrics and the access log.
+//!
+//! A mock upstream responds with its id. At `/count` it responds with the number of body bytes and
+//! the number of trailers.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -44,7 +47,7 @@ impl ObservedIngress {
         // The port was reserved until now. If another test takes it briefly, the ingress retries.
         drop(free);
         let ingress = setup.start();
-        control.applied(version).await;
+        control.wait_until_applied(version).await;
         let observed = Self {
             ingress,
             setup,
@@ -75,15 +78,15 @@ impl ObservedIngress {
         response.text()
     }
 
-    /// Polls the metrics until `wanted` accepts them. A client can see its response before the
+    /// Polls the metrics until `predicate` accepts them. A client can see its response before the
     /// request is counted.
-    pub(super) async fn metrics(&self, wanted: impl Fn(&Metrics) -> bool) -> Metrics {
+    pub(super) async fn metrics(&self, predicate: impl Fn(&Metrics) -> bool) -> Metrics {
         let mut last = String::new();
         let polled = async {
             loop {
                 last = self.page().await;
                 let metrics = fleet_metrics::read(&last).unwrap();
-                if wanted(&metrics) {
+                if predicate(&metrics) {
                     return metrics;
                 }
             }
@@ -163,7 +166,7 @@ async fn every_request_is_counted_once_for_any_outcome() {
     assert_eq!(ingress.get("closed.test", "/").await.0, 503);
     assert_eq!(ingress.get("empty.test", "/").await.0, 503);
     let mut aborting_client = ingress.connect().await;
-    aborting_client.get(HOST, "/held").await;
+    aborting_client.get(HOST, "/blocked").await;
     upstream.wait_for_requests(7).await;
     drop(aborting_client);
 
@@ -230,7 +233,7 @@ async fn every_request_is_counted_once_for_any_outcome() {
     );
     assert!(post_line.get("aborted_by").is_none() && post_line.get("tls").is_none());
     assert!(post_line["duration_ms"].as_f64() >= post_line["head_ms"].as_f64());
-    let aborted = line(&|line| line["path"] == "/held");
+    let aborted = line(&|line| line["path"] == "/blocked");
     assert_eq!(
         (&aborted["status"], &aborted["aborted_by"]),
         (&0.into(), &"client".into())
@@ -259,14 +262,14 @@ async fn a_release_is_dropped_after_its_last_request_but_stays_in_the_totals() {
     for _ in 0..4 {
         assert_eq!(observed.ingress.get(HOST, "/").await.1, "1");
     }
-    let mut held = observed.ingress.connect().await;
-    held.get(HOST, "/held").await;
+    let mut blocked = observed.ingress.connect().await;
+    blocked.get(HOST, "/blocked").await;
     old.wait_for_requests(5).await;
     let mut next = table(2, &[]);
     let hosts = [(HOST, "R2")];
     next.environments = vec![environment("prod", &hosts, vec![pool("R2", &[&new])])];
     control.send_table(next);
-    control.applied(2).await;
+    control.wait_until_applied(2).await;
     for _ in 0..3 {
         assert_eq!(observed.ingress.get(HOST, "/").await.1, "2");
     }
@@ -281,8 +284,8 @@ async fn a_release_is_dropped_after_its_last_request_but_stays_in_the_totals() {
         (4.0, 3.0)
     );
 
-    old.release();
-    assert_eq!(held.response().await.text(), "1");
+    old.unblock();
+    assert_eq!(blocked.response().await.text(), "1");
     let old_release_is_gone = |metrics: &Metrics| {
         let requests = &metrics["fleet_release_requests_total"];
         let is_old_release = |sample: &fleet_metrics::Sample| sample.label("release") == Some("R1");

@@ -1,4 +1,7 @@
 //! Retries and ejection when upstreams fail.
+//!
+//! A mock upstream responds with its id. At `/count` it responds with the number of body bytes and
+//! the number of trailers.
 
 use fleet_proto::internal as wire;
 
@@ -38,7 +41,7 @@ async fn a_dead_upstream_fails_no_request_and_is_ejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_held_request_survives_tables_with_only_dead_upstreams() {
+async fn a_waiting_request_survives_tables_with_only_dead_upstreams() {
     let (mut one, mut other) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     one.kill().await;
     other.kill().await;
@@ -64,7 +67,7 @@ async fn a_held_request_survives_tables_with_only_dead_upstreams() {
     }
     for version in 2..12 {
         control.send_table(table(version, &[&one, &other]));
-        control.applied(version).await;
+        control.wait_until_applied(version).await;
     }
     control.send_table(table(12, &[&one, &other, &alive]));
     for mut client in clients {
@@ -77,13 +80,13 @@ async fn a_get_in_flight_survives_the_death_of_its_upstream() {
     let (mut first, second) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, ingress) = start_ingress(table(1, &[&first])).await;
     let mut client = ingress.connect().await;
-    client.get(HOST, "/held").await;
+    client.get(HOST, "/blocked").await;
     first.wait_for_requests(1).await;
     let third = MockUpstream::start(3).await;
     control.send_table(table(2, &[&first, &second, &third]));
-    control.applied(2).await;
-    second.release();
-    third.release();
+    control.wait_until_applied(2).await;
+    second.unblock();
+    third.unblock();
     first.kill().await;
     assert_eq!(client.response().await.status, 200);
 }
@@ -93,10 +96,10 @@ async fn a_post_that_was_sent_is_not_sent_again() {
     let (mut first, second) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, ingress) = start_ingress(table(1, &[&first])).await;
     let mut client = ingress.connect().await;
-    client.send(POST.replace("/count", "/held")).await;
+    client.send(POST.replace("/count", "/blocked")).await;
     first.wait_for_requests(1).await;
     control.send_table(table(2, &[&first, &second]));
-    control.applied(2).await;
+    control.wait_until_applied(2).await;
     first.kill().await;
     assert_eq!(client.response().await.status, 502);
     assert_eq!(second.requests().len(), 0);
@@ -130,11 +133,11 @@ async fn a_request_that_may_have_crashed_an_upstream_never_reaches_the_last_one(
             client.get(HOST, "/").await;
             client.response().await;
         }
-        client.get(HOST, "/held").await;
+        client.get(HOST, "/blocked").await;
         first.wait_for_requests(1 + usize::from(reused)).await;
         control.send_table(table(2, &[&first, &last]));
-        control.applied(2).await;
-        last.release();
+        control.wait_until_applied(2).await;
+        last.unblock();
         first.kill().await;
         assert!([502, 503].contains(&client.response().await.status));
         assert_eq!(last.requests().len(), 0, "reused: {reused}");
@@ -147,7 +150,7 @@ async fn a_request_that_may_have_crashed_an_upstream_never_reaches_the_last_one(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_upstream_is_never_ejected() {
+async fn the_only_upstream_still_gets_requests_after_repeated_failures() {
     let only = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&only])).await;
     for _ in 0..6 {
@@ -165,6 +168,6 @@ async fn a_response_timeout_gives_504_without_a_retry() {
         response_timeout_ms: 5_000,
     });
     let (_control, ingress) = start_ingress(routes).await;
-    assert_eq!(ingress.get(HOST, "/held").await.0, 504);
+    assert_eq!(ingress.get(HOST, "/blocked").await.0, 504);
     assert_eq!(upstream.requests().len(), 1);
 }

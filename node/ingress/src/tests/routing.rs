@@ -1,4 +1,6 @@
 //! Routing by host, and the headers that upstreams get.
+//!
+//! A mock upstream responds with its id.
 
 use bytes::Bytes;
 use http::{Request, Version};
@@ -197,11 +199,11 @@ async fn the_proxy_header_sets_the_forwarded_address() {
     let control = MockControl::start().await;
     control.send_table(table(1, &[&upstream]));
     let ingress = Setup {
-        balancers: vec!["127.0.0.1".parse().unwrap()],
+        proxy_protocol_sources: vec!["127.0.0.1".parse().unwrap()],
         ..Setup::new(&[&control])
     }
     .start();
-    control.applied(1).await;
+    control.wait_until_applied(1).await;
     let mut client = ingress.connect().await;
     client
         .send("PROXY TCP4 192.0.2.7 198.51.100.1 4001 443\r\n")

@@ -1,4 +1,8 @@
 //! Clients that are slow to send a request body or to open their HTTP/2 window.
+//!
+//! A mock upstream responds with its id. At `/count` it responds with the number of body bytes and
+//! the number of trailers. The status reports of the ingress list an upstream as `busy` while it
+//! has requests in flight.
 
 use std::time::{Duration, Instant};
 
@@ -8,8 +12,10 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 use super::control::MockControl;
-use super::harness::{HOST, Ingress, Setup, table, unbuffered};
-use super::http2_frames::{HEADERS, RST_STREAM, SETTINGS, frame, header_block, read_frame};
+use super::harness::{HOST, Ingress, Setup, table, unbuffered_table};
+use super::http2_frames::{
+    DATA, END_HEADERS, END_STREAM, HEADERS, RST_STREAM, SETTINGS, frame, header_block, read_frame,
+};
 use super::mock_upstream::MockUpstream;
 use crate::Timeouts;
 
@@ -32,14 +38,14 @@ async fn start_with_short_timeouts(table: wire::RouteTable) -> (MockControl, Ing
         ..Timeouts::default()
     };
     let ingress = setup.start();
-    control.applied(1).await;
+    control.wait_until_applied(1).await;
     (control, ingress)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pause_in_the_upload_does_not_count_as_upstream_time() {
     let upstream = MockUpstream::start(1).await;
-    let mut routes = unbuffered(1, &[&upstream]);
+    let mut routes = unbuffered_table(1, &[&upstream]);
     routes.environments[0].settings = Some(wire::RouteSettings {
         response_timeout_ms: 200,
         ..wire::RouteSettings::default()
@@ -61,7 +67,7 @@ async fn a_slow_body_succeeds_and_a_stalled_one_gets_408() {
     let upstream = MockUpstream::start(1).await;
     tokio::join!(
         check_slow_and_stalled_bodies(table(1, &[&upstream])),
-        check_slow_and_stalled_bodies(unbuffered(1, &[&upstream]))
+        check_slow_and_stalled_bodies(unbuffered_table(1, &[&upstream]))
     );
 }
 
@@ -104,7 +110,7 @@ async fn a_stream_with_a_zero_window_is_reset_and_frees_its_upstream() {
     let mut requests = Vec::new();
     for stream in [1, 3] {
         let head = header_block("/");
-        requests.extend(frame(HEADERS, 5, stream, &head));
+        requests.extend(frame(HEADERS, END_HEADERS | END_STREAM, stream, &head));
     }
     let since = Instant::now();
     client.write_all(&requests).await.unwrap();
@@ -115,8 +121,8 @@ async fn a_stream_with_a_zero_window_is_reset_and_frees_its_upstream() {
         let (kind, stream, payload) = read_frame(&mut client).await;
         match (kind, stream) {
             (HEADERS, 1 | 3) => heads += 1,
-            (0, 3) => response.extend(payload),
-            (0, 1) => panic!("data was sent despite a zero window: {payload:?}"),
+            (DATA, 3) => response.extend(payload),
+            (DATA, 1) => panic!("data was sent despite a zero window: {payload:?}"),
             (RST_STREAM, 1) => reset = Some(since.elapsed()),
             (RST_STREAM, 3) => panic!("the stream with an open window was reset"),
             _ => {}
@@ -149,7 +155,7 @@ async fn read_until_reset(client: &mut TcpStream) -> usize {
     let mut received = 0;
     loop {
         match read_frame(client).await {
-            (0, 1, payload) => received += payload.len(),
+            (DATA, 1, payload) => received += payload.len(),
             (RST_STREAM, 1, _) => return received,
             _ => {}
         }
@@ -161,7 +167,12 @@ async fn a_buffered_response_times_out_behind_a_small_window() {
     let upstream = MockUpstream::start(1).await;
     let (control, ingress) = start_for_upstream(&upstream).await;
     let mut client = client_with_window(&ingress, 7).await;
-    let head = frame(HEADERS, 5, 1, &header_block("/large"));
+    let head = frame(
+        HEADERS,
+        END_HEADERS | END_STREAM,
+        1,
+        &header_block("/large"),
+    );
     client.write_all(&head).await.unwrap();
     assert_eq!(read_until_reset(&mut client).await, 7);
     control.next_status(|status| status.busy.is_empty()).await;
@@ -173,8 +184,8 @@ async fn a_timed_out_call_with_an_open_upload_ends_on_both_sides() {
     let (control, ingress) = start_for_upstream(&upstream).await;
     let mut client = client_with_window(&ingress, 0).await;
     // The request has no END_STREAM flag, and its body never ends.
-    let mut call = frame(HEADERS, 4, 1, &header_block("/echo"));
-    call.extend(frame(0, 0, 1, b"hello"));
+    let mut call = frame(HEADERS, END_HEADERS, 1, &header_block("/echo"));
+    call.extend(frame(DATA, 0, 1, b"hello"));
     client.write_all(&call).await.unwrap();
     assert_eq!(read_until_reset(&mut client).await, 0);
     upstream.wait_for_echoes(1).await;

@@ -1,10 +1,14 @@
 //! Streamed bodies, trailers and upgrades.
+//!
+//! A mock upstream responds with its id. At `/count` it responds with the number of body bytes and
+//! the number of trailers. The status reports of the ingress list an upstream as `busy` while it
+//! has requests in flight.
 
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::harness::{HOST, start_ingress, table, unbuffered};
+use super::harness::{HOST, start_ingress, table, unbuffered_table};
 use super::mock_upstream::MockUpstream;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,7 +29,7 @@ async fn a_websocket_is_a_tunnel_and_keeps_its_upstream_busy() {
     );
     assert_eq!(response.header("sec-websocket-accept"), Some("yes"));
     control.send_table(table(2, &[&next]));
-    assert_eq!(control.applied(2).await.busy, [1]);
+    assert_eq!(control.wait_until_applied(2).await.busy, [1]);
     for message in ["\0\n\nnot http", "GET / HTTP/1.1\r\n\r\n"] {
         client.send(message).await;
         assert_eq!(client.read_exact(message.len()).await, message.as_bytes());
@@ -142,7 +146,7 @@ async fn chunks_and_trailers_are_forwarded() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upstream_connection_is_not_reused_after_an_early_response() {
     let upstream = MockUpstream::start(1).await;
-    let (_control, ingress) = start_ingress(unbuffered(1, &[&upstream])).await;
+    let (_control, ingress) = start_ingress(unbuffered_table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     // The upstream responds immediately, and the body is never completed.
     client
@@ -199,7 +203,7 @@ async fn events_arrive_one_by_one() {
     assert!(head.contains("content-type: text/event-stream"), "{head}");
     // The upstream sends the second event only after the first has arrived.
     assert_eq!(client.chunk().await.unwrap(), b"data: one\n\n");
-    upstream.release();
+    upstream.unblock();
     assert_eq!(client.chunk().await.unwrap(), b"data: two\n\n");
     assert_eq!(client.chunk().await, None);
 }

@@ -1,4 +1,9 @@
 //! Replacing the route table while requests are in flight.
+//!
+//! A mock upstream responds with its id. The status reports of the ingress list an upstream as
+//! `busy` while it has requests in flight, and an environment as `outdated` while requests still
+//! use its earlier routes. `hold_ms`, the hold timeout, is how long a request waits for an
+//! available upstream.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,15 +15,15 @@ use super::harness::{HOST, start_ingress, table};
 use super::mock_upstream::MockUpstream;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_withdrawn_upstream_is_busy_until_its_last_request_ends() {
+async fn a_removed_upstream_is_busy_until_its_last_request_ends() {
     let (old, new) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, ingress) = start_ingress(table(1, &[&old])).await;
-    let mut held = ingress.connect().await;
-    held.get(HOST, "/held").await;
+    let mut blocked = ingress.connect().await;
+    blocked.get(HOST, "/blocked").await;
     old.wait_for_requests(1).await;
 
     control.send_table(table(2, &[&new]));
-    let status = control.applied(2).await;
+    let status = control.wait_until_applied(2).await;
     assert_eq!(status.busy, [1]);
     let outdated = wire::OldestRoutes {
         app: "shop".to_owned(),
@@ -30,8 +35,8 @@ async fn a_withdrawn_upstream_is_busy_until_its_last_request_ends() {
     for _ in 0..20 {
         assert_eq!(ingress.get(HOST, "/").await, (200, "2".to_owned()));
     }
-    old.release();
-    assert_eq!(held.response().await.text(), "1");
+    old.unblock();
+    assert_eq!(blocked.response().await.text(), "1");
     let idle = |status: &wire::IngressStatus| status.busy.is_empty() && status.outdated.is_empty();
     control.next_status(idle).await;
     assert_eq!(
@@ -46,8 +51,8 @@ async fn a_withdrawn_upstream_is_busy_until_its_last_request_ends() {
 async fn an_unchanged_environment_is_not_reported_as_outdated() {
     let (upstream, other) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, ingress) = start_ingress(table(1, &[&upstream])).await;
-    let mut held = ingress.connect().await;
-    held.get(HOST, "/held").await;
+    let mut blocked = ingress.connect().await;
+    blocked.get(HOST, "/blocked").await;
     upstream.wait_for_requests(1).await;
     let mut two_environments = table(2, &[&upstream]);
     two_environments
@@ -58,10 +63,10 @@ async fn an_unchanged_environment_is_not_reported_as_outdated() {
             vec![super::harness::pool("R1", &[&other])],
         ));
     control.send_table(two_environments);
-    let status = control.applied(2).await;
+    let status = control.wait_until_applied(2).await;
     assert_eq!((status.busy, status.outdated), (vec![1], vec![]));
-    upstream.release();
-    assert_eq!(held.response().await.status, 200);
+    upstream.unblock();
+    assert_eq!(blocked.response().await.status, 200);
 }
 
 /// While tables change continuously, no request fails. A request that starts after a version is
@@ -104,7 +109,7 @@ async fn swaps_under_load_fail_no_request_and_take_effect_when_acknowledged() {
     for version in 3..3 + SWAPS {
         version_range.1.store(version, Ordering::SeqCst);
         control.send_table(table_at(version));
-        control.applied(version).await;
+        control.wait_until_applied(version).await;
         version_range.0.store(version, Ordering::SeqCst);
         // At this point, only one upstream is correct.
         let (status, id) = ingress.get(HOST, "/").await;

@@ -1,4 +1,6 @@
 //! TLS termination.
+//!
+//! A mock upstream responds with its id.
 
 mod acme;
 pub(crate) mod certificates;
@@ -21,6 +23,7 @@ use super::harness::{HOST, Setup, TIMEOUT, environment, pool, start_ingress, tab
 use super::mock_upstream::MockUpstream;
 
 const STAGE: &str = "www.stage.shop.test";
+const TLS_ALERT: u8 = 21;
 
 /// Returns a table in which prod uses the certificate `prod`, and stage the certificate `stage`.
 fn two_environments(
@@ -244,7 +247,7 @@ async fn the_public_https_port_can_differ_from_the_listener() {
     let mut setup = Setup::new(&[&control]);
     setup.https_port = NonZeroU16::new(443);
     let ingress = setup.start();
-    control.applied(1).await;
+    control.wait_until_applied(1).await;
     let mut client = ingress.connect().await;
     client.get(HOST, "/").await;
     let location = format!("https://{HOST}/");
@@ -321,7 +324,7 @@ async fn a_certificate_is_replaced_a_hundred_times_under_load() {
             }),
             ..wire::RouteDelta::default()
         });
-        control.applied(version).await;
+        control.wait_until_applied(version).await;
         applied.store(n, Ordering::SeqCst);
     }
     let (mut handshakes, mut max) = (0, 0);
@@ -358,7 +361,7 @@ async fn a_missing_certificate_falls_back_to_a_self_signed_one() {
         }),
         ..wire::RouteDelta::default()
     });
-    control.applied(2).await;
+    control.wait_until_applied(2).await;
     let client = Client::trusting(&[&ca.der], &[&version::TLS13]);
     client.handshake(ingress.https, HOST).await.unwrap();
     // An invalid certificate also falls back to a self-signed one.
@@ -372,7 +375,7 @@ async fn a_missing_certificate_falls_back_to_a_self_signed_one() {
         &["prod"],
         vec![ca.message.clone(), broken],
     ));
-    control.applied(3).await;
+    control.wait_until_applied(3).await;
     let stream = client.handshake(ingress.https, HOST).await.unwrap();
     assert_eq!(get(stream, HOST, "/").await.0, 200);
 }
@@ -382,9 +385,9 @@ async fn a_session_is_resumed_at_another_ingress_across_a_key_rotation() {
     let upstream = MockUpstream::start(1).await;
     let certificate = TestCertificate::new(&[HOST]);
     let all = || vec![cluster_ca().message, certificate.to_message("prod")];
-    let routes_with_keys = |version, ids: &[u64], present| {
+    let routes_with_keys = |version, ids: &[u64], encrypting_key_id| {
         let mut routes = with_certificates(table(version, &[&upstream]), &["prod"], all());
-        routes.tls.as_mut().unwrap().tickets = Some(tickets(ids, present));
+        routes.tls.as_mut().unwrap().tickets = Some(tickets(ids, encrypting_key_id));
         routes
     };
     let (_one, first) = start_ingress(routes_with_keys(1, &[1, 2], 1)).await;
@@ -421,7 +424,7 @@ async fn a_session_is_resumed_at_another_ingress_across_a_key_rotation() {
     let stream = client.handshake(first.https, HOST).await.unwrap();
     assert_eq!(get(stream, HOST, "/").await.0, 200);
     other.send_table(routes_with_keys(2, &[2, 3, 4], 3));
-    other.applied(2).await;
+    other.wait_until_applied(2).await;
     let stream = client.handshake(second.https, HOST).await.unwrap();
     let kind = stream.get_ref().1.handshake_kind();
     assert_eq!(
@@ -441,7 +444,7 @@ async fn certificates_survive_a_restart_in_a_private_file() {
     control.send_table(with_certificates(table(7, &[&upstream]), &["prod"], all));
     let setup = Setup::new(&[&control]);
     let first = setup.start();
-    control.applied(7).await;
+    control.wait_until_applied(7).await;
     drop(control);
     first.kill().await;
     let second = setup.start();
@@ -480,7 +483,9 @@ async fn handshakes_fail_without_a_table_tls_or_the_right_ca() {
     let read = tokio::time::timeout(TIMEOUT, plain.read_to_end(&mut response)).await;
     let _ = read.expect("the connection is closed");
     assert!(
-        response.first().is_none_or(|kind| *kind == 21),
+        response
+            .first()
+            .is_none_or(|record_type| *record_type == TLS_ALERT),
         "an alert or nothing: {response:?}"
     );
     assert!(upstream.requests().is_empty());

@@ -1,5 +1,7 @@
 //! Tunnels (upgraded connections, such as WebSockets) are closed when their host is routed
 //! elsewhere or the ingress stops.
+//!
+//! The status reports of the ingress list an upstream as `busy` while it has requests in flight.
 
 use std::time::{Duration, Instant};
 
@@ -55,7 +57,7 @@ async fn a_websocket_gets_a_close_frame_after_the_drain_time() {
     let mut client = upgrade(&ingress, "websocket").await;
     let switched_at = Instant::now();
     control.send_table(with_drain_timeout(2, &next));
-    assert_eq!(control.applied(2).await.busy, [1]);
+    assert_eq!(control.wait_until_applied(2).await.busy, [1]);
     assert_echo(&mut client).await;
     assert_eq!(client.read_exact(GOING_AWAY.len()).await, GOING_AWAY);
     assert!(
@@ -120,7 +122,7 @@ async fn a_websocket_stays_open_while_its_upstream_is_routed() {
     ] {
         let version = table.generation;
         control.send_table(table);
-        control.applied(version).await;
+        control.wait_until_applied(version).await;
     }
     let since = Instant::now();
     while since.elapsed() < 2 * DRAIN {
@@ -136,7 +138,7 @@ async fn a_stopping_process_closes_websockets_at_its_deadline() {
     let mut setup = Setup::new(&[&control]);
     setup.drain = DRAIN;
     let ingress = setup.start();
-    control.applied(1).await;
+    control.wait_until_applied(1).await;
     let mut client = upgrade(&ingress, "websocket").await;
     let stopped_at = Instant::now();
     ingress.stop();
@@ -157,15 +159,15 @@ async fn requests_can_outlast_websockets_in_a_replaced_process() {
     let mut setup = Setup::new(&[&control]);
     setup.drain = Duration::from_millis(200);
     let ingress = setup.start();
-    control.applied(1).await;
+    control.wait_until_applied(1).await;
     let mut socket = upgrade(&ingress, "websocket").await;
     let mut busy = ingress.connect().await;
-    busy.get(HOST, "/held").await;
+    busy.get(HOST, "/blocked").await;
     upstream.wait_for_requests(2).await;
     ingress.retire();
     assert_eq!(socket.read_exact(GOING_AWAY.len()).await, GOING_AWAY);
     socket.wait_for_close().await;
-    upstream.release();
+    upstream.unblock();
     assert_eq!(busy.response().await.status, 200);
     assert_eq!(ingress.wait_until_stopped().await.aborted, 0);
 }

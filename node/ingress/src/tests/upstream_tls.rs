@@ -1,4 +1,7 @@
 //! TLS to upstreams.
+//!
+//! A mock upstream responds with its id. At `/count` it responds with the number of body bytes and
+//! the number of trailers.
 
 use fleet_proto::internal::backend::Protocol;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -33,8 +33,9 @@ async fn repeated_lengths_and_spaces_before_colons_are_normalised() {
     }
 }
 
-pub(super) const HINTS: &str = "HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n";
-pub(super) const FINAL: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
+pub(super) const EARLY_HINTS: &str =
+    "HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n";
+pub(super) const FINAL_RESPONSE: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn early_hints_reach_http_1_1_clients_before_the_response() {
@@ -50,11 +51,11 @@ async fn early_hints_reach_http_1_1_clients_before_the_response() {
             ))
             .await;
         let mut upstream = RawConnection::accept(&listener).await;
-        upstream.send(HINTS).await;
+        upstream.send(EARLY_HINTS).await;
         let hints = client.response().await;
         assert_eq!(hints.status, 103);
         assert_eq!(hints.header("link"), Some("</a.css>; rel=preload"));
-        upstream.send([HINTS, FINAL].concat()).await;
+        upstream.send([EARLY_HINTS, FINAL_RESPONSE].concat()).await;
         assert_eq!(client.response().await.status, 103);
         assert_eq!(client.response().await.text(), "ok");
 
@@ -63,7 +64,7 @@ async fn early_hints_reach_http_1_1_clients_before_the_response() {
             .send(format!("GET / HTTP/1.0\r\nHost: {HOST}\r\n\r\n"))
             .await;
         upstream.read_until(b"\r\n\r\n").await.unwrap();
-        upstream.send([HINTS, FINAL].concat()).await;
+        upstream.send([EARLY_HINTS, FINAL_RESPONSE].concat()).await;
         assert_eq!(client.response().await.status, 200);
     }
 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::protocol::forwarded_headers::{Client, Forwarded};
+use crate::protocol::forwarded_headers::{Client, ForwardedHeaders};
 
 type Lines<'a> = &'a [(&'a str, &'a str)];
 
@@ -16,9 +16,9 @@ fn forwarded(lines: &[(&str, &str)]) -> HeaderMap {
     let mut headers = map(lines);
     let address = "[::ffff:192.0.2.7]:999".parse().expect("an address");
     let client = Client::new(address, 8080, "http");
-    let id = (!to_upstream(&mut headers)).then_some(0xabc);
+    let id = (!filter_for_upstream(&mut headers)).then_some(0xabc);
     let host = HeaderValue::from_static("www.test:8080");
-    Forwarded::new(&client, &host, id).add_to(&mut headers);
+    ForwardedHeaders::new(&client, &host, id).add_to(&mut headers);
     headers
 }
 
@@ -136,7 +136,7 @@ fn response_headers_are_filtered() {
         ("set-cookie", "a=1"),
         ("set-cookie", "b=2"),
     ]);
-    to_client(&mut headers);
+    filter_for_client(&mut headers);
     assert_eq!(
         headers,
         map(&[("set-cookie", "a=1"), ("set-cookie", "b=2")])

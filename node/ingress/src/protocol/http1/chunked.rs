@@ -60,7 +60,7 @@ impl ChunkedDecoder {
             State::Data(0) => State::End,
             State::Data(_) if bytes.is_empty() => return need_more,
             State::Data(remaining) => {
-                let data = head::take(bytes, remaining);
+                let data = head::take_up_to(bytes, remaining);
                 return Ok(ControlFlow::Break(Decoded::Data(data)));
             }
             State::End => match line(bytes)? {

@@ -81,11 +81,11 @@ pub(crate) fn parse_response(
         0 => Version::HTTP_10,
         _ => Version::HTTP_11,
     };
-    let [encoding, length, connection, has_keep_alive];
+    let [has_encoding, has_length, has_connection, has_keep_alive];
     (
         parts.headers,
-        [encoding, length, connection, has_keep_alive],
-    ) = headers(&bytes, head.headers, &FRAMING)?;
+        [has_encoding, has_length, has_connection, has_keep_alive],
+    ) = build_header_map(&bytes, head.headers, &FRAMING)?;
     // A non-standard reason phrase is passed on.
     if let Some(reason) = head.reason
         && Some(reason) != status.canonical_reason()
@@ -93,8 +93,8 @@ pub(crate) fn parse_response(
     {
         parts.extensions.insert(reason);
     }
-    let body = self::length(&parts, method, [encoding, length])?;
-    let has_option = |option| connection && connection_has(&parts.headers, option);
+    let body = body_length(&parts, method, [has_encoding, has_length])?;
+    let has_option = |option| has_connection && connection_has(&parts.headers, option);
     let keep_alive = match parts.version {
         Version::HTTP_11 => !has_option("close"),
         _ => has_option("keep-alive"),
@@ -104,8 +104,8 @@ pub(crate) fn parse_response(
     // empty declares a body, the body may still follow (some simple servers treat HEAD like GET),
     // and the next request would read it as its response.
     let body_may_follow =
-        body == Length::Bytes(0) && (encoding || length && declares_body(&parts.headers));
-    let ambiguous = encoding && length || body_may_follow;
+        body == Length::Bytes(0) && (has_encoding || has_length && declares_body(&parts.headers));
+    let ambiguous = has_encoding && has_length || body_may_follow;
     let keep_alive = keep_alive && !ambiguous && body != Length::UntilClose;
     let idle_timeout = has_keep_alive
         .then(|| idle_timeout(&parts.headers))
@@ -151,13 +151,15 @@ pub(crate) fn trailers(bytes: &mut BytesMut) -> Result<Option<HeaderMap>, Malfor
     let mut buffer = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut head = httparse::Response::new(&mut buffer);
     match parser().parse_response(&mut head, &bytes)? {
-        Status::Complete(_) => headers(&bytes, head.headers, &[]).map(|(all, [])| Some(all)),
+        Status::Complete(_) => {
+            build_header_map(&bytes, head.headers, &[]).map(|(all, [])| Some(all))
+        }
         Status::Partial => Err(MalformedResponse::Chunk),
     }
 }
 
 /// Removes up to `remaining` bytes from `bytes`, and subtracts them from `remaining`.
-pub(crate) fn take(bytes: &mut BytesMut, remaining: &mut u64) -> Bytes {
+pub(crate) fn take_up_to(bytes: &mut BytesMut, remaining: &mut u64) -> Bytes {
     let step =
         usize::try_from(*remaining).map_or(bytes.len(), |remaining| remaining.min(bytes.len()));
     *remaining -= step as u64;
@@ -178,13 +180,13 @@ fn find_end(bytes: &[u8], searched: usize) -> Option<usize> {
     })
 }
 
-/// Builds a header map whose values borrow from `head`, and returns which of `wanted` are present.
+/// Builds a header map whose values borrow from `head`, and returns which of `names` are present.
 /// That is cheaper than a later lookup for each, because most are absent.
-#[inline(always)] // so that `wanted` is compared as constants
-pub(crate) fn headers<const N: usize>(
+#[inline(always)] // so that `names` is compared as constants
+pub(crate) fn build_header_map<const N: usize>(
     head: &Bytes,
     parsed: &[Header<'_>],
-    wanted: &[&str; N],
+    names: &[&str; N],
 ) -> Result<(HeaderMap, [bool; N]), MalformedResponse> {
     let mut headers = HeaderMap::with_capacity(parsed.len());
     let mut present = [false; N];
@@ -194,30 +196,30 @@ pub(crate) fn headers<const N: usize>(
         let (Ok(name), Ok(value)) = (name, value) else {
             return Err(MalformedResponse::Head(httparse::Error::HeaderValue));
         };
-        for (present, wanted) in present.iter_mut().zip(wanted) {
-            *present |= header.name.eq_ignore_ascii_case(wanted);
+        for (is_present, candidate) in present.iter_mut().zip(names) {
+            *is_present |= header.name.eq_ignore_ascii_case(candidate);
         }
         headers.append(name, value);
     }
     Ok((headers, present))
 }
 
-/// Determines the framing. The flags tell whether `Transfer-Encoding` and `Content-Length` are
+/// Determines the framing. The flags indicate whether `Transfer-Encoding` and `Content-Length` are
 /// present.
-fn length(
+fn body_length(
     parts: &Parts,
     method: &Method,
-    [encoding, length]: [bool; 2],
+    [has_encoding, has_length]: [bool; 2],
 ) -> Result<Length, MalformedResponse> {
     let (status, headers) = (parts.status, &parts.headers);
     let no_body = [StatusCode::NO_CONTENT, StatusCode::NOT_MODIFIED].contains(&status);
     if status.is_informational() || no_body || method == Method::HEAD {
         return Ok(Length::Bytes(0));
     }
-    if !(encoding || length) {
+    if !(has_encoding || has_length) {
         return Ok(Length::UntilClose);
     }
-    let codings = encoding.then(|| headers.get_all(TRANSFER_ENCODING));
+    let codings = has_encoding.then(|| headers.get_all(TRANSFER_ENCODING));
     let codings = codings.into_iter().flatten();
     let codings = codings.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     let mut codings = codings

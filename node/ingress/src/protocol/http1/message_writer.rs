@@ -22,6 +22,7 @@ const MAX_BATCH: usize = 8 << 10;
 pub(crate) struct MessageWriter<B: Body> {
     /// `None` once the body has ended.
     body: Option<B>,
+    /// The framing of the body. For a known length, it counts the bytes that are still expected.
     remaining: Length,
     /// Only the trailers that the head has announced are sent.
     trailers: Vec<HeaderName>,
@@ -32,7 +33,8 @@ pub(crate) struct MessageWriter<B: Body> {
     suffix: &'static [u8],
     /// The buffers contain the end of the message.
     ended: bool,
-    /// The end of the message has also left the buffer of the stream, which TLS has.
+    /// The whole message has been written and flushed. Flushing matters because a TLS stream has
+    /// its own buffer.
     flushed: bool,
     /// Returned once the buffers have been written.
     error: Option<WriteError<B::Error>>,
@@ -146,7 +148,7 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
 
     fn push_data(&mut self, data: Bytes) -> Result<(), WriteError<B::Error>> {
         // Copying a small chunk is cheaper than a vectored write or a second write.
-        let copied = data.len() <= MAX_COPIED;
+        let is_copied = data.len() <= MAX_COPIED;
         match &mut self.remaining {
             _ if data.is_empty() => return Ok(()),
             Length::Bytes(remaining) => {
@@ -160,7 +162,7 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
             Length::Chunked => {
                 let size = format!("{:x}\r\n", data.len());
                 self.prefix.extend_from_slice(size.as_bytes());
-                if copied {
+                if is_copied {
                     self.prefix.extend_from_slice(&data);
                     self.prefix.extend_from_slice(b"\r\n");
                     return Ok(());
@@ -169,7 +171,7 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
             }
             Length::UntilClose => {}
         }
-        match copied && !self.prefix.is_empty() {
+        match is_copied && !self.prefix.is_empty() {
             true => self.prefix.extend_from_slice(&data),
             false => self.data = data,
         }
@@ -235,21 +237,21 @@ mod tests {
 
     use super::*;
 
-    /// Returns the bytes written for a body of `pieces`, with one announced and one unannounced
+    /// Returns the bytes written for a body of `chunks`, with one announced and one unannounced
     /// trailer.
     async fn written_bytes(
         length: Length,
-        pieces: &[&'static str],
+        chunks: &[&'static str],
     ) -> Result<String, WriteError<Infallible>> {
         let (mut local, mut remote) = tokio::io::duplex(7);
         let mut trailers = HeaderMap::new();
         trailers.insert("x-sum", "1".parse().unwrap());
         trailers.insert("x-else", "2".parse().unwrap());
-        let pieces: Vec<_> = pieces
+        let chunks: Vec<_> = chunks
             .iter()
             .map(|data| Bytes::from_static(data.as_bytes()))
             .collect();
-        let frames = pieces.into_iter().map(http_body::Frame::data);
+        let frames = chunks.into_iter().map(http_body::Frame::data);
         let frames = frames.chain([http_body::Frame::trailers(trailers)]);
         let body = StreamBody::new(futures::stream::iter(frames.map(Ok)));
         let mut writer = MessageWriter::idle();
@@ -330,24 +332,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_is_framed_as_declared() {
-        let pieces = ["hello", "", "0123456789abcdef"];
+        let chunks = ["hello", "", "0123456789abcdef"];
         let chunked = "head 5\r\nhello\r\n10\r\n0123456789abcdef\r\n0\r\nx-sum: 1\r\n\r\n";
         assert_eq!(
-            written_bytes(Length::Chunked, &pieces).await.unwrap(),
+            written_bytes(Length::Chunked, &chunks).await.unwrap(),
             chunked
         );
         let plain = "head hello0123456789abcdef";
         assert_eq!(
-            written_bytes(Length::Bytes(21), &pieces).await.unwrap(),
+            written_bytes(Length::Bytes(21), &chunks).await.unwrap(),
             plain
         );
         assert_eq!(
-            written_bytes(Length::UntilClose, &pieces).await.unwrap(),
+            written_bytes(Length::UntilClose, &chunks).await.unwrap(),
             plain
         );
         assert_eq!(written_bytes(Length::Bytes(0), &[]).await.unwrap(), "head ");
         for wrong in [20, 22] {
-            let written_bytes = written_bytes(Length::Bytes(wrong), &pieces).await;
+            let written_bytes = written_bytes(Length::Bytes(wrong), &chunks).await;
             assert!(
                 matches!(written_bytes, Err(WriteError::Length)),
                 "{wrong}: {written_bytes:?}"

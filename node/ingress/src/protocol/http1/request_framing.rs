@@ -84,7 +84,7 @@ enum State {
 pub(crate) fn complete_head(bytes: &[u8]) -> Option<(usize, u64)> {
     let (mut validator, mut at) = (FramingValidator::default(), 0);
     while at < bytes.len() {
-        at += validator.line(&bytes[at..]).ok()?;
+        at += validator.consume_line(&bytes[at..]).ok()?;
         match validator.state {
             State::Headers => {}
             State::Idle if validator.head.empty_lines == 0 => return Some((at, 0)),
@@ -99,11 +99,11 @@ pub(crate) fn complete_head(bytes: &[u8]) -> Option<(usize, u64)> {
 #[derive(Clone, Copy, Debug, Default)]
 struct Head {
     http_10: bool,
-    connect: bool,
+    is_connect: bool,
     /// The target is the health check, which load balancers send without a host.
     health_check: bool,
-    host: bool,
-    upgrade: bool,
+    has_host: bool,
+    has_upgrade: bool,
     length: Option<u64>,
     chunked: bool,
     empty_lines: usize,
@@ -132,7 +132,7 @@ impl FramingValidator {
                     step
                 }
                 _ => self
-                    .line(rest)
+                    .consume_line(rest)
                     .map_err(|violation| FramingError { at, violation })?,
             };
         }
@@ -161,7 +161,7 @@ impl FramingValidator {
     }
 
     /// Consumes the available part of a line, and returns its length.
-    fn line(&mut self, bytes: &[u8]) -> Result<usize, Violation> {
+    fn consume_line(&mut self, bytes: &[u8]) -> Result<usize, Violation> {
         let Some(end) = memchr::memchr(b'\n', bytes) else {
             self.line.extend_from_slice(bytes);
             self.check_length(0)?;
@@ -183,8 +183,10 @@ impl FramingValidator {
         Ok(step)
     }
 
-    fn check_length(&mut self, complete: usize) -> Result<(), Violation> {
-        self.length += complete;
+    /// Adds `complete_line_len` to the bytes read so far, and checks them together with the
+    /// incomplete line against the limit.
+    fn check_length(&mut self, complete_line_len: usize) -> Result<(), Violation> {
+        self.length += complete_line_len;
         let limit = match self.state {
             State::ChunkSize | State::ChunkEnd => MAX_CHUNK_LINE_BYTES,
             _ => MAX_SCANNED_HEAD_BYTES,
@@ -242,7 +244,7 @@ impl FramingValidator {
         }
         self.head = Head {
             http_10,
-            connect: method == b"CONNECT",
+            is_connect: method == b"CONNECT",
             health_check: target == HEALTH_PATH.as_bytes(),
             ..Head::default()
         };
@@ -257,7 +259,7 @@ impl FramingValidator {
                 return Err(Violation::Encoding);
             }
             // A leading zero is rejected, because some parsers read such a number as octal.
-            let digits = match value {
+            let is_plain_number = match value {
                 [b'0', _, ..] | [] => false,
                 value => value.iter().all(u8::is_ascii_digit),
             };
@@ -265,36 +267,36 @@ impl FramingValidator {
                 .ok()
                 .and_then(|text| text.parse().ok());
             match (head.length, number) {
-                (None, Some(number)) if digits => head.length = Some(number),
+                (None, Some(number)) if is_plain_number => head.length = Some(number),
                 _ => return Err(Violation::Length),
             }
         } else if name.eq_ignore_ascii_case(b"transfer-encoding") {
-            let only_framing = !head.http_10 && !head.chunked && head.length.is_none();
-            if !only_framing || !value.eq_ignore_ascii_case(b"chunked") {
+            let may_be_chunked = !head.http_10 && !head.chunked && head.length.is_none();
+            if !may_be_chunked || !value.eq_ignore_ascii_case(b"chunked") {
                 return Err(Violation::Encoding);
             }
             head.chunked = true;
         } else if name.eq_ignore_ascii_case(b"host") {
-            if head.host || (value.is_empty() && !head.health_check) {
+            if head.has_host || (value.is_empty() && !head.health_check) {
                 return Err(Violation::Host);
             }
-            head.host = true;
+            head.has_host = true;
         } else if name.eq_ignore_ascii_case(b"upgrade") {
-            head.upgrade = true;
+            head.has_upgrade = true;
         }
         Ok(State::Headers)
     }
 
     fn end_of_head(&mut self) -> Result<State, Violation> {
         let head = self.head;
-        if !head.host && !head.http_10 && !head.health_check {
+        if !head.has_host && !head.http_10 && !head.health_check {
             return Err(Violation::Host);
         }
         self.length = 0;
         Ok(match head.length {
             _ if head.chunked => State::ChunkSize,
             Some(length) if length > 0 => State::Fixed(length),
-            _ if head.upgrade || head.connect => State::Opaque,
+            _ if head.has_upgrade || head.is_connect => State::Opaque,
             _ => self.end_of_message(),
         })
     }

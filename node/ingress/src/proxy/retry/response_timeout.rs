@@ -18,7 +18,8 @@ pub(crate) struct ResponseTimeout {
     pub(crate) head: Duration,
     /// For the client to send more of the request body.
     pub(crate) body: Duration,
-    /// The request can be retried, so an unreachable machine is detected early.
+    /// The request can be retried, so a slow attempt sets a TCP user timeout to detect an
+    /// unreachable machine early.
     pub(crate) retryable: bool,
 }
 
@@ -70,7 +71,7 @@ impl ResponseTimeout {
                 connection.set_tcp_user_timeout(Some(limit::TCP_USER_TIMEOUT));
             }
             match deadline() {
-                (due, _) if checked_at < due => {}
+                (current_deadline, _) if checked_at < current_deadline => {}
                 (_, true) => return Err(SendError::ClientTimedOut),
                 (_, false) => return Err(SendError::TimedOut),
             }

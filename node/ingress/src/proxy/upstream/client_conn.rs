@@ -1,8 +1,8 @@
 //! An HTTP/1.1 connection to an upstream, on which the ingress is the client.
 //!
 //! No task polls an idle connection. The runtime records when it becomes readable or closes, and
-//! [`ClientConn::is_idle`] checks that before reuse. Only requests that cannot be retried pay for a
-//! system call to be certain.
+//! [`ClientConn::is_idle`] checks that before reuse. The runtime's record can lag behind, so a
+//! request that cannot be retried also checks the socket with a system call.
 
 use std::io;
 use std::pin::Pin;
@@ -43,7 +43,7 @@ pub(crate) struct ClientConn {
     write_error: Option<io::Error>,
     download: Download,
     /// The number of 1xx responses to the current request.
-    interim: u8,
+    interim_count: u8,
     /// The connection can be reused.
     keep_alive: bool,
     /// The upstream's idle timeout, if its last response had one in `Keep-Alive`.
@@ -74,20 +74,20 @@ impl ClientConn {
             upload: MessageWriter::idle(),
             write_error: None,
             download: Download::Done,
-            interim: 0,
+            interim_count: 0,
             keep_alive: true,
             idle_timeout: None,
         }
     }
 
     /// Returns whether the connection is still open and has received nothing since the last
-    /// response. `ask_kernel` uses a system call instead of the runtime's cached readiness.
-    pub(crate) fn is_idle(&self, ask_kernel: bool) -> bool {
+    /// response. `use_syscall` uses a system call instead of the runtime's cached readiness.
+    pub(crate) fn is_idle(&self, use_syscall: bool) -> bool {
         if matches!(&self.socket, UpstreamSocket::Tls(tls) if tls.has_buffered_input()) {
             return false;
         }
         let mut byte = [0];
-        let read = match ask_kernel {
+        let read = match use_syscall {
             true => {
                 let flags = RecvFlags::PEEK | RecvFlags::DONTWAIT;
                 let read = rustix::net::recv(self.socket.tcp(), &mut byte[..], flags);
@@ -116,7 +116,7 @@ impl ClientConn {
         let write = |into: &mut BytesMut| write_head(into, outgoing, chunked);
         self.upload.start(body, length, trailers, write);
         self.download = Download::Head;
-        self.interim = 0;
+        self.interim_count = 0;
     }
 
     /// Sends the request and waits for the response head. Interim responses are added to `interim`.
@@ -176,7 +176,7 @@ impl ClientConn {
                     }
                     Decoded::NeedMore => Bytes::new(),
                 },
-                Download::Bytes(remaining) => head::take(&mut self.unread, remaining),
+                Download::Bytes(remaining) => head::take_up_to(&mut self.unread, remaining),
                 Download::UntilClose => self.unread.split().freeze(),
             };
             if let Download::Bytes(0) = self.download {
@@ -245,8 +245,8 @@ impl ClientConn {
         if head.parts.status == StatusCode::SWITCHING_PROTOCOLS {
             self.keep_alive = false;
         } else if head.parts.status.is_informational() {
-            self.interim += 1;
-            return match self.interim < limit::MAX_INTERIM_RESPONSES {
+            self.interim_count += 1;
+            return match self.interim_count < limit::MAX_INTERIM_RESPONSES {
                 true => Ok(false),
                 false => Err(MalformedResponse::TooManyInterim),
             };
@@ -377,7 +377,7 @@ mod tests {
     use tokio::task::JoinHandle;
 
     use super::*;
-    use crate::protocol::forwarded_headers::{Client, Forwarded};
+    use crate::protocol::forwarded_headers::{Client, ForwardedHeaders};
 
     /// Returns a connection whose upstream sends `first`, and then `repeated` in an endless loop.
     async fn endless(
@@ -402,7 +402,7 @@ mod tests {
             method: Method::GET,
             path: &path,
             headers: HeaderMap::new(),
-            forwarded: Forwarded::new(&client, &host, None),
+            forwarded: ForwardedHeaders::new(&client, &host, None),
             progress: None,
         };
         conn.start_request(&outgoing, RequestBody::Absent);

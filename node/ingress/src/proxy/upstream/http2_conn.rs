@@ -36,9 +36,11 @@ use crate::limit;
 /// The HTTP/2 connections to one upstream.
 #[derive(Debug, Default)]
 pub(crate) struct Http2Pool {
-    open: Mutex<Vec<Arc<Http2Conn>>>,
+    connections: Mutex<Vec<Arc<Http2Conn>>>,
     /// Held while connecting, so that concurrent requests do not each open a connection.
     opening: tokio::sync::Mutex<()>,
+    /// Counts failed attempts to connect. A request that waited for `opening` fails too if this
+    /// count has increased meanwhile.
     failures: AtomicU64,
 }
 
@@ -50,7 +52,9 @@ struct Http2Conn {
     task: AbortHandle,
     /// From the upstream's latest SETTINGS frame, capped by the ingress's own limit.
     max_streams: Arc<AtomicUsize>,
+    /// The requests in flight.
     requests: AtomicUsize,
+    /// The connection has carried a request.
     used: AtomicBool,
     /// The upstream has sent GOAWAY.
     got_goaway: AtomicBool,
@@ -98,7 +102,7 @@ impl Http2Pool {
         match async { Http2Conn::open(connect.await?).await }.await {
             Ok(connection) => {
                 let stream = Http2Stream::new(&connection);
-                self.open().push(connection);
+                self.connections().push(connection);
                 Ok(stream)
             }
             Err(error) => {
@@ -113,18 +117,18 @@ impl Http2Pool {
 
     /// Drops connections that are closed or have been idle for `idle_timeout`.
     pub(crate) fn close_unused(&self, now: Instant, idle_timeout: Duration) {
-        self.open().retain(|connection| {
+        self.connections().retain(|connection| {
             connection.is_open() && !connection.is_idle_for(now, idle_timeout)
         });
     }
 
     /// Drops all connections. Requests in flight on them still finish.
-    pub(crate) fn release(&self) {
-        self.open().clear();
+    pub(crate) fn clear(&self) {
+        self.connections().clear();
     }
 
     fn existing_stream(&self) -> Option<Http2Stream> {
-        let mut open = self.open();
+        let mut open = self.connections();
         open.retain(|connection| connection.is_open());
         // Prefer the fullest connection, so that surplus connections become idle.
         let available = open.iter().filter(|connection| connection.has_capacity());
@@ -132,8 +136,10 @@ impl Http2Pool {
         Some(Http2Stream::new(fullest))
     }
 
-    fn open(&self) -> MutexGuard<'_, Vec<Arc<Http2Conn>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    fn connections(&self) -> MutexGuard<'_, Vec<Arc<Http2Conn>>> {
+        self.connections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

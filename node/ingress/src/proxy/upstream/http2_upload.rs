@@ -45,7 +45,8 @@ struct Shared {
 struct State {
     /// `None` after it was taken back for another attempt.
     body: Option<RequestBody>,
-    /// A copy of what hyper has taken. `None` once the body cannot be replayed.
+    /// A copy of the bytes and trailers that hyper has read. `None` once the body cannot be
+    /// replayed.
     sent: Option<(Vec<u8>, Option<HeaderMap>)>,
 }
 

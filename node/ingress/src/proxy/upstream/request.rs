@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderValue, Method, Uri};
 
 use crate::body::Progress;
-use crate::protocol::forwarded_headers::{Forwarded, X_REQUEST_ID};
+use crate::protocol::forwarded_headers::{ForwardedHeaders, X_REQUEST_ID};
 
 #[derive(Debug)]
 pub(crate) struct UpstreamRequest<'a> {
@@ -15,7 +15,7 @@ pub(crate) struct UpstreamRequest<'a> {
     /// The client's filtered headers in HTTP/1.1 form. The connection adds the framing and adapts
     /// them to its protocol. `Host` comes from `forwarded`.
     pub(crate) headers: HeaderMap,
-    pub(crate) forwarded: Forwarded<'a>,
+    pub(crate) forwarded: ForwardedHeaders<'a>,
     /// `None` if there is no body.
     pub(crate) progress: Option<Arc<Progress>>,
 }

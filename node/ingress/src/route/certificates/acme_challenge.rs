@@ -19,8 +19,8 @@ pub(crate) struct AcmeChallenges {
     http_01: HashMap<String, String>,
     /// Key authorisations by host.
     tls_alpn_01: HashMap<String, String>,
-    /// The generated challenge certificates by host. They are cached because an authority validates
-    /// from several locations at once.
+    /// The generated challenge certificates by host. They are cached because a certificate
+    /// authority validates from several locations at once.
     certificates: Mutex<HashMap<String, Identity>>,
 }
 
@@ -28,10 +28,10 @@ impl AcmeChallenges {
     pub(crate) fn new(messages: Vec<wire::AcmeAnswer>) -> Self {
         let (mut http_01, mut tls_alpn_01) = (HashMap::new(), HashMap::new());
         for answer in &messages {
-            let proof = answer.proof.clone();
+            let key_authorisation = answer.proof.clone();
             match answer.tls_alpn {
-                true => tls_alpn_01.insert(answer.host.clone(), proof),
-                false => http_01.insert(answer.token.clone(), proof),
+                true => tls_alpn_01.insert(answer.host.clone(), key_authorisation),
+                false => http_01.insert(answer.token.clone(), key_authorisation),
             };
         }
         Self {
@@ -58,7 +58,7 @@ impl AcmeChallenges {
 
     /// Returns the TLS-ALPN-01 certificate for a normalised host.
     pub(crate) fn identity(&self, host: &str) -> Option<Identity> {
-        let proof = self.tls_alpn_01.get(host)?;
+        let key_authorisation = self.tls_alpn_01.get(host)?;
         let mut certificates = self
             .certificates
             .lock()
@@ -66,7 +66,7 @@ impl AcmeChallenges {
         if let Some(identity) = certificates.get(host) {
             return Some(identity.clone());
         }
-        let identity = Identity::acme_challenge(host, proof)
+        let identity = Identity::acme_challenge(host, key_authorisation)
             .inspect_err(|error| tracing::warn!(%error, host, "failed to create an ACME challenge certificate"))
             .ok()?;
         certificates.insert(host.to_owned(), identity.clone());

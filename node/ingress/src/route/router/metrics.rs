@@ -32,7 +32,7 @@ impl<C: Connections> Router<C> {
             ejected,
             in_flight: in_flight.values().sum(),
             // Each subscriber is a request that waits for a table.
-            held: self.changed.receiver_count() as u64,
+            waiting_for_table: self.changed.receiver_count() as u64,
             releases: releases.collect(),
             retired: state.registry.retired().clone(),
         }

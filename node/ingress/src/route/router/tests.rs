@@ -1,3 +1,7 @@
+//! Tests of table replacement and status reports. A revision is one version of an environment's
+//! routes. A report lists upstreams with requests in flight as `busy`, and replaced revisions with
+//! requests in flight as `outdated`. An upstream is withdrawn when it is removed from the table.
+
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicBool;
 

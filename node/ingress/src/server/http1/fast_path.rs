@@ -16,7 +16,7 @@ use http::{Method, Request, Uri};
 use httparse::Status;
 
 use crate::limit::MAX_HEADERS;
-use crate::protocol::http1::head::{connection_has, headers};
+use crate::protocol::http1::head::{build_header_map, connection_has};
 use crate::protocol::http1::request_framing;
 
 /// The headers that affect how the connection is handled.
@@ -62,12 +62,12 @@ fn parse_head(bytes: &Bytes) -> Option<(Request<()>, bool)> {
     let mut request = Request::new(());
     *request.method_mut() = Method::from_bytes(parsed.method?.as_bytes()).ok()?;
     *request.uri_mut() = Uri::from_maybe_shared(bytes.slice_ref(target.as_bytes())).ok()?;
-    let (headers, [connection, upgrade, expect, te]) =
-        headers(bytes, parsed.headers, &CONNECTION_HEADERS).ok()?;
-    let close = connection && connection_has(&headers, "close");
+    let (headers, [has_connection, has_upgrade, has_expect, has_te]) =
+        build_header_map(bytes, parsed.headers, &CONNECTION_HEADERS).ok()?;
+    let close = has_connection && connection_has(&headers, "close");
     *request.headers_mut() = headers;
     let methods = [Method::CONNECT, Method::TRACE];
-    let simple = !(upgrade || expect || te || methods.contains(request.method()));
+    let simple = !(has_upgrade || has_expect || has_te || methods.contains(request.method()));
     simple.then_some((request, close))
 }
 

@@ -111,18 +111,18 @@ fn read_request(conn: &Arc<SharedConn>) -> Option<(Request<RequestBody>, bool)> 
     Some((parsed.head.map(|()| body), parsed.close))
 }
 
-/// Prepares a response for writing. Also returns whether the connection closes after it, because of
-/// `close` or of the response's own header.
+/// Prepares a response for writing. Also returns whether the connection closes after it, either
+/// because `close` is set or because the response has `Connection: close`.
 fn start_response(
     response: TrackedResponse,
     method: &Method,
     close: bool,
 ) -> (MessageWriter<TrackedBody<ActiveRequest>>, bool) {
     let (head, body) = response.into_parts();
-    let connection = head.headers.contains_key(CONNECTION);
-    let closes = close || (connection && connection_has(&head.headers, "close"));
-    let declared = head.headers.get(CONTENT_LENGTH).and_then(parse_length);
-    let length = declared.or_else(|| body.size_hint().exact());
+    let has_connection_header = head.headers.contains_key(CONNECTION);
+    let closes = close || (has_connection_header && connection_has(&head.headers, "close"));
+    let declared_length = head.headers.get(CONTENT_LENGTH).and_then(parse_length);
+    let length = declared_length.or_else(|| body.size_hint().exact());
     let length = length.map_or(Length::Chunked, Length::Bytes);
     let no_body = [StatusCode::NO_CONTENT, StatusCode::NOT_MODIFIED].contains(&head.status);
     let body_length = match no_body || method == Method::HEAD {
@@ -143,7 +143,7 @@ fn start_response(
             has_date |= name == DATE;
         }
         match length {
-            _ if no_body || declared.is_some() => {}
+            _ if no_body || declared_length.is_some() => {}
             // Send no length, because that of the corresponding GET response is unknown.
             Length::Bytes(0) if method == Method::HEAD => {}
             Length::Bytes(length) => {
@@ -151,7 +151,7 @@ fn start_response(
             }
             _ => write_field(into, &TRANSFER_ENCODING, b"chunked"),
         }
-        if close && !connection {
+        if close && !has_connection_header {
             write_field(into, &CONNECTION, b"close");
         }
         // A proxy must add a missing `Date` (RFC 9110, 6.6.1).

@@ -19,7 +19,8 @@ const STREAMS_PER_WINDOW: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Window {
-    stream: u32,
+    stream_window: u32,
+    /// This connection's part of the quota.
     share: Share,
     /// When the current period began, and the bytes uploaded until then.
     period: (Instant, u64),
@@ -30,7 +31,7 @@ pub(super) struct Window {
 impl Window {
     pub(super) fn new(share: Share, now: Instant) -> Self {
         Self {
-            stream: STREAM_WINDOW,
+            stream_window: STREAM_WINDOW,
             share,
             period: (now, 0),
             uploaded_at_last_check: 0,
@@ -40,31 +41,32 @@ impl Window {
     /// Returns the next size of the stream windows, if they should and can grow.
     pub(super) fn next_size(&mut self, uploaded: u64, now: Instant) -> Option<u32> {
         let (period_start, uploaded_before) = self.period;
-        let fast = uploaded - uploaded_before >= 2 * u64::from(self.stream);
+        let fast = uploaded - uploaded_before >= 2 * u64::from(self.stream_window);
         if now.duration_since(period_start) > PERIOD {
             self.period = (now, uploaded);
         }
-        let next = self.stream * GROWTH;
+        let next = self.stream_window * GROWTH;
         let extra = u64::from(connection_window(next) - CONNECTION_WINDOW);
         (fast && next <= MAX_STREAM_WINDOW && self.share.grow_to(extra)).then_some(next)
     }
 
     /// Records that the next size was announced, and returns the matching connection window.
     pub(super) fn grow(&mut self) -> u32 {
-        self.stream *= GROWTH;
-        connection_window(self.stream)
+        self.stream_window *= GROWTH;
+        connection_window(self.stream_window)
     }
 
     /// Returns whether the connection holds part of the quota but has uploaded almost nothing since
     /// the previous call.
     pub(super) fn is_unused(&mut self, uploaded: u64) -> bool {
-        let since = uploaded - std::mem::replace(&mut self.uploaded_at_last_check, uploaded);
-        !self.share.is_empty() && since < u64::from(STREAM_WINDOW)
+        let recently_uploaded =
+            uploaded - std::mem::replace(&mut self.uploaded_at_last_check, uploaded);
+        !self.share.is_empty() && recently_uploaded < u64::from(STREAM_WINDOW)
     }
 }
 
-fn connection_window(stream: u32) -> u32 {
-    CONNECTION_WINDOW.max(stream * STREAMS_PER_WINDOW)
+fn connection_window(stream_window: u32) -> u32 {
+    CONNECTION_WINDOW.max(stream_window * STREAMS_PER_WINDOW)
 }
 
 #[cfg(test)]
@@ -91,11 +93,14 @@ mod tests {
     #[test]
     fn only_fast_uploads_get_large_windows_and_only_within_the_quota() {
         let quota = Quota::new(20 << 20);
-        assert_eq!(window_after_upload(50_000, &quota).stream, STREAM_WINDOW);
-        let fast = [(); 3].map(|()| window_after_upload(50_000_000, &quota));
-        assert_eq!(fast.map(|w| w.stream), [4 << 20, 1 << 20, 256 << 10]);
         assert_eq!(
-            window_after_upload(50_000_000, &quota).stream,
+            window_after_upload(50_000, &quota).stream_window,
+            STREAM_WINDOW
+        );
+        let fast = [(); 3].map(|()| window_after_upload(50_000_000, &quota));
+        assert_eq!(fast.map(|w| w.stream_window), [4 << 20, 1 << 20, 256 << 10]);
+        assert_eq!(
+            window_after_upload(50_000_000, &quota).stream_window,
             MAX_STREAM_WINDOW
         );
     }

@@ -46,7 +46,8 @@ struct Shared<S> {
     written: usize,
     /// `stream` may hold written bytes in a buffer of its own.
     unflushed: bool,
-    failed: Option<io::Error>,
+    /// A write error that h2 has not received yet.
+    write_error: Option<io::Error>,
 }
 
 /// Wraps `stream`, and returns the handle that flushes it.
@@ -56,7 +57,7 @@ pub(crate) fn coalesce<S>(stream: S) -> (WriteCoalescer<S>, FlushHandle<S>) {
         buffer: Vec::new(),
         written: 0,
         unflushed: false,
-        failed: None,
+        write_error: None,
     }));
     (WriteCoalescer(Arc::clone(&shared)), FlushHandle(shared))
 }
@@ -95,7 +96,7 @@ where
             // Yield once, so that the streams can produce their data first: tokio queues a task
             // that wakes itself behind all other ready tasks. Without active requests, there is
             // nothing to yield to.
-            let idle = this.activity.idle_progress().is_some();
+            let idle = this.activity.bytes_written_if_idle().is_some();
             if !idle && !std::mem::replace(&mut this.yielded, true) {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
@@ -109,7 +110,7 @@ where
         match shared.poll_send(cx) {
             Poll::Ready(Err(error)) if this.output.is_none() => {
                 // h2 gets the error at its next write or flush, which happens in every poll.
-                shared.failed = Some(error);
+                shared.write_error = Some(error);
                 cx.waker().wake_by_ref();
                 Poll::Pending
             }
@@ -142,7 +143,7 @@ impl<S: AsyncWrite + Unpin> Shared<S> {
     }
 
     fn take_error(&mut self) -> io::Result<()> {
-        self.failed.take().map_or(Ok(()), Err)
+        self.write_error.take().map_or(Ok(()), Err)
     }
 }
 

@@ -59,12 +59,12 @@ impl Transport {
         let table = router.current.load();
         // Answer ACME challenges first, because a redirect or the maintenance page would make them
         // fail.
-        if let Some(proof) = table
+        if let Some(key_authorisation) = table
             .tls
             .challenges
             .http_response(request.method(), request.uri())
         {
-            return Some(acme_response(proof));
+            return Some(acme_response(key_authorisation));
         }
         if !self.needs_check(&table, request.headers()) {
             return None;
@@ -98,19 +98,19 @@ impl Transport {
 
     /// `proto` is the client's scheme, which differs from the connection's behind a proxy.
     fn decide<C>(&self, table: &Table<C>, proto: &str, target: &RequestTarget) -> Decision {
-        let Some(requested) = table.lookup(&target.host) else {
+        let Some(route) = table.lookup(&target.host) else {
             return Decision::Proceed;
         };
-        let requested = &requested.environment;
+        let environment = &route.environment;
         match self {
             Self::Plain { https: None } => Decision::Proceed,
             // Browsers cache the redirect, so it must not lead to a certificate that they reject.
             Self::Plain { https: Some(port) }
-                if requested.routes.redirect
+                if environment.routes.redirect
                     && proto == "http"
                     && table
                         .tls
-                        .covers(&requested.routes.certificate, &target.host) =>
+                        .covers(&environment.routes.certificate, &target.host) =>
             {
                 location(target, *port).map_or(Decision::Proceed, Decision::Redirect)
             }
@@ -118,9 +118,9 @@ impl Transport {
             Self::Tls { sni } => {
                 let sni = sni.as_deref().and_then(|sni| table.lookup(sni));
                 let matches_certificate = match sni {
-                    Some(sni) => sni.environment.key == requested.key,
+                    Some(sni) => sni.environment.key == environment.key,
                     // Without a known server name, the connection got a self-signed certificate.
-                    None => table.tls.is_self_signed(&requested.routes.certificate),
+                    None => table.tls.is_self_signed(&environment.routes.certificate),
                 };
                 if matches_certificate {
                     Decision::Proceed
@@ -152,8 +152,8 @@ fn page<B>(reason: Reason<'_>, request: &Request<B>) -> Response<ResponseBody> {
     error_page::page(reason, request.headers()).map(ResponseBody::page)
 }
 
-fn acme_response(proof: &str) -> Response<ResponseBody> {
-    let mut page = Response::new(ResponseBody::page(proof.to_owned()));
+fn acme_response(key_authorisation: &str) -> Response<ResponseBody> {
+    let mut page = Response::new(ResponseBody::page(key_authorisation.to_owned()));
     page.headers_mut().insert(
         CONTENT_TYPE,
         HeaderValue::from_static("application/octet-stream"),

@@ -1,4 +1,4 @@
-//! An ingress with one balancer, and echo servers as its upstreams.
+//! An ingress with one balancer (a public TCP or UDP port), and echo servers as its upstreams.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -116,14 +116,14 @@ impl Balancer {
     pub(super) async fn start(&self) -> Ingress {
         self.control.set_table(self.table());
         let ingress = self.setup.start();
-        until(async || ingress.ready.load(std::sync::atomic::Ordering::SeqCst)).await;
+        wait_until(async || ingress.ready.load(std::sync::atomic::Ordering::SeqCst)).await;
         ingress
     }
 
     pub(super) async fn apply(&mut self) -> wire::IngressStatus {
         self.version += 1;
         self.control.send_table(self.table());
-        self.control.applied(self.version).await
+        self.control.wait_until_applied(self.version).await
     }
 
     pub(super) fn listen_on(&mut self, address: impl Into<IpAddr>) {
@@ -139,15 +139,15 @@ impl Balancer {
     }
 }
 
-pub(super) async fn within<T>(future: impl Future<Output = T>) -> T {
+pub(super) async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(TIMEOUT, future)
         .await
         .expect("timed out")
 }
 
-pub(crate) async fn until(mut condition: impl AsyncFnMut() -> bool) {
+pub(crate) async fn wait_until(mut condition: impl AsyncFnMut() -> bool) {
     let mut ticks = tokio::time::interval(Duration::from_millis(10));
-    within(async {
+    with_timeout(async {
         while !condition().await {
             ticks.tick().await;
         }

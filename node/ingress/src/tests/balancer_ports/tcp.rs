@@ -1,3 +1,6 @@
+//! Balancers for TCP: public ports whose connections the ingress forwards to a service. The status
+//! reports of the ingress list an upstream as `busy` while it has open connections.
+
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,14 +9,14 @@ use fleet_proto::internal::{Admitted, RouteLimit, backend::Protocol};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::fixture::{Balancer, Echo, backend, reserve_port, until, within};
+use super::fixture::{Balancer, Echo, backend, reserve_port, wait_until, with_timeout};
 use crate::tests::observability::{Metrics, ObservedIngress};
 
 /// Returns a connection that has reached its upstream.
 async fn open(address: SocketAddr) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_u8(7).await?;
-    assert_eq!(within(stream.read_u8()).await?, 7);
+    assert_eq!(with_timeout(stream.read_u8()).await?, 7);
     Ok(stream)
 }
 
@@ -21,7 +24,7 @@ async fn open(address: SocketAddr) -> io::Result<TcpStream> {
 async fn finish(mut stream: TcpStream) -> io::Result<u8> {
     stream.shutdown().await?;
     let mut rest = Vec::new();
-    within(stream.read_to_end(&mut rest)).await?;
+    with_timeout(stream.read_to_end(&mut rest)).await?;
     assert_eq!(rest.len(), 1);
     Ok(rest[0])
 }
@@ -31,7 +34,7 @@ async fn upstream_id(address: SocketAddr) -> Option<u8> {
 }
 
 async fn assert_reset(mut stream: TcpStream) {
-    let error = within(stream.read_u8()).await.unwrap_err();
+    let error = with_timeout(stream.read_u8()).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
 }
 
@@ -47,7 +50,7 @@ async fn more_data_than_the_buffers_hold_arrives_in_order() {
         write.write_all(&sent).await?;
         write.shutdown().await
     };
-    within(async { tokio::try_join!(send, read.read_to_end(&mut received)) })
+    with_timeout(async { tokio::try_join!(send, read.read_to_end(&mut received)) })
         .await
         .unwrap();
     assert_eq!(received.pop(), Some(1));
@@ -62,13 +65,13 @@ async fn the_client_can_send_after_the_upstream_has_closed_its_side_and_sees_its
     let _ingress = balancer.start().await;
     let connect = async || {
         let client = TcpStream::connect(balancer.address).await.unwrap();
-        (client, within(listener.accept()).await.unwrap().0)
+        (client, with_timeout(listener.accept()).await.unwrap().0)
     };
     let (mut client, mut server) = connect().await;
     server.shutdown().await.unwrap();
-    assert_eq!(within(client.read(&mut [0])).await.unwrap(), 0);
+    assert_eq!(with_timeout(client.read(&mut [0])).await.unwrap(), 0);
     client.write_u8(7).await.unwrap();
-    assert_eq!(within(server.read_u8()).await.unwrap(), 7);
+    assert_eq!(with_timeout(server.read_u8()).await.unwrap(), 7);
 
     let (client, server) = connect().await;
     rustix::net::sockopt::set_socket_linger(&server, Some(Duration::ZERO)).unwrap();
@@ -85,14 +88,14 @@ async fn a_response_arrives_although_the_upstream_resets_while_the_client_sends(
     let _ingress = balancer.start().await;
     for _ in 0..30 {
         let mut client = TcpStream::connect(balancer.address).await.unwrap();
-        let mut server = within(listener.accept()).await.unwrap().0;
+        let mut server = with_timeout(listener.accept()).await.unwrap().0;
         client.write_u8(1).await.unwrap();
-        within(server.read_u8()).await.unwrap();
+        with_timeout(server.read_u8()).await.unwrap();
         client.write_u8(2).await.unwrap();
         server.write_u8(3).await.unwrap();
         rustix::net::sockopt::set_socket_linger(&server, Some(Duration::ZERO)).unwrap();
         drop(server);
-        assert_eq!(within(client.read_u8()).await.unwrap(), 3);
+        assert_eq!(with_timeout(client.read_u8()).await.unwrap(), 3);
     }
 }
 
@@ -168,7 +171,7 @@ async fn allowlists_and_limits_apply_to_the_address_in_the_proxy_header() {
     let networks = |network: &str| Admitted {
         networks: vec![network.to_owned()],
     };
-    balancer.setup.balancers = vec!["127.0.0.1".parse().unwrap()];
+    balancer.setup.proxy_protocol_sources = vec!["127.0.0.1".parse().unwrap()];
     balancer.routes.admitted = Some(networks("192.0.2.0/25"));
     balancer.pool().admitted = vec![networks("192.0.2.64/26"), networks("192.0.2.0/24")];
     balancer.routes.address_requests = Some(RouteLimit {
@@ -181,7 +184,7 @@ async fn allowlists_and_limits_apply_to_the_address_in_the_proxy_header() {
         stream
             .write_all(format!("PROXY TCP4 {client} 192.0.2.200 1 2\r\nx").as_bytes())
             .await?;
-        assert_eq!(within(stream.read_u8()).await?, b'x');
+        assert_eq!(with_timeout(stream.read_u8()).await?, b'x');
         io::Result::Ok(stream)
     };
     let _first = open_from("192.0.2.64").await.unwrap();
@@ -203,7 +206,7 @@ async fn a_port_in_use_is_reported_until_it_is_free() {
         .await;
     assert_eq!(status.listen_errors[0].message, "another program uses it");
     drop(other);
-    until(async || upstream_id(balancer.address).await == Some(1)).await;
+    wait_until(async || upstream_id(balancer.address).await == Some(1)).await;
     balancer
         .control
         .next_status(|status| status.listen_errors.is_empty())

@@ -1,10 +1,14 @@
+//! Balancers for UDP: public ports whose datagrams the ingress forwards to a service. A flow is the
+//! UDP traffic of one client address and port. The status reports of the ingress list an upstream
+//! as `busy` while it has flows.
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use fleet_proto::internal::{Admitted, backend::Protocol};
 use tokio::net::UdpSocket;
 
-use super::fixture::{Balancer, Echo, backend, until, within};
+use super::fixture::{Balancer, Echo, backend, wait_until, with_timeout};
 
 async fn client(from: &str, to: SocketAddr) -> UdpSocket {
     let socket = UdpSocket::bind((from, 0)).await.unwrap();
@@ -16,7 +20,7 @@ async fn client(from: &str, to: SocketAddr) -> UdpSocket {
 async fn exchange(client: &UdpSocket, datagram: &[u8]) -> u8 {
     client.send(datagram).await.unwrap();
     let mut reply = Vec::with_capacity(1 << 16);
-    within(client.recv_buf(&mut reply)).await.unwrap();
+    with_timeout(client.recv_buf(&mut reply)).await.unwrap();
     let id = reply.pop().unwrap();
     assert!(reply == datagram);
     id
@@ -38,7 +42,7 @@ async fn each_client_stays_with_one_upstream_and_gets_its_own_replies() {
     assert!(
         [1, 2]
             .iter()
-            .all(|id| clients.iter().any(|(own, _)| own == id))
+            .all(|id| clients.iter().any(|(upstream_id, _)| upstream_id == id))
     );
 }
 
@@ -63,12 +67,12 @@ async fn a_client_moves_to_the_new_upstream_and_gets_the_last_reply_of_the_old_o
     let _ingress = balancer.start().await;
     let client = client("127.0.0.1", balancer.address).await;
     client.send(b"slow").await.unwrap();
-    let (_, flow) = within(old.recv_from(&mut [0; 4])).await.unwrap();
+    let (_, flow) = with_timeout(old.recv_from(&mut [0; 4])).await.unwrap();
     balancer.pool().backends = vec![new.backend.clone()];
     assert_eq!(balancer.apply().await.busy, [1]);
     old.send_to(b"late", flow).await.unwrap();
     let mut reply = [0; 4];
-    within(client.recv(&mut reply)).await.unwrap();
+    with_timeout(client.recv(&mut reply)).await.unwrap();
     assert_eq!(&reply, b"late");
     balancer
         .control
@@ -79,7 +83,7 @@ async fn a_client_moves_to_the_new_upstream_and_gets_the_last_reply_of_the_old_o
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_leaves_an_upstream_that_does_not_listen() {
-    // A connected socket refuses the datagrams of others.
+    // A connected socket refuses datagrams from all other addresses.
     let echo = Echo::udp(2).await;
     let closed = client("127.0.0.1", echo.backend.address.parse().unwrap()).await;
     let dead = backend(1, closed.local_addr().unwrap(), Protocol::Udp);
@@ -93,7 +97,7 @@ async fn a_client_leaves_an_upstream_that_does_not_listen() {
         .await;
     balancer.pool().backends.push(echo.backend.clone());
     balancer.apply().await;
-    until(async || {
+    wait_until(async || {
         client.send(b"a").await.unwrap();
         client.try_recv(&mut [0; 2]).is_ok()
     })
@@ -118,7 +122,7 @@ async fn an_idle_flow_ends_and_a_forbidden_client_gets_none() {
             .unwrap();
     }
     let mut first = [0];
-    within(upstream.recv(&mut first)).await.unwrap();
+    with_timeout(upstream.recv(&mut first)).await.unwrap();
     assert_eq!(&first, b"y");
     balancer
         .control

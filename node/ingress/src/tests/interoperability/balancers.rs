@@ -1,5 +1,7 @@
 //! haproxy and nginx as load balancers in front of one ingress. The scenario `load_balancers` in
 //! cluster-tests runs them in front of a whole cluster.
+//!
+//! A mock upstream responds with its id.
 
 use fleet_proto::internal::backend::Protocol;
 
@@ -10,7 +12,7 @@ use crate::tests::harness::{HOST, Setup, table};
 use crate::tests::http2::manual_upstream;
 use crate::tests::mock_upstream::MockUpstream;
 use crate::tests::raw_connection::RawConnection;
-use crate::tests::upstreams::{FINAL, HINTS};
+use crate::tests::upstreams::{EARLY_HINTS, FINAL_RESPONSE};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn haproxy_reports_the_tls_that_it_terminates() {
@@ -19,7 +21,7 @@ async fn haproxy_reports_the_tls_that_it_terminates() {
     }
     let (control, upstream) = (MockControl::start().await, MockUpstream::start(1).await);
     let mut setup = Setup::new(&[&control]);
-    setup.balancers = vec!["127.0.0.1".parse().unwrap()];
+    setup.proxy_protocol_sources = vec!["127.0.0.1".parse().unwrap()];
     let ingress = setup.serve(&control, table(1, &[&upstream])).await;
     let key = rcgen::KeyPair::generate().unwrap();
     let params = rcgen::CertificateParams::new([HOST.to_owned()]).unwrap();
@@ -79,7 +81,7 @@ async fn nginx_passes_on_a_response_that_has_early_hints() {
     let mut client = RawConnection::connect(nginx.address).await;
     client.get(HOST, "/").await;
     let mut upstream = RawConnection::accept(&listener).await;
-    upstream.send([HINTS, FINAL].concat()).await;
+    upstream.send([EARLY_HINTS, FINAL_RESPONSE].concat()).await;
     let response = client.response().await;
     assert_eq!((response.status, &*response.text()), (200, "ok"));
 }

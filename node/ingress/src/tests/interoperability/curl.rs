@@ -1,4 +1,6 @@
 //! curl as the client.
+//!
+//! At `/count`, a mock upstream responds with the number of body bytes and the number of trailers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,7 +21,7 @@ use crate::tests::harness::{HOST, start_ingress, table};
 use crate::tests::http2::manual_upstream;
 use crate::tests::mock_upstream::MockUpstream;
 use crate::tests::raw_connection::RawConnection;
-use crate::tests::upstreams::{FINAL, HINTS};
+use crate::tests::upstreams::{EARLY_HINTS, FINAL_RESPONSE};
 
 const HTTP_1: &str = "--http1.1";
 const HTTP_2: &str = "--http2-prior-knowledge";
@@ -59,7 +61,7 @@ async fn interim_responses_arrive_over_http_1_and_http_2() {
         let upstream = async {
             let mut upstream = RawConnection::accept(&listener).await;
             upstream.read_until(b"\r\n\r\nbody").await.unwrap();
-            upstream.send([HINTS, FINAL].concat()).await;
+            upstream.send([EARLY_HINTS, FINAL_RESPONSE].concat()).await;
         };
         let (stdout, ()) = tokio::join!(output(&mut curl), upstream);
         let heads = stdout.lines().filter(|line| line.starts_with("HTTP/"));

@@ -23,7 +23,7 @@ pub(super) enum Expected {
     /// The connection closes without a response.
     Close,
     /// Anything except 101.
-    NoSwitch,
+    NoUpgrade,
 }
 
 /// The actual outcome.
@@ -95,7 +95,7 @@ impl Expected {
             "2xx" => Self::Success,
             "2xx-close" => Self::SuccessThenClose,
             "close" => Self::Close,
-            "other" => Self::NoSwitch,
+            "other" => Self::NoUpgrade,
             status => Self::Status(status.parse().expect("a status")),
         }
     }
@@ -108,8 +108,8 @@ impl Expected {
                 (200..300).contains(&status)
             }
             (Self::Close, Outcome::None) => true,
-            (Self::NoSwitch, Outcome::Status(status, _)) => status != 101,
-            (Self::NoSwitch, Outcome::None) => true,
+            (Self::NoUpgrade, Outcome::Status(status, _)) => status != 101,
+            (Self::NoUpgrade, Outcome::None) => true,
             _ => false,
         }
     }

@@ -1,4 +1,6 @@
 //! ACME challenges.
+//!
+//! A mock upstream responds with its id.
 
 use std::sync::Arc;
 

@@ -72,6 +72,7 @@ pub(super) fn cluster_ca() -> ClusterCa {
     }
 }
 
+/// Returns session ticket keys with these ids. `present` is the id of the key that encrypts.
 pub(super) fn tickets(ids: &[u64], present: u64) -> wire::TicketKeys {
     let key = |id: &u64| wire::TicketKey {
         id: *id,

@@ -6,7 +6,7 @@
 //! A new upstream starts with a reduced weight (slow start), because its caches are cold and its
 //! code is not compiled yet.
 
-/// The state of an upstream that the balancer considers.
+/// The state of an upstream that load balancing considers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
     pub(crate) in_flight: u64,
@@ -22,7 +22,7 @@ pub(crate) struct Candidate {
 /// all upstreams are ejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Availability {
-    /// This request has already failed there.
+    /// This request has already failed at the upstream.
     Tried,
     /// Temporarily excluded after repeated failures (see `ejection`).
     Ejected,
@@ -198,8 +198,8 @@ mod tests {
         }
     }
 
-    /// Returns how many of `all` requests go to the newest of `count` idle upstreams.
-    fn share_of_the_newest(count: usize, age_ms: u64, all: u64) -> u64 {
+    /// Returns how many of `total` requests go to the newest of `count` idle upstreams.
+    fn share_of_the_newest(count: usize, age_ms: u64, total: u64) -> u64 {
         let idle = |i: usize| Candidate {
             in_flight: 0,
             long_lived: 0,
@@ -210,7 +210,7 @@ mod tests {
                 FULL_WEIGHT
             },
         };
-        let chosen = (0..all).filter(|entropy| choose(count, idle, *entropy) == Some(0));
+        let chosen = (0..total).filter(|entropy| choose(count, idle, *entropy) == Some(0));
         chosen.count() as u64
     }
 

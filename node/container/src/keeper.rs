@@ -130,7 +130,8 @@ impl<'a> Container<'a> {
         })
     }
 
-    /// Sets up outbound and inbound traffic.
+    /// Sets up outbound and inbound traffic, and the links: ports of resources and other services
+    /// that the container reaches by host name.
     fn connect(&self) -> Result<Vec<Proxy>, Error> {
         let Some(container_network) = &self.spec.network else {
             return Ok(Vec::new());

@@ -1,8 +1,10 @@
 //! The proxies of a container. The port proxy connects ports of the node to the program, and the
-//! link proxy connects the program to ports of other nodes.
+//! link proxy connects the program to its links: ports of resources and other services that it
+//! reaches by host name.
 //!
-//! Each proxy has one thread. It listens in one network namespace and its thread runs in the other,
-//! so every connection that it opens starts there.
+//! Each proxy has one thread. A proxy listens in one network namespace (the node's or the
+//! container's) and its thread runs in the other, so its outgoing connections start in that other
+//! namespace.
 
 mod handoff;
 mod link;
@@ -33,7 +35,7 @@ use self::server::Server;
 use crate::network::{links, namespace};
 use crate::spec::{Port, Ports};
 
-const ENTER: &str = "enter the container's network namespace";
+const ENTER_NAMESPACE: &str = "enter the container's network namespace";
 
 /// A running proxy. Dropping it stops the proxy without waiting.
 pub struct Proxy {
@@ -56,14 +58,14 @@ impl Proxy {
         for port in &ports.all {
             builder.add_port(pid, ports, port)?;
         }
-        namespace::run_in(pid, || builder.start("port-proxy")).map_err(context(ENTER))?
+        namespace::run_in(pid, || builder.start("port-proxy")).map_err(context(ENTER_NAMESPACE))?
     }
 
     /// Serves the links in `file` in the network namespace of `pid`.
     pub fn for_links(pid: u32, file: LinkFile) -> io::Result<Self> {
         links::redirect(pid, file.links()).map_err(io::Error::other)?;
         let mut builder = Builder::new()?;
-        namespace::run_in(pid, || builder.add_links(file)).map_err(context(ENTER))??;
+        namespace::run_in(pid, || builder.add_links(file)).map_err(context(ENTER_NAMESPACE))??;
         builder.start("link-proxy")
     }
 
@@ -95,7 +97,7 @@ impl Builder {
         let protocol = port.protocol;
         let cannot_bind = context(format!("bind port {node_port}/{protocol} of {host}"));
         let mut readiness = namespace::run_in(pid, || Readiness::new(ports, port))
-            .map_err(context(ENTER))?
+            .map_err(context(ENTER_NAMESPACE))?
             .map_err(context(format!(
                 "list sockets (the kernel module {protocol}_diag is required)"
             )))?;
@@ -111,13 +113,13 @@ impl Builder {
                 let socket = sockets::bind_on_node(host, node_port, sockets::bind_udp)
                     .map_err(cannot_bind)?;
                 let mut targets = udp::Targets::default();
-                let current = move || {
+                let current_targets = move || {
                     if readiness.is_due() && readiness.check().is_ok() {
                         targets = readiness.target().iter().map(|t| t.to_string()).collect();
                     }
                     targets.clone()
                 };
-                self.tasks.spawn(udp::relay(socket, current, stop));
+                self.tasks.spawn(udp::relay(socket, current_targets, stop));
             }
         }
         Ok(())

@@ -44,9 +44,11 @@ pub struct Spec {
     pub working_dir: String,
     /// USER of the image: empty, `user` or `user:group`.
     pub user: String,
+    /// The paths of the image's VOLUME instructions.
     pub volumes: Vec<String>,
     /// The signal that is sent instead of SIGTERM.
     pub stop_signal: Option<i32>,
+    /// Whether PID 1 is an init program, which reaps orphaned processes.
     pub init: bool,
     pub hostname: String,
     #[serde(with = "SecurityContextFields")]
@@ -76,12 +78,12 @@ pub struct Bind {
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum BindKind {
-    /// It is in the data directory. Its owners are stored as the container sees them, so they do not
-    /// depend on `first_id`.
+    /// The source is in the data directory. Its file owners are stored as the container sees them,
+    /// so they do not depend on `first_id`.
     Disk,
-    /// It is a tmpfs, which has no idmapped mounts before Linux 6.3.
+    /// The source is a tmpfs, which has no idmapped mounts before Linux 6.3.
     Memory,
-    /// It belongs to the node, so its owner is never changed.
+    /// The source belongs to the node, so its owner is never changed.
     Host,
 }
 
@@ -111,7 +113,8 @@ pub struct Hook {
 pub struct Network {
     pub settings: network::Settings,
     pub ports: Option<Ports>,
-    /// The path of a [`LinkFile`](crate::proxy::LinkFile).
+    /// The path of a [`LinkFile`](crate::proxy::LinkFile), which lists the resources and services
+    /// that the container reaches by host name.
     pub links: Option<PathBuf>,
 }
 
@@ -129,7 +132,7 @@ pub struct Port {
     pub protocol: Protocol,
     pub node_port: u16,
     pub inner_port: u16,
-    /// It is the `port` of the manifest.
+    /// Whether this is the `port` of the manifest, and not an extra port.
     pub main: bool,
 }
 

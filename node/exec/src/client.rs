@@ -1,4 +1,5 @@
-//! The client side of a session. It reconnects, and loses or repeats no input or output.
+//! The client side of a session: a `fleet exec` command or a job that runs on a node. The client
+//! reconnects without losing or repeating input or output.
 
 #[cfg(test)]
 mod tests;
@@ -125,21 +126,21 @@ impl Connection {
     async fn open(
         transport: &mut impl Transport,
         open: &SessionOpen,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<Self, Error> {
-        let deadline = Instant::now() + within;
+        let deadline = Instant::now() + time_limit;
         let mut delay = MIN_RETRY_DELAY;
-        let mut last = Error::Disconnected("no response in time".into());
+        let mut last_error = Error::Disconnected("no response in time".into());
         while Instant::now() < deadline {
             match timeout_at(deadline, Self::attempt(transport, open)).await {
-                Ok(Err(error @ Error::Disconnected(_))) => last = error,
+                Ok(Err(error @ Error::Disconnected(_))) => last_error = error,
                 Ok(result) => return result,
                 Err(_) => break,
             }
             sleep(delay).await;
             delay = MAX_RETRY_DELAY.min(delay * 2);
         }
-        Err(last)
+        Err(last_error)
     }
 
     async fn attempt(transport: &mut impl Transport, open: &SessionOpen) -> Result<Self, Error> {
@@ -186,8 +187,8 @@ impl<T: Transport> Client<T> {
     /// Starts a command or attaches to a job.
     ///
     /// # Errors
-    /// If the session is refused, or no connection succeeds `within` that time.
-    pub async fn open(mut transport: T, mode: Mode, within: Duration) -> Result<Self, Error> {
+    /// If the session is refused, or no connection succeeds within `time_limit`.
+    pub async fn open(mut transport: T, mode: Mode, time_limit: Duration) -> Result<Self, Error> {
         let mut open = SessionOpen {
             id: format!("{:032x}", rand::random::<u128>()),
             mode: Some(mode),
@@ -195,8 +196,8 @@ impl<T: Transport> Client<T> {
         };
         // Limit the retries. After `RECONNECT_TIMEOUT` the node may have forgotten the session, and
         // a retry would start the command again.
-        let within = within.min(RECONNECT_TIMEOUT);
-        let connection = Connection::open(&mut transport, &open, within).await?;
+        let time_limit = time_limit.min(RECONNECT_TIMEOUT);
+        let connection = Connection::open(&mut transport, &open, time_limit).await?;
         open.output_offset = connection.opened.output_offset;
         if matches!(open.mode, Some(Mode::Start(_))) {
             // If the session is lost, the command must not start again.
@@ -251,12 +252,12 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Releases the session: hangs up a command that still runs, or detaches from a job. Waits at
-    /// most `within` for the node to confirm.
-    pub async fn close(self, within: Duration) {
+    /// Releases the session: sends SIGHUP to a command that still runs, or detaches from a job.
+    /// Waits at most `time_limit` for the node to confirm.
+    pub async fn close(self, time_limit: Duration) {
         self.connection.send(Request::Close(SessionMarker {}));
         self.connection.requests.close_channel();
-        drop(timeout(within, self.connection.responses.count()).await);
+        drop(timeout(time_limit, self.connection.responses.count()).await);
     }
 
     /// Uses one connection. It reads responses even while the output is blocked, because

@@ -1,4 +1,5 @@
-//! The event loop of a session process: one command, and at most one client at a time.
+//! The event loop of a session process, which runs one `fleet exec` command or job and serves at
+//! most one client at a time.
 //!
 //! `fleet/v1/session.proto` describes the protocol. A client may send at most `WINDOW` bytes of
 //! unacknowledged input, so the socket can always be read, and a signal never waits behind input.
@@ -61,7 +62,8 @@ pub struct Job {
 enum Client {
     Connected(Connection),
     /// The client is disconnected. Its output is kept until this time.
-    Expected(Instant),
+    AwaitingReconnect(Instant),
+    /// No client is connected or expected to reconnect.
     Gone,
 }
 
@@ -72,9 +74,9 @@ struct Session {
     output: Output,
     client: Client,
     /// The ids of recent clients, with the current one first.
-    clients: VecDeque<String>,
+    recent_client_ids: VecDeque<String>,
     /// A connection whose first message has not arrived.
-    accepted: Option<Connection>,
+    pending_connection: Option<Connection>,
     terminating: bool,
 }
 
@@ -85,9 +87,9 @@ pub fn run(command: Command, options: Options) -> io::Result<ExitStatus> {
         command,
         input: Input::default(),
         output: Output::default(),
-        client: Client::Expected(Instant::now() + options.reconnect_timeout),
-        clients: VecDeque::new(),
-        accepted: None,
+        client: Client::AwaitingReconnect(Instant::now() + options.reconnect_timeout),
+        recent_client_ids: VecDeque::new(),
+        pending_connection: None,
         terminating: false,
         options,
     };
@@ -119,7 +121,7 @@ impl Session {
     fn transfer(&mut self) {
         self.command.write(&mut self.input);
         let mut buffer = [0; MAX_CHUNK];
-        // Standard error first, so that bulk output cannot starve it.
+        // Read standard error (1) before standard output (0), so that bulk output cannot starve it.
         for stream in [1, 0] {
             if let Some(data) = self
                 .command
@@ -155,7 +157,7 @@ impl Session {
         }
         if !listener.is_empty() {
             let accepted = self.options.listener.accept();
-            self.accepted = accepted
+            self.pending_connection = accepted
                 .and_then(|(socket, _)| Connection::new(socket))
                 .ok();
         }
@@ -163,7 +165,7 @@ impl Session {
         if self.read_requests().is_err() {
             self.client = Client::Gone;
         }
-        if let Client::Expected(deadline) = self.client
+        if let Client::AwaitingReconnect(deadline) = self.client
             && (self.terminating || deadline <= Instant::now())
         {
             self.client = Client::Gone;
@@ -177,7 +179,7 @@ impl Session {
         let input = input.as_ref().filter(|_| !self.input.pending.is_empty());
         let (client, reconnect) = match &self.client {
             Client::Connected(connection) => (Some(connection), None),
-            Client::Expected(deadline) => (None, Some(*deadline)),
+            Client::AwaitingReconnect(deadline) => (None, Some(*deadline)),
             Client::Gone => (None, None),
         };
         let readable = |fd| (OwnedFd::as_fd(fd), PollFlags::IN);
@@ -188,7 +190,7 @@ impl Session {
             input.map(|fd| (fd.as_fd(), PollFlags::OUT)),
             outputs[0].as_ref().filter(|_| reading).map(readable),
             outputs[1].as_ref().filter(|_| reading).map(readable),
-            self.accepted.as_ref().map(Connection::interest),
+            self.pending_connection.as_ref().map(Connection::interest),
             client.map(Connection::interest),
         ];
         let drain = self.command.drain_until.filter(|_| reading);
@@ -207,7 +209,7 @@ impl Session {
     }
 
     fn read_open(&mut self) {
-        let Some(mut connection) = self.accepted.take() else {
+        let Some(mut connection) = self.pending_connection.take() else {
             return;
         };
         let is_open = connection.receive();
@@ -217,21 +219,21 @@ impl Session {
                     self.open(connection, open);
                 }
             }
-            Ok(None) if is_open => self.accepted = Some(connection),
+            Ok(None) if is_open => self.pending_connection = Some(connection),
             _ => {}
         }
     }
 
-    /// Makes `connection` the current one, and closes the previous one. If that belonged to another
-    /// client, the client gets `Replaced` when it reconnects.
+    /// Makes `connection` the current one, and closes the previous one. If the previous connection
+    /// belonged to another client, that client gets `Replaced` when it reconnects.
     fn open(&mut self, mut connection: Connection, open: SessionOpen) {
         let terminal = self.command.streams.terminal.is_some();
-        match self.clients.iter().position(|id| *id == open.id) {
+        match self.recent_client_ids.iter().position(|id| *id == open.id) {
             Some(0) => {}
             Some(_) => return connection.send(Response::Replaced(SessionMarker {})),
             None => {
-                self.clients.push_front(open.id);
-                self.clients.truncate(REMEMBERED_CLIENTS);
+                self.recent_client_ids.push_front(open.id);
+                self.recent_client_ids.truncate(REMEMBERED_CLIENTS);
                 self.input.restart(terminal);
             }
         }
@@ -272,7 +274,8 @@ impl Session {
             }
         }
         if !is_open {
-            self.client = Client::Expected(Instant::now() + self.options.reconnect_timeout);
+            self.client =
+                Client::AwaitingReconnect(Instant::now() + self.options.reconnect_timeout);
         }
         Ok(())
     }

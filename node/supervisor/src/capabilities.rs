@@ -55,8 +55,8 @@ pub struct Capabilities {
     /// A [`PortRedirect`](super::PortRedirect) takes effect.
     #[wire(13)]
     pub port_redirect: bool,
-    /// The supervisor knows [`Claim`](super::Claim) and [`Tmpfs`](super::Tmpfs). That of version
-    /// 0.1.0 would ignore them.
+    /// The supervisor knows [`Claim`](super::Claim) and [`Tmpfs`](super::Tmpfs). A supervisor of
+    /// version 0.1.0 would ignore them.
     #[wire(2150)]
     pub claims: bool,
     /// Why cgroups are not used. Empty if they are used.

@@ -19,7 +19,7 @@ use std::{
 
 pub(super) use self::{
     hierarchy::{CgroupError, Hierarchy},
-    usage::Reading,
+    usage::UsageSample,
 };
 use super::spec::Limits;
 
@@ -111,13 +111,13 @@ impl Cgroup {
     }
 
     /// Opens the v1 `cgroup.procs` files. A process joins by writing "0".
-    pub(super) fn open_members(&self) -> io::Result<Vec<OwnedFd>> {
+    pub(super) fn open_v1_procs(&self) -> io::Result<Vec<OwnedFd>> {
         let v1 = self.dirs.iter().filter(|(kind, _)| *kind != Kind::Unified);
         v1.map(|(_, dir)| open_procs(dir)).collect()
     }
 
     /// Opens the v2 `cgroup.procs` file, for a process that cannot start in its cgroup.
-    pub(super) fn open_unified_members(&self) -> io::Result<OwnedFd> {
+    pub(super) fn open_unified_procs(&self) -> io::Result<OwnedFd> {
         open_procs(self.dir(Kind::Unified).ok_or(io::ErrorKind::NotFound)?)
     }
 
@@ -171,7 +171,7 @@ impl Cgroup {
             .unwrap_or_default()
     }
 
-    pub(super) fn read_usage(&self) -> Reading {
+    pub(super) fn read_usage(&self) -> UsageSample {
         usage::read(self)
     }
 

@@ -19,7 +19,7 @@ use fleet_local::clock::BootTime;
 use tokio::sync::{Mutex, mpsc};
 
 pub use self::freeze::Frozen;
-use self::{connection::Connection, launch::Launch};
+use self::{connection::Connection, launch::Launcher};
 use super::{
     protocol::{Refusal, Refused, Request, Response, Version},
     spec::{ProcessId, ProcessSpec},
@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Added to the known duration of a call, for reading an executable from a slow disk or for killing
 /// a large tree on a loaded machine.
-const MARGIN: Duration = Duration::from_secs(30);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -76,7 +76,7 @@ pub struct Client {
 
 struct Shared {
     run_dir: PathBuf,
-    launch: Option<Launch>,
+    launcher: Option<Launcher>,
     current: Mutex<Option<Connection>>,
 }
 
@@ -89,13 +89,13 @@ impl Client {
     /// Connects to the supervisor of `data_dir`. If none is running, starts
     /// `exe hold --data-dir <data_dir>` as a detached process.
     pub async fn connect_or_start(data_dir: &Path, exe: &Path) -> Result<Self, Error> {
-        Self::new(data_dir.join("run"), Some(Launch::new(data_dir, exe))).await
+        Self::new(data_dir.join("run"), Some(Launcher::new(data_dir, exe))).await
     }
 
-    async fn new(run_dir: PathBuf, launch: Option<Launch>) -> Result<Self, Error> {
+    async fn new(run_dir: PathBuf, launcher: Option<Launcher>) -> Result<Self, Error> {
         let shared = Arc::new(Shared {
             run_dir,
-            launch,
+            launcher,
             current: Mutex::new(None),
         });
         let client = Self { shared };
@@ -144,13 +144,13 @@ impl Client {
     /// that process, even if it has exited. An exited process with
     /// [`Restart::Always`](super::Restart::Always) is started again.
     pub async fn start(&self, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
-        expect_process(self.call(Request::Start { spec }, MARGIN).await?)
+        expect_process(self.call(Request::Start { spec }, TIMEOUT_MARGIN).await?)
     }
 
     /// Starts `spec` while `old` keeps running, and returns when the new process is ready. `old` is
     /// then stopped with its own grace period. If the new process fails, `old` is not affected.
     pub async fn replace(&self, old: &ProcessId, spec: ProcessSpec) -> Result<ProcessInfo, Error> {
-        let (old, timeout) = (old.clone(), spec.ready_within + MARGIN);
+        let (old, timeout) = (old.clone(), spec.ready_within + TIMEOUT_MARGIN);
         expect_process(self.call(Request::Replace { old, spec }, timeout).await?)
     }
 
@@ -169,7 +169,7 @@ impl Client {
             id: id.clone(),
             grace,
         };
-        expect_process(self.call(request, grace + MARGIN).await?)
+        expect_process(self.call(request, grace + TIMEOUT_MARGIN).await?)
     }
 
     /// Sends SIGKILL to the whole tree.
@@ -230,7 +230,7 @@ impl Client {
         // No retry, because it would start a new supervisor only to shut it down.
         let connection = self.connection().await?;
         let request = Request::ShutDown { grace };
-        expect_done(connection.call(request, grace + MARGIN).await?)
+        expect_done(connection.call(request, grace + TIMEOUT_MARGIN).await?)
     }
 
     async fn call(&self, request: Request, timeout: Duration) -> Result<Response, Error> {
@@ -260,9 +260,12 @@ impl Client {
     }
 
     async fn open(&self) -> Result<Connection, Error> {
-        match (Connection::open(&self.shared.run_dir), &self.shared.launch) {
+        match (
+            Connection::open(&self.shared.run_dir),
+            &self.shared.launcher,
+        ) {
             (Ok(connection), _) => Ok(connection),
-            (Err(_), Some(launch)) => launch.start(&self.shared.run_dir).await,
+            (Err(_), Some(launcher)) => launcher.start(&self.shared.run_dir).await,
             (Err(source), None) => Err(Error::Unreachable {
                 run_dir: self.shared.run_dir.clone(),
                 source,

@@ -40,12 +40,12 @@ impl Fifos {
     /// Creates the missing FIFOs. The user of the process owns them, because programs reopen them
     /// through `/dev/stderr`.
     pub(super) fn make(&self, user: Option<User>, notify: bool) -> io::Result<()> {
-        let wanted = [
+        let paths = [
             Some(&self.out),
             Some(&self.err),
             notify.then_some(&self.notify),
         ];
-        for path in wanted.into_iter().flatten() {
+        for path in paths.into_iter().flatten() {
             match rustix::fs::mknodat(
                 rustix::fs::CWD,
                 path,

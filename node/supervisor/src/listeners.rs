@@ -24,9 +24,9 @@ pub(super) struct Listeners {
     /// Sockets that were replaced, with their names and the time of replacement. They stay open
     /// until a process that started after that time is ready. If a client requests such an address
     /// again, the socket is reused, because an address cannot be bound twice.
-    former: Vec<(String, Socket, Instant)>,
+    replaced: Vec<(String, Socket, Instant)>,
     /// Sockets of the previous supervisor that have not been recovered yet.
-    lost: Vec<ListenerRecord>,
+    unrecovered: Vec<ListenerRecord>,
 }
 
 struct Socket {
@@ -68,18 +68,18 @@ pub(super) enum Error {
 impl Listeners {
     /// Loads the list of sockets that the previous supervisor had bound.
     pub(super) fn open(path: PathBuf) -> Self {
-        let lost = fs::read(&path)
+        let list = fs::read(&path)
             .ok()
             .and_then(|bytes| ListenerList::decode(&bytes[..]).ok());
-        let lost = lost
+        let unrecovered = list
             .filter(|list| list.version <= record::VERSION)
             .unwrap_or_default()
             .listeners;
         Self {
             path,
             sockets: BTreeMap::new(),
-            former: Vec::new(),
-            lost,
+            replaced: Vec::new(),
+            unrecovered,
         }
     }
 
@@ -95,29 +95,29 @@ impl Listeners {
         if let Some(socket) = self.sockets.get(name).filter(is_requested) {
             return Ok(socket.bound);
         }
-        let mut former = self.former.iter();
-        if let Some(at) =
-            former.position(|(socket_name, socket, _)| socket_name == name && is_requested(&socket))
+        let mut replaced = self.replaced.iter();
+        if let Some(at) = replaced
+            .position(|(socket_name, socket, _)| socket_name == name && is_requested(&socket))
         {
-            let (_, restored, _) = self.former.swap_remove(at);
+            let (_, restored, _) = self.replaced.swap_remove(at);
             let bound = restored.bound;
             self.insert(name, restored).map_err(Error::Record)?;
             return Ok(bound);
         }
         // Keep the port that the kernel chose for the previous supervisor.
-        let before = self
-            .lost
+        let previous = self
+            .unrecovered
             .iter()
-            .find(|lost| lost.name == name && lost.requested == requested.to_string());
-        let address = before
-            .and_then(|lost| lost.bound.parse().ok())
+            .find(|entry| entry.name == name && entry.requested == requested.to_string());
+        let address = previous
+            .and_then(|entry| entry.bound.parse().ok())
             .unwrap_or(requested);
         let open_sockets = self.sockets.values();
-        let open_sockets = open_sockets.chain(self.former.iter().map(|(_, socket, _)| socket));
+        let open_sockets = open_sockets.chain(self.replaced.iter().map(|(_, socket, _)| socket));
         let mut open_sockets = open_sockets.map(|socket| socket.bound);
         let conflict = open_sockets.find(|bound| overlap(*bound, address));
         let failed = |source: io::Error| match conflict {
-            Some(bound) if is_taken(&source) => Error::Overlaps { bound, requested },
+            Some(bound) if is_address_in_use(&source) => Error::Overlaps { bound, requested },
             _ => Error::Bind { address, source },
         };
         let fd = bind(address).map_err(failed)?;
@@ -135,22 +135,22 @@ impl Listeners {
     /// now ready.
     pub(super) fn close_replaced(&mut self, started: Instant) {
         let obsolete = self
-            .former
-            .extract_if(.., |(_, _, until)| *until <= started);
+            .replaced
+            .extract_if(.., |(_, _, replaced_at)| *replaced_at <= started);
         obsolete.for_each(|(_, socket, _)| socket.close());
     }
 
     /// Closes all sockets with this name.
     pub(super) fn close(&mut self, name: &str) -> io::Result<()> {
-        let lost_count = self.lost.len();
-        self.lost.retain(|lost| lost.name != name);
-        let former = self
-            .former
+        let unrecovered_count = self.unrecovered.len();
+        self.unrecovered.retain(|entry| entry.name != name);
+        let replaced = self
+            .replaced
             .extract_if(.., |(socket_name, _, _)| socket_name == name);
-        former.for_each(|(_, socket, _)| socket.close());
+        replaced.for_each(|(_, socket, _)| socket.close());
         let socket = self.sockets.remove(name);
         let was_open = socket.map(Socket::close).is_some();
-        match was_open || self.lost.len() < lost_count {
+        match was_open || self.unrecovered.len() < unrecovered_count {
             true => self.save(),
             false => Ok(()),
         }
@@ -163,9 +163,9 @@ impl Listeners {
     /// Recovers sockets from an adopted process that still has them open.
     pub(super) fn recover(&mut self, pid: u32, pidfd: &OwnedFd) {
         let mut missing: Vec<_> = self
-            .lost
+            .unrecovered
             .iter()
-            .filter(|lost| !self.sockets.contains_key(&lost.name))
+            .filter(|entry| !self.sockets.contains_key(&entry.name))
             .cloned()
             .collect();
         for number in descriptors(pid) {
@@ -177,15 +177,15 @@ impl Listeners {
             };
             let Some(found) = missing
                 .iter()
-                .position(|lost| lost.bound == address.to_string())
+                .position(|entry| entry.bound == address.to_string())
             else {
                 continue;
             };
-            let lost = missing.swap_remove(found);
-            let requested = lost.requested.parse().unwrap_or(address);
+            let entry = missing.swap_remove(found);
+            let requested = entry.requested.parse().unwrap_or(address);
             let bound = address;
             if let Err(error) = self.insert(
-                &lost.name,
+                &entry.name,
                 Socket {
                     requested,
                     bound,
@@ -198,24 +198,24 @@ impl Listeners {
     }
 
     /// Binds the sockets that could not be recovered.
-    pub(super) fn rebind_lost(&mut self) {
-        for lost in self.lost.clone() {
-            let Ok(requested) = lost.requested.parse() else {
+    pub(super) fn rebind_unrecovered(&mut self) {
+        for entry in self.unrecovered.clone() {
+            let Ok(requested) = entry.requested.parse() else {
                 continue;
             };
-            if !self.sockets.contains_key(&lost.name)
-                && let Err(error) = self.listen(&lost.name, requested)
+            if !self.sockets.contains_key(&entry.name)
+                && let Err(error) = self.listen(&entry.name, requested)
             {
                 // The agent's next `Listen` request retries.
-                tracing::warn!(name = lost.name, %error, "listener of an earlier supervisor is lost");
+                tracing::warn!(name = entry.name, %error, "listener of an earlier supervisor is lost");
             }
         }
     }
 
     fn insert(&mut self, name: &str, socket: Socket) -> io::Result<()> {
-        let before = self.sockets.insert(name.to_owned(), socket);
-        let before = before.map(|socket| (name.to_owned(), socket, Instant::now()));
-        self.former.extend(before);
+        let previous = self.sockets.insert(name.to_owned(), socket);
+        let previous = previous.map(|socket| (name.to_owned(), socket, Instant::now()));
+        self.replaced.extend(previous);
         self.save()
     }
 
@@ -227,9 +227,9 @@ impl Listeners {
         });
         let mut listeners: Vec<_> = listeners.collect();
         listeners.extend(
-            self.lost
+            self.unrecovered
                 .iter()
-                .filter(|lost| !self.sockets.contains_key(&lost.name))
+                .filter(|entry| !self.sockets.contains_key(&entry.name))
                 .cloned(),
         );
         record::replace(
@@ -259,7 +259,7 @@ fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
     Ok(fd)
 }
 
-fn is_taken(error: &io::Error) -> bool {
+fn is_address_in_use(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrInUse
 }
 
@@ -345,7 +345,7 @@ mod tests {
         listeners.close("http").unwrap();
         // The next supervisor does not bind it again.
         let mut restarted = Listeners::open(dir.path().join("listeners"));
-        restarted.rebind_lost();
+        restarted.rebind_unrecovered();
         assert!(restarted.get("http").is_none());
     }
 
@@ -356,7 +356,7 @@ mod tests {
         let path = dir.path().join("listeners");
         let bound = Listeners::open(path.clone()).listen("http", any).unwrap();
         let mut next = Listeners::open(path);
-        next.rebind_lost();
+        next.rebind_unrecovered();
         assert_eq!(next.listen("http", any).unwrap(), bound);
     }
 }

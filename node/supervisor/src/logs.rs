@@ -1,8 +1,8 @@
 //! Splits the output of a process into lines.
 //!
-//! Lines of frontends and jobs have [`labels`] and go to the log store through the [`writer`]
-//! process. Lines of control, ingress and build steps go to text [`files`]. Both keep the bytes
-//! unchanged, so they must be escaped for display.
+//! Frontends and jobs have [`labels`] (their app, environment and release), and their lines go to
+//! the log store through the [`writer`] process. Lines of control, ingress and build steps go to
+//! text [`files`]. Both keep the bytes unchanged, so lines must be escaped for display.
 
 mod files;
 mod labels;
@@ -64,7 +64,7 @@ impl Log {
         })
     }
 
-    pub(super) fn is_labelled(&self) -> bool {
+    pub(super) fn uses_log_store(&self) -> bool {
         matches!(self.target, Target::Store { .. })
     }
 
@@ -75,9 +75,9 @@ impl Log {
         {
             self.target = Target::Store { source };
         }
-        self.splitters[stream as usize].push(bytes, |runs| {
-            keep_last_lines(&mut self.last, runs);
-            for text in runs {
+        self.splitters[stream as usize].push(bytes, |chunks| {
+            keep_last_lines(&mut self.last, chunks);
+            for text in chunks {
                 match &mut self.target {
                     Target::Files(files) => files.push(stream, text, now.wall),
                     Target::Store { source } => {
@@ -115,8 +115,9 @@ impl Log {
     }
 }
 
-fn keep_last_lines(last: &mut VecDeque<Vec<u8>>, runs: &[&[u8]]) {
-    let newest: Vec<_> = runs
+/// Appends the newest lines to `last`. Each element of `chunks` is one or more complete lines.
+fn keep_last_lines(last: &mut VecDeque<Vec<u8>>, chunks: &[&[u8]]) {
+    let newest: Vec<_> = chunks
         .iter()
         .rev()
         .flat_map(|text| text.rsplit(|byte| *byte == b'\n'))

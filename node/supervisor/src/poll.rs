@@ -106,10 +106,11 @@ impl Poll {
     pub(super) fn wait(&mut self, deadline: Option<Instant>) -> io::Result<Vec<(Token, Source)>> {
         // Round up, so that the deadline has passed on wake-up.
         let timeout = deadline.map(|at| {
-            let left = at.saturating_duration_since(Instant::now()) + Duration::from_micros(999);
+            let remaining =
+                at.saturating_duration_since(Instant::now()) + Duration::from_micros(999);
             Timespec {
-                tv_sec: left.as_secs().cast_signed(),
-                tv_nsec: i64::from(left.subsec_nanos()),
+                tv_sec: remaining.as_secs().cast_signed(),
+                tv_nsec: i64::from(remaining.subsec_nanos()),
             }
         });
         let mut events = Vec::with_capacity(64);

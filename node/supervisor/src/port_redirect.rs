@@ -1,4 +1,5 @@
-//! Moves a process's listener from a fixed port to its assigned port.
+//! Redirects a process's `bind` of a fixed port, such as the `port` of its manifest, to the port
+//! that the node assigned to it.
 
 mod program;
 

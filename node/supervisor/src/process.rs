@@ -28,27 +28,29 @@ use super::{
 const FIRST_RECHECK: Duration = Duration::from_millis(2);
 const MAX_RECHECK: Duration = Duration::from_millis(200);
 
-/// Reads of output beyond this rate are followed by a pause. A busy process is then read in large
-/// pieces, and cannot occupy the supervisor.
+/// The supervisor pauses reading a process's output when it exceeds this rate. It then reads the
+/// output of a busy process in large chunks, so that one process cannot occupy it.
 pub(super) const READS_PER_SECOND: u32 = 50;
 const READ_BURST: u32 = 32;
 
 pub(super) struct Process {
     pub(super) spec: ProcessSpec,
+    /// The SHA-256 of the encoded spec.
     pub(super) hash: Vec<u8>,
     pub(super) phase: Phase,
     pub(super) ready: bool,
     pub(super) starts: u32,
     pub(super) started: Option<Now>,
     pub(super) exit: Option<ProcessExit>,
+    /// An earlier supervisor started the process.
     pub(super) adopted: bool,
     /// A stop was requested, so the process must not be restarted.
     pub(super) stop_requested: bool,
-    /// It is stopping because it was replaced.
+    /// The process is stopping because it was replaced.
     pub(super) retired: bool,
-    /// It is stopping because the node's lease for singleton processes expired.
+    /// The process is stopping because the node's lease for singleton processes expired.
     pub(super) lease_expired: bool,
-    pub(super) main: Option<Main>,
+    pub(super) main: Option<MainProcess>,
     pub(super) cgroup: Option<Cgroup>,
     pub(super) fifos: Fifos,
     pub(super) log: Log,
@@ -69,6 +71,7 @@ pub(super) struct Process {
     /// Why the latest exec failed.
     pub(super) exec_failure: Option<ExecFailure>,
     pub(super) kill_at: Option<Instant>,
+    /// When to check again whether the killed tree is gone, and the current backoff delay.
     pub(super) recheck: Option<(Instant, Duration)>,
     pub(super) restart_at: Option<Instant>,
     pub(super) backoff: Backoff,
@@ -78,7 +81,7 @@ pub(super) struct Process {
 }
 
 /// The main process of a tree.
-pub(super) struct Main {
+pub(super) struct MainProcess {
     pub(super) identity: Identity,
     pub(super) pidfd: OwnedFd,
     /// The pipe that reports the result of a pending exec.
@@ -96,7 +99,7 @@ pub(super) struct ExecFailure {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Waiter {
     pub(super) caller: Caller,
-    pub(super) until: Until,
+    pub(super) until: WaitCondition,
 }
 
 /// Identifies a call.
@@ -106,8 +109,9 @@ pub(super) struct Caller {
     pub(super) call: u64,
 }
 
+/// The state that the process must reach before the caller gets its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Until {
+pub(super) enum WaitCondition {
     Executed,
     Ready,
     Exited,
@@ -235,7 +239,7 @@ impl Process {
     }
 
     /// Removes and returns the callers that wait for `until`.
-    pub(super) fn take_waiters(&mut self, until: Until) -> Vec<Caller> {
+    pub(super) fn take_waiters(&mut self, until: WaitCondition) -> Vec<Caller> {
         let done = self.waiters.extract_if(.., |waiter| waiter.until == until);
         done.map(|waiter| waiter.caller).collect()
     }

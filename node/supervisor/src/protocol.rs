@@ -94,6 +94,7 @@ pub(crate) enum Request {
         #[wire(1)]
         grace: Duration,
     },
+    /// Extends the time until which singletons may run, in milliseconds of `CLOCK_BOOTTIME`.
     #[wire(80)]
     Renew {
         #[wire(1)]
@@ -104,6 +105,7 @@ pub(crate) enum Request {
         #[wire(1)]
         name: String,
     },
+    /// Pauses all processes with this [`Claim`](super::Claim), such as the users of a volume.
     #[wire(2150)]
     Freeze {
         #[wire(1)]

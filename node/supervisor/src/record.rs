@@ -57,7 +57,7 @@ pub struct Record {
     /// A stop was requested, so the process must not be restarted.
     #[wire(14)]
     pub stopping: bool,
-    /// It is stopping because it was replaced.
+    /// The process is stopping because it was replaced.
     #[wire(15)]
     pub retired: bool,
 }
@@ -116,8 +116,8 @@ impl Records {
     }
 
     /// Reads all records, and lists the files that cannot be decoded.
-    pub(super) fn read_all(&self) -> io::Result<Found> {
-        let mut found = Found::default();
+    pub(super) fn read_all(&self) -> io::Result<StoredRecords> {
+        let mut found = StoredRecords::default();
         for entry in fs::read_dir(&self.dir)? {
             let name = entry?.file_name();
             let path = self.dir.join(&name);
@@ -137,7 +137,7 @@ impl Records {
 }
 
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct StoredRecords {
     pub(super) records: Vec<(ProcessId, Record)>,
     pub(super) unreadable: Vec<PathBuf>,
 }
@@ -145,17 +145,17 @@ pub(super) struct Found {
 /// Replaces a file atomically.
 pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // The temporary name cannot clash with a record, because a process id never ends in '~'.
-    let mut scratch = path.as_os_str().to_owned();
-    scratch.push("~");
-    let scratch = PathBuf::from(scratch);
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push("~");
+    let temporary = PathBuf::from(temporary);
     let mut file = File::options()
         .write(true)
         .create(true)
         .truncate(true)
         .mode(0o600)
-        .open(&scratch)?;
+        .open(&temporary)?;
     file.write_all(bytes)?;
-    fs::rename(&scratch, path)
+    fs::rename(&temporary, path)
 }
 
 #[cfg(test)]

@@ -149,7 +149,7 @@ impl EventLoop {
         // Adoption may have queued output.
         self.table.tick(Now::read());
         loop {
-            let ready = self.table.poll.wait(self.table.due())?;
+            let ready = self.table.poll.wait(self.table.next_deadline())?;
             let now = Now::read();
             for (token, source) in ready {
                 if self.table.poll.is_current(token) {
@@ -193,10 +193,10 @@ impl EventLoop {
                     );
                 }
             }
-            Source::Output(id, stream) => self.table.output(&id, stream, now),
-            Source::Notify(id) => self.table.notified(&id, now),
-            Source::Exec(id) => self.table.exec_outcome(&id, now),
-            Source::Exit(id) => self.table.adopted_exited(&id, now),
+            Source::Output(id, stream) => self.table.read_output(&id, stream, now),
+            Source::Notify(id) => self.table.read_notify_fifo(&id, now),
+            Source::Exec(id) => self.table.handle_exec_result(&id, now),
+            Source::Exit(id) => self.table.handle_adopted_exit(&id, now),
             Source::Lease => self.table.check_lease(now),
             // The socket has space again; `tick`, which follows, sends the queued records.
             Source::LogWriter => {}

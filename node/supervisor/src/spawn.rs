@@ -51,7 +51,7 @@ pub(super) struct ChildSetup<'a> {
 }
 
 /// A child that has not called exec yet.
-pub(super) struct Spawned {
+pub(super) struct SpawnedChild {
     pub(super) pid: u32,
     pub(super) pidfd: OwnedFd,
     /// A pipe that closes without data if the exec succeeds, and otherwise contains one
@@ -100,8 +100,8 @@ impl ExecError {
 }
 
 /// Clones the child and returns without waiting for its exec.
-pub(super) fn spawn(spec: &ProcessSpec, setup: &ChildSetup<'_>) -> io::Result<Spawned> {
-    let (exec_result_pipe, report) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
+pub(super) fn spawn(spec: &ProcessSpec, setup: &ChildSetup<'_>) -> io::Result<SpawnedChild> {
+    let (exec_result_pipe, error_pipe) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
     rustix::io::ioctl_fionbio(&exec_result_pipe, true)?;
     let null = rustix::fs::open(
         "/dev/null",
@@ -118,10 +118,10 @@ pub(super) fn spawn(spec: &ProcessSpec, setup: &ChildSetup<'_>) -> io::Result<Sp
     {
         descriptors.push(duplicate(fd)?);
     }
-    let report = duplicate(&report)?;
-    let members = match setup.cgroup {
+    let error_pipe = duplicate(&error_pipe)?;
+    let cgroup_procs = match setup.cgroup {
         Some(cgroup) => cgroup
-            .open_members()?
+            .open_v1_procs()?
             .iter()
             .map(duplicate)
             .collect::<io::Result<_>>()?,
@@ -145,8 +145,8 @@ pub(super) fn spawn(spec: &ProcessSpec, setup: &ChildSetup<'_>) -> io::Result<Sp
         env: child::Pointers::new(&env),
         cwd: c_string(spec.cwd.as_os_str().as_bytes().to_vec())?,
         descriptors: &descriptors,
-        members,
-        report: &report,
+        cgroup_procs,
+        error_pipe: &error_pipe,
         limits: limits(spec, setup),
         user: spec.user,
         no_new_privs: setup.sandbox.no_new_privs,
@@ -156,7 +156,7 @@ pub(super) fn spawn(spec: &ProcessSpec, setup: &ChildSetup<'_>) -> io::Result<Sp
         function: setup.function,
     };
     let sys::Child { pid, pidfd } = clone(child, setup.cgroup)?;
-    Ok(Spawned {
+    Ok(SpawnedChild {
         pid: pid.cast_unsigned(),
         pidfd,
         exec_result_pipe,
@@ -178,8 +178,8 @@ pub(super) fn read_exec_result(pipe: &OwnedFd) -> Option<Result<(), ExecError>> 
 fn clone(mut child: Child<'_>, cgroup: Option<&Cgroup>) -> io::Result<sys::Child> {
     if child.function.is_some() {
         child
-            .members
-            .extend(cgroup.map(Cgroup::open_unified_members).transpose()?);
+            .cgroup_procs
+            .extend(cgroup.map(Cgroup::open_unified_procs).transpose()?);
         return fork_with_libc(&child);
     }
     if let Some(cgroup) = cgroup {
@@ -187,7 +187,7 @@ fn clone(mut child: Child<'_>, cgroup: Option<&Cgroup>) -> io::Result<sys::Child
         // period, 9 to 13 ms the first time.
         match fork(&child, Some(&cgroup.open_unified()?)) {
             Err(error) if lacks_clone3(&error) => {
-                child.members.push(cgroup.open_unified_members()?)
+                child.cgroup_procs.push(cgroup.open_unified_procs()?)
             }
             result => return result,
         }

@@ -170,7 +170,7 @@ pub struct PortRedirect {
 /// Something that a process uses until its whole tree is gone, such as a volume or a GPU.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Claim {
-    /// It appears in messages: `volume 7`.
+    /// The name appears in error messages, for example `volume 7`.
     #[wire(1)]
     pub name: String,
     /// The process does not start while another one has an exclusive claim with this name.

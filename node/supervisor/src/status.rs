@@ -56,6 +56,7 @@ pub struct ProcessInfo {
     /// An earlier supervisor started it, so kernels before 6.15 do not report its exit status.
     #[wire(10)]
     pub adopted: bool,
+    /// What the process uses until its whole tree is gone, such as volumes and GPUs.
     #[wire(2150)]
     pub claims: Vec<Claim>,
 }
@@ -90,8 +91,8 @@ pub struct ProcessExit {
     /// The last 20 lines of stdout and stderr, oldest first.
     #[wire(5)]
     pub output: Vec<String>,
-    /// The supervisor stopped it because it must never run twice in the cluster, and the node's
-    /// permission to run such processes was not renewed in time.
+    /// The supervisor stopped the process because it must never run twice in the cluster, and the
+    /// node's permission to run such processes was not renewed in time.
     #[wire(80)]
     pub lease_expired: bool,
 }

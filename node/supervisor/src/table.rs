@@ -26,7 +26,7 @@ use std::{
 
 use super::{
     capabilities::Capabilities,
-    cgroup::{Hierarchy, Reading},
+    cgroup::{Hierarchy, UsageSample},
     clock::Now,
     fifos::Fifos,
     lease::Lease,
@@ -34,7 +34,7 @@ use super::{
     logs,
     poll::Poll,
     poll::Source,
-    process::{Caller, Process, Until},
+    process::{Caller, Process, WaitCondition},
     protocol::{Refusal, Refused, Response, refuse},
     record::Records,
     spec::{ProcessId, Tmpfs},
@@ -42,8 +42,8 @@ use super::{
     tmpfs, tree,
 };
 
-/// An outgoing message.
-pub(super) enum Notice {
+/// A reply to one caller, or an event for all subscribers.
+pub(super) enum OutgoingMessage {
     Reply(Caller, Response),
     Event(ProcessEvent),
 }
@@ -62,7 +62,7 @@ pub(super) struct Table {
     pub(super) poll: Poll,
     pub(super) listeners: Listeners,
     pub(super) capabilities: Capabilities,
-    pub(super) outbox: Vec<Notice>,
+    pub(super) outbox: Vec<OutgoingMessage>,
     processes: BTreeMap<ProcessId, Process>,
     records: Records,
     logs: logs::Sender,
@@ -96,7 +96,7 @@ impl Table {
             listeners: Listeners::open(paths.listeners.clone()),
             capabilities,
             outbox: Vec::new(),
-            buffer: vec![0; output::LABELLED_READ_SIZE],
+            buffer: vec![0; output::LOG_STORE_READ_SIZE],
             processes: BTreeMap::new(),
             records: Records::open(paths.processes.clone())?,
             paths,
@@ -132,8 +132,8 @@ impl Table {
             let cgroup = process.cgroup.as_ref()?;
             Some(usage(process, cgroup.read_usage()))
         });
-        let without_cgroup = without_cgroup.into_iter().zip(tree::readings(&trees));
-        let without_cgroup = without_cgroup.map(|(process, reading)| usage(process, reading));
+        let without_cgroup = without_cgroup.into_iter().zip(tree::sample_usage(&trees));
+        let without_cgroup = without_cgroup.map(|(process, sample)| usage(process, sample));
         with_cgroup.chain(without_cgroup).collect()
     }
 
@@ -181,7 +181,7 @@ impl Table {
     /// none.
     pub(super) fn tail(&self, id: &ProcessId, lines: usize) -> Result<Vec<Vec<u8>>, Refused> {
         if !self.contains(id) {
-            return Err(unknown(id));
+            return Err(not_found(id));
         }
         let read = logs::tail(&self.paths.logs.join(id.as_str()), lines);
         read.map_err(|error| {
@@ -193,7 +193,7 @@ impl Table {
     }
 
     /// Returns the next deadline for [`tick`](Self::tick).
-    pub(super) fn due(&self) -> Option<Instant> {
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
         let processes = self.processes.values().filter_map(Process::next_deadline);
         let freeze = self.freeze.as_ref().map(|freeze| freeze.until);
         processes
@@ -207,11 +207,11 @@ impl Table {
         if self.freeze.as_ref().is_some_and(|it| it.until <= now.mono) {
             self.end_freeze();
         }
-        let due = |process: &Process| process.next_deadline().is_some_and(|due| due <= now.mono);
+        let is_due = |process: &Process| process.next_deadline().is_some_and(|at| at <= now.mono);
         let ids: Vec<ProcessId> = self
             .processes
             .values()
-            .filter(|process| due(process))
+            .filter(|process| is_due(process))
             .map(|process| process.spec.id.clone())
             .collect();
         for id in ids {
@@ -236,7 +236,8 @@ impl Table {
                 tracing::warn!(%error, "the last log lines may not be stored");
             }
             for caller in self.shutting_down.take().into_iter().flatten() {
-                self.outbox.push(Notice::Reply(caller, Response::Done));
+                self.outbox
+                    .push(OutgoingMessage::Reply(caller, Response::Done));
             }
             let mounts = self.processes.values().flat_map(|it| &it.spec.tmpfs);
             mounts.for_each(tmpfs::unmount);
@@ -252,11 +253,11 @@ impl Table {
             Ok(info) => Response::Process(info.clone()),
             Err(refused) => Response::Refused(refused),
         };
-        self.outbox.push(Notice::Reply(caller, result));
+        self.outbox.push(OutgoingMessage::Reply(caller, result));
     }
 
     /// Replies to all callers that wait for `until`.
-    fn reply_waiters(&mut self, id: &ProcessId, until: Until, result: Result<(), Refused>) {
+    fn reply_waiters(&mut self, id: &ProcessId, until: WaitCondition, result: Result<(), Refused>) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
@@ -266,10 +267,10 @@ impl Table {
         }
     }
 
-    fn announce(&mut self, id: &ProcessId, kind: EventKind, restart_in: Duration) {
+    fn emit_event(&mut self, id: &ProcessId, kind: EventKind, restart_in: Duration) {
         if let Some(process) = self.processes.get(id) {
             let process = process.info();
-            self.outbox.push(Notice::Event(ProcessEvent {
+            self.outbox.push(OutgoingMessage::Event(ProcessEvent {
                 kind,
                 process,
                 restart_in,
@@ -308,24 +309,24 @@ impl Table {
     }
 }
 
-pub(super) fn unknown(id: &ProcessId) -> Refused {
+pub(super) fn not_found(id: &ProcessId) -> Refused {
     refuse(Refusal::NotFound, format!("process {id} does not exist"))
 }
 
 /// Longer grace periods are capped, so that time arithmetic cannot overflow.
 const MAX_GRACE: Duration = Duration::from_secs(24 * 3600);
 
-fn after(now: Now, pause: Duration) -> Instant {
+fn deadline_after(now: Now, pause: Duration) -> Instant {
     now.mono + pause.min(MAX_GRACE)
 }
 
-fn usage(process: &Process, reading: Reading) -> Usage {
-    let Reading {
+fn usage(process: &Process, sample: UsageSample) -> Usage {
+    let UsageSample {
         cpu_usec,
         memory_bytes,
         pids,
         oom_kills,
-    } = reading;
+    } = sample;
     Usage {
         id: process.spec.id.clone(),
         cpu_usec,

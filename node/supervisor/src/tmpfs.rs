@@ -1,5 +1,5 @@
-//! Mounts and unmounts a [`Tmpfs`]. The supervisor does this, because the agent may be in another
-//! mount namespace than the processes.
+//! Mounts and unmounts a [`Tmpfs`]. The supervisor does this, because the agent may be in a
+//! different mount namespace from the processes.
 
 use std::{ffi::CString, fs, io, os::unix::fs::MetadataExt as _};
 

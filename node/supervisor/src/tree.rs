@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fs};
 
 use rustix::process::{Pid, Signal};
 
-use super::{cgroup::Reading, identity, spec::ProcessId, sys};
+use super::{cgroup::UsageSample, identity, spec::ProcessId, sys};
 
 /// The variable that marks the processes of a supervisor.
 pub(super) const MARKER_VARIABLE: &str = "FLEET_HELD";
@@ -16,7 +16,8 @@ pub(super) fn mark(node: &str, id: &ProcessId) -> String {
     format!("{node}/{id}")
 }
 
-/// Returns the live processes with this mark, and `main`, which may have removed it.
+/// Returns the live processes with this mark, and the process `main`, which may have removed the
+/// mark from its environment.
 pub(super) fn pids(mark: &str, main: Option<u32>) -> Vec<u32> {
     all_pids()
         .filter(|pid| Some(*pid) == main || marks(*pid).iter().any(|found| found == mark))
@@ -67,12 +68,12 @@ fn send(pid: u32, signal: Signal) {
     }
 }
 
-/// Returns the usage of each tree, in order, from one scan of `/proc`. Shared pages are counted
-/// more than once.
-pub(super) fn readings(trees: &[(String, Option<u32>)]) -> Vec<Reading> {
-    let mut readings = vec![Reading::default(); trees.len()];
+/// Returns the usage of each tree, in order, from one scan of `/proc`. A tree is given as its mark
+/// and the pid of its main process. Shared pages are counted more than once.
+pub(super) fn sample_usage(trees: &[(String, Option<u32>)]) -> Vec<UsageSample> {
+    let mut samples = vec![UsageSample::default(); trees.len()];
     if trees.is_empty() {
-        return readings;
+        return samples;
     }
     let by_mark = trees.iter().enumerate().map(|(at, (mark, _))| (mark, at));
     let by_mark: BTreeMap<&String, usize> = by_mark.collect();
@@ -88,18 +89,18 @@ pub(super) fn readings(trees: &[(String, Option<u32>)]) -> Vec<Reading> {
                 .iter()
                 .find_map(|mark| by_mark.get(mark).copied())
         };
-        let Some(reading) = main.or_else(marked).and_then(|at| readings.get_mut(at)) else {
+        let Some(sample) = main.or_else(marked).and_then(|at| samples.get_mut(at)) else {
             continue;
         };
         if let Ok(stat) = identity::stat(pid)
             && !stat.is_dead()
         {
-            reading.cpu_usec += stat.cpu_ticks * 1_000_000 / sys::ticks_per_second();
-            reading.memory_bytes += stat.resident_pages * sys::page_size();
-            reading.pids += 1;
+            sample.cpu_usec += stat.cpu_ticks * 1_000_000 / sys::ticks_per_second();
+            sample.memory_bytes += stat.resident_pages * sys::page_size();
+            sample.pids += 1;
         }
     }
-    readings
+    samples
 }
 
 #[cfg(test)]
@@ -147,12 +148,12 @@ mod tests {
             // A main process without the mark is found by its pid.
             ("lost".to_owned(), Some(std::process::id())),
         ];
-        let found: Vec<u32> = readings(&trees)
+        let found: Vec<u32> = sample_usage(&trees)
             .iter()
-            .map(|reading| reading.pids)
+            .map(|sample| sample.pids)
             .collect();
         assert_eq!(found, [1, 2, 0, 1]);
-        assert!(readings(&trees)[1].memory_bytes > 0);
-        assert_eq!(readings(&[]), []);
+        assert!(sample_usage(&trees)[1].memory_bytes > 0);
+        assert_eq!(sample_usage(&[]), []);
     }
 }

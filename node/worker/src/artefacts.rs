@@ -47,7 +47,7 @@ pub(crate) struct FetchError {
 }
 
 /// Returns the directory of an artefact in the cache at `root`.
-pub(crate) fn entry<S: Source>(root: &Path, digest: &Digest) -> PathBuf {
+pub(crate) fn entry_path<S: Source>(root: &Path, digest: &Digest) -> PathBuf {
     root.join(&digest.as_str()[..S::NAME_LENGTH])
 }
 
@@ -90,7 +90,7 @@ impl<S: Source> Artefacts<S> {
     }
 
     fn directory(&self, digest: &Digest) -> PathBuf {
-        entry::<S>(&self.root, digest)
+        entry_path::<S>(&self.root, digest)
     }
 
     /// Fetches the artefact unless it is cached. Concurrent calls fetch it once.
@@ -115,10 +115,10 @@ impl<S: Source> Artefacts<S> {
             let disk = space::measure(&self.root)?;
             Ok(disk.total_bytes.saturating_sub(disk.free_bytes) / (disk.total_bytes / 100).max(1))
         };
-        self.collect_with(in_use, now, percent_used).await
+        self.remove_unused_with(in_use, now, percent_used).await
     }
 
-    async fn collect_with(
+    async fn remove_unused_with(
         &self,
         in_use: &BTreeSet<Digest>,
         now: SystemTime,
@@ -266,12 +266,21 @@ mod tests {
                 .map(|digest| cache.directory(digest).is_dir())
         };
         let in_use = BTreeSet::from([digests[0].clone()]);
-        cache.collect_with(&in_use, now, || Ok(84)).await.unwrap();
+        cache
+            .remove_unused_with(&in_use, now, || Ok(84))
+            .await
+            .unwrap();
         assert_eq!(exists(), [true; 5]);
         let percent = || Ok(66 + 4 * std::fs::read_dir(dir.path())?.count() as u64);
-        cache.collect_with(&in_use, now, percent).await.unwrap();
+        cache
+            .remove_unused_with(&in_use, now, percent)
+            .await
+            .unwrap();
         assert_eq!(exists(), [true, false, false, true, true]);
-        cache.collect_with(&in_use, now, || Ok(99)).await.unwrap();
+        cache
+            .remove_unused_with(&in_use, now, || Ok(99))
+            .await
+            .unwrap();
         assert_eq!(exists(), [true, false, false, false, true]);
     }
 

@@ -25,7 +25,7 @@ const MIN_DURATION: Duration = Duration::from_millis(10);
 
 /// Why an assignment or a build request cannot be executed. The message is reported to the user.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Invalid {
+pub(crate) enum ValidationError {
     #[error("the assignment is invalid: {0}")]
     Encoding(#[from] fleet_wire::Error),
     #[error("assignment has no {0}")]
@@ -48,22 +48,22 @@ pub(crate) enum Invalid {
     BuildPath(String, String),
 }
 
-pub(crate) fn validate(mut assignment: Assignment) -> Result<Assignment, Invalid> {
+pub(crate) fn validate(mut assignment: Assignment) -> Result<Assignment, ValidationError> {
     check_variables(&assignment.variables)?;
     if assignment.command.is_none() && assignment.image.is_none() {
-        return Err(Invalid::Missing("command"));
+        return Err(ValidationError::Missing("command"));
     }
     for image in assignment.image.iter().chain(&assignment.init_image) {
         ImageConfig::parse(image.config.as_bytes())?;
     }
-    assignment.directory =
-        source_path(&assignment.directory).ok_or(Invalid::Directory(assignment.directory))?;
+    assignment.directory = source_path(&assignment.directory)
+        .ok_or(ValidationError::Directory(assignment.directory))?;
     if let Some(link) = assignment.links.iter().find(|link| !has_valid_hosts(link)) {
-        return Err(Invalid::LinkHosts(link.hosts.clone()));
+        return Err(ValidationError::LinkHosts(link.hosts.clone()));
     }
     let has_port = assignment.wants_port || assignment.health.port.is_some();
     if let Some(mount) = assignment.mounts.iter().find(|it| !is_mount_path(&it.path)) {
-        return Err(Invalid::MountPath(mount.path.clone()));
+        return Err(ValidationError::MountPath(mount.path.clone()));
     }
     validate_health(&mut assignment.health, has_port)?;
     for check in [&mut assignment.liveness, &mut assignment.startup] {
@@ -77,20 +77,21 @@ pub(crate) fn validate(mut assignment: Assignment) -> Result<Assignment, Invalid
     Ok(assignment)
 }
 
-/// Whether the names can be written to `/etc/hosts`.
+/// Whether the host names of a link (a resource or service that a container reaches by name) can be
+/// written to `/etc/hosts`.
 fn has_valid_hosts(link: &Link) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     let is_valid = |host: &String| !host.is_empty() && host.bytes().all(is_allowed);
     !link.hosts.is_empty() && link.hosts.iter().all(is_valid)
 }
 
-pub(crate) fn check_variables(variables: &BTreeMap<String, String>) -> Result<(), Invalid> {
+pub(crate) fn check_variables(variables: &BTreeMap<String, String>) -> Result<(), ValidationError> {
     for (name, value) in variables {
         if name.is_empty() || name.contains(['=', '\0', '\n']) {
-            return Err(Invalid::VariableName(name.clone()));
+            return Err(ValidationError::VariableName(name.clone()));
         }
         if value.contains('\0') {
-            return Err(Invalid::VariableValue(name.clone()));
+            return Err(ValidationError::VariableValue(name.clone()));
         }
     }
     Ok(())
@@ -100,13 +101,14 @@ fn is_mount_path(path: &str) -> bool {
     path.starts_with('/') && !path.contains('\0') && path.split('/').all(|name| name != "..")
 }
 
-fn validate_health(check: &mut HealthCheck, has_port: bool) -> Result<(), Invalid> {
+fn validate_health(check: &mut HealthCheck, has_port: bool) -> Result<(), ValidationError> {
     match check.kind {
         CheckKind::Http => validate_path(&mut check.path)?,
         CheckKind::Command => check.retries = check.retries.max(1),
         CheckKind::Settle | CheckKind::Tcp | CheckKind::Grpc => {}
     }
-    // Only a command can check a frontend that has no port.
+    // Only a command can check a frontend that has no port. `Settle` means no check: the frontend
+    // is healthy after it has run for a moment.
     if !has_port && check.kind != CheckKind::Command {
         check.kind = CheckKind::Settle;
     }
@@ -122,7 +124,7 @@ fn validate_health(check: &mut HealthCheck, has_port: bool) -> Result<(), Invali
     Ok(())
 }
 
-fn validate_repeated(check: &mut RepeatedCheck) -> Result<(), Invalid> {
+fn validate_repeated(check: &mut RepeatedCheck) -> Result<(), ValidationError> {
     if check.kind == CheckKind::Http {
         validate_path(&mut check.path)?;
     }
@@ -135,7 +137,7 @@ fn validate_repeated(check: &mut RepeatedCheck) -> Result<(), Invalid> {
 
 /// A check always connects to the frontend's own address. This rejects paths that would break the
 /// request line or name another authority.
-fn validate_path(path: &mut String) -> Result<(), Invalid> {
+fn validate_path(path: &mut String) -> Result<(), ValidationError> {
     if path.is_empty() {
         path.push('/');
     }
@@ -143,6 +145,6 @@ fn validate_path(path: &mut String) -> Result<(), Invalid> {
     if visible && path.starts_with('/') && !path.starts_with("//") && path.len() <= 1024 {
         Ok(())
     } else {
-        Err(Invalid::HealthPath(path.clone()))
+        Err(ValidationError::HealthPath(path.clone()))
     }
 }

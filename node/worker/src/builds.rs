@@ -2,8 +2,8 @@
 //!
 //! The control plane always sends the complete list of builds. A build that is no longer listed is
 //! stopped and removed. This module keeps no state of its own: after a restart, the agent continues
-//! from the supervisor's process list and the files on disk. A source that no step has touched is
-//! unpacked again, a started step is never started twice, and packing is repeatable and
+//! from the supervisor's process list and the files on disk. The source is unpacked again if no
+//! step has started, a started step is never started twice, and packing is repeatable and
 //! deterministic.
 //!
 //! The worker's connection to the leader uploads the results ([`report`]). The control plane
@@ -34,22 +34,22 @@ pub(crate) use self::{order::AssignedBuild, report::report};
 use super::{
     artefacts::Source,
     build_runtime::{BuildKey, BuildRuntime},
-    error::{blocking, chain},
+    error::{blocking, error_chain},
 };
 use fleet_blobs::Object;
 
 /// The delay before retrying after a transient error.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The directory of the builder's cache, next to that of the builds.
+/// The directory of the builder's cache, next to the directory of the builds.
 const BUILDER_CACHE: &str = "builder";
-const PRUNE_EVERY: Duration = Duration::from_secs(600);
+const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A handle to the builds of this worker. The builds task ends when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Builds {
     orders: Arc<watch::Sender<Option<Orders>>>,
-    view: watch::Receiver<View>,
+    view: watch::Receiver<BuildStages>,
     root: PathBuf,
 }
 
@@ -58,34 +58,34 @@ pub(crate) struct Builds {
 pub(crate) type Orders = Vec<AssignedBuild>;
 
 /// The stage of each build.
-pub(crate) type View = BTreeMap<BuildKey, Stage>;
+pub(crate) type BuildStages = BTreeMap<BuildKey, Stage>;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
     Running,
-    Ended(Arc<Ended>),
+    Ended(Arc<BuildResult>),
 }
 
-/// The result of a build.
+/// The output or the failure of a finished build, and its log.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct BuildResult {
     pub(crate) end: Result<Output, Failure>,
     /// The output of all steps.
-    pub(crate) log: Option<Packed>,
+    pub(crate) log: Option<BlobFile>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     /// `None` if no command ran, so that the source is unchanged.
-    pub(crate) artefact: Option<Packed>,
+    pub(crate) artefact: Option<BlobFile>,
     pub(crate) images: Vec<Image>,
     /// The layers of the images that the cluster does not have.
-    pub(crate) layers: Vec<Packed>,
+    pub(crate) layers: Vec<BlobFile>,
 }
 
-/// A file and its digest.
+/// A file to upload to the blob store, with its digest and size.
 #[derive(Debug)]
-pub(crate) struct Packed {
+pub(crate) struct BlobFile {
     pub(crate) object: Object,
     pub(crate) file: PathBuf,
 }
@@ -98,14 +98,14 @@ pub(crate) struct Failure {
 
 impl Builds {
     /// Starts the builds task. Creates `root`, which holds one directory per build.
-    pub(crate) fn start<W: BuildRuntime, S: Source>(
+    pub(crate) fn start<R: BuildRuntime, S: Source>(
         root: PathBuf,
-        runtime: Arc<W>,
+        runtime: Arc<R>,
         source: S,
     ) -> io::Result<Self> {
         std::fs::create_dir_all(&root)?;
         let (orders, inbox) = watch::channel(None);
-        let (publish, view) = watch::channel(View::new());
+        let (publish, view) = watch::channel(BuildStages::new());
         let shared = Arc::new(Shared {
             root: root.clone(),
             runtime,
@@ -125,38 +125,38 @@ impl Builds {
         self.orders.send_replace(Some(orders));
     }
 
-    pub(crate) fn view(&self) -> watch::Receiver<View> {
+    pub(crate) fn view(&self) -> watch::Receiver<BuildStages> {
         self.view.clone()
     }
 
     /// Returns the path of a build's log.
     pub(crate) fn log(&self, key: &BuildKey) -> PathBuf {
-        log_in(&directory(&self.root, key))
+        log_path(&directory(&self.root, key))
     }
 }
 
-struct Shared<W, S> {
+struct Shared<R, S> {
     root: PathBuf,
-    runtime: Arc<W>,
+    runtime: Arc<R>,
     source: S,
-    publish: watch::Sender<View>,
+    publish: watch::Sender<BuildStages>,
 }
 
 fn directory(root: &Path, key: &BuildKey) -> PathBuf {
     root.join(key.to_string())
 }
 
-fn log_in(directory: &Path) -> PathBuf {
+fn log_path(directory: &Path) -> PathBuf {
     directory.join("log")
 }
 
-async fn run<W: BuildRuntime, S: Source>(
-    shared: Arc<Shared<W, S>>,
+async fn run<R: BuildRuntime, S: Source>(
+    shared: Arc<Shared<R, S>>,
     mut orders: watch::Receiver<Option<Orders>>,
 ) {
     let mut running: BTreeMap<BuildKey, JoinHandle<()>> = BTreeMap::new();
     loop {
-        match tokio::time::timeout(PRUNE_EVERY, orders.changed()).await {
+        match tokio::time::timeout(PRUNE_INTERVAL, orders.changed()).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return,
             Err(_) => {
@@ -164,8 +164,8 @@ async fn run<W: BuildRuntime, S: Source>(
                 continue;
             }
         }
-        let wanted = orders.borrow_and_update().clone().unwrap_or_default();
-        let listed: BTreeSet<&BuildKey> = wanted.iter().map(|order| &order.key).collect();
+        let assigned = orders.borrow_and_update().clone().unwrap_or_default();
+        let listed: BTreeSet<&BuildKey> = assigned.iter().map(|order| &order.key).collect();
         for (key, task) in running.extract_if(.., |key, _| !listed.contains(key)) {
             task.abort();
             // Wait, so that the task cannot publish after the removal below.
@@ -174,11 +174,11 @@ async fn run<W: BuildRuntime, S: Source>(
                 view.remove(&key);
             });
         }
-        sweep(&shared, &listed).await;
-        if wanted.is_empty() {
+        remove_unlisted(&shared, &listed).await;
+        if assigned.is_empty() {
             prune(&shared.root).await;
         }
-        for order in &wanted {
+        for order in &assigned {
             if !running.contains_key(&order.key) {
                 let task = make::make(shared.clone(), order.clone());
                 running.insert(order.key.clone(), tokio::spawn(task));
@@ -196,23 +196,26 @@ async fn prune(root: &Path) {
 }
 
 /// Stops and removes all builds that are not listed, including those of an earlier agent.
-async fn sweep<W: BuildRuntime, S: Source>(shared: &Shared<W, S>, listed: &BTreeSet<&BuildKey>) {
-    while let Err(reason) = sweep_once(shared, listed).await {
+async fn remove_unlisted<R: BuildRuntime, S: Source>(
+    shared: &Shared<R, S>,
+    listed: &BTreeSet<&BuildKey>,
+) {
+    while let Err(reason) = try_remove_unlisted(shared, listed).await {
         tracing::warn!(reason, "cannot remove finished builds; retrying");
         tokio::time::sleep(RETRY).await;
     }
 }
 
-async fn sweep_once<W: BuildRuntime, S: Source>(
-    shared: &Shared<W, S>,
+async fn try_remove_unlisted<R: BuildRuntime, S: Source>(
+    shared: &Shared<R, S>,
     listed: &BTreeSet<&BuildKey>,
 ) -> Result<(), String> {
     let started = shared.runtime.started().await;
-    let mut found = started.map_err(|error| chain(&error))?;
+    let mut found = started.map_err(|error| error_chain(&error))?;
     found.extend(on_disk(&shared.root).map_err(|error| error.to_string())?);
     for key in found.iter().filter(|key| !listed.contains(key)) {
         let closed = shared.runtime.close(key).await;
-        closed.map_err(|error| chain(&error))?;
+        closed.map_err(|error| error_chain(&error))?;
         match tokio::fs::remove_dir_all(directory(&shared.root, key)).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.to_string()),
             Ok(()) | Err(_) => {}

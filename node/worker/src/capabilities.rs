@@ -34,7 +34,7 @@ pub(super) async fn watch(
     volumes: PathBuf,
 ) -> watch::Receiver<Vec<wire::Capability>> {
     let mut prober = Prober {
-        fixed: fixed(supervisor, &settings),
+        static_capabilities: static_capabilities(supervisor, &settings),
         settings,
         scratch,
         volumes,
@@ -64,7 +64,7 @@ pub(super) async fn watch(
 }
 
 /// Returns the capabilities that do not change while the agent runs.
-fn fixed(
+fn static_capabilities(
     supervisor: &fleet_supervisor::Capabilities,
     settings: &ContainerSettings,
 ) -> Vec<wire::Capability> {
@@ -85,10 +85,10 @@ fn fixed(
 }
 
 struct Prober {
-    fixed: Vec<wire::Capability>,
+    static_capabilities: Vec<wire::Capability>,
     settings: ContainerSettings,
     scratch: PathBuf,
-    /// The directory that has the volumes.
+    /// The directory that contains the volumes.
     volumes: PathBuf,
     containers: CachedCheck,
     builder: CachedCheck,
@@ -100,7 +100,7 @@ impl Prober {
         let containers = self
             .containers
             .run(|| fleet_container::probe(&self.settings.fleetd, &self.scratch));
-        let mut all = self.fixed.clone();
+        let mut all = self.static_capabilities.clone();
         all.push(capability_from_result(
             CONTAINERS_CAPABILITY,
             containers.clone(),
@@ -161,7 +161,8 @@ impl CachedCheck {
             Some((result, retry)) if result.is_ok() || start < *retry => result.clone(),
             _ => {
                 let result = check();
-                // The longer a failed check took, the less often it is repeated.
+                // Wait 200 times as long as the check took, so that a failing check uses little
+                // CPU.
                 let pause = (start.elapsed() * 200).min(Duration::from_secs(60));
                 self.0 = Some((result.clone(), start + pause));
                 result

@@ -30,7 +30,7 @@ use fleet_supervisor::{ProcessId, ProcessInfo, ProcessSpec};
 const MAX_SESSIONS: usize = 256;
 /// The supervisor remembers this many ended sessions, so that a client's late retry does not run
 /// the command again.
-const ENDED_SESSIONS: usize = 64;
+const MAX_ENDED_SESSIONS: usize = 64;
 const MAX_COMMAND_BYTES: usize = 64 << 10;
 
 /// The attempts to connect to a new session. Attempt N is followed by a pause of N ms: 20 s in
@@ -38,7 +38,7 @@ const MAX_COMMAND_BYTES: usize = 64 << 10;
 const CONNECT_ATTEMPTS: u64 = 200;
 const STOP_GRACE: Duration = Duration::from_secs(2);
 
-const PREFIX: &str = "x-";
+const PROCESS_ID_PREFIX: &str = "x-";
 /// The subcommand of `fleetd` that runs a session.
 const SUBCOMMAND: &str = "session";
 const SOCKET: &str = "socket";
@@ -131,7 +131,7 @@ impl Sessions {
         validate(command)?;
         let _starting = self.starting.lock().await;
         let mut sessions = self.supervisor.list().await?;
-        sessions.retain(|process| process.id.as_str().starts_with(PREFIX));
+        sessions.retain(|process| process.id.as_str().starts_with(PROCESS_ID_PREFIX));
         if sessions.iter().any(|session| session.id == *id) {
             return Ok(());
         }
@@ -141,7 +141,7 @@ impl Sessions {
             return Err(Error::TooMany);
         }
         ended.sort_by_key(|session| session.exit.as_ref().map(|exit| exit.at));
-        for session in ended.iter().rev().skip(ENDED_SESSIONS) {
+        for session in ended.iter().rev().skip(MAX_ENDED_SESSIONS) {
             self.remove(&session.id).await;
             self.supervisor.forget(&session.id).await?;
         }
@@ -179,7 +179,7 @@ impl Sessions {
             if let Some(mut exit) = session.exit {
                 // Except for a job, a session process prints only its own errors.
                 let reason = exit.output.pop();
-                let reason = reason.filter(|_| id.as_str().starts_with(PREFIX));
+                let reason = reason.filter(|_| id.as_str().starts_with(PROCESS_ID_PREFIX));
                 return Err(reason.map_or(Error::Ended, Error::Failed));
             }
             tokio::time::sleep(Duration::from_millis(attempt)).await;
@@ -205,7 +205,7 @@ impl Sessions {
 
 /// Converts the session id that a client chose to the id of the supervisor's process.
 pub(super) fn session_id(id: &str) -> Result<ProcessId, Error> {
-    ProcessId::parse(&format!("{PREFIX}{id}"))
+    ProcessId::parse(&format!("{PROCESS_ID_PREFIX}{id}"))
         .ok()
         .filter(|_| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
         .ok_or(Error::Invalid(

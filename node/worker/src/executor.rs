@@ -30,7 +30,7 @@ pub(crate) trait Executor: Send + Sync + 'static {
 
     /// Starts the main process. Retries while the supervisor is down, because only the supervisor
     /// knows whether the process exists.
-    fn start(&self, launch: Launch) -> impl Future<Output = Started> + Send;
+    fn start(&self, launch: Launch) -> impl Future<Output = StartResult> + Send;
 
     /// Runs an init step or a hook to completion, with the same retries as [`start`](Self::start).
     /// A repeated call returns the exit of the first. Fails if the step could not be started.
@@ -64,19 +64,21 @@ pub(crate) trait Executor: Send + Sync + 'static {
     fn clean(&self, id: FrontendId) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Removes old artefacts and layers that are not in `in_use`.
-    fn collect(&self, in_use: &BTreeSet<Digest>) -> impl Future<Output = ()> + Send;
+    fn remove_unused_artefacts(&self, in_use: &BTreeSet<Digest>)
+    -> impl Future<Output = ()> + Send;
 
     fn port_state(&self, port: TransportPort) -> PortState;
 
-    /// Passes the links of a frontend to its containers, including those that start later. It is
-    /// synchronous, so that older targets cannot overwrite newer ones.
+    /// Passes the links of a frontend (the resources and services that it reaches by host name) to
+    /// its containers, including those that start later. It is synchronous, so that older targets
+    /// cannot overwrite newer ones.
     fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), String>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PortState {
     Free,
-    /// Connections of an earlier listener are left, usually in `TIME_WAIT` for a minute. Only a
+    /// Connections of an earlier listener still exist, usually in `TIME_WAIT` for a minute. Only a
     /// program that sets `SO_REUSEADDR` can listen on the port.
     Closing,
     InUse,
@@ -93,7 +95,7 @@ pub(crate) enum RuntimeEvent {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Started {
+pub(crate) enum StartResult {
     Running {
         pid: u32,
     },

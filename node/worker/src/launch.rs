@@ -86,6 +86,7 @@ impl Launch {
         for Mount { path, .. } in &assignment.mounts {
             environment.insert(Mount::variable(path), path.clone());
         }
+        // An agent service has one frontend on each node.
         if assignment.agent {
             environment.insert("INSTANCE_IP".to_owned(), self.host.clone());
         }

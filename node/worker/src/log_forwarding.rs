@@ -61,13 +61,13 @@ impl LogForwarding for Service {
         &self,
         request: Request<LogEnvironment>,
     ) -> Result<Response<LogForwardingReport>, Status> {
-        let wanted = request.into_inner();
-        let is_wanted = |e: &LogEnvironment| e.app == wanted.app && e.name == wanted.name;
+        let requested = request.into_inner();
+        let is_requested = |e: &LogEnvironment| e.app == requested.app && e.name == requested.name;
         let all = self.0.lock().await;
         let forwarders = all
             .running
             .values()
-            .filter(|r| r.settings.environment.as_ref().is_some_and(is_wanted))
+            .filter(|r| r.settings.environment.as_ref().is_some_and(is_requested))
             .map(|r| (r.settings.protocol.clone(), to_wire(r.forwarder.progress())))
             .collect();
         Ok(Response::new(LogForwardingReport { forwarders }))
@@ -79,19 +79,19 @@ struct Forwarders {
     directory: PathBuf,
     logs: Logs,
     /// The key is the path of the forwarder's progress file.
-    running: BTreeMap<PathBuf, Running>,
+    running: BTreeMap<PathBuf, RunningForwarder>,
 }
 
-struct Running {
+struct RunningForwarder {
     settings: LogForwarder,
     forwarder: Arc<Forwarder>,
     _task: Option<AbortOnDropHandle<()>>,
 }
 
 impl Forwarders {
-    fn configure(&mut self, wanted: Vec<LogForwarder>) {
+    fn configure(&mut self, requested: Vec<LogForwarder>) {
         let mut previous = std::mem::take(&mut self.running);
-        for settings in wanted {
+        for settings in requested {
             let Some(LogEnvironment { app, name, .. }) = &settings.environment else {
                 continue;
             };
@@ -122,7 +122,7 @@ impl Forwarders {
         }
     }
 
-    fn start(&self, settings: LogForwarder, file: PathBuf, progress: Progress) -> Running {
+    fn start(&self, settings: LogForwarder, file: PathBuf, progress: Progress) -> RunningForwarder {
         let LogForwarder {
             protocol,
             url,
@@ -159,7 +159,7 @@ impl Forwarders {
                 }
             }))
         });
-        Running {
+        RunningForwarder {
             settings,
             forwarder,
             _task: task,

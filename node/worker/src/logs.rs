@@ -19,7 +19,7 @@ pub(crate) use self::labels::{adopt, label};
 const CONCURRENT_READS: usize = 8;
 const TAIL_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_WAIT: Duration = Duration::from_secs(30);
-/// A follower polls less often the longer the log is idle.
+/// A request that waits for new lines polls less often the longer the log is idle.
 const MIN_POLL: Duration = Duration::from_millis(100);
 const MAX_POLL: Duration = Duration::from_millis(500);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(300);
@@ -27,8 +27,9 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(300);
 #[derive(Clone)]
 pub(crate) struct Logs {
     store: Store,
+    /// These semaphores limit the concurrent reads and changes of the store.
     reads: Arc<Semaphore>,
-    changes: Arc<Semaphore>,
+    writes: Arc<Semaphore>,
 }
 
 impl Logs {
@@ -36,7 +37,7 @@ impl Logs {
         Self {
             store: Store::new(logs_dir),
             reads: Arc::new(Semaphore::new(CONCURRENT_READS)),
-            changes: Arc::new(Semaphore::new(1)),
+            writes: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -47,8 +48,7 @@ impl Logs {
             // Sleep first, because the clock may not be set yet after a boot.
             tokio::time::sleep(PRUNE_INTERVAL).await;
             let store = self.store.clone();
-            if let Err(status) = blocking(&self.changes, move || Ok(store.prune_all(now())?)).await
-            {
+            if let Err(status) = blocking(&self.writes, move || Ok(store.prune_all(now())?)).await {
                 tracing::warn!(error = status.message(), "cannot delete old logs");
             }
         }
@@ -136,7 +136,7 @@ impl NodeLogs for Logs {
             .map(settings)
             .collect::<Result<_, _>>()?;
         let store = self.store.clone();
-        blocking(&self.changes, move || Ok(store.set_retention(&all, now())?)).await?;
+        blocking(&self.writes, move || Ok(store.set_retention(&all, now())?)).await?;
         Ok(Response::new(wire::LogRetentionSet {}))
     }
 }

@@ -5,7 +5,7 @@ use fleet_model::{assignment::Assignment, ids::FrontendId};
 use fleet_proto::internal as wire;
 use fleet_wire::Wire;
 
-use super::assignment::{Invalid, validate};
+use super::assignment::{ValidationError, validate};
 
 /// A fencing token: the Raft term of the leader and the log index of its state. Fences compare by
 /// term first.
@@ -29,15 +29,15 @@ pub(crate) struct Order {
 pub(crate) enum Change {
     None,
     /// Frontends that are not listed are removed.
-    Full(Vec<Item>),
+    Full(Vec<DecodedAssignment>),
     Delta {
-        upserts: Vec<Item>,
+        upserts: Vec<DecodedAssignment>,
         removals: Vec<FrontendId>,
     },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Item {
+pub(crate) enum DecodedAssignment {
     Valid(Box<Assignment>),
     /// An invalid assignment. It must be reported as failed, because the leader waits for its
     /// status.
@@ -57,11 +57,11 @@ struct Header {
     incarnation: u32,
 }
 
-impl Item {
+impl DecodedAssignment {
     /// Fails only if `bytes` is not a protobuf message.
     pub(crate) fn decode(bytes: &[u8]) -> fleet_wire::Result<Self> {
         let Header { id, incarnation } = Header::decode(bytes)?;
-        let decoded = Assignment::decode(bytes).map_err(Invalid::from);
+        let decoded = Assignment::decode(bytes).map_err(ValidationError::from);
         Ok(match decoded.and_then(validate) {
             Ok(assignment) => Self::Valid(Box::new(assignment)),
             Err(error) => Self::Invalid {
@@ -85,7 +85,10 @@ impl TryFrom<wire::WorkerOrder> for Order {
 
     fn try_from(order: wire::WorkerOrder) -> fleet_wire::Result<Self> {
         let items = |encoded: &[Bytes]| -> fleet_wire::Result<_> {
-            encoded.iter().map(|bytes| Item::decode(bytes)).collect()
+            encoded
+                .iter()
+                .map(|bytes| DecodedAssignment::decode(bytes))
+                .collect()
         };
         let change = match order.order {
             None => Change::None,

@@ -1,5 +1,5 @@
 //! Finds the versions of the database packages of this node. The paths are those of Debian and
-//! Ubuntu, which the scripts of the engines use too.
+//! Ubuntu, which the scripts that run the database engines use too.
 
 use std::{
     fs,
@@ -26,7 +26,7 @@ pub(super) fn versions(engine: Engine) -> Result<String, String> {
     found.ok_or_else(|| format!("install {packages}"))
 }
 
-/// Returns the major versions of PostgreSQL that have an extension.
+/// Returns the major versions of PostgreSQL for which `extension` is installed.
 fn postgres(extension: &str) -> Option<String> {
     directories("/usr/lib").find(|path| path.join("libnss_wrapper.so").exists())?;
     let majors = directories("/usr/lib/postgresql").filter_map(|path| {

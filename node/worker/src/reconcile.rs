@@ -73,6 +73,7 @@ pub(crate) struct Reconciler {
 /// The latest published state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
+    /// The Raft term and index of the latest applied order.
     pub(crate) applied: Fence,
     pub(crate) statuses: StatusMap,
 }
@@ -105,10 +106,10 @@ const ORPHAN_GRACE: Duration = Duration::from_secs(30);
 impl Reconciler {
     /// Reads the ledger, adopts running frontends and starts the event loop. Waits until the
     /// runtime is available.
-    pub(crate) async fn start<H: Executor>(
+    pub(crate) async fn start<E: Executor>(
         config: WorkerConfig,
         ledger: Ledger,
-        executor: Arc<H>,
+        executor: Arc<E>,
     ) -> Result<(Self, tokio::task::JoinHandle<()>), LedgerError> {
         let stored = load_ledger(&ledger, &config)?;
         let mut events = executor.events();
@@ -138,7 +139,7 @@ impl Reconciler {
             pending: Vec::new(),
             unacknowledged: Vec::new(),
             publish,
-            collect_at: Instant::now(),
+            next_gc_at: Instant::now(),
             renewal_sender,
         };
         let inbox = Inbox {
@@ -220,11 +221,11 @@ fn load_ledger(ledger: &Ledger, config: &WorkerConfig) -> Result<WorkerLedger, L
 type Lookup = (FrontendId, oneshot::Sender<Option<Launch>>);
 type Reply = oneshot::Sender<Result<(), StaleOrder>>;
 
-struct EventLoop<H> {
+struct EventLoop<E> {
     state: WorkerState,
     config: WorkerConfig,
     ledger: Ledger,
-    executor: Arc<H>,
+    executor: Arc<E>,
     tasks: JoinSet<()>,
     outcome_sender: mpsc::Sender<(FrontendId, Outcome)>,
     /// Actions that are executed after the state has been written.
@@ -233,7 +234,7 @@ struct EventLoop<H> {
     unacknowledged: Vec<Reply>,
     publish: watch::Sender<View>,
     /// The time of the next garbage collection of artefacts.
-    collect_at: Instant,
+    next_gc_at: Instant,
     /// Reports the lease renewals that the runtime has accepted.
     renewal_sender: mpsc::Sender<BootTime>,
 }
@@ -248,7 +249,7 @@ struct Inbox {
     renewed: mpsc::Receiver<BootTime>,
 }
 
-impl<H: Executor> EventLoop<H> {
+impl<E: Executor> EventLoop<E> {
     async fn run(mut self, inbox: Inbox) {
         let Inbox {
             mut orders,
@@ -338,7 +339,8 @@ impl<H: Executor> EventLoop<H> {
     async fn step(&mut self) -> Option<Instant> {
         let now = clock::now();
         for (id, action) in self.state.plan(now) {
-            // The init step also gets the ports and links.
+            // The init step also needs the ports and the links (the resources and services that the
+            // frontend reaches by host name).
             if matches!(action, Action::Init | Action::Start)
                 && let Err(reason) = self.prepare_network(id)
             {
@@ -396,7 +398,7 @@ impl<H: Executor> EventLoop<H> {
     }
 }
 
-async fn remove_orphan<H: Executor>(executor: Arc<H>, id: FrontendId) {
+async fn remove_orphan<E: Executor>(executor: Arc<E>, id: FrontendId) {
     loop {
         let removed = match executor.stop(id, ORPHAN_GRACE, None).await {
             Ok(_) => executor.clean(id).await,

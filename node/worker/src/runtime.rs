@@ -88,7 +88,8 @@ pub enum InventoryState {
         started_unix_ms: u64,
     },
     Exited(ProcessExit),
-    /// It has a step but no main process. `unobserved`: the step exited with an unknown status.
+    /// The frontend has a step but no main process. `unobserved` is true if the step exited with an
+    /// unknown status.
     OnlyStep {
         unobserved: bool,
     },
@@ -138,7 +139,7 @@ impl Runtime {
             let frontend = owner(&process.id).map(Owner::Frontend);
             let owner = frontend.or_else(|| build_key(&process.id).map(Owner::Build));
             if let (Some(owner), Some(uid)) = (owner, uid) {
-                uids.keep(owner, uid);
+                uids.reserve(owner, uid);
             }
         }
         Ok(Self {
@@ -162,7 +163,8 @@ impl Runtime {
         &self.capabilities
     }
 
-    /// Passes the links of a frontend to its containers, including those that start later.
+    /// Passes the links of a frontend (the resources and services that it reaches by host name) to
+    /// its containers, including those that start later.
     pub fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), RuntimeError> {
         self.containers.set_links(id, links)
     }
@@ -170,7 +172,7 @@ impl Runtime {
     /// Starts a prepared main process and returns after its exec. It may have exited by then.
     pub async fn start(&self, spec: ProcessSpec) -> Result<ProcessInfo, RuntimeError> {
         let process = self.launcher.start(spec).await?;
-        Ok(with_exit(process, &self.containers, &self.sessions))
+        Ok(with_final_exit(process, &self.containers, &self.sessions))
     }
 
     /// Runs a step to completion, with the directories and the user of its frontend.
@@ -190,7 +192,7 @@ impl Runtime {
     pub async fn inventory(&self) -> Result<BTreeMap<FrontendId, InventoryState>, RuntimeError> {
         let mut found = BTreeMap::new();
         for process in inventory::list(&self.supervisor).await? {
-            let process = with_exit(process, &self.containers, &self.sessions);
+            let process = with_final_exit(process, &self.containers, &self.sessions);
             if let Some(id) = frontend_id(&process.id) {
                 let main = match (process.exit, process.pid) {
                     (None, Some(pid)) => InventoryState::Running {
@@ -220,7 +222,7 @@ impl Runtime {
             while let Some(event) = events.recv().await {
                 if event.kind == EventKind::Exited
                     && let Some(id) = frontend_id(&event.process.id)
-                    && let Some(exit) = with_exit(event.process, &containers, &sessions).exit
+                    && let Some(exit) = with_final_exit(event.process, &containers, &sessions).exit
                     && sender.send((id, exit)).await.is_err()
                 {
                     return;
@@ -290,7 +292,7 @@ impl Runtime {
     /// Returns the spec of a plain process in the frontend's sandbox, without arguments.
     fn plain_process(&self, name: ProcessId, launch: &Launch) -> Result<ProcessSpec, RuntimeError> {
         let assignment = &launch.assignment;
-        let code = artefacts::entry::<Replicas>(&self.code, &assignment.artefact.digest);
+        let code = artefacts::entry_path::<Replicas>(&self.code, &assignment.artefact.digest);
         let user = self.user(&mounts::uid_owner(assignment))?;
         let private = self.directories.make(assignment.id, user, &code)?;
         let mut process = ProcessSpec {
@@ -300,12 +302,12 @@ impl Runtime {
             sandbox: isolation::sandbox(&code, &private, ports::bindable(launch)),
             ..ProcessSpec::new(name, Vec::new())
         };
-        self.mounts.expose(assignment, &mut process);
+        self.mounts.grant_access(assignment, &mut process);
         Ok(process)
     }
 
     fn exit_of(&self, id: FrontendId, process: ProcessInfo) -> Result<ProcessExit, RuntimeError> {
-        let process = with_exit(process, &self.containers, &self.sessions);
+        let process = with_final_exit(process, &self.containers, &self.sessions);
         process.exit.ok_or(RuntimeError::UnknownFrontend(id))
     }
 
@@ -345,7 +347,7 @@ impl Runtime {
             return Ok(None);
         }
         let mut uids = self.uids();
-        let uid = uids.take(owner).ok_or_else(|| {
+        let uid = uids.allocate(owner).ok_or_else(|| {
             RuntimeError::Impossible(format!(
                 "all {} user ids of the node are in use; widen its setting frontend_uids",
                 uids.capacity()
@@ -392,7 +394,7 @@ fn environment(
 
 /// Keeps the exit of a process only if it is final. If the supervisor missed the status, uses the
 /// one that the keeper or the session process recorded.
-fn with_exit(
+fn with_final_exit(
     mut process: ProcessInfo,
     containers: &Containers,
     sessions: &Sessions,

@@ -20,7 +20,7 @@ use fleet_proto::internal as wire;
 use fleet_wire::Wire as _;
 use tokio::sync::watch;
 
-use self::connection::{End, run_session};
+use self::connection::{SessionEnd, run_session};
 use super::builds::Builds;
 use super::reconcile::{Reconciler, View};
 use super::volumes::Volumes;
@@ -68,25 +68,29 @@ impl Session {
             let target = search.next_address();
             let end = match &target {
                 Some(target) => run_session(&self, target, &mut backoff).await,
-                None => End::Failed("no control node is known".to_owned()),
+                None => SessionEnd::Failed("no control node is known".to_owned()),
             };
             search.replace(self.control_addresses());
             match (&end, &target) {
-                (End::Refused(reason), _) => drop(self.refused.send_replace(Some(reason.clone()))),
+                (SessionEnd::Refused(reason), _) => {
+                    drop(self.refused.send_replace(Some(reason.clone())))
+                }
                 // The leader has probably failed. Try another control node first: waiting for the
                 // failed one could take so long that this worker is declared lost.
-                (End::Broken(_), Some(leader)) => search.continue_after(leader),
+                (SessionEnd::Broken(_), Some(leader)) => search.continue_after(leader),
                 _ => {}
             }
             let control = target.map(|target| target.to_string());
             match end {
-                End::Redirected(leader) => {
+                SessionEnd::Redirected(leader) => {
                     tracing::debug!(control, %leader, "redirected to the leader");
                     if search.follow(leader) {
                         continue;
                     }
                 }
-                End::Refused(reason) | End::Failed(reason) | End::Broken(reason) => tracing::warn!(
+                SessionEnd::Refused(reason)
+                | SessionEnd::Failed(reason)
+                | SessionEnd::Broken(reason) => tracing::warn!(
                     control,
                     reason,
                     "not connected to the control plane; frontends keep running"
@@ -136,7 +140,7 @@ fn report(report: wire::worker_report::Report) -> wire::WorkerReport {
 
 /// Returns the encoded statuses that differ between two views. Removed frontends are not reported,
 /// because control removed them first.
-fn changes(sent: &View, now: &View) -> Vec<Bytes> {
+fn changed_statuses(sent: &View, now: &View) -> Vec<Bytes> {
     let sent: &BTreeMap<_, _> = &sent.statuses;
     let differs = |(id, status): &(&_, &Arc<_>)| sent.get(id) != Some(status);
     now.statuses

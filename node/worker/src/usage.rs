@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{
-    error::{RuntimeError, chain},
+    error::{RuntimeError, error_chain},
     reconcile::{StatusMap, View},
     runtime::Runtime,
 };
@@ -16,7 +16,7 @@ use fleet_local::clock;
 use fleet_model::ids::FrontendId;
 
 /// The sampling interval. It is short, because the autoscaler must react to a tenfold load within
-/// six seconds (its panic window, as in Knative).
+/// six seconds (the "panic window" of Knative's autoscaler).
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of frontends per request. The supervisor has one thread and needs 32 µs per frontend,
@@ -43,7 +43,7 @@ pub(crate) fn sample(
                 Ok(usage) => drop(publish.send_replace(usage)),
                 // Send nothing, so that the control plane sees a gap instead of zeroes.
                 Err(error) => {
-                    tracing::debug!(error = %chain(&error), "cannot read the usage of frontends")
+                    tracing::debug!(error = %error_chain(&error), "cannot read the usage of frontends")
                 }
             }
         }

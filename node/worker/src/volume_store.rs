@@ -1,13 +1,14 @@
-//! The volumes of this node: directories that outlive frontends, the agent and membership.
+//! The volumes of this node: directories that outlive frontends, the agent and the node's
+//! membership in the cluster.
 //!
 //! A volume is `volumes/<cluster id>/<id>/data`, outside `worker/`, which `node leave` removes. The
-//! cluster id keeps the next cluster of the machine from using or deleting it. Apps control `data`
-//! and may put set-user-id programs there, so its parent is closed to other users.
+//! cluster id keeps a cluster that the machine joins later from using or deleting the volume. Apps
+//! control `data` and may put set-user-id programs there, so its parent is closed to other users.
 //!
-//! The file `worker/volumes/<id>` records that the volume was created. If the directory is lost, for
-//! example because its disk is not mounted, that is an error instead of a new, empty volume. For the
-//! same reason, `<id>.deleted` replaces it for good: after `cluster recover`, the state can be older
-//! than the deletion.
+//! The file `worker/volumes/<id>` records that the volume was created. If the directory is lost,
+//! for example because its disk is not mounted, that is an error instead of a new, empty volume.
+//! For the same reason, deleting a volume permanently replaces that file with the tombstone
+//! `<id>.deleted`: after `cluster recover`, the cluster's state can be older than the deletion.
 
 use std::{
     collections::BTreeSet,
@@ -31,18 +32,18 @@ const DATA: &str = "data";
 pub(crate) struct Store {
     root: PathBuf,
     records: PathBuf,
-    /// The names of this agent's temporary directories begin with it.
+    /// The names of this agent's temporary directories begin with this prefix.
     staging_prefix: String,
     /// Serialises creation and deletion.
     changes: Mutex<()>,
 }
 
-/// The name of the supervisor's claim that the users of a volume have.
+/// Returns the name under which the supervisor records that a process uses this volume (a claim).
 pub(crate) fn claim(id: VolumeId) -> String {
     format!("volume {id}")
 }
 
-/// Returns the place of a volume's files in the store at `root`, which may be that of another node.
+/// Returns the directory of a volume's files in the store at `root`, which may be on another node.
 pub(crate) fn directory_in(root: &Path, id: VolumeId) -> PathBuf {
     root.join(id.to_string()).join(DATA)
 }
@@ -57,7 +58,7 @@ impl Store {
         }
     }
 
-    /// Returns the place of a volume's files, whether or not it exists.
+    /// Returns the directory of a volume's files, whether or not it exists.
     pub(crate) fn directory(&self, id: VolumeId) -> PathBuf {
         directory_in(&self.root, id)
     }
@@ -81,14 +82,14 @@ impl Store {
     pub(crate) fn open_or_create(&self, id: VolumeId) -> Result<PathBuf, VolumeError> {
         let _guard = self.lock();
         match self.open(id) {
-            Err(VolumeError::NotFound(_)) => self.publish(id, &self.stage()?)?,
+            Err(VolumeError::NotFound(_)) => self.publish(id, &self.create_staging_dir()?)?,
             // The previous agent may have been killed before it wrote the record.
             result => result.and_then(|_| self.ensure_record(id))?,
         }
         Ok(self.directory(id))
     }
 
-    /// Creates a volume with all files of `archive`, or not at all.
+    /// Creates a volume from `archive` atomically.
     pub(crate) fn import(&self, id: VolumeId, archive: impl Read) -> Result<(), VolumeError> {
         let check_new = || match self.open(id) {
             Err(VolumeError::NotFound(_)) => Ok(()),
@@ -96,7 +97,7 @@ impl Store {
             Err(error) => Err(error),
         };
         check_new()?;
-        let staging = self.stage()?;
+        let staging = self.create_staging_dir()?;
         fleet_images::volume::unpack(archive, &staging.path().join(DATA))?;
         let _guard = self.lock();
         check_new()?;
@@ -127,12 +128,13 @@ impl Store {
         remove_tree(&trash).map_err(failed("remove", &trash))
     }
 
-    /// Removes what an earlier agent left of interrupted imports and deletions.
+    /// Removes the temporary directories of imports and deletions that an earlier agent did not
+    /// finish.
     pub(crate) fn remove_leftovers(&self) -> Result<(), VolumeError> {
-        let is_left =
+        let is_leftover =
             |name: &String| name.starts_with('.') && !name.starts_with(&self.staging_prefix);
         for path in names(&self.root)
-            .filter(is_left)
+            .filter(is_leftover)
             .map(|name| self.root.join(name))
         {
             remove_tree(&path).map_err(failed("remove", &path))?;
@@ -148,22 +150,26 @@ impl Store {
             .collect()
     }
 
-    /// Returns the text that was last passed to [`Self::set_note`].
-    pub(crate) fn note(&self, id: VolumeId) -> String {
+    /// Returns the text that was last passed to [`Self::set_owner_label`].
+    pub(crate) fn owner_label(&self, id: VolumeId) -> String {
         fs::read_to_string(self.record(id)).unwrap_or_default()
     }
 
-    /// Stores a text in the record of an existing volume.
-    pub(crate) fn set_note(&self, id: VolumeId, note: &str) -> Result<(), VolumeError> {
+    /// Stores a text that identifies the owner of an existing volume in `worker/volumes/<id>`.
+    pub(crate) fn set_owner_label(
+        &self,
+        id: VolumeId,
+        owner_label: &str,
+    ) -> Result<(), VolumeError> {
         let _guard = self.lock();
-        if self.tombstone(id).exists() || self.note(id) == note {
+        if self.tombstone(id).exists() || self.owner_label(id) == owner_label {
             return Ok(());
         }
-        self.write_record(id, note)
+        self.write_record(id, owner_label)
     }
 
     /// Returns a temporary directory with an empty `data`, in which every user may create files.
-    fn stage(&self) -> Result<TempDir, VolumeError> {
+    fn create_staging_dir(&self) -> Result<TempDir, VolumeError> {
         let create = || {
             create_durably(&self.root)?;
             let staging = tempfile::Builder::new()
@@ -193,10 +199,10 @@ impl Store {
         }
     }
 
-    fn write_record(&self, id: VolumeId, note: &str) -> Result<(), VolumeError> {
+    fn write_record(&self, id: VolumeId, owner_label: &str) -> Result<(), VolumeError> {
         let record = self.record(id);
         create_durably(&self.records)
-            .and_then(|()| write_atomic(&record, note.as_bytes(), 0o600))
+            .and_then(|()| write_atomic(&record, owner_label.as_bytes(), 0o600))
             .map_err(failed("write", &record))
     }
 

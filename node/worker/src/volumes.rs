@@ -1,4 +1,5 @@
-//! Executes the leader's orders to delete and export volumes, and reports the volumes of this node.
+//! Deletes volumes and exports them over NFS as the leader requests, and reports the volumes of
+//! this node.
 
 pub(crate) mod service;
 
@@ -14,7 +15,7 @@ use fleet_proto::internal::{VolumeStatus, WorkerVolumes};
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
-    error::{VolumeError, blocking, chain},
+    error::{VolumeError, blocking, error_chain},
     nfs::{self, server::Exports},
     runtime::Runtime,
     volume_store::Store,
@@ -23,16 +24,18 @@ use crate::{
 /// The interval for retrying deletions and noticing new and missing volumes.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// A volume is measured again after [`MEASURE_PAUSE`] times the duration of the last measurement, so
-/// that a large one costs no more than a small one, but not sooner than this.
+/// The shortest interval between two measurements of a volume's size.
 const MIN_MEASURE_INTERVAL: Duration = Duration::from_secs(10);
-const MEASURE_PAUSE: u32 = 200;
+/// The interval is at least this multiple of the duration of the last measurement, so that
+/// measuring a large volume takes no larger share of the time than measuring a small one.
+const MEASURE_INTERVAL_FACTOR: u32 = 200;
 
-/// The session's connection to the tasks that manage volumes. They end when it is dropped.
+/// The channels between the worker's session with the leader and the tasks that manage volumes. The
+/// tasks end when all clones are dropped.
 #[derive(Clone, Default)]
 pub(crate) struct Volumes {
     /// The volumes to delete.
-    pub(crate) orders: watch::Sender<Vec<u64>>,
+    pub(crate) deletions: watch::Sender<Vec<u64>>,
     pub(crate) exports: watch::Sender<Exports>,
     pub(crate) report: watch::Sender<WorkerVolumes>,
 }
@@ -40,22 +43,22 @@ pub(crate) struct Volumes {
 impl Volumes {
     pub(crate) fn start(runtime: Arc<Runtime>, node: &Identity) -> Self {
         let volumes = Self::default();
-        let (orders, report) = (&volumes.orders, &volumes.report);
+        let (deletions, report) = (&volumes.deletions, &volumes.report);
         tokio::spawn(measure(
             runtime.volumes(),
-            orders.subscribe(),
+            deletions.subscribe(),
             report.clone(),
         ));
-        let (file, exports) = (nfs::server::file_of(node), volumes.exports.subscribe());
+        let (file, exports) = (nfs::server::exports_file(node), volumes.exports.subscribe());
         tokio::spawn(nfs::server::serve(runtime.volumes(), file, exports));
-        tokio::spawn(delete(runtime, orders.subscribe(), report.clone()));
+        tokio::spawn(delete(runtime, deletions.subscribe(), report.clone()));
         volumes
     }
 }
 
 async fn delete(
     runtime: Arc<Runtime>,
-    mut orders: watch::Receiver<Vec<u64>>,
+    mut deletions: watch::Receiver<Vec<u64>>,
     report: watch::Sender<WorkerVolumes>,
 ) {
     let store = runtime.volumes();
@@ -64,9 +67,9 @@ async fn delete(
     }
     let mut deleted = BTreeSet::new();
     loop {
-        let ordered = orders.borrow_and_update().clone();
-        deleted.retain(|id| ordered.contains(id));
-        for id in ordered {
+        let requested = deletions.borrow_and_update().clone();
+        deleted.retain(|id| requested.contains(id));
+        for id in requested {
             if deleted.contains(&id) {
                 continue;
             }
@@ -77,12 +80,12 @@ async fn delete(
                 }
                 Err(VolumeError::InUse { .. }) => {}
                 Err(error) => {
-                    tracing::warn!(volume = id, error = %chain(&error), "cannot delete a volume")
+                    tracing::warn!(volume = id, error = %error_chain(&error), "cannot delete a volume")
                 }
             }
         }
         report.send_if_modified(|it| update(&mut it.deleted, deleted.iter().copied().collect()));
-        if let Ok(Err(_closed)) = timeout(INTERVAL, orders.changed()).await {
+        if let Ok(Err(_closed)) = timeout(INTERVAL, deletions.changed()).await {
             return;
         }
     }
@@ -90,10 +93,10 @@ async fn delete(
 
 async fn measure(
     store: Arc<Store>,
-    mut orders: watch::Receiver<Vec<u64>>,
+    mut deletions: watch::Receiver<Vec<u64>>,
     report: watch::Sender<WorkerVolumes>,
 ) {
-    let mut meter = Meter {
+    let mut meter = DiskUsageMeter {
         store,
         readings: BTreeMap::new(),
     };
@@ -101,7 +104,7 @@ async fn measure(
         let volumes;
         (volumes, meter) = blocking(move || (meter.statuses(), meter)).await;
         report.send_if_modified(|it| update(&mut it.volumes, volumes));
-        if let Ok(Err(_closed)) = timeout(INTERVAL, orders.changed()).await {
+        if let Ok(Err(_closed)) = timeout(INTERVAL, deletions.changed()).await {
             return;
         }
     }
@@ -112,13 +115,13 @@ fn update<T: PartialEq>(value: &mut T, new: T) -> bool {
     std::mem::replace(value, new) != *value
 }
 
-struct Meter {
+struct DiskUsageMeter {
     store: Arc<Store>,
     /// The bytes that each volume uses, and when to measure it again.
     readings: BTreeMap<VolumeId, (Option<u64>, Instant)>,
 }
 
-impl Meter {
+impl DiskUsageMeter {
     fn statuses(&mut self) -> Vec<VolumeStatus> {
         let ids = self.store.list();
         self.readings.retain(|id, _| ids.contains(id));
@@ -127,12 +130,13 @@ impl Meter {
 
     fn status(&mut self, id: VolumeId) -> VolumeStatus {
         let (directory, start) = (self.store.open(id), Instant::now());
-        let (used_bytes, due) = self.readings.entry(id).or_insert((None, start));
+        let (used_bytes, measure_at) = self.readings.entry(id).or_insert((None, start));
         match &directory {
-            Ok(_) if start < *due => {}
+            Ok(_) if start < *measure_at => {}
             Ok(directory) => {
                 *used_bytes = fleet_images::tree::used_bytes(directory).ok();
-                *due = start + (start.elapsed() * MEASURE_PAUSE).max(MIN_MEASURE_INTERVAL);
+                *measure_at =
+                    start + (start.elapsed() * MEASURE_INTERVAL_FACTOR).max(MIN_MEASURE_INTERVAL);
             }
             Err(_) => *used_bytes = None,
         }

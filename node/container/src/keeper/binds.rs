@@ -1,8 +1,9 @@
 //! The volumes, files and devices that a container gets from the node.
 //!
-//! Each is first mounted in the bundle, because the OCI runtime opens it as the container's root,
-//! which cannot enter the data directory. The runtime then resolves the target within the image.
-//! The kernel locks the flags that are set here, so a container cannot make a mount writable.
+//! Each is first *staged*: mounted in the OCI bundle. This is needed because the OCI runtime opens
+//! the source as the container's root user, which cannot enter the data directory. The runtime then
+//! resolves the target within the image. The kernel locks the flags that are set here, so a
+//! container cannot make a mount writable.
 
 use std::{
     fs::{self, File, Permissions},
@@ -26,11 +27,11 @@ use crate::{
     Bind, BindKind, Error, IDS_PER_CONTAINER, Spec, error::Context as _, spec::Device, sys,
 };
 
-/// The directory of the bundle that has the sources.
+/// The directory of the bundle that contains the staged mounts.
 const BINDS: &str = "binds";
 
 /// A mount in the bundle, and its path in the container.
-pub(super) struct Staged {
+pub(super) struct StagedMount {
     pub(super) source: PathBuf,
     pub(super) target: String,
 }
@@ -39,8 +40,9 @@ pub(super) fn directory() -> PathBuf {
     Path::new(BUNDLE).join(BINDS)
 }
 
-/// Returns the mounts, each after those that contain it.
-pub(super) fn stage(spec: &Spec, user: &User) -> Result<Vec<Staged>, Error> {
+/// Mounts all binds and devices in the bundle. In the result, a mount comes after the mounts whose
+/// target contains its own target.
+pub(super) fn stage(spec: &Spec, user: &User) -> Result<Vec<StagedMount>, Error> {
     let mut staged = Vec::new();
     if spec.binds.is_empty() && spec.devices.is_empty() {
         return Ok(staged);
@@ -48,19 +50,19 @@ pub(super) fn stage(spec: &Spec, user: &User) -> Result<Vec<Staged>, Error> {
     // Unlike the bundle, this file system allows devices.
     mount_new("tmpfs", BINDS, MountFlags::NOSUID, "mode=711,size=1m")
         .context("create a directory for mounts")?;
-    let ids = id_mapping(spec)?;
-    let mut next = |target: &str| {
+    let idmap = id_mapping(spec)?;
+    let mut add_mount = |target: &str| {
         let source = directory().join(staged.len().to_string());
         let target = target.to_owned();
-        staged.push(Staged {
+        staged.push(StagedMount {
             source: source.clone(),
             target,
         });
         source
     };
     for bind in &spec.binds {
-        give_to_user(bind, spec, user)
-            .and_then(|()| mount(bind, ids.as_ref(), &next(&bind.target)))
+        chown_to_user(bind, spec, user)
+            .and_then(|()| mount(bind, idmap.as_ref(), &add_mount(&bind.target)))
             .context(format!(
                 "mount {} at {}",
                 bind.source.display(),
@@ -68,16 +70,16 @@ pub(super) fn stage(spec: &Spec, user: &User) -> Result<Vec<Staged>, Error> {
             ))?;
     }
     for device in &spec.devices {
-        copy_device(device, &next(&device.path))
+        copy_device(device, &add_mount(&device.path))
             .context(format!("add the device {}", device.path))?;
     }
     staged.sort_by_key(|mount| Path::new(&mount.target).components().count());
     Ok(staged)
 }
 
-/// Makes the container's user the owner of a directory that is new, or that a plain process has
-/// used. Databases require that of their data directory.
-fn give_to_user(bind: &Bind, spec: &Spec, user: &User) -> io::Result<()> {
+/// Makes the container's user the owner of a directory that is new, or that a process without a
+/// container has used. Databases require that of their data directory.
+fn chown_to_user(bind: &Bind, spec: &Spec, user: &User) -> io::Result<()> {
     let first_id = match bind.kind {
         BindKind::Disk => 0,
         BindKind::Memory => spec.first_id,
@@ -96,7 +98,7 @@ fn give_to_user(bind: &Bind, spec: &Spec, user: &User) -> io::Result<()> {
     Ok(())
 }
 
-fn mount(bind: &Bind, ids: Option<&File>, at: &Path) -> io::Result<()> {
+fn mount(bind: &Bind, idmap: Option<&File>, at: &Path) -> io::Result<()> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_RECURSIVE;
@@ -104,10 +106,10 @@ fn mount(bind: &Bind, ids: Option<&File>, at: &Path) -> io::Result<()> {
     let access = if bind.read_only { MOUNT_ATTR_RDONLY } else { 0 };
     let restricted = access | MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV;
     match bind.kind {
-        BindKind::Disk => sys::set_attributes(&tree, restricted, ids),
+        BindKind::Disk => sys::set_attributes(&tree, restricted, idmap),
         BindKind::Memory => sys::set_attributes(&tree, restricted, None),
         // File systems such as /proc have no idmapped mounts. Their owner appears as `nobody`.
-        BindKind::Host => sys::set_attributes(&tree, access, ids)
+        BindKind::Host => sys::set_attributes(&tree, access, idmap)
             .or_else(|_| sys::set_attributes(&tree, access, None)),
     }?;
     match fs::metadata(&bind.source)?.is_dir() {
@@ -123,7 +125,7 @@ fn mount(bind: &Bind, ids: Option<&File>, at: &Path) -> io::Result<()> {
     )?)
 }
 
-/// Creates a device file that every user of the container may open. That of the node often
+/// Creates a device file that every user of the container may open. The node's device file often
 /// requires a group, such as `render`, which the container does not have.
 fn copy_device(device: &Device, at: &Path) -> io::Result<()> {
     let original = fs::metadata(device.host_path.as_ref().unwrap_or(&device.path))?;

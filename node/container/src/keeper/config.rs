@@ -8,7 +8,7 @@ use std::{
 use serde_json::{Value, json};
 
 use super::{
-    binds::Staged,
+    binds::StagedMount,
     cgroups::CGROUPS,
     mounts::{Bundle, ROOTFS, SYSFS},
     privileged, security,
@@ -49,11 +49,12 @@ pub(super) fn container(
     user: &User,
     init: Option<&Path>,
     volumes: &[PathBuf],
-    binds: &[Staged],
+    binds: &[StagedMount],
 ) -> Value {
     let mut argv = spec.argv.clone();
     let mut mounts = mounts(spec, bundle, volumes);
-    // These have their flags already. They come last, so that one can replace /dev/shm.
+    // `binds::stage` has already set the flags of these mounts. They come last, so that one of them
+    // can replace /dev/shm.
     mounts.extend(binds.iter().map(|it| bind(&it.target, &it.source, "rbind")));
     if let Some(init) = init {
         argv.splice(..0, [INIT.into(), "--".into()]);

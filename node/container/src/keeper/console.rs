@@ -34,8 +34,8 @@ impl Console {
         Ok((VARIABLE.into(), serde_json::to_string(self)?))
     }
 
-    /// Waits for the master on the socket. Returns `None` if the child `sender` fails before
-    /// sending it.
+    /// Waits until the terminal's master descriptor arrives on the socket. Returns `None` if the
+    /// child `sender` fails before sending it.
     pub fn receive(listener: &UnixListener, sender: Pid) -> io::Result<Option<OwnedFd>> {
         let exit = pidfd_open(sender, PidfdFlags::empty())?;
         let mut events = [

@@ -117,12 +117,12 @@ impl RunningContainer {
         let state: Value = serde_json::from_slice(&state.stdout).unwrap_or_default();
         let pid = i32::deserialize(&state["pid"]).ok().and_then(Pid::from_raw);
         let pid = pid.ok_or_else(|| Error::Runtime("the container is not running".into()))?;
-        let mut others = Namespaces::MOUNT;
-        others.set(Namespaces::USER, self.has_user_namespace);
+        let mut namespaces = Namespaces::MOUNT;
+        namespaces.set(Namespaces::USER, self.has_user_namespace);
         // Join the network namespace first: it may be the node's, which cannot be joined from
         // inside the user namespace.
         join(pid, Namespaces::NETWORK)
-            .and_then(|()| join(pid, others))
+            .and_then(|()| join(pid, namespaces))
             .and_then(|()| self.become_user())
             .and_then(|()| std::env::set_current_dir(self.working_dir()))
             .context("enter the container")

@@ -1,7 +1,7 @@
 //! PID 1 of a container with `init: true`.
 //!
-//! It is a statically linked program of the node, so it runs in every image. It is never `fleetd`,
-//! which a container must not be able to open.
+//! The init is a statically linked program of the node, so it runs in every image. It is never
+//! `fleetd`, which a container must not be able to open.
 
 use std::{fs, os::unix::process::ExitStatusExt as _, path::PathBuf, process::ExitStatus};
 

@@ -120,8 +120,8 @@ fn create_writable_layer(spec: &Spec) -> io::Result<()> {
 
 /// Returns a user namespace like the container's, for idmapped mounts.
 pub(super) fn id_mapping(spec: &Spec) -> Result<Option<fs::File>, Error> {
-    let ids = (!spec.privileged).then(|| sys::user_namespace(spec.first_id, IDS_PER_CONTAINER));
-    ids.transpose().map_err(|cause| {
+    let idmap = (!spec.privileged).then(|| sys::user_namespace(spec.first_id, IDS_PER_CONTAINER));
+    idmap.transpose().map_err(|cause| {
         Error::Unsupported(format!(
             "cannot create a user namespace: {cause}; check the sysctl user.max_user_namespaces"
         ))
@@ -129,11 +129,11 @@ pub(super) fn id_mapping(spec: &Spec) -> Result<Option<fs::File>, Error> {
 }
 
 fn mount_layer_store(spec: &Spec) -> Result<(), Error> {
-    let ids = id_mapping(spec)?;
+    let idmap = id_mapping(spec)?;
     let mount = || {
         let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
         let store = open_tree(CWD, &spec.layer_store, flags)?;
-        sys::set_read_only(&store, ids.as_ref())?;
+        sys::set_read_only(&store, idmap.as_ref())?;
         fs::create_dir("layers")?;
         Ok(move_mount(
             store,
@@ -177,8 +177,8 @@ fn link_layers(spec: &Spec) -> Result<String, Error> {
             .context(format!("open layer {}", layer.display()))?;
         links.push(link);
     }
-    // The writable layer is never mounted twice, so it needs no sync. Without `volatile`, the end
-    // of each container would sync the whole file system of the data directory.
+    // The writable layer is never mounted a second time, so it needs no sync. Without `volatile`,
+    // the end of each container would sync the whole file system of the data directory.
     Ok(format!(
         "lowerdir={},upperdir=upper,workdir=work,index=off,metacopy=off,volatile",
         links.join(":")

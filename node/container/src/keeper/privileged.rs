@@ -12,7 +12,7 @@ use rustix::{
 };
 use serde_json::{Value, json};
 
-/// The container has its own of these.
+/// The container has its own instances of these paths.
 const NOT_SHARED: [&str; 5] = [
     "/dev/console",
     "/dev/mqueue",

@@ -7,10 +7,10 @@ use super::{config::working_dir, rootfs::Rootfs};
 use crate::{Error, Spec};
 
 /// Bytes of the program that are searched for the name of its interpreter.
-const HEADER: usize = 4096;
+const HEADER_BYTES: usize = 4096;
 
-/// `mounts` are paths in the container whose files are not in `rootfs`. A program that may be there
-/// is left to the OCI runtime.
+/// `mounts` are paths in the container whose files are not in `rootfs`. If the program may be in
+/// one of them, this check is skipped, and the OCI runtime reports any error.
 pub(super) fn check<'a>(
     spec: &Spec,
     rootfs: &Rootfs,
@@ -21,7 +21,7 @@ pub(super) fn check<'a>(
         return Ok(());
     }
     let path = find(name, spec, rootfs)?;
-    let header = rootfs.read(&path, HEADER).unwrap_or_default();
+    let header = rootfs.read(&path, HEADER_BYTES).unwrap_or_default();
     let Some(interpreter) = script_interpreter(&header).or_else(|| elf_interpreter(&header)) else {
         return Ok(());
     };

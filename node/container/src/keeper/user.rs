@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, io};
 use super::rootfs::Rootfs;
 use crate::{Error, IDS_PER_CONTAINER, Spec, error::Context as _};
 
-const LARGEST_FILE: usize = 4 << 20;
+const MAX_FILE_BYTES: usize = 4 << 20;
 
 pub(super) struct User {
     pub(super) uid: u32,
@@ -121,9 +121,9 @@ fn missing(kind: &str, name: &str, file: &str) -> Error {
 }
 
 fn read(rootfs: &Rootfs, path: &str) -> Result<String, Error> {
-    let text = match rootfs.read(path.as_ref(), LARGEST_FILE + 1) {
+    let text = match rootfs.read(path.as_ref(), MAX_FILE_BYTES + 1) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
-        Ok(bytes) if bytes.len() > LARGEST_FILE => Err(io::Error::other("larger than 4 MiB")),
+        Ok(bytes) if bytes.len() > MAX_FILE_BYTES => Err(io::Error::other("larger than 4 MiB")),
         bytes => bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()),
     };
     text.context(format!("read {path} of the image"))

@@ -29,13 +29,14 @@ pub fn resolv_conf(host_network: bool) -> String {
     usable.unwrap_or_else(|| reachable(RESOLV_CONF))
 }
 
-/// Entries for localhost, the container and its links, then the machine's entries that are reachable
-/// and have none of these names.
+/// Returns `/etc/hosts`. It lists localhost, the container and its links (the resources and
+/// services that it reaches by name), followed by the machine's entries that are reachable and have
+/// none of these names.
 pub fn hosts(hostname: &str, address: Option<Ipv4Addr>, links: &[Link]) -> String {
     let address = address.unwrap_or(Ipv4Addr::LOCALHOST);
-    let linked = super::links::hosts(links);
+    let link_entries = super::links::hosts(links);
     let is_own =
-        |name: &&str| *name == hostname || linked.split_whitespace().any(|own| own == *name);
+        |name: &&str| *name == hostname || link_entries.split_whitespace().any(|own| own == *name);
     let inherited = filter("/etc/hosts", |words| match words {
         [address, names @ ..] => {
             address.parse().is_ok_and(is_reachable) && !names.iter().any(is_own)
@@ -46,7 +47,7 @@ pub fn hosts(hostname: &str, address: Option<Ipv4Addr>, links: &[Link]) -> Strin
         "127.0.0.1 localhost\n\
          ::1 localhost ip6-localhost ip6-loopback\n\
          {address} {hostname}\n\
-         {linked}\
+         {link_entries}\
          {inherited}"
     )
 }

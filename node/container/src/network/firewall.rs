@@ -13,7 +13,7 @@ use super::{Error, iptables, nftables};
 /// A lock file that serializes firewall changes by all fleetd processes on the machine.
 const LOCK: &str = "/run/fleet-network.lock";
 /// How often to retry after an error, and to check iptables-legacy, which has no change counter.
-const RECHECK: Duration = Duration::from_secs(10);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long to wait for veth pairs to disappear. The kernel removes a pair shortly after the last
 /// process of its namespace has exited.
 const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,8 +30,9 @@ struct Run {
 #[derive(PartialEq, Eq)]
 struct State {
     forwarding: Forwarding,
+    /// The kernel's counter of changes to the nftables ruleset.
     generation: u32,
-    has_legacy: bool,
+    has_iptables_legacy: bool,
 }
 
 /// Adds missing firewall rules and enables forwarding if the machine has containers, and undoes
@@ -60,12 +61,12 @@ pub(super) fn reconcile_if_changed() -> Result<(), String> {
     let state = State {
         forwarding,
         generation: ruleset::generation().map_err(|e| format!("cannot query nftables: {e}"))?,
-        has_legacy: iptables::is_in_use(),
+        has_iptables_legacy: iptables::is_in_use(),
     };
     let mut last = LAST_RUN.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(run) = last.as_ref().filter(|run| run.state == state) {
-        let expires = state.has_legacy || run.result.is_err();
-        if !expires || run.time.elapsed() < RECHECK {
+        let expires = state.has_iptables_legacy || run.result.is_err();
+        if !expires || run.time.elapsed() < RECHECK_INTERVAL {
             return run.result.clone();
         }
     }

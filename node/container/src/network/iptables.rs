@@ -1,4 +1,5 @@
-//! Exceptions for containers in iptables-legacy, whose rules nftables cannot see.
+//! Adds and removes the exceptions for containers in iptables-legacy: rules that accept their
+//! forwarded traffic. nftables cannot see the rules of iptables-legacy.
 
 use super::program::IPTABLES_LEGACY;
 use super::{Error, INTERFACE_PREFIX};

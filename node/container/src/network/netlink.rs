@@ -1,4 +1,5 @@
-//! Netlink queries that are too frequent to start a program for. See netlink(7).
+//! Netlink queries, for cases in which starting a program for each query would cost too much. See
+//! netlink(7).
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -1,4 +1,5 @@
-//! Writes fleet's nftables table, and exceptions for containers in other tables.
+//! Writes fleet's nftables table, and exceptions in the tables of other firewalls: rules that
+//! accept the traffic of containers.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,8 @@ use super::{Error, INTERFACE_PREFIX};
 const TABLE: &str = "inet fleet";
 const FIREWALLD_TABLE: &str = "inet firewalld";
 
-/// Replaces the table in one transaction, unless it is complete.
+/// Replaces the table in one transaction, unless it already has all rules. `restricted` names the
+/// interfaces that must forward nothing but replies to containers.
 pub(super) fn ensure_table(ruleset: &Ruleset, restricted: &BTreeSet<String>) -> Result<(), Error> {
     let chains = chains(restricted);
     // Versions of nft print rules differently. So only the per-interface restrictions, which are

@@ -59,7 +59,8 @@ impl Program {
     }
 }
 
-/// Unlike a pipe, a file gives the program its whole script even if this process is killed.
+/// Returns an in-memory file with `text`. Unlike a pipe, a file gives the program its whole script
+/// even if this process is killed.
 fn memory_file(text: &str) -> io::Result<std::fs::File> {
     let mut file = std::fs::File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
     file.write_all(text.as_bytes())?;

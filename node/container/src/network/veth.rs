@@ -20,7 +20,8 @@ const GATEWAY_MAC: &str = "02:66:6c:65:65:74";
 /// Creates and configures the pair. Returns the container's address.
 pub(super) fn create(range: Network, routes: &[Route], pid: u32) -> Result<Ipv4Addr, Error> {
     let mtu = uplink_mtu(routes);
-    // Starting at the pid makes collisions and the quick reuse of an address rare.
+    // The search starts at an offset derived from the pid, which makes collisions and the quick
+    // reuse of an address rare.
     for (gateway, address) in range::pairs(range, pid) {
         let name = format!("{INTERFACE_PREFIX}{:08x}", address.to_bits());
         if routes.iter().any(|route| route.interface == name) {

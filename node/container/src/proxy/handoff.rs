@@ -1,9 +1,9 @@
 //! Passes connections to the ingress of the same node, so its requests bypass the proxy.
 //!
 //! The client connects to a unix socket named after the node port and sends nothing. The reply is
-//! one byte, the protocol version, with a connected TCP socket as `SCM_RIGHTS`. If the program does
-//! not accept, the proxy closes without a reply. The client is
-//! `node/ingress/src/proxy/upstream/handoff.rs`.
+//! one byte, the protocol version, with a connected TCP socket as `SCM_RIGHTS`. If the program in
+//! the container does not accept the connection, the proxy closes the unix socket without a reply.
+//! The client is `node/ingress/src/proxy/upstream/handoff.rs`.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, IoSlice};

@@ -1,4 +1,6 @@
-//! Relays the TCP connections of one link from the container to the link's targets.
+//! Relays the TCP connections of one link from the container to the link's targets. A link is a
+//! port of a resource or of another service that the container reaches by host name. Its targets
+//! are the `host:port` addresses that serve that port.
 
 use std::io;
 use std::time::Duration;
@@ -23,12 +25,17 @@ pub(super) async fn relay(
     mut targets: impl FnMut() -> Targets,
     mut stop: watch::Receiver<()>,
 ) {
+    // Each relay holds a receiver until it has sent all output of the program.
     let unflushed = watch::Sender::new(());
-    // Containers start at different targets, or the first connections of all would go to one.
-    let mut turn = std::process::id() as usize;
+    // Each container starts at a different target. Otherwise the first connections of all
+    // containers would go to the same target.
+    let mut round_robin_index = std::process::id() as usize;
     let mut serve = |program: TcpStream| {
-        turn = turn.wrapping_add(1);
-        let (connect, unflushed) = (Box::pin(connect(targets(), turn)), unflushed.subscribe());
+        round_robin_index = round_robin_index.wrapping_add(1);
+        let (connect, unflushed) = (
+            Box::pin(connect(targets(), round_robin_index)),
+            unflushed.subscribe(),
+        );
         tokio::spawn(async move {
             match connect.await {
                 Some(target) => Relay::new(target, program, unflushed).await,
@@ -54,9 +61,9 @@ pub(super) async fn relay(
     let _ = timeout(FLUSH_TIMEOUT, unflushed.closed()).await;
 }
 
-async fn connect(targets: Targets, turn: usize) -> Option<TcpStream> {
+async fn connect(targets: Targets, round_robin_index: usize) -> Option<TcpStream> {
     let (first, attempts) = (
-        turn.checked_rem(targets.len())?,
+        round_robin_index.checked_rem(targets.len())?,
         targets.len().min(MAX_ATTEMPTS),
     );
     for attempt in 0..attempts {

@@ -1,6 +1,8 @@
-//! The file in which the worker passes the links of a frontend to its keepers.
+//! The file in which the worker passes the links of a frontend to its keepers, the `fleetd keep`
+//! processes that run its containers. A link is a port of a resource or of another service that a
+//! container reaches by host name.
 //!
-//! The worker replaces the file when a target changes. A keeper looks for that at each new
+//! The worker replaces the file when a target changes. A keeper checks for a new file at each new
 //! connection, so the two processes need no connection and can restart independently.
 
 use std::fs::{self, File};
@@ -21,9 +23,9 @@ struct Content {
 
 pub struct LinkFile {
     path: PathBuf,
-    /// Has no name once the worker has replaced it.
+    /// The file that was read last. Its hard link count drops to 0 when the worker replaces it.
     file: File,
-    /// As they were when the keeper started. Only their targets can change.
+    /// The links as they were when the keeper started. Only their targets can change.
     links: Vec<Link>,
     /// The current targets of each link.
     targets: Vec<Targets>,

@@ -24,12 +24,14 @@ pub(super) struct Readiness {
     port: u16,
     protocol: Protocol,
     /// The other ports of the manifest, which cause no warning.
-    other_declared: Vec<u16>,
-    /// The address that the program has bound, and the one to connect to.
+    other_declared_ports: Vec<u16>,
+    /// The address that the program has bound.
     bound: Option<IpAddr>,
+    /// The address to connect to. `None` while the program does not listen.
     target: Option<SocketAddr>,
     last_change: Instant,
     last_check: Option<Instant>,
+    /// Since when the program has been listening on unlisted ports instead of `port`.
     other_ports_since: Option<Instant>,
     /// Whether to warn about a wrong port. False for an extra port, after one warning, and once
     /// the program has listened on the right port.
@@ -48,7 +50,7 @@ impl Readiness {
             listeners,
             port: port.inner_port,
             protocol: port.protocol,
-            other_declared: others.map(|other| other.inner_port).collect(),
+            other_declared_ports: others.map(|other| other.inner_port).collect(),
             bound: None,
             target: None,
             last_change: Instant::now(),
@@ -80,7 +82,7 @@ impl Readiness {
         self.last_check = Some(Instant::now());
         let mut listeners = self.listeners.list(self.protocol)?;
         listeners.retain(|listener| {
-            !links::is_listener(listener) && !self.other_declared.contains(&listener.port())
+            !links::is_listener(listener) && !self.other_declared_ports.contains(&listener.port())
         });
         let bound = listeners
             .iter()
@@ -121,8 +123,8 @@ impl Readiness {
 }
 
 /// Returns the address to connect to. For a wildcard it prefers the container's own address to
-/// loopback, because the program also sees it as the client address. Programs such as PostgreSQL
-/// and Redis can be set to skip authentication for loopback clients.
+/// loopback, because the program sees the chosen address as the client's address too. Programs such
+/// as PostgreSQL and Redis can be set to skip authentication for loopback clients.
 fn connect_address(bound: IpAddr) -> io::Result<IpAddr> {
     if !bound.is_unspecified() {
         return Ok(bound);

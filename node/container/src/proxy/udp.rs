@@ -23,8 +23,8 @@ use super::relay::BUFFER;
 use super::sockets;
 
 /// A session ends after one to two periods without a datagram in either direction.
-const PERIOD: Duration = Duration::from_secs(120);
-/// More sessions of one port displace those that clients have not used for the longest time.
+const IDLE_PERIOD: Duration = Duration::from_secs(120);
+/// The limit for one port. Beyond it, the least recently used sessions are evicted.
 const MAX_SESSIONS: usize = 4096;
 const MAX_DATAGRAM: usize = 64 << 10;
 
@@ -43,10 +43,10 @@ pub(super) async fn relay(
         listener: socket.clone(),
         recent: HashMap::new(),
         older: HashMap::new(),
-        turn: 0,
+        round_robin_index: 0,
     };
     let mut buffer = vec![0; MAX_DATAGRAM];
-    let mut period = interval(PERIOD);
+    let mut period = interval(IDLE_PERIOD);
     period.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -70,12 +70,13 @@ pub(super) async fn relay(
     }
 }
 
-/// Two generations approximate a list in order of use, at constant cost per datagram.
+/// The sessions of one port. The two maps `recent` and `older` approximate an LRU list, at constant
+/// cost per datagram.
 struct Sessions {
     listener: Arc<UdpSocket>,
     recent: HashMap<SocketAddr, Session>,
     older: HashMap<SocketAddr, Session>,
-    turn: usize,
+    round_robin_index: usize,
 }
 
 struct Session {
@@ -86,14 +87,15 @@ struct Session {
 
 struct Upstream {
     socket: UdpSocket,
+    /// Set when the target replies, and cleared by the check for idle sessions.
     replied: AtomicBool,
 }
 
 impl Sessions {
     async fn forward(&mut self, datagram: &[u8], client: SocketAddr, targets: &[String]) {
-        let known = self.recent.remove(&client);
-        let known = known.or_else(|| self.older.remove(&client));
-        let session = match known.filter(|session| targets.contains(&session.target)) {
+        let existing = self.recent.remove(&client);
+        let existing = existing.or_else(|| self.older.remove(&client));
+        let session = match existing.filter(|session| targets.contains(&session.target)) {
             Some(session) => Some(session),
             None => self.open(client, targets).await,
         };
@@ -110,8 +112,8 @@ impl Sessions {
     }
 
     async fn open(&mut self, client: SocketAddr, targets: &[String]) -> Option<Session> {
-        self.turn = (self.turn + 1).checked_rem(targets.len())?;
-        let target = targets[self.turn].clone();
+        self.round_robin_index = (self.round_robin_index + 1).checked_rem(targets.len())?;
+        let target = targets[self.round_robin_index].clone();
         let address = lookup_host(&target).await.ok()?.next()?;
         let upstream = Arc::new(Upstream {
             socket: sockets::connect_udp(address).ok()?,
@@ -128,9 +130,9 @@ impl Sessions {
     fn end_idle(&mut self) {
         self.older
             .retain(|_, session| session.upstream.replied.swap(false, Ordering::Relaxed));
-        let room = (MAX_SESSIONS / 2).saturating_sub(self.recent.len());
+        let free_capacity = (MAX_SESSIONS / 2).saturating_sub(self.recent.len());
         let replying = mem::replace(&mut self.older, mem::take(&mut self.recent));
-        self.older.extend(replying.into_iter().take(room));
+        self.older.extend(replying.into_iter().take(free_capacity));
     }
 }
 

@@ -5,7 +5,7 @@ use std::thread;
 
 use fleet_container::network::{Error, Settings, attach, maintain};
 
-use crate::harness::{AUTOMATIC, Namespace, isolated, sh, wait_until_no_container_is_left};
+use crate::harness::{AUTOMATIC_RANGE, Namespace, isolated, sh, wait_until_no_container_is_left};
 
 fn range(text: &str) -> Settings {
     let range = Some(text.to_owned());
@@ -40,8 +40,8 @@ fn range_and_mtu_follow_the_routes_of_the_machine() {
         sh("ip link set wan mtu 1400
             for to in default 128.0.0.0/1 10.0.0.0/8; do ip route add $to via 192.0.2.2; done");
         for (settings, prefix) in [
-            (AUTOMATIC, "172.29."),
-            (AUTOMATIC, "172.29."),
+            (AUTOMATIC_RANGE, "172.29."),
+            (AUTOMATIC_RANGE, "172.29."),
             (range("10.9.0.0/16"), "10.9."),
         ] {
             let container = Namespace::new();

@@ -1,4 +1,4 @@
-//! Outbound traffic and isolation with the rules of other firewalls.
+//! Outbound traffic and isolation in combination with the rules of other firewalls.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, UdpSocket};
@@ -8,7 +8,7 @@ use std::{fs, thread};
 use fleet_container::network::{attach, cleanup, maintain};
 
 use crate::harness::{
-    AUTOMATIC, Namespace, isolated, isolated_cases, sh, try_sh, wait_until,
+    AUTOMATIC_RANGE, Namespace, isolated, isolated_cases, sh, try_sh, wait_until,
     wait_until_no_container_is_left,
 };
 
@@ -75,7 +75,7 @@ fn containers_have_outbound_but_no_inbound_access_with_every_firewall() {
             ))
         };
         let original = state();
-        maintain(&AUTOMATIC).unwrap();
+        maintain(&AUTOMATIC_RANGE).unwrap();
         assert_eq!(state(), original, "changed without a container");
 
         let (container, address) = container();
@@ -89,11 +89,11 @@ fn containers_have_outbound_but_no_inbound_access_with_every_firewall() {
         };
         check();
         let rules = sh(list);
-        maintain(&AUTOMATIC).unwrap();
+        maintain(&AUTOMATIC_RANGE).unwrap();
         assert_eq!(sh(list), rules);
 
         sh(&format!("nft flush ruleset; {load}"));
-        maintain(&AUTOMATIC).unwrap();
+        maintain(&AUTOMATIC_RANGE).unwrap();
         check();
 
         drop((container, other));
@@ -108,11 +108,11 @@ fn containers_have_outbound_but_no_inbound_access_with_every_firewall() {
 fn the_machine_routes_for_others_only_when_the_operator_enables_it() {
     isolated(|| {
         let (container, address) = container();
-        maintain(&AUTOMATIC).unwrap();
+        maintain(&AUTOMATIC_RANGE).unwrap();
         let (peer, lan) = (peer(), Namespace::neighbor("lan", "198.51.100"));
         for ip_forward in [0, 1, 0] {
             sh(&format!("echo {ip_forward} >/proc/sys/net/ipv4/ip_forward"));
-            maintain(&AUTOMATIC).unwrap();
+            maintain(&AUTOMATIC_RANGE).unwrap();
             assert_reaches_peer(&container);
             let routes = || datagram_arrives(&peer, &lan, "198.51.100.2");
             match ip_forward {
@@ -126,7 +126,7 @@ fn the_machine_routes_for_others_only_when_the_operator_enables_it() {
 
         drop(container);
         wait_until_no_container_is_left();
-        maintain(&AUTOMATIC).unwrap();
+        maintain(&AUTOMATIC_RANGE).unwrap();
         assert_eq!(sh("nft list ruleset"), "");
         assert!(!datagram_arrives(&peer, &lan, "198.51.100.2"));
     });
@@ -150,17 +150,17 @@ fn maintenance_starts_no_process_while_nothing_changes() {
         let _container = container();
         sh("iptables-nft-save | iptables-nft-restore; nft flush chain inet fleet postrouting");
         // The first call repairs the ruleset, and the second verifies the repaired ruleset.
-        maintain(&AUTOMATIC).unwrap();
+        maintain(&AUTOMATIC_RANGE).unwrap();
         assert!(sh("nft list ruleset").contains("masquerade"));
         assert_eq!(sh("iptables-nft -S").matches("vfleet+").count(), 2);
-        maintain(&AUTOMATIC).unwrap();
+        maintain(&AUTOMATIC_RANGE).unwrap();
 
         let page_faults_of_children = || {
             let stat = fs::read_to_string("/proc/self/stat").unwrap();
             stat.split(' ').nth(10).unwrap().to_owned()
         };
         let before = page_faults_of_children();
-        maintain(&AUTOMATIC).unwrap();
+        maintain(&AUTOMATIC_RANGE).unwrap();
         assert_eq!(page_faults_of_children(), before);
     });
 }
@@ -177,17 +177,17 @@ fn a_chain_that_cannot_be_changed_is_reported() {
         let table = format!("add table inet locked {{ flags owner; {chain}; }}");
         writeln!(owner.stdin.as_ref().unwrap(), "{table}").unwrap();
         wait_until("it is loaded", || sh("nft list chains").contains("guard"));
-        let error = maintain(&AUTOMATIC).unwrap_err();
+        let error = maintain(&AUTOMATIC_RANGE).unwrap_err();
         assert!(error.contains("`inet locked guard`"), "{error}");
 
         owner.wait().unwrap();
-        wait_until("the error clears", || maintain(&AUTOMATIC).is_ok());
+        wait_until("the error clears", || maintain(&AUTOMATIC_RANGE).is_ok());
     });
 }
 
 fn container() -> (Namespace, String) {
     let container = Namespace::new();
-    let address = attach(&AUTOMATIC, container.pid()).unwrap();
+    let address = attach(&AUTOMATIC_RANGE, container.pid()).unwrap();
     (container, address.to_string())
 }
 

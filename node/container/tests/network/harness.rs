@@ -11,8 +11,8 @@ use std::{env, thread};
 use fleet_container::network::Settings;
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
-pub(crate) const AUTOMATIC: Settings = Settings { range: None };
-const CASE: &str = "FLEET_TEST_NETWORK_CASE";
+pub(crate) const AUTOMATIC_RANGE: Settings = Settings { range: None };
+const CASE_VARIABLE: &str = "FLEET_TEST_NETWORK_CASE";
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 /// Resets the sysctls that a new network namespace inherits from the machine.
 const RESET: &str = "ip link set lo up; cd /proc/sys/net/ipv4/conf
@@ -25,7 +25,7 @@ pub(crate) fn isolated(test: impl FnOnce()) {
 
 /// Like [`isolated`], with one process per case.
 pub(crate) fn isolated_cases<T>(cases: &[T], test: impl FnOnce(&T)) {
-    if let Ok(index) = env::var(CASE) {
+    if let Ok(index) = env::var(CASE_VARIABLE) {
         sh(&format!("mount -t tmpfs tmpfs /run; {RESET}"));
         return test(&cases[index.parse::<usize>().unwrap()]);
     }
@@ -40,7 +40,7 @@ pub(crate) fn isolated_cases<T>(cases: &[T], test: impl FnOnce(&T)) {
             .args(["--net", "--mount"])
             .arg(env::current_exe().unwrap())
             .args(["--exact", "--nocapture", &name])
-            .env(CASE, index.to_string())
+            .env(CASE_VARIABLE, index.to_string())
             .stderr(stderr.reopen().unwrap())
             .output()
             .unwrap();

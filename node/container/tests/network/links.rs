@@ -1,4 +1,5 @@
-//! The link proxy, and the relay of UDP in both directions.
+//! The link proxy, and the relay of UDP in both directions. A link is a port of a resource or of
+//! another service that the container reaches by host name.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -45,7 +46,7 @@ fn a_link_follows_its_targets_and_keeps_its_connections() {
 }
 
 #[test]
-fn an_undeclared_port_does_not_lead_to_the_own_container() {
+fn an_undeclared_port_of_a_link_does_not_reach_the_calling_container() {
     isolated(|| {
         let container = Namespace::new();
         let (_proxy, api) = start(&container, TCP, &[]);

@@ -4,7 +4,7 @@ use std::fs;
 
 use fleet_container::network::{hosts, maintain, resolv_conf};
 
-use crate::harness::{AUTOMATIC, isolated, sh};
+use crate::harness::{AUTOMATIC_RANGE, isolated, sh};
 
 #[test]
 fn containers_get_only_name_servers_and_hosts_that_they_can_reach() {
@@ -14,12 +14,15 @@ fn containers_get_only_name_servers_and_hosts_that_they_can_reach() {
         fs::write("/etc/resolv.conf", stub).unwrap();
         assert_eq!(resolv_conf(true), stub);
         assert_eq!(resolv_conf(false), "search stub.test\n");
-        assert!(maintain(&AUTOMATIC).unwrap().contains("no DNS"));
+        assert!(maintain(&AUTOMATIC_RANGE).unwrap().contains("no DNS"));
 
         let upstream = "nameserver 192.0.2.53\nsearch upstream.test\n";
         fs::write("/run/systemd/resolve/resolv.conf", upstream).unwrap();
         assert_eq!(resolv_conf(false), upstream);
-        assert_eq!(maintain(&AUTOMATIC).unwrap(), "10.231.0.0/16, masqueraded");
+        assert_eq!(
+            maintain(&AUTOMATIC_RANGE).unwrap(),
+            "10.231.0.0/16, masqueraded"
+        );
 
         let mixed = "\u{feff}nameserver\t192.0.2.2 # first\r\n;nameserver 192.0.2.3\r\n\
                      nameserver fe80::1%eth0\r\nnameserver 2001:db8::1\r\noptions ndots:2";

@@ -15,7 +15,7 @@ use fleet_model::port::Protocol;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg, sockopt};
 
 use crate::harness::{
-    AUTOMATIC, DEADLINE, Namespace, assert_connected, isolated, stderr, wait_until,
+    AUTOMATIC_RANGE, DEADLINE, Namespace, assert_connected, isolated, stderr, wait_until,
 };
 
 const NODE: &str = "127.0.0.2";
@@ -26,7 +26,9 @@ const PORT: u16 = 3000;
 fn the_node_port_is_open_only_while_the_program_listens_on_any_address() {
     isolated(|| {
         let container = Namespace::new();
-        let container_address = &*attach(&AUTOMATIC, container.pid()).unwrap().to_string();
+        let container_address = &*attach(&AUTOMATIC_RANGE, container.pid())
+            .unwrap()
+            .to_string();
         let _proxy = start(&container, NODE).unwrap();
         for (address, v6only, client_address) in [
             ("127.0.0.1", 0, "127.0.0.1"),
@@ -233,6 +235,7 @@ fn listen(container: &Namespace, address: &str, port: u16) -> TcpListener {
 /// that connection.
 fn node_port_listens() -> bool {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap());
+    // A listening socket has the remote port 0000 and the state 0A.
     tables.concat().contains(":0000 0A ")
 }
 

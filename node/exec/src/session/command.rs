@@ -37,7 +37,7 @@ pub struct Streams {
 }
 
 impl Streams {
-    /// Also returns the command's descriptors 0, 1 and 2.
+    /// Creates three pipes. Returns the session's ends, and the command's descriptors 0, 1 and 2.
     pub fn pipes() -> io::Result<(Self, [OwnedFd; 3])> {
         let (stdin, stdout, stderr) = (io::pipe()?, io::pipe()?, io::pipe()?);
         let ends: [OwnedFd; 3] = [stdin.0.into(), stdout.1.into(), stderr.1.into()];
@@ -71,6 +71,7 @@ pub struct Command {
     pub(super) status: Option<ExitStatus>,
     pid: Pid,
     pub(super) drain_until: Option<Instant>,
+    /// The bytes read from each output after `drain_until`.
     drained: [usize; 2],
 }
 
@@ -124,7 +125,7 @@ impl Command {
         self.status.map_or_else(|| self.reap(), Ok)
     }
 
-    /// Input that the command can no longer read is discarded.
+    /// Writes pending input without blocking. Discards input that the command can no longer read.
     pub(super) fn write(&mut self, input: &mut Input) {
         let streams = &mut self.streams;
         if let Some(fd) = streams.input.as_ref().filter(|_| !input.pending.is_empty()) {
@@ -142,17 +143,17 @@ impl Command {
         }
     }
 
-    /// Reads one of the [outputs](Streams::outputs), and closes it at its end.
+    /// Reads one of the [outputs](Streams::outputs), and closes it at end of file.
     pub(super) fn read<'a>(&mut self, stream: usize, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
         let output = &mut self.streams.outputs[stream];
         let fd = output.as_ref().filter(|_| !buffer.is_empty())?;
-        let late = self.drain_until.is_some_and(|end| end <= Instant::now());
+        let is_past_drain_time = self.drain_until.is_some_and(|end| end <= Instant::now());
         match rustix::io::read(fd, &mut *buffer) {
             Ok(length @ 1..) if self.drained[stream] < DRAIN_BYTES => {
-                self.drained[stream] += if late { length } else { 0 };
+                self.drained[stream] += if is_past_drain_time { length } else { 0 };
                 return Some(&buffer[..length]);
             }
-            Err(Errno::AGAIN) if !late => {}
+            Err(Errno::AGAIN) if !is_past_drain_time => {}
             // End of file or an error. Reading a closed terminal fails with EIO.
             _ => *output = None,
         }

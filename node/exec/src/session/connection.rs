@@ -21,11 +21,11 @@ pub(super) struct Connection {
     socket: UnixStream,
     incoming: BytesMut,
     outgoing: BytesMut,
-    sent: Sent,
+    sent: SentProgress,
 }
 
 #[derive(Default)]
-struct Sent {
+struct SentProgress {
     input_ack: u64,
     output: u64,
     stdout_end: bool,
@@ -39,7 +39,7 @@ impl Connection {
             socket,
             incoming: BytesMut::new(),
             outgoing: BytesMut::new(),
-            sent: Sent::default(),
+            sent: SentProgress::default(),
         })
     }
 
@@ -70,7 +70,8 @@ impl Connection {
         self.flush();
     }
 
-    /// Sends what the client lacks, until the socket is full.
+    /// Sends the acknowledgement, output and exit status that this connection has not carried yet,
+    /// until the socket is full.
     pub(super) fn update(
         &mut self,
         input: &Input,

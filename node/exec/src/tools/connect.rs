@@ -1,4 +1,4 @@
-//! Joins standard input and output to a TCP connection.
+//! Connects standard input and output to a TCP connection.
 
 use std::{
     fs::File,

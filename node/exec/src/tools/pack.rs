@@ -1,4 +1,4 @@
-//! Writes a file or a directory tree as records.
+//! Writes a file or a directory tree as records, the format in which `fleet cp` transfers files.
 
 use std::{
     fs::{self, File, Metadata},

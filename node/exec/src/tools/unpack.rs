@@ -1,4 +1,4 @@
-//! Creates a file or a directory tree from records.
+//! Creates a file or a directory tree from records, the format in which `fleet cp` transfers files.
 //!
 //! The records can come from a compromised app. So the caller names the top entry, every other name
 //! is one component relative to an open directory, and no link below the destination is followed.

@@ -149,10 +149,10 @@ fn parent_directory(mount: &Path, own: Option<&str>, root: bool) -> Option<PathB
     {
         // Move the processes to a leaf cgroup, because a v2 cgroup that enables controllers for its
         // children cannot contain processes.
-        let anchor = own.join("anchor");
-        create_dir(&anchor).ok()?;
+        let leaf = own.join("anchor");
+        create_dir(&leaf).ok()?;
         for pid in members(&own).unwrap_or_default() {
-            let _ = write(&anchor.join("cgroup.procs"), &pid.to_string());
+            let _ = write(&leaf.join("cgroup.procs"), &pid.to_string());
         }
         return Some(own);
     }

@@ -6,7 +6,7 @@ use super::{Cgroup, Kind};
 
 /// One sample. Values that the machine does not account are 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in super::super) struct Reading {
+pub(in super::super) struct UsageSample {
     pub(in super::super) cpu_usec: u64,
     /// Excludes reclaimable file cache.
     pub(in super::super) memory_bytes: u64,
@@ -14,22 +14,22 @@ pub(in super::super) struct Reading {
     pub(in super::super) oom_kills: u64,
 }
 
-pub(super) fn read(cgroup: &Cgroup) -> Reading {
-    let mut reading = Reading::default();
+pub(super) fn read(cgroup: &Cgroup) -> UsageSample {
+    let mut sample = UsageSample::default();
     if let Some(dir) = cgroup.dir(Kind::Unified) {
         // Accounted in every v2 cgroup, with or without the cpu controller.
-        reading.cpu_usec = field(&dir.join("cpu.stat"), "usage_usec");
+        sample.cpu_usec = field(&dir.join("cpu.stat"), "usage_usec");
     }
     match cgroup.controller_dir(Kind::Memory) {
         Some((Kind::Unified, dir)) => {
             let cache = field(&dir.join("memory.stat"), "inactive_file");
-            reading.memory_bytes = number(&dir.join("memory.current")).saturating_sub(cache);
-            reading.oom_kills = field(&dir.join("memory.events"), "oom_kill");
+            sample.memory_bytes = number(&dir.join("memory.current")).saturating_sub(cache);
+            sample.oom_kills = field(&dir.join("memory.events"), "oom_kill");
         }
         Some((_, dir)) => {
             let cache = field(&dir.join("memory.stat"), "total_inactive_file");
-            reading.memory_bytes = number(&dir.join("memory.usage_in_bytes")).saturating_sub(cache);
-            reading.oom_kills = field(&dir.join("memory.oom_control"), "oom_kill");
+            sample.memory_bytes = number(&dir.join("memory.usage_in_bytes")).saturating_sub(cache);
+            sample.oom_kills = field(&dir.join("memory.oom_control"), "oom_kill");
         }
         None => {}
     }
@@ -41,8 +41,8 @@ pub(super) fn read(cgroup: &Cgroup) -> Reading {
     } else {
         cgroup.pids().len() as u64
     };
-    reading.pids = u32::try_from(pids).unwrap_or(u32::MAX);
-    reading
+    sample.pids = u32::try_from(pids).unwrap_or(u32::MAX);
+    sample
 }
 
 fn number(path: &Path) -> u64 {

@@ -26,10 +26,10 @@ use super::{
 };
 
 /// The event stream ends if the subscriber falls this far behind.
-const UNREAD_EVENTS: usize = 4096;
+const MAX_UNREAD_EVENTS: usize = 4096;
 
 /// The capacity of the send queue.
-const UNSENT_CALLS: usize = 256;
+const MAX_UNSENT_CALLS: usize = 256;
 
 /// A handle to one connection, cheap to clone. The clones share the event receiver until a
 /// subscriber takes it. The connection closes when that receiver is dropped.
@@ -65,8 +65,8 @@ impl Connection {
             last_number: 0,
             calls: Some(HashMap::new()),
         }));
-        let (calls, unsent) = mpsc::channel(UNSENT_CALLS);
-        let (event_sender, events) = mpsc::channel(UNREAD_EVENTS);
+        let (calls, unsent) = mpsc::channel(MAX_UNSENT_CALLS);
+        let (event_sender, events) = mpsc::channel(MAX_UNREAD_EVENTS);
         tokio::spawn(write(socket.clone(), unsent));
         tokio::spawn(read(socket, pending.clone(), event_sender));
         Ok(Self {

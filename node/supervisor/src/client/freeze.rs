@@ -1,4 +1,5 @@
-//! Freezes the processes that have a claim.
+//! Freezes all processes that have the same claim. A claim names something that a process uses,
+//! such as a volume.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use super::{Client, Connection, Error, Refusal, Request, TIMEOUT, expect_done};
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(2);
 
-/// Frozen processes. They are also thawed when this is dropped or its process dies.
+/// A handle to frozen processes. They are also thawed when the handle is dropped or the calling
+/// process dies.
 pub struct Frozen(Connection);
 
 impl Client {

@@ -19,12 +19,12 @@ const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause between attempts to connect to a supervisor that has just been started.
 const RETRY: Duration = Duration::from_millis(10);
 
-pub(super) struct Launch {
+pub(super) struct Launcher {
     data_dir: PathBuf,
     exe: PathBuf,
 }
 
-impl Launch {
+impl Launcher {
     /// The paths are made absolute: the supervisor runs in `/`.
     pub(super) fn new(data_dir: &Path, exe: &Path) -> Self {
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
@@ -105,7 +105,8 @@ impl Launch {
     }
 }
 
-/// Returns the systemd service of this process, which would kill the supervisor when it stops.
+/// Returns the systemd service of this process. Stopping that service would kill a supervisor that
+/// runs inside it.
 fn systemd_service() -> Option<String> {
     if !Path::new("/run/systemd/system").is_dir() {
         return None;
@@ -134,8 +135,9 @@ fn in_own_scope(command: &[OsString], service: &str, root: bool) -> Vec<OsString
             // Lift systemd's default task limit, often 4,915, which would apply to the threads of
             // all frontends together.
             "--property=TasksMax=infinity",
-            // Units stop in the reverse order. An agent that saw its frontends stop at a shutdown
-            // would not start them again after the boot.
+            // systemd stops units in the reverse of their start order, so this stops the agent
+            // before the frontends. An agent that saw its frontends stop at a shutdown would not
+            // start them again after the boot.
             &format!("--property=Before={service}"),
             "--property=After=network.target remote-fs.target",
             "--",

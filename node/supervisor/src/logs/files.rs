@@ -17,8 +17,9 @@ use crate::clock;
 pub(super) struct Files {
     pub(super) dir: PathBuf,
     limit: u64,
+    /// The open file `current` and its size.
     pub(super) file: Option<(File, u64)>,
-    lost: u64,
+    lost_lines: u64,
 }
 
 impl Files {
@@ -31,7 +32,7 @@ impl Files {
             dir: dir.to_owned(),
             limit,
             file: None,
-            lost: 0,
+            lost_lines: 0,
         };
         files.reopen()?;
         Ok(files)
@@ -54,18 +55,18 @@ impl Files {
     }
 
     fn write(&mut self, lines: &[u8]) {
-        if self.lost > 0 {
+        if self.lost_lines > 0 {
             let note = format!(
                 "{} err fleet: {} lines were lost\n",
                 clock::rfc3339(SystemTime::now()),
-                self.lost
+                self.lost_lines
             );
             if self.append(note.as_bytes()).is_ok() {
-                self.lost = 0;
+                self.lost_lines = 0;
             }
         }
         if self.append(lines).is_err() {
-            self.lost += lines.iter().filter(|byte| **byte == b'\n').count() as u64;
+            self.lost_lines += lines.iter().filter(|byte| **byte == b'\n').count() as u64;
             // The next write tries again with a fresh descriptor.
             self.file = None;
         }

@@ -1,8 +1,9 @@
 //! The file `logs/<id>/labels` names the app, environment and release of a process. If it exists,
 //! the output of the process, its init step and its hooks goes to the log store.
 //!
-//! It is a file and not part of the process specification, so that it can be added to a process
-//! that an earlier version started, and does not change the hash that identifies a repeated start.
+//! The labels are a file and not part of the process specification, so that they can be added to a
+//! process that an earlier version started, and do not change the hash that identifies a repeated
+//! start.
 
 use std::{fs, io, path::Path};
 

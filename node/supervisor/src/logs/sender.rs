@@ -29,7 +29,8 @@ pub(crate) struct Sender {
     pub(crate) queue: Queue,
     dir: PathBuf,
     socket: OwnedFd,
-    /// The writer's end. It stays open here, so the next writer gets what a killed one left unread.
+    /// The writer's end. It stays open here, so that the next writer receives the records that a
+    /// killed writer did not read.
     peer: OwnedFd,
     token: Token,
     socket_full: bool,
@@ -139,10 +140,10 @@ impl Sender {
 }
 
 fn wait(fd: &OwnedFd, flags: PollFlags, deadline: Instant) -> io::Result<()> {
-    let left = deadline
+    let remaining = deadline
         .checked_duration_since(Instant::now())
         .ok_or(io::ErrorKind::TimedOut)?;
-    let timeout = Timespec::try_from(left).map_err(io::Error::other)?;
+    let timeout = Timespec::try_from(remaining).map_err(io::Error::other)?;
     match rustix::event::poll(&mut [PollFd::new(fd, flags)], Some(&timeout))? {
         0 => Err(io::ErrorKind::TimedOut.into()),
         _ => Ok(()),

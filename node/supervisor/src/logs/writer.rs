@@ -1,7 +1,8 @@
 //! `fleetd log-writer`: stores the output of apps, so that the supervisor does not wait for the disk.
 //!
-//! It receives records on standard input, and exits when the supervisor has gone and all are stored.
-//! It inherits a blocked SIGTERM, so it still stores the last lines when the machine shuts down.
+//! It receives records on standard input, and exits when the supervisor has closed the socket and
+//! all records are stored. It inherits a blocked SIGTERM, so it still stores the last lines when
+//! the machine shuts down.
 
 use std::{
     fs::File,

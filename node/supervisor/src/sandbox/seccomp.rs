@@ -62,7 +62,7 @@ const DENIED: &[libc::c_long] = &[
 
 /// These fail with ENOSYS, so that callers fall back to calls that a filter can inspect. `clone3`
 /// passes its flags in memory, and io_uring operations bypass seccomp.
-const ABSENT: &[libc::c_long] = &[
+const UNIMPLEMENTED: &[libc::c_long] = &[
     libc::SYS_clone3,
     libc::SYS_io_uring_setup,
     libc::SYS_io_uring_enter,
@@ -79,10 +79,13 @@ pub(super) fn filters() -> Result<Vec<BpfProgram>, BackendError> {
     )?;
     let mut denied: BTreeMap<_, _> = DENIED.iter().map(|call| (*call, Vec::new())).collect();
     denied.insert(libc::SYS_clone, vec![SeccompRule::new(vec![new_user])?]);
-    let absent = ABSENT.iter().map(|call| (*call, Vec::new())).collect();
+    let unimplemented = UNIMPLEMENTED
+        .iter()
+        .map(|call| (*call, Vec::new()))
+        .collect();
     Ok(vec![
         filter(denied, libc::EPERM)?,
-        filter(absent, libc::ENOSYS)?,
+        filter(unimplemented, libc::ENOSYS)?,
     ])
 }
 

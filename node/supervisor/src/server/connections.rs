@@ -18,10 +18,11 @@ use super::super::{
     poll::{Poll, Source, Token},
     process::Caller,
     protocol::{Frame, Reply},
-    table::Notice,
+    table::OutgoingMessage,
 };
 
-/// A client is dropped if more packets (of at most 64 KiB each) wait for it.
+/// A client is disconnected if more than this many packets (of at most 64 KiB each) are queued for
+/// it.
 const MAX_UNSENT: usize = 1024;
 
 /// The limit is enough for one agent and a few tools.
@@ -133,18 +134,18 @@ impl Connections {
     }
 
     /// Sends replies to callers and events to watchers. Queues what cannot be sent now.
-    pub(super) fn send(&mut self, notices: Vec<Notice>, poll: &mut Poll) {
+    pub(super) fn send(&mut self, messages: Vec<OutgoingMessage>, poll: &mut Poll) {
         let mut to_flush = Vec::new();
-        for notice in notices {
-            let (frame, recipient) = match notice {
-                Notice::Reply(Caller { connection, call }, response) => (
+        for message in messages {
+            let (frame, recipient) = match message {
+                OutgoingMessage::Reply(Caller { connection, call }, response) => (
                     Frame::Reply(Reply {
                         number: call,
                         response,
                     }),
                     Some(connection),
                 ),
-                Notice::Event(event) => (Frame::Event(event), None),
+                OutgoingMessage::Event(event) => (Frame::Event(event), None),
             };
             let packets = framing::packets(&frame.encode());
             for (number, connection) in &mut self.open {

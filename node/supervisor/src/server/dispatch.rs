@@ -9,12 +9,13 @@ use super::{
         listeners,
         process::Caller,
         protocol::{Header, Refusal, Refused, Request, Response, Version, refuse},
-        table::{Notice, Table},
+        table::{OutgoingMessage, Table},
     },
     connections::Connections,
 };
 
-/// The maximum number of lines of one tail. They fit into a message even at their maximum length.
+/// The maximum number of lines in the reply to a `Tail` request. They fit into a message even at
+/// their maximum length.
 const MAX_LINES: u32 = 1000;
 
 pub(super) fn dispatch(
@@ -40,7 +41,7 @@ pub(super) fn dispatch(
     }
     let response = request.and_then(|request| execute(table, request, caller, now));
     if let Some(response) = response.unwrap_or_else(|refused| Some(Response::Refused(refused))) {
-        table.outbox.push(Notice::Reply(caller, response));
+        table.outbox.push(OutgoingMessage::Reply(caller, response));
     }
 }
 

@@ -89,6 +89,7 @@ type Action<C> = unsafe fn(&C) -> Result<(), c_int>;
 
 /// The prepared data of the child.
 pub(super) struct Child<'a> {
+    /// The paths at which to look for the program, in order.
     pub(super) programs: Vec<CString>,
     pub(super) argv: Pointers<'a>,
     pub(super) env: Pointers<'a>,
@@ -96,8 +97,10 @@ pub(super) struct Child<'a> {
     /// These become descriptors 0, 1, 2, …. Their own numbers are higher than all targets.
     pub(super) descriptors: &'a [OwnedFd],
     /// The `cgroup.procs` files of the cgroups that the child must join after the clone.
-    pub(super) members: Vec<OwnedFd>,
-    pub(super) report: &'a OwnedFd,
+    pub(super) cgroup_procs: Vec<OwnedFd>,
+    /// The child writes an [`ExecError`] to this pipe if a step fails.
+    pub(super) error_pipe: &'a OwnedFd,
+    /// Pairs of an `RLIMIT_*` constant and its value.
     pub(super) limits: Vec<(u32, u64)>,
     pub(super) user: Option<User>,
     pub(super) no_new_privs: bool,
@@ -105,6 +108,7 @@ pub(super) struct Child<'a> {
     pub(super) filters: &'a [BpfProgram],
     /// Descriptor 0 is a terminal.
     pub(super) terminal: bool,
+    /// Called in place of the program; returns the exit code.
     pub(super) function: Option<&'a dyn Fn() -> u8>,
 }
 
@@ -120,7 +124,7 @@ impl Child<'_> {
         // SAFETY: writes eight bytes from the stack to an open descriptor; _exit never returns.
         unsafe {
             libc::write(
-                self.report.as_raw_fd(),
+                self.error_pipe.as_raw_fd(),
                 failure.as_ptr().cast(),
                 failure.len(),
             );
@@ -154,9 +158,9 @@ impl Child<'_> {
     }
 
     unsafe fn join_cgroups(&self) -> Result<(), c_int> {
-        for members in &self.members {
+        for procs in &self.cgroup_procs {
             // SAFETY: writes one byte of static memory.
-            check(unsafe { libc::write(members.as_raw_fd(), c"0".as_ptr().cast(), 1) } as c_long)?;
+            check(unsafe { libc::write(procs.as_raw_fd(), c"0".as_ptr().cast(), 1) } as c_long)?;
         }
         Ok(())
     }

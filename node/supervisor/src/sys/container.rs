@@ -81,7 +81,7 @@ pub fn kill(child: Pid, signal: i32) {
     unsafe { libc::kill(child.as_raw_pid(), signal) };
 }
 
-/// Ends this process by a fatal signal, without a core dump.
+/// Terminates this process with a fatal signal, without a core dump.
 pub fn die_of(signal: i32) {
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     // SAFETY: the default action runs no code of this process. Zeroes are an empty signal set.

@@ -9,12 +9,12 @@ use super::{
         identity::Identity,
         logs::{FILE_LIMIT, Log},
         poll::Source,
-        process::{Main, Process},
+        process::{MainProcess, Process},
         record::Record,
         spec::{ProcessId, Restart},
         status::{ExitStatus, Phase, ProcessExit},
     },
-    Table, after,
+    Table, deadline_after,
 };
 
 impl Table {
@@ -31,7 +31,7 @@ impl Table {
             }
         }
         self.thaw_adopted();
-        self.listeners.rebind_lost();
+        self.listeners.rebind_unrecovered();
         // The lease may have expired while no supervisor was running.
         self.check_lease(now);
         if found.unreadable.is_empty() {
@@ -54,7 +54,7 @@ impl Table {
             return Ok(());
         }
         if !same_boot {
-            return self.exited_with_reboot(process, now);
+            return self.handle_exit_by_reboot(process, now);
         }
         process.cgroup = Cgroup::from_record(&record.cgroups);
         let identity = Identity {
@@ -72,15 +72,15 @@ impl Table {
             self.open_fifos(&mut process)?;
         }
         let Some(pidfd) = pidfd else {
-            return self.exited_while_down(process, record.phase, now);
+            return self.handle_exit_while_down(process, record.phase, now);
         };
         self.listeners.recover(identity.pid, &pidfd);
-        let end = self.poll.watch(&pidfd, Source::Exit(id.clone()))?;
-        process.main = Some(Main {
+        let exit_token = self.poll.watch(&pidfd, Source::Exit(id.clone()))?;
+        process.main = Some(MainProcess {
             identity,
             pidfd,
             exec_result_pipe: None,
-            exit_watch: Some(end),
+            exit_watch: Some(exit_token),
         });
         process.phase = Phase::Running;
         let grace = process.spec.stop_grace;
@@ -119,14 +119,14 @@ impl Table {
             Now { mono, wall, ..now }
         });
         if let Some(old) = record.replaces.clone() {
-            process.replaces = Some((old, after(now, process.spec.ready_within)));
+            process.replaces = Some((old, deadline_after(now, process.spec.ready_within)));
         }
         Ok(process)
     }
 
     /// Handles a process that exited while no supervisor was running. The rest of its tree is
     /// killed first.
-    fn exited_while_down(
+    fn handle_exit_while_down(
         &mut self,
         process: Process,
         phase: Phase,
@@ -142,7 +142,7 @@ impl Table {
             }
             return Ok(());
         }
-        self.main_exited(&id, ExitStatus::Unknown, now);
+        self.handle_main_exit(&id, ExitStatus::Unknown, now);
         self.kill_remaining_tree(&id, now);
         Ok(())
     }
@@ -150,7 +150,7 @@ impl Table {
     /// Handles a process from before a reboot. The control process and the ingress are forgotten,
     /// and the agent starts them again. Other processes are reported as exited, so that they are
     /// replaced.
-    fn exited_with_reboot(
+    fn handle_exit_by_reboot(
         &mut self,
         mut process: Process,
         now: Now,

@@ -1,4 +1,5 @@
-//! Keeps two processes from having an exclusive [`Claim`] with the same name.
+//! Keeps two processes from having an exclusive [`Claim`] with the same name. A claim names
+//! something that a process uses, such as a volume or a GPU.
 //!
 //! Claims are part of a process's record, and end only when its whole tree is gone. The guarantee
 //! therefore survives the death of the agent and of the supervisor.
@@ -13,8 +14,8 @@ use super::{
 };
 
 impl Table {
-    /// Refuses a new process with a conflicting claim. A conflict that is about to end is
-    /// `Refusal::Internal`, so that the worker tries again.
+    /// Refuses a new process with a conflicting claim. If the conflict is about to end, the refusal
+    /// is `Refusal::Internal`, so that the worker tries again.
     pub(super) fn check_claims(&self, spec: &ProcessSpec) -> Result<(), Refused> {
         for claim @ Claim { name, exclusive } in &spec.claims {
             if self.freeze.as_ref().is_some_and(|it| it.claim == *name) {

@@ -2,13 +2,15 @@
 //!
 //! As in a container, all descendants are killed when the main process exits. The exit is reported
 //! only after the tree is gone, so that its port is free and none of its processes can still act.
+//!
+//! A process is in `Phase::Clearing` from the exit of its main process until its tree is gone.
 
 use std::time::Duration;
 
 use super::{
     super::{
         clock::Now,
-        process::{Process, Until},
+        process::{Process, WaitCondition},
         spec::ProcessId,
         status::{EventKind, ExitStatus, Phase, ProcessExit},
         sys, tree,
@@ -31,7 +33,7 @@ impl Table {
                 .values()
                 .find(|process| process.pid() == Some(pid));
             if let Some(id) = main.map(|process| process.spec.id.clone()) {
-                self.main_exited(&id, decode(status), now);
+                self.handle_main_exit(&id, decode(status), now);
             }
         }
         let clearing = self
@@ -47,7 +49,7 @@ impl Table {
     }
 
     /// Handles the exit of an adopted main process.
-    pub(in super::super) fn adopted_exited(&mut self, id: &ProcessId, now: Now) {
+    pub(in super::super) fn handle_adopted_exit(&mut self, id: &ProcessId, now: Now) {
         let Some(main) = self
             .processes
             .get(id)
@@ -60,17 +62,17 @@ impl Table {
             .try_clone()
             .ok()
             .filter(|_| self.capabilities.exit_status_after_adoption);
-        self.main_exited(id, ExitStatus::Unknown, now);
+        self.handle_main_exit(id, ExitStatus::Unknown, now);
         if let Some(process) = self.processes.get_mut(id) {
             process.unread_status = pidfd.map(|pidfd| (pidfd, now.mono + REAP_TIMEOUT));
         }
         self.kill_remaining_tree(id, now);
     }
 
-    pub(super) fn main_exited(&mut self, id: &ProcessId, status: ExitStatus, now: Now) {
+    pub(super) fn handle_main_exit(&mut self, id: &ProcessId, status: ExitStatus, now: Now) {
         // Read the result of the exec first, because waitpid cannot distinguish a failed exec from
         // a program that exited immediately.
-        self.exec_outcome(id, now);
+        self.handle_exec_result(id, now);
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
@@ -98,7 +100,8 @@ impl Table {
         }
     }
 
-    /// Kills the rest of a tree whose main process has exited, and finishes once the tree is empty.
+    /// Kills the rest of a tree whose main process has exited, and records the exit once the tree
+    /// is empty.
     pub(super) fn kill_remaining_tree(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -107,7 +110,7 @@ impl Table {
             return;
         }
         let mark = tree::mark(&self.node, id);
-        let (alive, kills) = match &process.cgroup {
+        let (alive, oom_kills) = match &process.cgroup {
             Some(cgroup) if cgroup.is_populated() => {
                 if let Err(error) = cgroup.kill() {
                     tracing::error!(%id, %error, "cannot kill the remaining processes");
@@ -115,25 +118,25 @@ impl Table {
                 (true, 0)
             }
             Some(cgroup) => {
-                let kills = cgroup.read_usage().oom_kills;
+                let oom_kills = cgroup.read_usage().oom_kills;
                 // The removal fails until the last zombie of the cgroup is reaped.
-                (cgroup.remove().is_err(), kills)
+                (cgroup.remove().is_err(), oom_kills)
             }
             None => {
                 tree::kill(&mark, None);
                 (!tree::pids(&mark, None).is_empty(), 0)
             }
         };
-        process.oom_kills = process.oom_kills.max(kills);
+        process.oom_kills = process.oom_kills.max(oom_kills);
         if alive || is_status_pending(process, now) {
             process.schedule_recheck(now);
         } else {
-            self.finish(id, now);
+            self.record_exit(id, now);
         }
     }
 
     /// Records the exit after the whole tree is gone.
-    fn finish(&mut self, id: &ProcessId, now: Now) {
+    fn record_exit(&mut self, id: &ProcessId, now: Now) {
         self.drain(id, now);
         let Some(process) = self.processes.get_mut(id) else {
             return;
@@ -141,10 +144,10 @@ impl Table {
         process.cgroup = None;
         process.recheck = None;
         let failure = process.exec_failure.take();
-        let first_start = process
+        let has_start_waiter = process
             .waiters
             .iter()
-            .any(|waiter| waiter.until != Until::Exited);
+            .any(|waiter| waiter.until != WaitCondition::Exited);
         let mut output = process.log.last_lines();
         output.extend(failure.as_ref().map(|failure| failure.message.clone()));
         let (code, signal) = match process.main_exit_status.take() {
@@ -166,8 +169,12 @@ impl Table {
         });
         match refused {
             // The program never ran: fail the call and free the id.
-            Some(refused) if first_start => {
-                for until in [Until::Executed, Until::Ready, Until::Exited] {
+            Some(refused) if has_start_waiter => {
+                for until in [
+                    WaitCondition::Executed,
+                    WaitCondition::Ready,
+                    WaitCondition::Exited,
+                ] {
                     self.reply_waiters(id, until, Err(refused.clone()));
                 }
                 self.drop_process(id);
@@ -189,15 +196,15 @@ impl Table {
             process.ready = false;
             process.restart_at = Some(now.mono + pause);
             self.save(id);
-            self.announce(id, EventKind::Restarting, pause);
-            self.reply_waiters(id, Until::Executed, Ok(()));
+            self.emit_event(id, EventKind::Restarting, pause);
+            self.reply_waiters(id, WaitCondition::Executed, Ok(()));
             return;
         }
-        self.exited(id);
+        self.mark_exited(id);
     }
 
     /// Marks a process as exited, without a restart.
-    pub(super) fn exited(&mut self, id: &ProcessId) {
+    pub(super) fn mark_exited(&mut self, id: &ProcessId) {
         self.cancel_replacement(id);
         let Some(mut process) = self.processes.remove(id) else {
             return;
@@ -211,11 +218,15 @@ impl Table {
         let exit = process.exit.clone().unwrap_or_default();
         self.processes.insert(id.clone(), process);
         self.save(id);
-        self.announce(id, EventKind::Exited, Duration::ZERO);
+        self.emit_event(id, EventKind::Exited, Duration::ZERO);
         let text = format!("process {id} {exit} before it was ready");
-        self.reply_waiters(id, Until::Ready, Err(refuse(Refusal::NotReady, text)));
-        self.reply_waiters(id, Until::Executed, Ok(()));
-        self.reply_waiters(id, Until::Exited, Ok(()));
+        self.reply_waiters(
+            id,
+            WaitCondition::Ready,
+            Err(refuse(Refusal::NotReady, text)),
+        );
+        self.reply_waiters(id, WaitCondition::Executed, Ok(()));
+        self.reply_waiters(id, WaitCondition::Exited, Ok(()));
     }
 
     pub(super) fn tick_restart(&mut self, id: &ProcessId, now: Now) {

@@ -1,4 +1,5 @@
-//! Pauses the processes that have a claim, so that their files can be copied consistently.
+//! Pauses all processes that have the same claim, so that their files can be copied consistently. A
+//! claim names something that a process uses, such as a volume.
 //!
 //! A freeze never depends on its client to end. It also ends when the client's connection closes,
 //! after [`MAX_FREEZE`], when one of its processes must stop, and when a new supervisor starts.
@@ -58,7 +59,7 @@ impl Table {
         result
     }
 
-    /// Ends the freeze of `connection`. Refuses if it has ended earlier.
+    /// Ends the freeze of `connection`. Refuses if that freeze has already ended.
     pub(in super::super) fn thaw(&mut self, connection: u64) -> Result<(), Refused> {
         if self.frozen_by() != Some(connection) {
             let text = format!(

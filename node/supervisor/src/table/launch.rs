@@ -13,7 +13,7 @@ use super::{
         logs::Stream,
         poll::Source,
         port_redirect::{self, LANDLOCK_PORTS_ABI},
-        process::{ExecFailure, Main, Process},
+        process::{ExecFailure, MainProcess, Process},
         sandbox,
         spawn::{self, ChildSetup},
         spec::{ProcessId, ProcessSpec, Sandbox},
@@ -110,7 +110,7 @@ impl Table {
         let token = self
             .poll
             .watch(&spawned.exec_result_pipe, Source::Exec(id))?;
-        process.main = Some(Main {
+        process.main = Some(MainProcess {
             // The child has not been reaped, so its pid cannot have been reused.
             identity: Identity::read(spawned.pid, &self.boot_id)?,
             pidfd: spawned.pidfd,
@@ -161,7 +161,7 @@ impl Table {
     }
 
     /// Reads the result of a pending exec.
-    pub(in super::super) fn exec_outcome(&mut self, id: &ProcessId, now: Now) {
+    pub(in super::super) fn handle_exec_result(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
@@ -177,7 +177,7 @@ impl Table {
         self.poll.forget(pipe, *token);
         main.exec_result_pipe = None;
         match outcome {
-            Ok(()) => self.executed(id, now),
+            Ok(()) => self.handle_exec_success(id, now),
             // The child exits by itself. The failure is reported after it has been reaped.
             Err(failed) => {
                 let message = failed.describe(&process.spec);

@@ -41,7 +41,12 @@ impl Table {
     }
 
     /// Refuses to start a singleton without a valid lease.
-    pub(super) fn admit(&self, id: &ProcessId, singleton: bool, now: Now) -> Result<(), Refused> {
+    pub(super) fn require_valid_lease(
+        &self,
+        id: &ProcessId,
+        singleton: bool,
+        now: Now,
+    ) -> Result<(), Refused> {
         if singleton && self.lease.state(now.boot) != LeaseState::Valid {
             let text = format!("process {id} may not run: the singleton lease has expired");
             return Err(refuse(Refusal::LeaseExpired, text));

@@ -19,7 +19,7 @@ const READ_SIZE: usize = 64 << 10;
 
 /// The maximum size of one read if the output goes to the log store, which takes whole chunks and
 /// so, unlike the text log, has no cost per line.
-pub(super) const LABELLED_READ_SIZE: usize = 256 << 10;
+pub(super) const LOG_STORE_READ_SIZE: usize = 256 << 10;
 
 /// Input on the notify FIFO beyond this size is ignored.
 const MAX_NOTIFY_BYTES: usize = 4 << 10;
@@ -53,21 +53,21 @@ impl Table {
     }
 
     /// Reads one chunk of output.
-    pub(in super::super) fn output(&mut self, id: &ProcessId, stream: Stream, now: Now) {
+    pub(in super::super) fn read_output(&mut self, id: &ProcessId, stream: Stream, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
         let Some((fd, token)) = &process.outputs[stream as usize] else {
             return;
         };
-        let labelled = process.log.is_labelled();
+        let uses_log_store = process.log.uses_log_store();
         // Pause reading from a process that exceeds its read rate, but only if its FIFO could be
         // enlarged to `fifos::CAPACITY`. A smaller FIFO would fill up and block the process.
-        let pause = labelled
+        let pause = uses_log_store
             && !process.read_budget.take(1, now.mono)
             && rustix::pipe::fcntl_getpipe_size(fd) == Ok(fifos::CAPACITY);
-        let size = if labelled {
-            LABELLED_READ_SIZE
+        let size = if uses_log_store {
+            LOG_STORE_READ_SIZE
         } else {
             READ_SIZE
         };
@@ -129,7 +129,7 @@ impl Table {
     }
 
     /// Reads from the notify FIFO of a process.
-    pub(in super::super) fn notified(&mut self, id: &ProcessId, now: Now) {
+    pub(in super::super) fn read_notify_fifo(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
@@ -153,7 +153,7 @@ impl Table {
             .split_inclusive(|byte| *byte == b'\n')
             .any(|line| line == b"READY=1\n");
         if ready {
-            self.became_ready(id, now);
+            self.mark_ready(id, now);
         }
     }
 }

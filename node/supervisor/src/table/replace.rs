@@ -4,10 +4,10 @@
 use super::{
     super::{
         clock::Now,
-        process::{Caller, Process, Until},
+        process::{Caller, Process, WaitCondition},
         spec::{ProcessId, ProcessSpec},
     },
-    Refusal, Refused, Table, after, refuse, unknown,
+    Refusal, Refused, Table, deadline_after, not_found, refuse,
 };
 
 impl Table {
@@ -20,7 +20,7 @@ impl Table {
     ) {
         let id = spec.id.clone();
         match self.begin_replacement(old, spec, now) {
-            Ok(()) => self.reply_when(&id, caller, Until::Ready),
+            Ok(()) => self.reply_when(&id, caller, WaitCondition::Ready),
             Err(refused) => self.reply(caller, Err(refused)),
         }
     }
@@ -31,7 +31,7 @@ impl Table {
         spec: ProcessSpec,
         now: Now,
     ) -> Result<(), Refused> {
-        let (id, deadline) = (spec.id.clone(), after(now, spec.ready_within));
+        let (id, deadline) = (spec.id.clone(), deadline_after(now, spec.ready_within));
         if id == *old {
             return Err(refuse(
                 Refusal::Invalid,
@@ -46,9 +46,9 @@ impl Table {
                 .get(old)
                 .is_some_and(|process| process.info().is_alive())
         {
-            return Err(unknown(old));
+            return Err(not_found(old));
         }
-        self.begin(spec, now)?;
+        self.start_if_absent(spec, now)?;
         if let Some(process) = self.processes.get_mut(&id).filter(|_| !repeated) {
             process.replaces = Some((old.clone(), deadline));
             self.save(&id);
@@ -106,7 +106,11 @@ impl Table {
         let (within, grace) = (process.spec.ready_within, process.spec.stop_grace);
         self.cancel_replacement(id);
         let text = format!("process {id} was not ready within {within:?}");
-        self.reply_waiters(id, Until::Ready, Err(refuse(Refusal::NotReady, text)));
+        self.reply_waiters(
+            id,
+            WaitCondition::Ready,
+            Err(refuse(Refusal::NotReady, text)),
+        );
         self.request_stop(id, grace, now);
     }
 }

@@ -6,7 +6,7 @@ use super::{
     super::{
         clock::Now,
         logs,
-        process::{Caller, Process, Until, Waiter},
+        process::{Caller, Process, WaitCondition, Waiter},
         spawn::MAX_LISTENERS,
         spec::{ProcessId, ProcessSpec, Restart},
         status::{EventKind, Phase},
@@ -18,14 +18,14 @@ use super::{
 impl Table {
     pub(in super::super) fn start(&mut self, spec: ProcessSpec, caller: Caller, now: Now) {
         let id = spec.id.clone();
-        if let Err(refused) = self.begin(spec, now) {
+        if let Err(refused) = self.start_if_absent(spec, now) {
             return self.reply(caller, Err(refused));
         }
-        self.reply_when(&id, caller, Until::Executed);
+        self.reply_when(&id, caller, WaitCondition::Executed);
     }
 
     /// Starts a process, unless one with the same id and an equal spec exists.
-    pub(super) fn begin(&mut self, spec: ProcessSpec, now: Now) -> Result<(), Refused> {
+    pub(super) fn start_if_absent(&mut self, spec: ProcessSpec, now: Now) -> Result<(), Refused> {
         if self.shutting_down.is_some() {
             return Err(refuse(
                 Refusal::ShuttingDown,
@@ -65,7 +65,7 @@ impl Table {
 
     fn insert(&mut self, process: Process, now: Now) -> Result<(), Refused> {
         let id = process.spec.id.clone();
-        self.admit(&id, process.spec.singleton, now)?;
+        self.require_valid_lease(&id, process.spec.singleton, now)?;
         self.check_claims(&process.spec)?;
         self.check_descriptors(&process.spec)?;
         if process.spec.listeners.len() > MAX_LISTENERS {
@@ -93,14 +93,14 @@ impl Table {
     }
 
     /// Replies now if the process has reached `until`, and otherwise when it does.
-    pub(super) fn reply_when(&mut self, id: &ProcessId, caller: Caller, until: Until) {
+    pub(super) fn reply_when(&mut self, id: &ProcessId, caller: Caller, until: WaitCondition) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
         let is_reached = match until {
-            Until::Executed => process.phase != Phase::Starting,
-            Until::Ready => process.ready && process.replaces.is_none(),
-            Until::Exited => process.phase == Phase::Exited,
+            WaitCondition::Executed => process.phase != Phase::Starting,
+            WaitCondition::Ready => process.ready && process.replaces.is_none(),
+            WaitCondition::Exited => process.phase == Phase::Exited,
         };
         if is_reached {
             let info = process.info();
@@ -111,7 +111,7 @@ impl Table {
     }
 
     /// Handles a successful exec.
-    pub(super) fn executed(&mut self, id: &ProcessId, now: Now) {
+    pub(super) fn handle_exec_success(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };
@@ -119,19 +119,19 @@ impl Table {
             process.phase = Phase::Running;
         }
         self.save(id);
-        self.announce(id, EventKind::Started, Duration::ZERO);
-        self.reply_waiters(id, Until::Executed, Ok(()));
+        self.emit_event(id, EventKind::Started, Duration::ZERO);
+        self.reply_waiters(id, WaitCondition::Executed, Ok(()));
         if self
             .processes
             .get(id)
             .is_some_and(|process| !process.spec.notify)
         {
-            self.became_ready(id, now);
+            self.mark_ready(id, now);
         }
     }
 
     /// Marks a process as ready.
-    pub(super) fn became_ready(&mut self, id: &ProcessId, now: Now) {
+    pub(super) fn mark_ready(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id).filter(|process| !process.ready) else {
             return;
         };
@@ -145,7 +145,7 @@ impl Table {
             self.listeners.close_replaced(started.mono);
         }
         self.save(id);
-        self.announce(id, EventKind::Ready, Duration::ZERO);
-        self.reply_waiters(id, Until::Ready, Ok(()));
+        self.emit_event(id, EventKind::Ready, Duration::ZERO);
+        self.reply_waiters(id, WaitCondition::Ready, Ok(()));
     }
 }

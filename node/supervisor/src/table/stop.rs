@@ -14,12 +14,12 @@ use rustix::process::{Signal, pidfd_send_signal};
 use super::{
     super::{
         clock::Now,
-        process::{Caller, Process, Until},
+        process::{Caller, Process, WaitCondition},
         spec::ProcessId,
         status::Phase,
         tree,
     },
-    Table, after, unknown,
+    Table, deadline_after, not_found,
 };
 
 impl Table {
@@ -31,10 +31,10 @@ impl Table {
         now: Now,
     ) {
         if !self.contains(id) {
-            return self.reply(caller, Err(unknown(id)));
+            return self.reply(caller, Err(not_found(id)));
         }
         self.request_stop(id, grace, now);
-        self.reply_when(id, caller, Until::Exited);
+        self.reply_when(id, caller, WaitCondition::Exited);
     }
 
     /// Stops all processes with `grace`, or each with its own grace period. This includes processes
@@ -81,9 +81,9 @@ impl Table {
         match process.phase {
             // `Clearing`: the main process has exited, and its descendants are being killed.
             Phase::Exited | Phase::Clearing => {}
-            Phase::BackingOff => self.exited(id),
+            Phase::BackingOff => self.mark_exited(id),
             Phase::Starting | Phase::Running | Phase::Stopping => {
-                let deadline = after(now, grace);
+                let deadline = deadline_after(now, grace);
                 process.kill_at = Some(
                     process
                         .kill_at

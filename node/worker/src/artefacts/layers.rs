@@ -13,7 +13,7 @@ use fleet_model::assignment::Artefact;
 use tokio::sync::Semaphore;
 
 use super::{Artefacts, FetchError, Replicas, Source};
-use crate::error::{blocking, chain};
+use crate::error::{blocking, error_chain};
 
 /// The number of layers that a node fetches at the same time. This is Docker's default.
 const CONCURRENT_FETCHES: usize = 3;
@@ -52,7 +52,7 @@ impl Source for Layers {
             reason: format!(
                 "could not unpack layer {:.12}: {}",
                 artefact.digest.as_str(),
-                chain(&error)
+                error_chain(&error)
             ),
             permanent: error.is_invalid() || error.is_disk_full(),
         })?;

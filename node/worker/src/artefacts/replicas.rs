@@ -1,5 +1,5 @@
-//! Downloads artefacts from their replicas (the nodes that store them), verifies their digests and
-//! unpacks them.
+//! Downloads artefacts (the archives that builds produce) from their replicas (the nodes that store
+//! them), verifies their digests and unpacks them.
 
 use std::fs::File;
 use std::io;
@@ -10,7 +10,7 @@ use fleet_local::{config::Endpoint, trust::Trust};
 use fleet_model::assignment::Artefact;
 
 use super::{FetchError, Source};
-use crate::error::{blocking, chain};
+use crate::error::{blocking, error_chain};
 
 #[derive(Clone)]
 pub(crate) struct Replicas {
@@ -81,7 +81,7 @@ fn unpack(file: File, directory: &Path) -> Result<(), FetchError> {
         }
         // The archive is invalid, so a retry would fail too.
         Err(error) => Err(FetchError {
-            reason: format!("the artefact is invalid: {}", chain(&error)),
+            reason: format!("the artefact is invalid: {}", error_chain(&error)),
             permanent: true,
         }),
     }
@@ -91,14 +91,14 @@ fn unpack(file: File, directory: &Path) -> Result<(), FetchError> {
 /// can go to another node.
 fn disk_full(error: &(dyn std::error::Error + 'static)) -> FetchError {
     FetchError {
-        reason: chain(error),
+        reason: error_chain(error),
         permanent: true,
     }
 }
 
 fn transient(action: &str, error: &(dyn std::error::Error + 'static)) -> FetchError {
     FetchError {
-        reason: format!("{action}: {}", chain(error)),
+        reason: format!("{action}: {}", error_chain(error)),
         permanent: false,
     }
 }

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     ledger::{LedgerFrontend, WorkerLedger},
-    order::{Fence, Item},
+    order::{DecodedAssignment, Fence},
 };
 
 #[track_caller]
@@ -256,8 +256,8 @@ fn valid_assignments_are_unchanged() {
         ..assignment(3)
     };
     for assignment in [assignment(1), container(2), with_checks] {
-        let item = Item::decode(&assignment.encode());
-        assert_eq!(item, Ok(Item::Valid(Box::new(assignment))));
+        let item = DecodedAssignment::decode(&assignment.encode());
+        assert_eq!(item, Ok(DecodedAssignment::Valid(Box::new(assignment))));
     }
 }
 
@@ -333,11 +333,11 @@ fn an_invalid_assignment_is_rejected_with_its_id_and_a_reason() {
             "NUL",
         ),
     ] {
-        let Ok(Item::Invalid {
+        let Ok(DecodedAssignment::Invalid {
             id,
             incarnation,
             reason,
-        }) = Item::decode(&bytes)
+        }) = DecodedAssignment::decode(&bytes)
         else {
             panic!("accepted: {expected}");
         };

@@ -93,9 +93,10 @@ impl Follower {
         let (stop, wait) = mpsc::channel();
         let task = tokio::task::spawn_blocking(move || {
             loop {
-                let last = wait.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Timeout);
+                let is_last_poll =
+                    wait.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Timeout);
                 self.poll(&mut build_log)?;
-                if last {
+                if is_last_poll {
                     return Ok(build_log);
                 }
             }

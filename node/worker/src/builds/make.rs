@@ -1,4 +1,5 @@
-//! Runs one build, from its source to its images and its artefact.
+//! Runs one build: unpacks its source, builds its images, runs its commands (the steps) and packs
+//! the result into an archive, the artefact. A build order is the leader's request to run a build.
 
 mod images;
 
@@ -16,15 +17,15 @@ use fleet_model::assignment::{BuildCommand, BuildOrder, Limits};
 use fleet_supervisor::ProcessExit;
 
 use super::{
-    Ended, Failure, Output, Packed, RETRY, Shared, Stage, directory,
+    BlobFile, BuildResult, Failure, Output, RETRY, Shared, Stage, directory,
     log::{BuildLog, Follower},
-    log_in,
+    log_path,
     order::AssignedBuild,
 };
 use crate::{
     artefacts::Source,
     build_runtime::{BuildKey, BuildRuntime, BuildStep, SOURCE_TREE_DIR},
-    error::{RuntimeError, blocking, chain},
+    error::{RuntimeError, blocking, error_chain},
 };
 
 /// The limits of a build step, comparable to a small machine of a hosted build service.
@@ -39,14 +40,14 @@ const LIMITS: Limits = Limits {
 enum AttemptError {
     /// The build failed, and a retry would fail too.
     Failed(Failure),
-    /// A transient problem of this node or of a replica.
+    /// A transient problem of this node, or of a node that stores the source.
     Transient(String),
 }
 
 /// Runs a build to completion and publishes its result. If the future is dropped, the steps keep
 /// running.
-pub(super) async fn make<W: BuildRuntime, S: Source>(
-    shared: Arc<Shared<W, S>>,
+pub(super) async fn make<R: BuildRuntime, S: Source>(
+    shared: Arc<Shared<R, S>>,
     build: AssignedBuild,
 ) {
     let key = build.key.clone();
@@ -66,16 +67,16 @@ pub(super) async fn make<W: BuildRuntime, S: Source>(
             }
         }
     };
-    let log = log_in(&directory(&shared.root, &key));
+    let log = log_path(&directory(&shared.root, &key));
     let log = blocking(move || with_digest(&log)).await;
     if let Err(error) = &log {
         tracing::warn!(build = %key, %error, "cannot read the build log");
     }
-    publish(Stage::Ended(Arc::new(Ended { end, log: log.ok() })));
+    publish(Stage::Ended(Arc::new(BuildResult { end, log: log.ok() })));
 }
 
-async fn attempt<W: BuildRuntime, S: Source>(
-    shared: &Shared<W, S>,
+async fn attempt<R: BuildRuntime, S: Source>(
+    shared: &Shared<R, S>,
     build: &AssignedBuild,
 ) -> Result<Output, AttemptError> {
     let key = &build.key;
@@ -85,9 +86,9 @@ async fn attempt<W: BuildRuntime, S: Source>(
         .map_err(|reason| failed(reason.clone()))?;
     let directory = directory(&shared.root, key);
     let space_check = fleet_images::space::ensure(&shared.root, order.source.size_bytes);
-    space_check.map_err(|error| failed(chain(&error)))?;
+    space_check.map_err(|error| failed(error_chain(&error)))?;
     prepare(shared, key, order, &directory).await?;
-    let log = log_in(&directory);
+    let log = log_path(&directory);
     let mut build_log = blocking(move || BuildLog::create(&log))
         .await
         .map_err(|error| AttemptError::Transient(format!("cannot write the build log: {error}")))?;
@@ -108,15 +109,15 @@ async fn attempt<W: BuildRuntime, S: Source>(
 }
 
 /// Unpacks the source, unless a step of this build has already been started.
-async fn prepare<W: BuildRuntime, S: Source>(
-    shared: &Shared<W, S>,
+async fn prepare<R: BuildRuntime, S: Source>(
+    shared: &Shared<R, S>,
     key: &BuildKey,
     order: &BuildOrder,
     directory: &Path,
 ) -> Result<(), AttemptError> {
     let started = shared.runtime.started().await;
     if started
-        .map_err(|error| AttemptError::Transient(chain(&error)))?
+        .map_err(|error| AttemptError::Transient(error_chain(&error)))?
         .contains(key)
     {
         return Ok(());
@@ -144,11 +145,11 @@ async fn prepare<W: BuildRuntime, S: Source>(
         return Ok(());
     }
     let opened = shared.runtime.open(key, directory).await;
-    opened.map_err(|error| AttemptError::Transient(chain(&error)))
+    opened.map_err(|error| AttemptError::Transient(error_chain(&error)))
 }
 
-async fn run_command<W: BuildRuntime, S: Source>(
-    shared: &Shared<W, S>,
+async fn run_command<R: BuildRuntime, S: Source>(
+    shared: &Shared<R, S>,
     order: &BuildOrder,
     key: &BuildKey,
     number: usize,
@@ -179,8 +180,8 @@ async fn run_command<W: BuildRuntime, S: Source>(
 }
 
 /// Waits for one process of a build, and copies its output to the log meanwhile.
-async fn run<W: BuildRuntime, S: Source>(
-    shared: &Shared<W, S>,
+async fn run<R: BuildRuntime, S: Source>(
+    shared: &Shared<R, S>,
     key: &BuildKey,
     number: usize,
     name: &str,
@@ -191,13 +192,16 @@ async fn run<W: BuildRuntime, S: Source>(
     let exit = process.await;
     let build_log = follower_task.end().await.map_err(log_failed)?;
     let exit = exit.map_err(|error| match error.is_transient() {
-        true => AttemptError::Transient(chain(&error)),
-        false => failed(format!("{name} could not be started: {}", chain(&error))),
+        true => AttemptError::Transient(error_chain(&error)),
+        false => failed(format!(
+            "{name} could not be started: {}",
+            error_chain(&error)
+        )),
     })?;
     if exit.is_unobserved() {
         // The step's exit status is unknown, so the whole build starts again.
         let closed = shared.runtime.close(key).await;
-        closed.map_err(|error| AttemptError::Transient(chain(&error)))?;
+        closed.map_err(|error| AttemptError::Transient(error_chain(&error)))?;
         return Err(AttemptError::Transient(
             "the exit status of its step is unknown".to_owned(),
         ));
@@ -223,7 +227,7 @@ fn environment(
 }
 
 /// Packs the build tree and validates the archive like an uploaded one. `created` is in seconds.
-fn pack(directory: &Path, created: u64) -> Result<Packed, AttemptError> {
+fn pack(directory: &Path, created: u64) -> Result<BlobFile, AttemptError> {
     let file = directory.join("artefact.tar");
     let transient =
         |error: io::Error| AttemptError::Transient(format!("{}: {error}", file.display()));
@@ -235,14 +239,14 @@ fn pack(directory: &Path, created: u64) -> Result<Packed, AttemptError> {
     archive::inspect(archive, &archive::Limits::default()).map_err(|error| {
         failed(format!(
             "the output of the build step is invalid: {}",
-            chain(&error)
+            error_chain(&error)
         ))
     })?;
     with_digest(&file).map_err(transient)
 }
 
 /// Computes the digest of a file.
-fn with_digest(file: &Path) -> io::Result<Packed> {
+fn with_digest(file: &Path) -> io::Result<BlobFile> {
     let mut hasher = digest::Hasher::default();
     let mut content = File::open(file)?;
     let mut buffer = vec![0; 256 << 10];
@@ -256,7 +260,7 @@ fn with_digest(file: &Path) -> io::Result<Packed> {
             }
         }
     }
-    Ok(Packed {
+    Ok(BlobFile {
         object: Object {
             digest: hasher.finish(),
             size,

@@ -8,7 +8,7 @@ use fleet_model::{
 use fleet_wire::Wire as _;
 
 use crate::{
-    assignment::{Invalid, check_variables},
+    assignment::{ValidationError, check_variables},
     build_runtime::BuildKey,
 };
 
@@ -22,7 +22,7 @@ pub(crate) struct AssignedBuild {
 impl AssignedBuild {
     /// Returns `None` for an order without a valid id, for which no result can be reported.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let order = BuildOrder::decode(bytes).map_err(Invalid::from);
+        let order = BuildOrder::decode(bytes).map_err(ValidationError::from);
         Some(Self {
             key: BuildKey::decode(bytes).ok()?,
             order: order.and_then(validate).map_err(|error| error.to_string()),
@@ -30,7 +30,7 @@ impl AssignedBuild {
     }
 }
 
-fn validate(mut order: BuildOrder) -> Result<BuildOrder, Invalid> {
+fn validate(mut order: BuildOrder) -> Result<BuildOrder, ValidationError> {
     for image in &mut order.images {
         let services = image.services.join(", ");
         if let Some(ImageInput::Dockerfile(dockerfile)) = &mut image.input {
@@ -52,8 +52,8 @@ fn validate(mut order: BuildOrder) -> Result<BuildOrder, Invalid> {
 }
 
 /// Normalises a path, and rejects one that leads out of the source.
-fn normalise(path: &mut String, service: &str) -> Result<(), Invalid> {
-    let outside = || Invalid::BuildPath(path.clone(), service.to_owned());
+fn normalise(path: &mut String, service: &str) -> Result<(), ValidationError> {
+    let outside = || ValidationError::BuildPath(path.clone(), service.to_owned());
     *path = source_path(path).ok_or_else(outside)?;
     Ok(())
 }

@@ -10,8 +10,8 @@ use std::{
 use fleet_proto::internal::{self as wire, build_ended::End, worker_report::Report};
 use tokio::{sync::mpsc, time::timeout};
 
-use super::{Builds, Ended, Output, Packed, Stage, log};
-use crate::{build_runtime::BuildKey, error::chain};
+use super::{BlobFile, BuildResult, Builds, Output, Stage, log};
+use crate::{build_runtime::BuildKey, error::error_chain};
 use fleet_blobs::send;
 use fleet_local::trust::Trust;
 use fleet_wire::Wire as _;
@@ -129,7 +129,11 @@ impl Reporter<'_> {
         }
     }
 
-    async fn ended(&self, key: &BuildKey, ended: &Ended) -> Result<wire::BuildEnded, ReportError> {
+    async fn ended(
+        &self,
+        key: &BuildKey,
+        ended: &BuildResult,
+    ) -> Result<wire::BuildEnded, ReportError> {
         let failed = |reason, last_lines| wire::BuildEnded {
             end: Some(End::Failed(wire::BuildFailure { reason, last_lines })),
             ..wire::BuildEnded::default()
@@ -142,14 +146,14 @@ impl Reporter<'_> {
                     format!("its result could not be stored: {error}"),
                     Vec::new(),
                 ),
-                Err(error) => return Err(ReportError::Transient(chain(&error))),
+                Err(error) => return Err(ReportError::Transient(error_chain(&error))),
             },
         };
         let log = match &ended.log {
             None => None,
             Some(log) => match self.upload(log).await {
                 Err(error) if !error.is_out_of_space() => {
-                    return Err(ReportError::Transient(chain(&error)));
+                    return Err(ReportError::Transient(error_chain(&error)));
                 }
                 sent => sent.ok(),
             },
@@ -184,8 +188,8 @@ impl Reporter<'_> {
     }
 
     /// Uploads a file to the leader.
-    async fn upload(&self, packed: &Packed) -> Result<wire::Object, send::Error> {
-        let Packed { object, file } = packed;
+    async fn upload(&self, blob: &BlobFile) -> Result<wire::Object, send::Error> {
+        let BlobFile { object, file } = blob;
         send::send(object, file, self.address, self.trust).await?;
         Ok(wire::Object {
             digest: object.digest.to_string(),

@@ -5,7 +5,7 @@ use std::{fs, sync::Arc, sync::atomic::Ordering, time::Duration};
 use fleet_model::ids::BuildId;
 
 use super::{
-    Builds, Ended, Stage,
+    BuildResult, Builds, Stage,
     order::AssignedBuild,
     testing::{self, FakeRuntime, FakeSource},
 };
@@ -52,11 +52,11 @@ fn order(attempt: u32, commands: &[(&str, &str)]) -> AssignedBuild {
     }
 }
 
-fn artefact(ended: &Ended) -> &super::Packed {
+fn artefact(ended: &BuildResult) -> &super::BlobFile {
     ended.end.as_ref().unwrap().artefact.as_ref().unwrap()
 }
 
-async fn wait_until_ended(builds: &Builds, key: &BuildKey) -> Arc<Ended> {
+async fn wait_until_ended(builds: &Builds, key: &BuildKey) -> Arc<BuildResult> {
     let mut view = builds.view();
     let has_ended = view.wait_for(|view| matches!(view.get(key), Some(Stage::Ended(_))));
     let view = tokio::time::timeout(Duration::from_secs(60), has_ended).await;
@@ -74,9 +74,9 @@ async fn commands_run_in_order_and_their_output_is_packed() {
         let builds = node.start_agent();
         builds.apply(vec![order(1, &[("", "one"), ("web", "two")])]);
         let ended = wait_until_ended(&builds, &key(1)).await;
-        let packed = artefact(&ended);
+        let blob = artefact(&ended);
         let mut entries = Vec::new();
-        let mut tar = tar::Archive::new(fs::File::open(&packed.file).unwrap());
+        let mut tar = tar::Archive::new(fs::File::open(&blob.file).unwrap());
         for entry in tar.entries().unwrap() {
             entries.push(entry.unwrap().path().unwrap().display().to_string());
         }
@@ -87,7 +87,7 @@ async fn commands_run_in_order_and_their_output_is_packed() {
         let steps = node.runtime.steps.lock().unwrap();
         assert_eq!(steps[0].env["APP"], "shop");
         assert_eq!(steps[0].env["BUILD"], key(1).build.as_str());
-        digests.push(packed.object.digest.clone());
+        digests.push(blob.object.digest.clone());
     }
     assert_eq!(digests[0], digests[1]);
 }
@@ -115,7 +115,7 @@ async fn a_restarted_agent_continues_the_build() {
     builds.apply(vec![order(1, &[("", "one")])]);
     let second = wait_until_ended(&builds, &key(1)).await;
     assert_eq!(node.unpack_count(), 1);
-    let digest = |ended: &Ended| artefact(ended).object.digest.clone();
+    let digest = |ended: &BuildResult| artefact(ended).object.digest.clone();
     assert_eq!(digest(&first), digest(&second));
 }
 

@@ -34,11 +34,13 @@ pub(super) struct Config {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Kind {
     Exec {
+        /// The command is built into `fleetd`, such as `sftp`.
         tool: bool,
         /// The directory of the `fleetd keep` process that runs the frontend's container.
         container: Option<PathBuf>,
     },
     Job {
+        /// A client is about to attach to the job.
         attached: bool,
         /// The command is `fleetd keep`, which runs the job's container.
         keeper: bool,
@@ -49,6 +51,7 @@ pub(super) enum Kind {
 struct Settings {
     data_dir: PathBuf,
     kind: Kind,
+    /// Rows and columns.
     terminal: Option<(u32, u32)>,
     frontend: String,
     cwd: PathBuf,

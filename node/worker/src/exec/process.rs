@@ -35,6 +35,8 @@ use super::{
 };
 use fleet_supervisor::{ProcessSpec, session as child, session::StartError};
 
+/// The exit code if the session itself fails, as in `docker run`.
+const INTERNAL_ERROR: u8 = 125;
 const EXEC_RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Shorter than [`EXEC_RECONNECT_TIMEOUT`], because a job can block on its output, and so cannot
 /// end, while it waits for its client to reconnect.
@@ -45,7 +47,7 @@ const JOB_RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 pub fn dispatch() -> Option<ExitCode> {
     (std::env::args_os().nth(1)? == SUBCOMMAND).then(|| match run() {
         Ok(status) => fleet_container::exit_like(status),
-        Err(error) => fail(error, 125).into(),
+        Err(error) => fail(error, INTERNAL_ERROR).into(),
     })
 }
 
@@ -82,7 +84,8 @@ fn run() -> anyhow::Result<ExitStatus> {
         options.job = Some(Job { attached, log });
         options.reconnect_timeout = JOB_RECONNECT_TIMEOUT;
     }
-    let command = start(&config, &directory).or_else(|error| report(&config, &error))?;
+    let command =
+        start(&config, &directory).or_else(|error| spawn_error_printer(&config, &error))?;
     let status = session::run(command, options)?;
     fleet_container::record_status(&path, status);
     Ok(status)
@@ -130,7 +133,8 @@ fn start(config: &Config, directory: &File) -> Result<Command, StartError> {
             tool: true,
             container,
         } => {
-            let run = || tool(&spec, container.as_deref()).unwrap_or_else(|e| fail(e, 125));
+            let run =
+                || tool(&spec, container.as_deref()).unwrap_or_else(|e| fail(e, INTERNAL_ERROR));
             child::start(&spec, cgroup_data_dir, stdio, Some(&run))?
         }
         Kind::Exec { container, .. } => match container {
@@ -147,7 +151,7 @@ fn start(config: &Config, directory: &File) -> Result<Command, StartError> {
 }
 
 /// Starts a child that prints the error, which then reaches the client and the log like any output.
-fn report(config: &Config, error: &StartError) -> Result<Command, StartError> {
+fn spawn_error_printer(config: &Config, error: &StartError) -> Result<Command, StartError> {
     let (streams, stdio) = Streams::pipes()?;
     let spec = ProcessSpec::new(config.id.clone(), vec![SUBCOMMAND.into()]);
     let pid = child::start(&spec, None, stdio, Some(&|| fail(error, error.exit_code)))?;

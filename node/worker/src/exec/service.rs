@@ -24,7 +24,7 @@ use tokio::{
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::Error;
-use crate::{error::chain, reconcile::Reconciler, runtime::Runtime};
+use crate::{error::error_chain, reconcile::Reconciler, runtime::Runtime};
 use fleet_supervisor::Refusal;
 
 type Responses = BoxStream<'static, Result<SessionResponse, Status>>;
@@ -115,5 +115,5 @@ fn status(error: Error) -> Status {
         },
         Error::Unresponsive => Code::Unavailable,
     };
-    Status::new(code, chain(&error))
+    Status::new(code, error_chain(&error))
 }

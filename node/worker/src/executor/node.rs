@@ -21,10 +21,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Executor, PortState, RuntimeEvent, Started};
+use super::{Executor, PortState, RuntimeEvent, StartResult};
 use crate::{
     artefacts::{Artefacts, FetchError, Layers, Replicas},
-    error::{RuntimeError, chain},
+    error::{RuntimeError, error_chain},
     launch::{Launch, Step},
     logs, probe,
     runtime::Runtime,
@@ -56,11 +56,11 @@ impl NodeExecutor {
             match start().await {
                 Ok(result) => return Ok(result),
                 Err(error) if error.is_transient() => {
-                    let (frontend, error) = (launch.assignment.id, chain(&error));
+                    let (frontend, error) = (launch.assignment.id, error_chain(&error));
                     let step = launch.step.map(tracing::field::display);
                     tracing::warn!(%frontend, step, error, "cannot start the process; retrying");
                 }
-                Err(error) => return Err(format!("could not be started: {}", chain(&error))),
+                Err(error) => return Err(format!("could not be started: {}", error_chain(&error))),
             }
             sleep(RETRY).await;
         }
@@ -74,7 +74,7 @@ impl Executor for NodeExecutor {
         tokio::spawn(async move {
             while !sender.is_closed() {
                 if let Err(error) = watch(&runtime, &sender).await {
-                    tracing::warn!(error = %chain(&error), "cannot watch the processes; retrying");
+                    tracing::warn!(error = %error_chain(&error), "cannot watch the processes; retrying");
                     sleep(RETRY).await;
                 }
             }
@@ -96,13 +96,13 @@ impl Executor for NodeExecutor {
             .collect()
     }
 
-    async fn start(&self, launch: Launch) -> Started {
+    async fn start(&self, launch: Launch) -> StartResult {
         match self.launch(&launch, || self.runtime.launch(&launch)).await {
             Ok(process) => match (process.exit, process.pid) {
-                (None, Some(pid)) => Started::Running { pid },
-                (exit, _) => Started::Exited(exit.unwrap_or_default()),
+                (None, Some(pid)) => StartResult::Running { pid },
+                (exit, _) => StartResult::Exited(exit.unwrap_or_default()),
             },
-            Err(reason) => Started::Failed(reason),
+            Err(reason) => StartResult::Failed(reason),
         }
     }
 
@@ -131,7 +131,7 @@ impl Executor for NodeExecutor {
             }
         };
         let result = attempt().await;
-        // A frontend that is frozen for a snapshot is not at fault.
+        // A check fails while the frontend is frozen for a snapshot, so repeat it afterwards.
         if result.is_err() && self.runtime.wait_if_frozen(id).await {
             return attempt().await;
         }
@@ -164,23 +164,26 @@ impl Executor for NodeExecutor {
         {
             // A frontend without a process counts as stopped.
             Err(RuntimeError::UnknownFrontend(_)) => Ok(ProcessExit::default()),
-            result => result.map_err(|error| chain(&error)),
+            result => result.map_err(|error| error_chain(&error)),
         }
     }
 
     async fn renew(&self, until: BootTime) -> Result<(), String> {
-        self.runtime.renew_lease(until).await.map_err(|e| chain(&e))
+        self.runtime
+            .renew_lease(until)
+            .await
+            .map_err(|e| error_chain(&e))
     }
 
     async fn reset(&self, id: FrontendId) -> Result<(), String> {
-        self.runtime.reset(id).await.map_err(|e| chain(&e))
+        self.runtime.reset(id).await.map_err(|e| error_chain(&e))
     }
 
     async fn clean(&self, id: FrontendId) -> Result<(), String> {
-        self.runtime.remove(id).await.map_err(|e| chain(&e))
+        self.runtime.remove(id).await.map_err(|e| error_chain(&e))
     }
 
-    async fn collect(&self, in_use: &BTreeSet<Digest>) {
+    async fn remove_unused_artefacts(&self, in_use: &BTreeSet<Digest>) {
         if let Err(error) = self
             .artefacts
             .remove_unused(in_use, SystemTime::now())
@@ -194,7 +197,9 @@ impl Executor for NodeExecutor {
     }
 
     fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), String> {
-        self.runtime.set_links(id, links).map_err(|e| chain(&e))
+        self.runtime
+            .set_links(id, links)
+            .map_err(|e| error_chain(&e))
     }
 
     fn port_state(&self, port: TransportPort) -> PortState {

@@ -1,7 +1,7 @@
 //! Mounts the shared volumes of a frontend.
 //!
-//! The mount points are outside the data directory, so that removing a part of that can never
-//! delete the files of a volume.
+//! The mount points are outside the data directory, so that removing a part of the data directory
+//! can never delete the files of a volume.
 
 use std::{
     fs::{self, DirBuilder, Permissions},
@@ -27,9 +27,9 @@ use crate::{
 
 const ROOT: &str = "/run/fleet-nfs";
 
-/// The server gets its order to export a new volume at the same time as this node gets the frontend,
-/// so a mount is retried for this long.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// How long a mount is retried. A new volume may not be exported yet, because the leader instructs
+/// the NFS server at the same time as it assigns the frontend to this node.
+const MOUNT_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The result for [`fleet_model::volume::NFS_CLIENT_CAPABILITY`].
@@ -54,7 +54,8 @@ impl Client {
         self.directory(id).join(index.to_string())
     }
 
-    /// Mounts what is not mounted yet, for root and the `user` of a plain process only.
+    /// Mounts the NFS volumes that are not mounted yet. Only root and `user`, the user of a process
+    /// without a container, can reach them.
     pub(crate) async fn mount(
         &self,
         assignment: &Assignment,
@@ -82,15 +83,15 @@ impl Client {
                     false => Ok(()),
                 }
             };
-            mounted.await.map_err(|why| {
-                RuntimeError::Impossible(format!("cannot mount {} with NFS: {why}", mount.path))
+            mounted.await.map_err(|reason| {
+                RuntimeError::Impossible(format!("cannot mount {} with NFS: {reason}", mount.path))
             })?;
         }
         Ok(())
     }
 
-    /// Creates a mount point, and returns whether it is free. It does not touch one that is in use,
-    /// because that would block while the server is down.
+    /// Creates a mount point, and returns whether it still has to be mounted. It does not access an
+    /// existing mount, because that would block while the server is down.
     fn prepare(&self, id: FrontendId, target: &Path, user: Option<User>) -> io::Result<bool> {
         let directory = self.directory(id);
         let mut builder = DirBuilder::new();
@@ -142,7 +143,7 @@ async fn mount_with_retries(source: &str, target: &Path, read_only: bool) -> Res
         "-o".as_ref(),
         options.as_ref(),
     ];
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + MOUNT_RETRY_TIMEOUT;
     loop {
         match MOUNT.run(&arguments).await {
             Err(_) if Instant::now() < deadline => sleep(RETRY).await,

@@ -24,12 +24,12 @@ pub(super) const MOUNT: Program = Program {
 
 pub(super) struct Program {
     name: &'static str,
-    /// The Debian package that has it.
+    /// The Debian package that contains the program.
     package: &'static str,
 }
 
 impl Program {
-    /// Returns its path, or why the agent cannot use it.
+    /// Returns the program's path, or why the agent cannot use it.
     pub(super) fn find(&self) -> Result<PathBuf, String> {
         let Self { name, package } = self;
         if !rustix::process::geteuid().is_root() {
@@ -40,7 +40,7 @@ impl Program {
         found.ok_or_else(|| format!("{name} is missing; install {package}"))
     }
 
-    /// Returns its warnings, or why it failed.
+    /// Runs the program. Returns its warnings, or why it failed.
     pub(super) async fn run(&self, arguments: &[&OsStr]) -> Result<String, String> {
         let name = self.name;
         let mut command = Command::new(self.find()?);

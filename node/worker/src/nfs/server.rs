@@ -19,14 +19,14 @@ use crate::{error::blocking, volume_store::Store};
 
 const DIRECTORY: &str = "/etc/exports.d";
 
-/// Every frontend has other uids, so the server treats all as the same user. That is root, which can
-/// also change the files from before the volume was exported. `secure` requires a source port below
-/// 1024, which apps cannot use.
+/// Each frontend has different uids, so the server maps all of them to one user. That user is root,
+/// which can also change the files that were created before the volume was exported. `secure`
+/// requires a source port below 1024, which apps cannot use.
 const OPTIONS: &str = "rw,sync,secure,no_subtree_check,all_squash,anonuid=0,anongid=0";
 
 const RETRY: Duration = Duration::from_secs(5);
 
-/// The leader's order: the volumes to export, and the hosts that may mount them.
+/// The volumes that the leader wants this node to export, and the hosts that may mount them.
 #[derive(Clone, Default)]
 pub(crate) struct Exports {
     pub(crate) volumes: Vec<u64>,
@@ -44,7 +44,8 @@ pub(crate) fn detect(volumes: &Path) -> Result<String, String> {
     if !read("versions").contains("+4") {
         return Err("the NFS server does not offer version 4".to_owned());
     }
-    // Clients must name the path without symbolic links. Only the data directory exists for sure.
+    // Clients must name the path without symbolic links. `volumes` may not exist yet, so resolve
+    // its nearest existing ancestor.
     let mut ancestors = volumes.ancestors();
     let real = ancestors.find_map(|dir| {
         let rest = volumes.strip_prefix(dir).ok()?;
@@ -55,35 +56,36 @@ pub(crate) fn detect(volumes: &Path) -> Result<String, String> {
     text.map_err(|_| "the path of the data directory is not UTF-8".to_owned())
 }
 
-/// Applies each order until the sender is dropped. The exports stay as they are before the first.
+/// Applies each [`Exports`] from the leader until the sender is dropped. The existing exports stay
+/// unchanged until the first one arrives.
 pub(crate) async fn serve(store: Arc<Store>, file: PathBuf, mut orders: watch::Receiver<Exports>) {
-    let mut is_pending = false;
+    let mut must_retry = false;
     loop {
         match timeout(RETRY, orders.changed()).await {
             Ok(Err(_closed)) => return,
-            Err(_elapsed) if !is_pending => continue,
+            Err(_elapsed) if !must_retry => continue,
             _ => {}
         }
         let (exports, store) = (orders.borrow_and_update().clone(), store.clone());
-        let (text, is_complete) = blocking(move || table(&store, &exports)).await;
+        let (text, is_complete) = blocking(move || exports_table(&store, &exports)).await;
         let result = install(&file, text).await;
         if let Err(error) = &result {
             tracing::warn!(%error, "cannot update the NFS exports");
         }
-        is_pending = result.is_err() || !is_complete;
+        must_retry = result.is_err() || !is_complete;
     }
 }
 
-/// Ends all exports of a node that leaves its cluster.
+/// Removes all exports of a node that leaves its cluster.
 pub async fn remove_exports(node: &Identity) {
-    if let Err(error) = install(&file_of(node), String::new()).await {
+    if let Err(error) = install(&exports_file(node), String::new()).await {
         tracing::warn!(%error, "cannot remove the NFS exports");
     }
 }
 
-/// Returns the lines of exports(5), and whether they have all volumes. Creates new volumes, because
-/// their first user may run on another node.
-fn table(store: &Store, exports: &Exports) -> (String, bool) {
+/// Returns the lines of exports(5), and whether they include all volumes. Creates new volumes,
+/// because their first user may run on another node.
+fn exports_table(store: &Store, exports: &Exports) -> (String, bool) {
     let (mut text, mut is_complete) = (String::new(), true);
     for id in &exports.volumes {
         match store.open_or_create(VolumeId(*id)) {
@@ -97,7 +99,8 @@ fn table(store: &Store, exports: &Exports) -> (String, bool) {
     (text, is_complete)
 }
 
-/// Leaves out a client that is not a plain host name or address: it could match other hosts.
+/// Returns one line of exports(5) per client. Omits a client that is not a plain host name or
+/// address, because it could match other hosts.
 fn lines(directory: &Path, clients: &[String]) -> String {
     let escape = |byte: &u8| match byte.is_ascii_alphanumeric() || b"/-_.".contains(byte) {
         true => char::from(*byte).to_string(),
@@ -116,7 +119,7 @@ fn lines(directory: &Path, clients: &[String]) -> String {
 }
 
 /// Returns the file for the exports of a node. A machine can run several nodes.
-pub(crate) fn file_of(node: &Identity) -> PathBuf {
+pub(crate) fn exports_file(node: &Identity) -> PathBuf {
     let name = format!("fleet-{}-{}.exports", node.cluster_id, node.node_id);
     Path::new(DIRECTORY).join(name)
 }

@@ -1,4 +1,5 @@
-//! Derives the health of a frontend from the results of its checks.
+//! Derives the health of a frontend from the results of its checks. With `CheckKind::Settle` a
+//! frontend has no check, and is healthy after it has run for a moment.
 
 use std::time::Duration;
 

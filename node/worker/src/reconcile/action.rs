@@ -8,6 +8,7 @@ use super::end::End;
 /// [`begin`](super::next::begin) starts an action. Each action except `End` produces one outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
+    /// Downloads the frontend's code or image layers into the cache.
     Fetch,
     /// Clears the runtime's record of the previous run.
     Reset,
@@ -21,9 +22,11 @@ pub(crate) enum Action {
     Stop(StopReason),
     /// Ends a frontend that has no process. It needs no call to the executor.
     End(End),
+    /// Removes the files and records of a frontend that has ended.
     Clean,
 }
 
+/// What the reconciler does next for one frontend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Do(Action),

@@ -27,9 +27,9 @@ impl End {
         }
     }
 
-    /// Returns the end of a frontend that the control plane did not stop. A singleton (a frontend
-    /// that must never run twice) that the supervisor stopped because the node lost contact with
-    /// the leader counts as stopped, not as a failure of the release.
+    /// Describes an exit that the control plane did not request. A singleton (a frontend that must
+    /// never run twice) that the supervisor stopped because the node lost contact with the leader
+    /// counts as stopped, not as a failure of the release.
     pub(crate) fn unrequested(exit: ProcessExit) -> Self {
         Self {
             requested: exit.lease_expired,
@@ -37,8 +37,7 @@ impl End {
         }
     }
 
-    /// Returns the end of a frontend that went down with its node and that the control plane then
-    /// stopped.
+    /// Describes a frontend that went down with its node and that the control plane then stopped.
     pub(crate) fn interrupted() -> Self {
         Self::stopped("ended with its node", None)
     }

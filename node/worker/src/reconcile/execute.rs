@@ -1,4 +1,7 @@
 //! Executes actions. Each action is one call to the executor and produces one outcome.
+//!
+//! A link is a port of a resource or of another service that a frontend reaches by host name. Its
+//! targets are the addresses that serve that port.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,17 +20,17 @@ use super::{
     stage::Outcome,
 };
 use crate::{
-    executor::{Executor, Started},
+    executor::{Executor, StartResult},
     launch::{Launch, Step},
 };
 
 /// The interval of the garbage collection of artefacts.
-const COLLECT_EVERY: Duration = Duration::from_secs(60);
+const GC_INTERVAL: Duration = Duration::from_secs(60);
 
-impl<H: Executor> EventLoop<H> {
+impl<E: Executor> EventLoop<E> {
     /// Assigns ports that are not used by another frontend or process, and writes the links. The
     /// ports are chosen before the ledger (the worker's state file) is written, so that a restarted
-    /// agent knows those of a running frontend.
+    /// agent knows the ports of a running frontend.
     pub(super) fn prepare_network(&mut self, id: FrontendId) -> Result<(), String> {
         let Some(frontend) = self.state.frontend(id) else {
             return Ok(());
@@ -52,7 +55,8 @@ impl<H: Executor> EventLoop<H> {
         });
     }
 
-    /// Passes changed targets to running containers. After an error, the next step tries again.
+    /// Passes changed targets to running containers. After an error, the next iteration of the
+    /// event loop tries again.
     pub(super) fn update_links(&mut self) {
         let executor = &self.executor;
         self.state.update_links(|id, links| {
@@ -104,12 +108,12 @@ impl<H: Executor> EventLoop<H> {
                 let launch = self.launch(frontend, None);
                 self.spawn(id, async move |executor| {
                     match executor.start(launch).await {
-                        Started::Running { pid } => Outcome::Started { pid },
-                        Started::Exited(exit) => Outcome::StartFailed {
+                        StartResult::Running { pid } => Outcome::Started { pid },
+                        StartResult::Exited(exit) => Outcome::StartFailed {
                             reason: exit.to_string(),
                             exit: Some(exit),
                         },
-                        Started::Failed(reason) => Outcome::StartFailed { reason, exit: None },
+                        StartResult::Failed(reason) => Outcome::StartFailed { reason, exit: None },
                     }
                 });
             }
@@ -208,7 +212,7 @@ impl<H: Executor> EventLoop<H> {
         Some(self.launch(frontend, Some(step))).filter(|launch| launch.command().is_some())
     }
 
-    fn spawn<F>(&mut self, id: FrontendId, call: impl FnOnce(Arc<H>) -> F)
+    fn spawn<F>(&mut self, id: FrontendId, call: impl FnOnce(Arc<E>) -> F)
     where
         F: Future<Output = Outcome> + Send + 'static,
     {
@@ -236,13 +240,13 @@ impl<H: Executor> EventLoop<H> {
     /// message the state may not include everything that runs.
     pub(super) fn remove_unused_artefacts(&mut self) {
         let now = Instant::now();
-        if now < self.collect_at {
+        if now < self.next_gc_at {
             return;
         }
-        self.collect_at = now + COLLECT_EVERY;
+        self.next_gc_at = now + GC_INTERVAL;
         let (executor, in_use) = (self.executor.clone(), self.state.artefacts_in_use());
         self.tasks
-            .spawn(async move { executor.collect(&in_use).await });
+            .spawn(async move { executor.remove_unused_artefacts(&in_use).await });
     }
 }
 

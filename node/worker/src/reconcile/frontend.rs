@@ -1,4 +1,7 @@
 //! The desired and the current state of one frontend.
+//!
+//! The current state is a [`Stage`] of the worker's state machine. The control plane sees only the
+//! coarser [`Phase`].
 
 use fleet_local::clock::Now;
 use fleet_model::{
@@ -20,7 +23,7 @@ use crate::{probe::Verdict, runtime::InventoryState};
 pub(crate) struct Frontend {
     pub(crate) assignment: Assignment,
     /// The desired state. It only changes from `Run` to `Stop` to `Gone`.
-    wanted: DesiredState,
+    desired: DesiredState,
     stage: Stage,
     /// Chosen at the start and reserved until the frontend has ended.
     pub(crate) ports: ChosenPorts,
@@ -43,7 +46,7 @@ impl Frontend {
             Stage::Accepted
         };
         Self {
-            wanted: wanted(&assignment),
+            desired: desired_state_of(&assignment),
             assignment,
             stage,
             ports: ChosenPorts::default(),
@@ -81,9 +84,9 @@ impl Frontend {
 
     /// Handles a frontend whose process exists but is not in the worker's state file. Its port is
     /// unknown, so it cannot be checked or reached, and its id cannot be started again.
-    pub(crate) fn found_unrecorded(self, found: InventoryState, now: Now) -> Self {
+    pub(crate) fn found_unrecorded(self, inventory_state: InventoryState, now: Now) -> Self {
         let reason = "runs, but the ledger of this worker was lost and with it the port".to_owned();
-        let stage = match found {
+        let stage = match inventory_state {
             InventoryState::OnlyStep { .. } => Stage::Accepted,
             InventoryState::Exited(exit) => Stage::Ended(End::failed(exit.to_string(), Some(exit))),
             InventoryState::Running { pid, .. } => Stage::Stopping {
@@ -99,18 +102,18 @@ impl Frontend {
     /// Applies a newer assignment. The desired state only moves forward, so a stopped frontend does
     /// not run again.
     pub(crate) fn reassign(&mut self, assignment: Assignment, index: u64) {
-        self.wanted = self.wanted.max(wanted(&assignment));
+        self.desired = self.desired.max(desired_state_of(&assignment));
         self.assignment = assignment;
         self.based_on_index = index;
     }
 
     pub(crate) fn remove(&mut self, index: u64) {
-        self.wanted = DesiredState::Gone;
+        self.desired = DesiredState::Gone;
         self.based_on_index = index;
     }
 
     pub(crate) fn desired_state(&self) -> DesiredState {
-        self.wanted
+        self.desired
     }
 
     pub(crate) fn stage(&self) -> &Stage {
@@ -125,14 +128,14 @@ impl Frontend {
     /// (frontends that must never run twice).
     pub(crate) fn next(&self, lease: Option<Instant>, now: Now) -> Next {
         let Self {
-            wanted,
+            desired,
             stage,
             assignment,
             ..
         } = self;
-        match waits_for_lease(*wanted, stage, assignment, lease, now.instant) {
+        match waits_for_lease(*desired, stage, assignment, lease, now.instant) {
             true => Next::Idle,
-            false => next(*wanted, stage, assignment, now.instant),
+            false => next(*desired, stage, assignment, now.instant),
         }
     }
 
@@ -143,8 +146,8 @@ impl Frontend {
     /// Lets a frontend that went down with its node restart now, because the leader has confirmed
     /// its assignment.
     pub(crate) fn confirm_assignment(&mut self, now: Now) {
-        if let Stage::Interrupted { due } = &mut self.stage {
-            *due = (*due).min(now.instant);
+        if let Stage::Interrupted { restart_at } = &mut self.stage {
+            *restart_at = (*restart_at).min(now.instant);
         }
     }
 
@@ -238,7 +241,7 @@ impl Frontend {
     }
 }
 
-fn wanted(assignment: &Assignment) -> DesiredState {
+fn desired_state_of(assignment: &Assignment) -> DesiredState {
     match assignment.desired {
         Desired::Run => DesiredState::Run,
         Desired::Stop => DesiredState::Stop,

@@ -1,4 +1,5 @@
-//! Decides the next action for one frontend, from its desired state, its stage and the time.
+//! Decides the next action for one frontend, from its desired state, its stage (its position in the
+//! worker's state machine) and the time.
 
 use fleet_model::assignment::Assignment;
 use tokio::time::Instant;
@@ -22,43 +23,43 @@ pub(crate) enum DesiredState {
 /// lease, the leader's time-limited permission to run singletons. Without a valid lease, a
 /// replacement may be running on another node.
 pub(crate) fn waits_for_lease(
-    wanted: DesiredState,
+    desired: DesiredState,
     stage: &Stage,
     assignment: &Assignment,
     lease: Option<Instant>,
     now: Instant,
 ) -> bool {
-    wanted == DesiredState::Run
+    desired == DesiredState::Run
         && assignment.singleton
         && matches!(stage, Stage::Fetched | Stage::Initialised)
         && lease.is_none_or(|until| until <= now)
 }
 
 pub(crate) fn next(
-    wanted: DesiredState,
+    desired: DesiredState,
     stage: &Stage,
     assignment: &Assignment,
     now: Instant,
 ) -> Next {
-    let run = wanted == DesiredState::Run;
+    let should_run = desired == DesiredState::Run;
     match stage {
         Stage::Accepted
         | Stage::Fetching { .. }
         | Stage::FetchFailed { .. }
         | Stage::Fetched
         | Stage::Initialised
-            if !run =>
+            if !should_run =>
         {
             Next::Do(Action::End(End::never_started()))
         }
-        Stage::Interrupted { .. } if !run => Next::Do(Action::End(End::interrupted())),
-        Stage::Interrupted { due: at } => due(*at, now, Action::Reset),
+        Stage::Interrupted { .. } if !should_run => Next::Do(Action::End(End::interrupted())),
+        Stage::Interrupted { restart_at } => do_when_due(*restart_at, now, Action::Reset),
         Stage::Accepted => Next::Do(Action::Fetch),
-        Stage::FetchFailed { retry_at, .. } => due(*retry_at, now, Action::Fetch),
+        Stage::FetchFailed { retry_at, .. } => do_when_due(*retry_at, now, Action::Fetch),
         Stage::Fetched if assignment.job.is_some_and(|job| !job.may_start) => Next::Idle,
         Stage::Fetched if assignment.init_step.is_some() => Next::Do(Action::Init),
         Stage::Fetched | Stage::Initialised => Next::Do(Action::Start),
-        Stage::Running(_) | Stage::Initialising { .. } if !run => {
+        Stage::Running(_) | Stage::Initialising { .. } if !should_run => {
             Next::Do(Action::Stop(StopReason::Requested))
         }
         Stage::Initialising { in_flight: false } => Next::Do(Action::Init),
@@ -67,9 +68,9 @@ pub(crate) fn next(
             stop_reason,
             attempt: StopAttempt::RetryAt(at),
             ..
-        } => due(*at, now, Action::Stop(stop_reason.clone())),
-        Stage::Ended(_) if wanted == DesiredState::Gone => Next::Do(Action::Clean),
-        Stage::CleanFailed { retry_at, .. } => due(*retry_at, now, Action::Clean),
+        } => do_when_due(*at, now, Action::Stop(stop_reason.clone())),
+        Stage::Ended(_) if desired == DesiredState::Gone => Next::Do(Action::Clean),
+        Stage::CleanFailed { retry_at, .. } => do_when_due(*retry_at, now, Action::Clean),
         Stage::Clean(_) => Next::Forget,
         Stage::Fetching { .. }
         | Stage::Resetting
@@ -97,7 +98,7 @@ pub(crate) fn begin(stage: Stage, action: &Action) -> Stage {
         }
         (Stage::Fetched | Stage::Initialised, Action::Start) => Stage::Starting { exited: None },
         (Stage::Running(mut running), Action::PostStart) => {
-            running.post_start_due = false;
+            running.post_start_pending = false;
             Stage::Running(running)
         }
         (Stage::Running(running), Action::Probe(kind)) => Stage::Running(running.probing(*kind)),
@@ -130,7 +131,7 @@ fn stopping(pid: Option<u32>, stop_reason: &StopReason) -> Stage {
     }
 }
 
-fn due(at: Instant, now: Instant, action: Action) -> Next {
+fn do_when_due(at: Instant, now: Instant, action: Action) -> Next {
     if at <= now {
         Next::Do(action)
     } else {

@@ -1,4 +1,5 @@
-//! Chooses the node ports of a frontend.
+//! Chooses the node ports of a frontend. A fixed port is a node port that a resource keeps when its
+//! frontend is replaced.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,9 +14,9 @@ use fleet_model::{
 
 use crate::executor::PortState;
 
-/// This fraction of the range, at its end, is for fixed ports. Other frontends use it last, so that
-/// they do not take the port of a resource between two of its processes.
-const FIXED_SHARE: u32 = 10;
+/// The last tenth of the range is for fixed ports. Other frontends use that part last, so that they
+/// do not take the port of a resource while the resource restarts.
+const FIXED_RANGE_DIVISOR: u32 = 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ChosenPorts {
@@ -40,7 +41,7 @@ impl ChosenPorts {
         mut taken: BTreeSet<TransportPort>,
         state: impl Fn(TransportPort) -> PortState,
     ) -> Result<Self, PortError> {
-        // Takes the first free port of `numbers`, or else the first closing one.
+        // Takes the first free port of `numbers`, or else the first one in `TIME_WAIT`.
         let mut take = |numbers: &mut dyn Iterator<Item = u16>, protocol| {
             let ports = numbers.map(|number| TransportPort { number, protocol });
             let mut best = None;
@@ -57,16 +58,19 @@ impl ChosenPorts {
             taken.extend(best);
             best.map(|port| port.number)
         };
-        // The redirect of a plain process would apply to a node port with a declared number too.
+        // Avoid the port numbers that the manifest declares. For a process without a container, a
+        // bind of such a number is redirected, even if it is also one of the node ports.
         let is_declared = |number: &u16| assignment.ports.iter().any(|p| p.number == *number);
-        let any = || candidates(assignment, range).filter(|number| !is_declared(number));
+        let undeclared = || candidates(assignment, range).filter(|number| !is_declared(number));
         let mut chosen = Self::default();
         for &port in &assignment.ports {
-            // Clients of an agent know its ports from the manifest.
+            // An agent service (one frontend on each node) gets exactly the ports of its manifest,
+            // because its clients connect to those numbers.
             let number = if assignment.agent {
                 take(&mut once(port.number), port.protocol).ok_or(PortError::InUse(port))
             } else {
-                let mut numbers = any().filter(|number| Some(*number) != assignment.manifest_port);
+                let mut numbers =
+                    undeclared().filter(|number| Some(*number) != assignment.manifest_port);
                 take(&mut numbers, port.protocol).ok_or(PortError::RangeFull(range))
             };
             chosen.extra.insert(port, number?);
@@ -83,7 +87,7 @@ impl ChosenPorts {
                     .manifest_port
                     .filter(|_| assignment.agent && assignment.image.is_some());
                 let number = take(&mut preferred.into_iter(), Protocol::Tcp)
-                    .or_else(|| take(&mut any(), Protocol::Tcp));
+                    .or_else(|| take(&mut undeclared(), Protocol::Tcp));
                 Some(number.ok_or(PortError::RangeFull(range))?)
             }
         };
@@ -99,7 +103,7 @@ impl ChosenPorts {
 
 /// Returns all ports of `range`, in the order of preference.
 fn candidates(assignment: &Assignment, range: Range) -> impl Iterator<Item = u16> + use<> {
-    let last_ordinary = range.last() - (range.last() - range.first()) / FIXED_SHARE;
+    let last_ordinary = range.last() - (range.last() - range.first()) / FIXED_RANGE_DIVISOR;
     let ordinary = Some(Range::new(range.first(), last_ordinary));
     let fixed = (last_ordinary < range.last()).then(|| Range::new(last_ordinary + 1, range.last()));
     let parts = match assignment.fixed_port {

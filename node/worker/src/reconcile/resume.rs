@@ -19,35 +19,42 @@ use super::{
     stage::{Stage, StopAttempt, WAIT_FOR_CONTROL},
 };
 use crate::{
-    assignment::{Invalid, validate},
+    assignment::{ValidationError, validate},
     ledger::LedgerFrontend,
     probe::Verdict,
     runtime::InventoryState,
 };
 
-/// Restores the frontend of a ledger entry, at the stage that matches `found`.
+/// Restores the frontend of a ledger entry, at the stage that matches `inventory_state`.
 pub(crate) fn resume(
     stored: LedgerFrontend,
-    found: Option<InventoryState>,
+    inventory_state: Option<InventoryState>,
     same_boot: bool,
     now: Now,
-) -> Result<Frontend, Invalid> {
+) -> Result<Frontend, ValidationError> {
     let (assignment, status) = (validate(stored.assignment)?, stored.status);
     let index = status.based_on_index;
     let phase = status.phase;
     let since = status.since_unix_ms;
-    let started = match &found {
+    let started = match &inventory_state {
         Some(InventoryState::Running {
             started_unix_ms, ..
         }) => *started_unix_ms,
         _ => stored.started_unix_ms,
     };
-    let requested = Requested {
+    let requested = RequestedStarts {
         init: stored.init_requested,
         start: stored.start_requested,
         seen_running: started != 0,
     };
-    let stage = stage(&status, requested, found, same_boot, &assignment, now);
+    let stage = stage(
+        &status,
+        requested,
+        inventory_state,
+        same_boot,
+        &assignment,
+        now,
+    );
     let mut frontend = Frontend::accept(assignment, index, now);
     if stored.gone {
         frontend.remove(index);
@@ -59,7 +66,7 @@ pub(crate) fn resume(
 
 /// The starts that the previous agent requested, or was about to request.
 #[derive(Clone, Copy)]
-struct Requested {
+struct RequestedStarts {
     init: bool,
     start: bool,
     /// The runtime reported the frontend as running.
@@ -68,8 +75,8 @@ struct Requested {
 
 fn stage(
     status: &FrontendStatus,
-    requested: Requested,
-    found: Option<InventoryState>,
+    requested: RequestedStarts,
+    inventory_state: Option<InventoryState>,
     same_boot: bool,
     assignment: &Assignment,
     now: Now,
@@ -86,7 +93,7 @@ fn stage(
     }
     // If the whole node went down, the frontend restarts in place. A singleton (a frontend that
     // must never run twice) does not, because it may have been replaced since.
-    let node_was_down = match &found {
+    let node_was_down = match &inventory_state {
         Some(InventoryState::Exited(exit)) => exit.is_unobserved() || !same_boot,
         Some(InventoryState::OnlyStep { unobserved }) => *unobserved || !same_boot,
         Some(InventoryState::Running { .. }) => false,
@@ -96,29 +103,31 @@ fn stage(
         node_was_down && (requested.init || requested.start) && phase != Phase::Stopping;
     // Do not restart a job: it may have run even if the runtime has no record of it.
     if was_interrupted && assignment.job.is_some() {
-        return Stage::Ended(match found {
+        return Stage::Ended(match inventory_state {
             Some(InventoryState::Exited(exit)) if !exit.is_unobserved() => End::unrequested(exit),
             _ => End::failed("ended when its node went down".to_owned(), None),
         });
     }
     if was_interrupted && !assignment.singleton {
         return Stage::Interrupted {
-            due: now.instant + WAIT_FOR_CONTROL,
+            restart_at: now.instant + WAIT_FOR_CONTROL,
         };
     }
     // The init step was in progress. After a reboot, its result is lost.
     if requested.init && !requested.start {
         return match same_boot {
             true => Stage::Initialising { in_flight: false },
-            false => Stage::Ended(lost(phase, same_boot)),
+            false => Stage::Ended(end_without_status(phase, same_boot)),
         };
     }
-    match found {
+    match inventory_state {
         Some(InventoryState::Running {
             pid,
             started_unix_ms,
         }) => running(pid, started_unix_ms, phase, &status.reason, assignment, now),
-        Some(InventoryState::Exited(exit)) => Stage::Ended(ended(phase, &status.reason, exit)),
+        Some(InventoryState::Exited(exit)) => {
+            Stage::Ended(end_from_exit(phase, &status.reason, exit))
+        }
         // The frontend was stopping, and its init step or a hook still has to be stopped.
         Some(InventoryState::OnlyStep { .. }) if phase == Phase::Stopping => {
             stopping(None, &status.reason, now)
@@ -131,7 +140,9 @@ fn stage(
         {
             Stage::Accepted
         }
-        None | Some(InventoryState::OnlyStep { .. }) => Stage::Ended(lost(phase, same_boot)),
+        None | Some(InventoryState::OnlyStep { .. }) => {
+            Stage::Ended(end_without_status(phase, same_boot))
+        }
     }
 }
 
@@ -181,7 +192,7 @@ fn stopping(pid: Option<u32>, reason: &str, now: Now) -> Stage {
     }
 }
 
-fn ended(phase: Phase, reason: &str, exit: ProcessExit) -> End {
+fn end_from_exit(phase: Phase, reason: &str, exit: ProcessExit) -> End {
     match (phase, reason) {
         (Phase::Stopping, "") => End::stopped("", Some(exit)),
         (Phase::Stopping, reason) => End::failed(reason.to_owned(), Some(exit)),
@@ -189,7 +200,7 @@ fn ended(phase: Phase, reason: &str, exit: ProcessExit) -> End {
     }
 }
 
-fn lost(phase: Phase, same_boot: bool) -> End {
+fn end_without_status(phase: Phase, same_boot: bool) -> End {
     let reason = match same_boot {
         true => "exited with an unknown status while the agent was down",
         false => "ended when the machine was restarted",

@@ -30,7 +30,7 @@ pub(crate) struct Running {
     pub(crate) startup: Option<RepeatedCheckState>,
     pub(crate) liveness: Option<RepeatedCheckState>,
     /// The postStart hook has not been started yet.
-    pub(crate) post_start_due: bool,
+    pub(crate) post_start_pending: bool,
     /// Set if the frontend must be stopped, with the reason.
     pub(crate) failure: Option<String>,
 }
@@ -83,7 +83,7 @@ impl Running {
         assignment: &Assignment,
         now: Instant,
     ) -> Self {
-        let begin = |check: &RepeatedCheck| RepeatedCheckState::due(now + check.grace);
+        let begin = |check: &RepeatedCheck| RepeatedCheckState::due_at(now + check.grace);
         Self {
             pid,
             since,
@@ -92,7 +92,7 @@ impl Running {
             checks_since: now,
             startup: assignment.startup.as_ref().map(begin),
             liveness: assignment.liveness.as_ref().map(begin),
-            post_start_due: assignment.post_start.is_some(),
+            post_start_pending: assignment.post_start.is_some(),
             failure: None,
         }
     }
@@ -102,7 +102,7 @@ impl Running {
         if let Some(reason) = &self.failure {
             return Next::Do(Action::Stop(StopReason::Failed(reason.clone())));
         }
-        if self.post_start_due {
+        if self.post_start_pending {
             return Next::Do(Action::PostStart);
         }
         if let Some(startup) = &self.startup {
@@ -187,7 +187,7 @@ impl Running {
                 self.checks_since = now;
                 self.probe = ProbeState::DueAt(now);
                 let grace = assignment.liveness.as_ref().map(|check| check.grace);
-                self.liveness = grace.map(|grace| RepeatedCheckState::due(now + grace));
+                self.liveness = grace.map(|grace| RepeatedCheckState::due_at(now + grace));
             }
         }
     }
@@ -235,7 +235,7 @@ impl Running {
 }
 
 impl RepeatedCheckState {
-    fn due(at: Instant) -> Self {
+    fn due_at(at: Instant) -> Self {
         Self {
             streak: Streak::default(),
             probe: ProbeState::DueAt(at),

@@ -1,4 +1,5 @@
-//! The stages of a frontend and all transitions that outcomes cause.
+//! The state machine of a frontend on its worker: the stages, and the transitions that the outcomes
+//! of actions cause.
 //!
 //! A frontend passes through its stages once. No transition leads from `Ended` to a process, so a
 //! frontend cannot start twice; the control plane assigns a new one instead. The exception is
@@ -23,10 +24,10 @@ use crate::launch::Step;
 pub(crate) enum Stage {
     /// The assignment is recorded, and no work has started.
     Accepted,
-    /// The frontend was running when the node went down. It is restarted in place at `due`, unless
-    /// the control plane stops it first.
+    /// The frontend was running when the node went down. It is restarted in place at `restart_at`,
+    /// unless the control plane stops it first.
     Interrupted {
-        due: Instant,
+        restart_at: Instant,
     },
     /// The runtime is clearing its record of the previous run.
     Resetting,
@@ -71,7 +72,7 @@ pub(crate) enum Stage {
         end: End,
         retry_at: Instant,
     },
-    /// Only the entry in the state is left.
+    /// Its files are removed. Only its entry in the worker's state remains.
     Clean(End),
 }
 
@@ -136,7 +137,7 @@ impl Stage {
         match (self, outcome) {
             (Stage::Resetting, Outcome::ResetDone) => Stage::Accepted,
             (Stage::Resetting, Outcome::ResetFailed { .. }) => Stage::Interrupted {
-                due: now.instant + RETRY,
+                restart_at: now.instant + RETRY,
             },
             (Stage::Fetching { .. }, Outcome::Fetched) => Stage::Fetched,
             (

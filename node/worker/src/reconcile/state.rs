@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     ledger::{LedgerFrontend, WorkerLedger},
-    order::{Change, Fence, Item, Order},
+    order::{Change, DecodedAssignment, Fence, Order},
     runtime::InventoryState,
 };
 
@@ -37,6 +37,7 @@ pub(crate) type StatusMap = Arc<BTreeMap<FrontendId, Arc<FrontendStatus>>>;
 #[derive(Debug)]
 pub(crate) struct WorkerState {
     host: String,
+    /// The Raft term and index of the latest applied order.
     applied: Fence,
     frontends: BTreeMap<FrontendId, Frontend>,
     /// Invalid assignments. They are reported as failed and never executed.
@@ -45,8 +46,9 @@ pub(crate) struct WorkerState {
     unrecorded: BTreeMap<FrontendId, InventoryState>,
     /// Unrecorded frontends that the leader's first complete list of assignments did not include.
     orphans: Vec<FrontendId>,
-    /// Frontends whose links may have other targets than their containers know.
-    relinked: BTreeSet<FrontendId>,
+    /// Frontends whose links (the resources and services that they reach by host name) may have new
+    /// addresses that their containers have not received yet.
+    changed_links: BTreeSet<FrontendId>,
     statuses: BTreeMap<FrontendId, Arc<FrontendStatus>>,
     /// The time until which singletons (frontends that must never run twice) may run. `None` until
     /// the leader confirms this node.
@@ -74,7 +76,7 @@ impl WorkerState {
             invalid: BTreeMap::new(),
             unrecorded: BTreeMap::new(),
             orphans: Vec::new(),
-            relinked: BTreeSet::new(),
+            changed_links: BTreeSet::new(),
             statuses: BTreeMap::new(),
             lease: None,
             dirty: false,
@@ -129,7 +131,7 @@ impl WorkerState {
         match order.change {
             Change::None => {}
             Change::Full(items) => {
-                let listed: BTreeSet<_> = items.iter().map(Item::id).collect();
+                let listed: BTreeSet<_> = items.iter().map(DecodedAssignment::id).collect();
                 let unlisted = |id: &&FrontendId| !listed.contains(id);
                 let known = self.frontends.keys().chain(self.invalid.keys());
                 let removals: Vec<_> = known.filter(unlisted).copied().collect();
@@ -254,10 +256,10 @@ impl WorkerState {
         live.flat_map(|frontend| frontend.ports.all()).collect()
     }
 
-    /// Calls `write` with the links of each frontend that has got a new assignment and may be
-    /// running, until it has returned true for that frontend.
+    /// Calls `write` with the links of each frontend that has received a new assignment and may be
+    /// running. If `write` returns false, the next call tries that frontend again.
     pub(crate) fn update_links(&mut self, write: impl Fn(FrontendId, &[Link]) -> bool) {
-        self.relinked.retain(|id| {
+        self.changed_links.retain(|id| {
             self.frontends.get(id).is_some_and(|frontend| {
                 frontend.stage().may_have_process() && !write(*id, &frontend.assignment.links)
             })
@@ -312,16 +314,16 @@ impl WorkerState {
         (self.applied, entries.collect())
     }
 
-    fn upsert(&mut self, items: Vec<Item>, index: u64, now: Now) {
+    fn upsert(&mut self, items: Vec<DecodedAssignment>, index: u64, now: Now) {
         for item in items {
             let id = item.id();
             match item {
-                Item::Valid(assignment) => {
+                DecodedAssignment::Valid(assignment) => {
                     self.invalid.remove(&id);
                     match self.frontends.get_mut(&id) {
                         Some(frontend) => {
                             if !assignment.links.is_empty() {
-                                self.relinked.insert(id);
+                                self.changed_links.insert(id);
                             }
                             frontend.reassign(*assignment, index);
                             frontend.confirm_assignment(now);
@@ -338,8 +340,8 @@ impl WorkerState {
                     self.refresh(id);
                 }
                 // An invalid assignment does not stop an existing frontend.
-                Item::Invalid { .. } if self.frontends.contains_key(&id) => {}
-                Item::Invalid {
+                DecodedAssignment::Invalid { .. } if self.frontends.contains_key(&id) => {}
+                DecodedAssignment::Invalid {
                     incarnation,
                     reason,
                     ..

@@ -21,8 +21,8 @@ use crate::{
     error::RuntimeError,
 };
 
-/// The directory next to the tree that contains `HOME` and `TMPDIR` of the steps.
-const PRIVATE: &str = "own";
+/// The directory next to the source tree that contains `HOME` and `TMPDIR` of the steps.
+const PRIVATE_DIR: &str = "own";
 
 /// A quarter of a frontend's weight, so that serving takes priority over building.
 const CPU_WEIGHT: u32 = Limits::CPU_WEIGHT / 4;
@@ -59,7 +59,9 @@ impl Runtime {
             limits,
         } = step;
         let user = self.user(&Owner::Build(key.clone()))?;
-        let private = self.directories.make_in(&directory.join(PRIVATE), user)?;
+        let private = self
+            .directories
+            .make_in(&directory.join(PRIVATE_DIR), user)?;
         let tree = directory.join(SOURCE_TREE_DIR);
         let env: BTreeMap<_, _> = environment(env, &private);
         let name = build_step_id(&key, number);

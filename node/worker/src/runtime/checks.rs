@@ -21,7 +21,7 @@ impl Runtime {
         exec::check(&self.containers.main_keeper_dir(id), argv, timeout).await
     }
 
-    /// Runs the command in the sandbox of a plain process.
+    /// Runs the command in the sandbox of a frontend that has no container.
     pub(crate) async fn run_check(
         &self,
         frontend: &Launch,
@@ -39,7 +39,7 @@ impl Runtime {
         if ended.is_err() {
             self.supervisor.kill(&name).await.map_err(not_run)?;
         }
-        // The supervisor starts an id only once, and the next check has the same.
+        // The supervisor starts an id only once, and the next check uses the same id.
         self.supervisor.forget(&name).await.map_err(not_run)?;
         let seconds = check.timeout.as_secs_f32();
         let process = ended.map_err(|_| format!("command timed out after {seconds} s"))?;

@@ -58,12 +58,12 @@ pub(super) fn words(
     let Run::Shell(line) = command else {
         return argv(command, literal, environment);
     };
-    let mut braced = brace(line, "PORT");
+    let mut braced = add_braces(line, "PORT");
     if environment
         .get("TIMER_INDEX")
         .is_some_and(|index| index.parse::<u32>().is_ok())
     {
-        braced = brace(&braced, "TIMER_INDEX");
+        braced = add_braces(&braced, "TIMER_INDEX");
     }
     let words = shlex::split(&braced).ok_or_else(|| {
         RuntimeError::Impossible(format!(
@@ -75,7 +75,7 @@ pub(super) fn words(
 
 /// Rewrites `$NAME` to `${NAME}`, so that it is replaced. Use it only for variables with numeric
 /// values: other values could become code in a quoted `sh -c` script.
-fn brace(line: &str, name: &str) -> String {
+fn add_braces(line: &str, name: &str) -> String {
     let (bare, braced) = (format!("${name}"), format!("${{{name}}}"));
     let mut parts = line.split(&bare);
     let first = parts.next().unwrap_or_default().to_owned();
@@ -101,16 +101,16 @@ fn is_simple(line: &str) -> bool {
     !has_operator && !first.contains(['=', '<', '>']) && !SHELL_WORDS.contains(&first)
 }
 
-/// Whether the command passes the assigned port on, so that it needs no port redirect.
+/// Whether the command refers to `$PORT`, so that its bind needs no redirect to the assigned port.
 pub(super) fn uses_port(command: &Run) -> bool {
     let texts = match command {
         Run::Shell(line) => std::slice::from_ref(line),
         Run::Argv(words) => words,
     };
-    // `brace` distinguishes `$PORT` from longer names such as `$PORT_5000`.
+    // `add_braces` distinguishes `$PORT` from longer names such as `$PORT_5000`.
     texts
         .iter()
-        .any(|text| brace(text, "PORT").contains("${PORT}"))
+        .any(|text| add_braces(text, "PORT").contains("${PORT}"))
 }
 
 #[cfg(test)]

@@ -123,6 +123,7 @@ impl Containers {
         Ok(process)
     }
 
+    /// Writes the links of a frontend: the resources and services that it reaches by host name.
     pub(super) fn set_links(&self, id: FrontendId, links: &[Link]) -> Result<(), RuntimeError> {
         make_dir(&self.directory(id))?;
         let path = self.link_file(id);
@@ -154,7 +155,7 @@ impl Containers {
     ) -> Result<Spec, RuntimeError> {
         let assignment = &launch.assignment;
         let env = environment(launch, &image);
-        let layer_name = |digest| artefacts::entry::<Layers>(Path::new(""), digest);
+        let layer_name = |digest| artefacts::entry_path::<Layers>(Path::new(""), digest);
         Ok(Spec {
             name: name.to_string(),
             argv: argv(launch, &image, &env)?,
@@ -174,6 +175,7 @@ impl Containers {
             init: assignment.init,
             hostname: hostname(assignment),
             security: assignment.security.clone(),
+            // An agent service (one frontend on each node) uses the node's network.
             network: (!assignment.agent).then(|| Network {
                 settings: self.network.clone(),
                 ports: ports::for_container(launch, &self.port_sockets),
@@ -183,8 +185,8 @@ impl Containers {
         })
     }
 
-    /// Returns the parent of the layers, closed to other users because layers have set-user-id
-    /// files.
+    /// Returns the directory of the layers. Other users are denied access to it, because layers
+    /// have set-user-id files.
     fn layer_store(&self, image: &ImageConfig) -> Result<PathBuf, RuntimeError> {
         if image.layers.is_empty() {
             return Err(RuntimeError::Impossible("the image has no files".into()));
@@ -195,12 +197,15 @@ impl Containers {
     }
 
     fn reserve_ids(&self, id: FrontendId) -> Result<u32, RuntimeError> {
-        let range = self.ranges().take(&Owner::Frontend(id)).ok_or_else(|| {
-            RuntimeError::Impossible(
+        let range = self
+            .ranges()
+            .allocate(&Owner::Frontend(id))
+            .ok_or_else(|| {
+                RuntimeError::Impossible(
                 "the node has no free user ids for a container; widen its setting container_ids"
                     .into(),
             )
-        })?;
+            })?;
         let first_id = range * IDS_PER_CONTAINER;
         let directory = self.directory(id);
         make_dir(&directory)?;
@@ -231,13 +236,13 @@ fn recover_ranges(root: &Path, ranges: &mut Uids) -> io::Result<()> {
         if let Ok(id) = entry.file_name().to_string_lossy().parse()
             && let range @ 1.. = entry.metadata()?.gid() / IDS_PER_CONTAINER
         {
-            ranges.keep(Owner::Frontend(FrontendId(id)), range);
+            ranges.reserve(Owner::Frontend(FrontendId(id)), range);
         }
     }
     Ok(())
 }
 
-/// A host name has at most 63 bytes.
+/// Shortens the service name, because a host name has at most 63 bytes.
 fn hostname(assignment: &Assignment) -> String {
     format!("{:.42}-{}", assignment.service, assignment.id)
 }

@@ -86,7 +86,7 @@ impl Directories {
         self.data_dir.join("logs").join(process.as_str())
     }
 
-    /// The uid that owns a frontend's directories, unless it is that of fleetd.
+    /// The uid that owns a frontend's directories, unless it is the uid of fleetd.
     pub(super) fn user(&self, id: FrontendId) -> Option<u32> {
         let home = self.frontends.join(id.to_string()).join("data");
         let uid = fs::symlink_metadata(home).ok()?.uid();

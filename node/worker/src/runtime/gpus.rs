@@ -1,5 +1,6 @@
-//! Chooses the GPUs of a container. The supervisor's claims record which are in use, so they become
-//! free when the container ends, and the agent keeps no state.
+//! Chooses the GPUs of a container. The supervisor records each GPU in use as an exclusive claim of
+//! the container's process. A GPU therefore becomes free when the container ends, and the agent
+//! keeps no state.
 
 use fleet_container::gpu::{self, Gpu};
 use fleet_supervisor::{Claim, Phase, ProcessInfo};
@@ -28,23 +29,23 @@ impl Runtime {
         let directories = self.containers.cdi_dirs.clone();
         let gpus = blocking(move || gpu::detect(&directories)).await;
         let mut gpus = gpus.map_err(|error| RuntimeError::Impossible(error.to_string()))?;
-        let (total, wanted) = (gpus.len(), launch.assignment.gpus as usize);
+        let (total, needed) = (gpus.len(), launch.assignment.gpus as usize);
         let mut others = self.supervisor.list().await?;
         // The frontend has a process already if this start is a repeated one.
         others.retain(|process| process.id != process_id(launch.assignment.id));
-        let user = |gpu: &Gpu| others.iter().find(|it| it.uses(&claim(gpu).name));
+        let process_using = |gpu: &Gpu| others.iter().find(|it| it.uses(&claim(gpu).name));
         let is_ending = |it: &ProcessInfo| matches!(it.phase, Phase::Stopping | Phase::Clearing);
         let soon_free = gpus
             .iter()
-            .filter(|gpu| user(gpu).is_none_or(is_ending))
+            .filter(|gpu| process_using(gpu).is_none_or(is_ending))
             .count();
-        gpus.retain(|gpu| user(gpu).is_none());
+        gpus.retain(|gpu| process_using(gpu).is_none());
         let free = gpus.len();
-        let shortage = format!("it needs {wanted} GPUs, but {free} of the node's {total} are free");
-        if free >= wanted {
-            gpus.truncate(wanted);
+        let shortage = format!("it needs {needed} GPUs, but {free} of the node's {total} are free");
+        if free >= needed {
+            gpus.truncate(needed);
             Ok(gpus)
-        } else if soon_free >= wanted {
+        } else if soon_free >= needed {
             Err(RuntimeError::Unavailable(shortage.into()))
         } else {
             Err(RuntimeError::Impossible(shortage))

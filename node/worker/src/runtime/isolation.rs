@@ -55,21 +55,21 @@ pub(super) fn sandbox(code: &Path, private_dirs: &PrivateDirs, bind_tcp: Vec<u16
     }
 }
 
-/// What has its own uid.
+/// The owner of a uid.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Owner {
     Frontend(FrontendId),
     Build(BuildKey),
     /// The exclusive user of a volume, such as a database.
     Volume(VolumeId),
-    /// All other users of the volumes of `APP/ENVIRONMENT`.
+    /// The frontends of `APP/ENVIRONMENT` that use volumes, but none exclusively.
     Environment(String),
 }
 
 impl Owner {
     /// Returns the offset at which the search for a free uid starts. It differs between consecutive
     /// ids.
-    fn number(&self) -> u64 {
+    fn search_offset(&self) -> u64 {
         let hash = |text: &str| {
             let add = |sum: u64, letter: u8| sum.wrapping_mul(26).wrapping_add(letter.into());
             text.bytes().fold(0, add)
@@ -86,14 +86,14 @@ impl Owner {
 /// Allocates uids. No two owners have the same uid at the same time.
 pub(super) struct Uids {
     range: Range<u32>,
-    taken: BTreeMap<Owner, u32>,
+    allocated: BTreeMap<Owner, u32>,
 }
 
 impl Uids {
     pub(super) fn new(range: Range<u32>) -> Self {
         Self {
             range,
-            taken: BTreeMap::new(),
+            allocated: BTreeMap::new(),
         }
     }
 
@@ -102,14 +102,14 @@ impl Uids {
     }
 
     /// Records the uid of an existing process.
-    pub(super) fn keep(&mut self, owner: Owner, uid: u32) {
-        self.taken.insert(owner, uid);
+    pub(super) fn reserve(&mut self, owner: Owner, uid: u32) {
+        self.allocated.insert(owner, uid);
     }
 
     /// Returns the uid of `owner`, and allocates one if needed. The search starts at an offset
     /// derived from the id, so that a released uid is not reused immediately.
-    pub(super) fn take(&mut self, owner: &Owner) -> Option<u32> {
-        if let Some(uid) = self.taken.get(owner) {
+    pub(super) fn allocate(&mut self, owner: &Owner) -> Option<u32> {
+        if let Some(uid) = self.allocated.get(owner) {
             return Some(*uid);
         }
         let size = u64::from(
@@ -118,23 +118,23 @@ impl Uids {
                 .checked_sub(self.range.start)
                 .filter(|size| *size > 0)?,
         );
-        let first = owner.number() % size;
+        let first = owner.search_offset() % size;
         let candidates = (0..size).map(|step| (first + step) % size);
         let mut uids =
             candidates.filter_map(|offset| Some(self.range.start + u32::try_from(offset).ok()?));
-        let uid = uids.find(|uid| !self.taken.values().any(|taken| taken == uid))?;
-        self.taken.insert(owner.clone(), uid);
+        let uid = uids.find(|uid| !self.allocated.values().any(|allocated| allocated == uid))?;
+        self.allocated.insert(owner.clone(), uid);
         Some(uid)
     }
 
     /// Returns the uid of `owner` if it is in the managed range.
     pub(super) fn get(&self, owner: &Owner) -> Option<u32> {
-        let uid = self.taken.get(owner).copied();
+        let uid = self.allocated.get(owner).copied();
         uid.filter(|uid| self.range.contains(uid))
     }
 
     pub(super) fn release(&mut self, owner: &Owner) {
-        self.taken.remove(owner);
+        self.allocated.remove(owner);
     }
 }
 
@@ -146,17 +146,17 @@ mod tests {
     fn uids_are_unique_and_stable() {
         let mut uids = Uids::new(700_000..700_003);
         let frontend = |id| Owner::Frontend(FrontendId(id));
-        let take = |uids: &mut Uids, id| uids.take(&frontend(id));
-        assert_eq!(take(&mut uids, 1), Some(700_001));
-        assert_eq!(take(&mut uids, 4), Some(700_002));
-        assert_eq!(take(&mut uids, 1), Some(700_001));
-        uids.keep(frontend(9), 700_000);
-        assert_eq!(take(&mut uids, 5), None);
+        let allocate = |uids: &mut Uids, id| uids.allocate(&frontend(id));
+        assert_eq!(allocate(&mut uids, 1), Some(700_001));
+        assert_eq!(allocate(&mut uids, 4), Some(700_002));
+        assert_eq!(allocate(&mut uids, 1), Some(700_001));
+        uids.reserve(frontend(9), 700_000);
+        assert_eq!(allocate(&mut uids, 5), None);
         uids.release(&frontend(4));
-        assert_eq!(take(&mut uids, 5), Some(700_002));
-        assert_eq!(Uids::new(5..5).take(&frontend(1)), None);
+        assert_eq!(allocate(&mut uids, 5), Some(700_002));
+        assert_eq!(Uids::new(5..5).allocate(&frontend(1)), None);
         assert_eq!(uids.get(&frontend(9)), Some(700_000));
-        uids.keep(frontend(8), 0);
+        uids.reserve(frontend(8), 0);
         assert_eq!(uids.get(&frontend(8)), None, "outside the range");
     }
 }

@@ -1,8 +1,9 @@
 //! Prepares the mounts of a frontend on the node, and describes them to its processes.
 //!
-//! `worker/mounts/<frontend id>` has its empty directories and its files. A container gets them and
-//! its volumes as bind mounts. A plain process has no mount namespace: it gets their paths in
-//! variables, and access to them through its uid and its sandbox.
+//! `worker/mounts/<frontend id>` contains the frontend's empty directories and files. A container
+//! gets these and its volumes as bind mounts. A plain process (a frontend without a container) has
+//! no mount namespace: it gets the paths in environment variables, and its uid and sandbox allow
+//! access to them.
 
 use std::{
     fs::{self, Permissions},
@@ -40,8 +41,8 @@ pub(super) struct Mounts {
     has_tmpfs: bool,
 }
 
-/// Returns whose uid a plain process has. With volumes it cannot be the frontend's own, because the
-/// files outlive it and other frontends share them.
+/// Returns the owner of the uid under which a plain process runs. A frontend with volumes cannot
+/// have its own uid, because the files outlive the frontend and other frontends share them.
 pub(super) fn uid_owner(assignment: &Assignment) -> Owner {
     match volumes(assignment).max_by_key(|(_, mount)| mount.exclusive) {
         Some((id, mount)) if mount.exclusive => Owner::Volume(id),
@@ -70,23 +71,23 @@ impl Mounts {
         }
     }
 
-    /// Reserves the uids that own volumes. The note of a volume is its uid, followed by the
-    /// environment if that is the uid's owner.
+    /// Reserves the uids that own volumes. The owner label of a volume is `UID`, or `UID
+    /// APP/ENVIRONMENT` if the uid belongs to an environment.
     pub(super) fn recover_uids(&self, uids: &mut Uids) {
         for id in self.volumes.list() {
-            let note = self.volumes.note(id);
-            let (uid, owner) = match note.split_once(' ') {
+            let owner_label = self.volumes.owner_label(id);
+            let (uid, owner) = match owner_label.split_once(' ') {
                 Some((uid, environment)) => (uid, Owner::Environment(environment.into())),
-                None => (&*note, Owner::Volume(id)),
+                None => (&*owner_label, Owner::Volume(id)),
             };
             if let Ok(uid) = uid.parse() {
-                uids.keep(owner, uid);
+                uids.reserve(owner, uid);
             }
         }
     }
 
-    /// Creates the sources that do not exist yet, and gives them to the `user` of a plain process.
-    /// Returns the directories that this user must be able to enter. Blocks.
+    /// Creates the sources that do not exist yet, and makes `user`, the user of a plain process,
+    /// their owner. Returns the directories that this user must be able to enter. Blocks.
     pub(super) fn create(
         &self,
         assignment: &Assignment,
@@ -113,13 +114,14 @@ impl Mounts {
             }
             if let Some(user) = user {
                 if let MountSource::Volume(id) = mount.source {
-                    let note = match uid_owner(assignment) {
+                    let owner_label = match uid_owner(assignment) {
                         Owner::Environment(name) => format!("{} {name}", user.uid),
                         _ => user.uid.to_string(),
                     };
-                    self.volumes.set_note(id, &note)?;
+                    self.volumes.set_owner_label(id, &owner_label)?;
                 }
-                give(mount, &path, parent, user).map_err(failed("change the owner of", &path))?;
+                chown_to_user(mount, &path, parent, user)
+                    .map_err(failed("change the owner of", &path))?;
                 parents.push(parent.to_owned());
             }
         }
@@ -142,7 +144,7 @@ impl Mounts {
     }
 
     /// Gives a plain process the paths of its mounts, and access to them.
-    pub(super) fn expose(&self, assignment: &Assignment, process: &mut ProcessSpec) {
+    pub(super) fn grant_access(&self, assignment: &Assignment, process: &mut ProcessSpec) {
         for (mount, path) in self.sources(assignment) {
             let value = path.to_string_lossy().into_owned();
             process.env.insert(Mount::variable(&mount.path), value);
@@ -155,9 +157,10 @@ impl Mounts {
         }
     }
 
-    /// Adds what the supervisor must know: the volumes of a process and its directories in memory.
-    pub(super) fn declare(&self, launch: &Launch, process: &mut ProcessSpec) {
-        // Hooks run beside the main process.
+    /// Adds the tmpfs directories of a process to its spec, and a claim for each volume. With
+    /// claims, the supervisor tracks which processes use a volume.
+    pub(super) fn add_claims_and_tmpfs(&self, launch: &Launch, process: &mut ProcessSpec) {
+        // Hooks run at the same time as the main process, so their claims cannot be exclusive.
         let is_alone = matches!(launch.step, None | Some(Step::Init));
         for (mount, path) in self.sources(&launch.assignment) {
             match mount.source {
@@ -214,7 +217,8 @@ fn is_writable(mount: &Mount) -> bool {
     !mount.read_only && !matches!(mount.source, MountSource::File(_))
 }
 
-/// The init step may have another user than the main process, so every user may write.
+/// Creates a directory that every user may write, because the init step and the main process may
+/// run as different users.
 fn create_empty(path: &Path) -> io::Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
@@ -222,7 +226,8 @@ fn create_empty(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Leaves a file with this content unchanged, because a process may be reading it.
+/// Writes a file. If it already has this content, it is not rewritten, because a process may be
+/// reading it.
 fn create_file(path: &Path, content: &[u8]) -> io::Result<()> {
     if !fs::read(path).is_ok_and(|found| found == content) {
         fs::write(path, content)?;
@@ -230,9 +235,9 @@ fn create_file(path: &Path, content: &[u8]) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(0o644))
 }
 
-/// Lets only `user` enter `parent`, and makes it the owner of a directory that it writes or that
-/// has no owner.
-fn give(mount: &Mount, path: &Path, parent: &Path, user: User) -> io::Result<()> {
+/// Lets only `user` enter `parent`, and makes `user` the owner of `path` if the mount is writable
+/// or its files have no owner.
+fn chown_to_user(mount: &Mount, path: &Path, parent: &Path, user: User) -> io::Result<()> {
     chown(parent, None, Some(user.gid))?;
     fs::set_permissions(parent, Permissions::from_mode(0o710))?;
     let owner = fs::metadata(path)?.uid();

@@ -19,7 +19,7 @@ pub(super) fn step_id(id: FrontendId, step: Step) -> ProcessId {
     parse_id(&format!("f-{id}.{step}"))
 }
 
-/// Returns the id of the health check command of a plain process.
+/// Returns the id of the health check command of a frontend without a container.
 pub(super) fn check_id(id: FrontendId) -> ProcessId {
     parse_id(&format!("f-{id}.check"))
 }

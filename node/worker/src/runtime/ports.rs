@@ -1,4 +1,6 @@
-//! Connects the node ports of a frontend to the ports on which its program listens.
+//! Connects the node ports of a frontend to the ports on which its program listens. A container
+//! gets a proxy for this. For a plain process (a frontend without a container), the supervisor
+//! redirects its `bind` calls.
 
 use std::path::Path;
 

@@ -49,7 +49,8 @@ impl Runtime {
                 process.port_redirects = ports::redirects(launch, command);
                 process
             }
-            // Without a cgroup, a container would outlive a keeper that is killed.
+            // Without a cgroup, a container would outlive its `fleetd keep` process if that is
+            // killed.
             Some(_) if self.capabilities.cgroups == Cgroups::None => {
                 let problem = &self.capabilities.cgroup_problem;
                 return Err(RuntimeError::Impossible(format!(
@@ -61,7 +62,7 @@ impl Runtime {
                 self.containers.process(name, launch, image, binds, gpus)?
             }
         };
-        self.mounts.declare(launch, &mut process);
+        self.mounts.add_claims_and_tmpfs(launch, &mut process);
         process.claims.extend(gpus.iter().map(gpus::claim));
         process.limits = with_defaults(assignment.limits, None);
         process.stop_grace = assignment.termination_grace;

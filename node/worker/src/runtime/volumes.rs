@@ -1,4 +1,5 @@
-//! Exports, imports and deletes volumes, with regard to the processes that use them.
+//! Exports, imports and deletes volumes. A process that uses a volume has a claim on it in the
+//! supervisor, which can freeze (pause) all processes with that claim.
 
 use std::{io::Read, sync::Arc};
 
@@ -54,7 +55,7 @@ impl Runtime {
         has_claims
     }
 
-    /// Creates a volume with all files of a tar archive, or not at all. `archive` may block.
+    /// Creates a volume from a tar archive atomically. Reading `archive` may block.
     pub async fn import_volume(
         &self,
         id: VolumeId,

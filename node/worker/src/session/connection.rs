@@ -13,9 +13,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use super::heartbeats::Heartbeats;
-use super::{Session, changes, report};
+use super::{Session, changed_statuses, report};
 use crate::builds::{self, AssignedBuild};
-use crate::error::chain;
+use crate::error::error_chain;
 use crate::nfs::server::Exports;
 use crate::order::Order;
 use crate::reconcile::{ApplyError, View};
@@ -24,9 +24,9 @@ use fleet_local::config::{Endpoint, Peers};
 use fleet_local::leader::{self, Backoff};
 
 /// The interval of heartbeats. The leader declares a node lost after 15 seconds without a report.
-const HEARTBEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The timeouts for the connection and for the response to the hello.
+/// The timeouts for the connection and for the response to the worker's first message.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -36,7 +36,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How a session ended.
 #[derive(Debug)]
-pub(crate) enum End {
+pub(crate) enum SessionEnd {
     /// Another node is the leader.
     Redirected(Endpoint),
     /// No session could be opened.
@@ -51,12 +51,12 @@ pub(crate) async fn run_session(
     session: &Session,
     target: &Endpoint,
     backoff: &mut Backoff,
-) -> End {
+) -> SessionEnd {
     let mut views = session.reconciler.view();
-    let known = views.borrow_and_update().clone();
+    let initial_view = views.borrow_and_update().clone();
     let (reports, stream) = mpsc::channel(16);
     // The channel is empty, so this cannot fail.
-    let _ = reports.try_send(session.hello(&known));
+    let _ = reports.try_send(session.hello(&initial_view));
     let orders = match open(session, target, ReceiverStream::new(stream)).await {
         Ok(orders) => orders,
         Err(end) => return end,
@@ -64,27 +64,27 @@ pub(crate) async fn run_session(
     tracing::info!(control = %target, "connected to the control plane");
     session.refused.send_replace(None);
     let mut applied_any = false;
-    let beats = Mutex::new(Heartbeats::default());
+    let heartbeats = Mutex::new(Heartbeats::default());
     let address = target.to_string();
     let broken = tokio::select! {
-        reason = receive_orders(session, orders, &beats, &mut applied_any) => reason,
-        reason = send_reports(session, reports.clone(), &beats, (views, known)) => reason,
+        reason = receive_orders(session, orders, &heartbeats, &mut applied_any) => reason,
+        reason = send_reports(session, reports.clone(), &heartbeats, (views, initial_view)) => reason,
         reason = builds::report(session.builds.clone(), &address, &session.trust, reports) => reason,
     };
     if applied_any {
         backoff.reset();
     }
-    End::Broken(broken)
+    SessionEnd::Broken(broken)
 }
 
 async fn open(
     session: &Session,
     target: &Endpoint,
     reports: ReceiverStream<wire::WorkerReport>,
-) -> Result<Streaming<wire::WorkerOrder>, End> {
+) -> Result<Streaming<wire::WorkerOrder>, SessionEnd> {
     let channel = leader::connect(&session.trust, &target.to_string(), CONNECT_TIMEOUT)
         .await
-        .map_err(|error| End::Failed(chain(&error)))?;
+        .map_err(|error| SessionEnd::Failed(error_chain(&error)))?;
     // No size limit: the leader's first message lists every frontend of this node with its
     // variables, and would be resent indefinitely if rejected. This is safe because the leader is
     // authenticated.
@@ -92,19 +92,19 @@ async fn open(
     match timeout(RESPONSE_TIMEOUT, client.session(reports)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(end_from_status(&status)),
-        Err(_) => Err(End::Failed(
+        Err(_) => Err(SessionEnd::Failed(
             "timed out waiting for the leader's response".to_owned(),
         )),
     }
 }
 
-fn end_from_status(status: &Status) -> End {
+fn end_from_status(status: &Status) -> SessionEnd {
     match (status.code(), leader::redirect(status).map(str::parse)) {
-        (_, Some(Ok(leader))) => End::Redirected(leader),
+        (_, Some(Ok(leader))) => SessionEnd::Redirected(leader),
         (Code::PermissionDenied | Code::AlreadyExists, _) => {
-            End::Refused(status.message().to_owned())
+            SessionEnd::Refused(status.message().to_owned())
         }
-        _ => End::Failed(status.message().to_owned()),
+        _ => SessionEnd::Failed(status.message().to_owned()),
     }
 }
 
@@ -112,7 +112,7 @@ fn end_from_status(status: &Status) -> End {
 async fn receive_orders(
     session: &Session,
     mut orders: Streaming<wire::WorkerOrder>,
-    beats: &Mutex<Heartbeats>,
+    heartbeats: &Mutex<Heartbeats>,
     applied_any: &mut bool,
 ) -> String {
     loop {
@@ -138,12 +138,12 @@ async fn receive_orders(
         // The lease lets this node run singletons (frontends that must never run twice). Renew it
         // only after applying the order. Otherwise a singleton that is waiting for the lease could
         // start although this order stops it.
-        let lease = confirmed.and_then(|sequence| locked(beats).confirmed(sequence));
+        let lease = confirmed.and_then(|sequence| locked(heartbeats).confirm(sequence));
         if let Some(until) = lease {
             session.reconciler.extend_lease(until);
         }
         if let Some(orders) = volumes {
-            session.volumes.orders.send_replace(orders.delete);
+            session.volumes.deletions.send_replace(orders.delete);
             session.volumes.exports.send_replace(Exports {
                 volumes: orders.export,
                 clients: orders.nfs_clients,
@@ -159,15 +159,15 @@ async fn receive_orders(
     }
 }
 
-fn locked(beats: &Mutex<Heartbeats>) -> MutexGuard<'_, Heartbeats> {
-    beats.lock().unwrap_or_else(PoisonError::into_inner)
+fn locked(heartbeats: &Mutex<Heartbeats>) -> MutexGuard<'_, Heartbeats> {
+    heartbeats.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Sends status changes, usage samples and heartbeats until the stream fails. Returns the reason.
 async fn send_reports(
     session: &Session,
     reports: mpsc::Sender<wire::WorkerReport>,
-    beats: &Mutex<Heartbeats>,
+    heartbeats: &Mutex<Heartbeats>,
     (mut views, mut sent): (watch::Receiver<View>, View),
 ) -> String {
     let mut usage = session.usage.clone();
@@ -178,7 +178,7 @@ async fn send_reports(
     if *volumes.borrow() != wire::WorkerVolumes::default() {
         volumes.mark_changed();
     }
-    let mut heartbeat = interval(HEARTBEAT);
+    let mut heartbeat = interval(HEARTBEAT_INTERVAL);
     // After a pause of the process, send one heartbeat instead of a burst.
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -186,7 +186,7 @@ async fn send_reports(
             changed = views.changed() => match changed {
                 Ok(()) => {
                     let view = views.borrow_and_update().clone();
-                    let frontends = changes(&sent, &view);
+                    let frontends = changed_statuses(&sent, &view);
                     sent = view;
                     if frontends.is_empty() {
                         continue;
@@ -210,7 +210,7 @@ async fn send_reports(
             }
             Ok(()) = volumes.changed() => Report::Volumes(volumes.borrow_and_update().clone()),
             _ = heartbeat.tick() => {
-                let sequence = locked(beats).next(BootTime::now());
+                let sequence = locked(heartbeats).next(BootTime::now());
                 Report::Heartbeat(wire::WorkerHeartbeat { sequence })
             }
         };

@@ -33,7 +33,7 @@ impl Heartbeats {
     }
 
     /// Returns the end of the lease for a confirmed heartbeat, or `None` for an unknown one.
-    pub(crate) fn confirmed(&mut self, sequence: u64) -> Option<BootTime> {
+    pub(crate) fn confirm(&mut self, sequence: u64) -> Option<BootTime> {
         let sent = self.sent.iter().find(|(other, _)| *other == sequence)?.1;
         self.sent.retain(|(other, _)| *other > sequence);
         Some(sent.plus(SINGLETONS_STOP_AFTER))
@@ -46,33 +46,33 @@ mod tests {
 
     #[test]
     fn the_lease_starts_when_the_heartbeat_is_sent() {
-        let mut beats = Heartbeats::default();
-        let first = beats.next(BootTime(1_000));
-        let second = beats.next(BootTime(2_000));
-        assert_eq!(beats.confirmed(second), Some(BootTime(12_000)));
+        let mut heartbeats = Heartbeats::default();
+        let first = heartbeats.next(BootTime(1_000));
+        let second = heartbeats.next(BootTime(2_000));
+        assert_eq!(heartbeats.confirm(second), Some(BootTime(12_000)));
         // The later confirmation supersedes the earlier one.
-        assert_eq!(beats.confirmed(first), None);
-        assert_eq!(beats.confirmed(second), None, "already confirmed");
-        assert_eq!(beats.confirmed(77), None, "never sent");
+        assert_eq!(heartbeats.confirm(first), None);
+        assert_eq!(heartbeats.confirm(second), None, "already confirmed");
+        assert_eq!(heartbeats.confirm(77), None, "never sent");
     }
 
     #[test]
     fn a_delayed_confirmation_gives_an_expired_lease() {
-        let mut beats = Heartbeats::default();
-        let before = beats.next(BootTime(1_000));
+        let mut heartbeats = Heartbeats::default();
+        let before = heartbeats.next(BootTime(1_000));
         // The agent was frozen for a minute while the confirmation waited in the socket.
-        let until = beats.confirmed(before);
+        let until = heartbeats.confirm(before);
         assert!(until.is_some_and(|until| until < BootTime(61_000)));
     }
 
     #[test]
     fn unconfirmed_heartbeats_are_bounded() {
-        let mut beats = Heartbeats::default();
-        let first = beats.next(BootTime(0));
+        let mut heartbeats = Heartbeats::default();
+        let first = heartbeats.next(BootTime(0));
         for second in 1..1_000 {
-            beats.next(BootTime(second * 1_000));
+            heartbeats.next(BootTime(second * 1_000));
         }
-        assert_eq!(beats.sent.len(), MAX_UNCONFIRMED);
-        assert_eq!(beats.confirmed(first), None);
+        assert_eq!(heartbeats.sent.len(), MAX_UNCONFIRMED);
+        assert_eq!(heartbeats.confirm(first), None);
     }
 }

@@ -153,8 +153,8 @@ impl ControlSession {
             if let Report::Observed(status) = self.next().await {
                 let decode = |bytes: &bytes::Bytes| FrontendStatus::decode(bytes).unwrap();
                 let mut frontends = status.frontends.iter().map(decode);
-                let wanted = |one: &FrontendStatus| one.id.0 == id && one.phase == phase;
-                if let Some(found) = frontends.find(wanted) {
+                let is_expected = |one: &FrontendStatus| one.id.0 == id && one.phase == phase;
+                if let Some(found) = frontends.find(is_expected) {
                     return found;
                 }
             }
@@ -265,13 +265,13 @@ async fn orders_are_executed_and_reported_between_heartbeats() {
     connection.order(2, 20, &[], full(&[7])).await;
     let healthy = connection.wait_for_phase(7, Phase::Healthy).await;
     assert_eq!((healthy.pid, healthy.based_on_index), (Some(1007), 20));
-    let mut beats = Vec::new();
-    while beats.len() < 2 {
-        if let Report::Heartbeat(beat) = connection.next().await {
-            beats.push(beat.sequence);
+    let mut sequences = Vec::new();
+    while sequences.len() < 2 {
+        if let Report::Heartbeat(heartbeat) = connection.next().await {
+            sequences.push(heartbeat.sequence);
         }
     }
-    assert_eq!(beats[1], beats[0] + 1);
+    assert_eq!(sequences[1], sequences[0] + 1);
     let delta = wire::AssignmentDelta {
         upserts: Vec::new(),
         removals: vec![7],
@@ -360,9 +360,9 @@ async fn a_confirmed_heartbeat_lets_singletons_run_for_ten_seconds() {
     let (mut connection, _) = control.accept().await;
     let mut lease = worker.node.machine.lease.subscribe();
     let before = BootTime::now();
-    let beat = loop {
-        if let Report::Heartbeat(beat) = connection.next().await {
-            break beat.sequence;
+    let heartbeat = loop {
+        if let Report::Heartbeat(heartbeat) = connection.next().await {
+            break heartbeat.sequence;
         }
     };
     let singleton = Assignment {
@@ -383,7 +383,11 @@ async fn a_confirmed_heartbeat_lets_singletons_run_for_ten_seconds() {
     connection.orders.send(Ok(order(Some(77)))).await.unwrap();
     connection.wait_for_phase(1, Phase::Starting).await;
     assert_eq!(*lease.borrow_and_update(), BootTime::default());
-    connection.orders.send(Ok(order(Some(beat)))).await.unwrap();
+    connection
+        .orders
+        .send(Ok(order(Some(heartbeat))))
+        .await
+        .unwrap();
     with_timeout(lease.changed()).await.unwrap();
     let until = *lease.borrow_and_update();
     let after = BootTime::now();

@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
-    error::{VolumeError, blocking, chain},
+    error::{VolumeError, blocking, error_chain},
     runtime::Runtime,
 };
 
@@ -72,7 +72,8 @@ impl NodeVolumes for Service {
     }
 }
 
-/// The data of an import, for a thread that may block. It fails if the last message is missing.
+/// A blocking reader for the data of an import. Reading fails if the stream ends before the message
+/// that is marked as the last.
 struct Upload {
     requests: Streaming<ImportVolumeRequest>,
     data: Bytes,
@@ -101,5 +102,5 @@ fn status(error: VolumeError) -> Status {
         VolumeError::Archive(_) | VolumeError::Files { .. } => Code::Internal,
         VolumeError::InUse { .. } | VolumeError::Supervisor(_) => Code::Aborted,
     };
-    Status::new(code, chain(&error))
+    Status::new(code, error_chain(&error))
 }

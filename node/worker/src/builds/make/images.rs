@@ -14,14 +14,14 @@ use fleet_model::assignment::{BuildOrder, ImageInput, Limits, RegistryAccess};
 use super::{AttemptError, LIMITS, failed, log_failed, run};
 use crate::{
     artefacts::Source,
-    assignment::Invalid,
+    assignment::ValidationError,
     build_runtime::{BuildKey, BuildRuntime, SOURCE_TREE_DIR},
-    builds::{BUILDER_CACHE, Failure, Output, Packed, Shared, directory, log::BuildLog},
+    builds::{BUILDER_CACHE, BlobFile, Failure, Output, Shared, directory, log::BuildLog},
     usage,
 };
 
-pub(super) async fn make<W: BuildRuntime, S: Source>(
-    shared: &Shared<W, S>,
+pub(super) async fn make<R: BuildRuntime, S: Source>(
+    shared: &Shared<R, S>,
     order: &BuildOrder,
     key: &BuildKey,
     number: usize,
@@ -36,7 +36,7 @@ pub(super) async fn make<W: BuildRuntime, S: Source>(
         build.join(format!("image-{number}")),
     );
     let (action, source) = match image.input.clone() {
-        None => return Err(failed(Invalid::Missing("image source").to_string())),
+        None => return Err(failed(ValidationError::Missing("image source").to_string())),
         Some(ImageInput::Reference(reference)) => (
             format!("pulling {reference}"),
             JobSource::Registry { reference },
@@ -136,7 +136,7 @@ fn add_image(output: &mut Output, built: Built) -> io::Result<()> {
     for (digest, file) in built.new_layers {
         let size = file.metadata()?.len();
         let object = Object { digest, size };
-        output.layers.push(Packed { object, file });
+        output.layers.push(BlobFile { object, file });
     }
     Ok(())
 }

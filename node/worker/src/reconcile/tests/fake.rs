@@ -22,10 +22,10 @@ use tokio::{
 use crate::{
     artefacts::FetchError,
     assignment::testing::assignment,
-    executor::{Executor, PortState, RuntimeEvent, Started},
+    executor::{Executor, PortState, RuntimeEvent, StartResult},
     launch::{Launch, Step},
     ledger::{Ledger, LedgerFrontend},
-    order::{Change, Fence, Item, Order},
+    order::{Change, DecodedAssignment, Fence, Order},
     reconcile::{Reconciler, WorkerConfig},
     runtime::InventoryState,
 };
@@ -43,17 +43,18 @@ pub(crate) fn exit(code: i32) -> ProcessExit {
 pub(crate) struct Machine {
     pub(crate) running: Mutex<BTreeMap<FrontendId, u32>>,
     pub(crate) ended: Mutex<BTreeMap<FrontendId, ProcessExit>>,
+    /// The frontend and the port of each start.
     pub(crate) starts: Mutex<Vec<(FrontendId, Option<u16>)>>,
     pub(crate) unhealthy: Mutex<BTreeSet<FrontendId>>,
     pub(crate) taken_ports: Mutex<BTreeSet<u16>>,
-    pub(crate) ledger_at_start: Mutex<Vec<bool>>,
+    pub(crate) start_was_in_ledger: Mutex<Vec<bool>>,
     pub(crate) ledger: Mutex<Option<Ledger>>,
     /// The time until which singletons (frontends that must never run twice) may run.
     pub(crate) lease: watch::Sender<BootTime>,
     /// While this is `Some`, starts never complete and are counted here.
-    pub(crate) lost_starts: watch::Sender<Option<usize>>,
+    pub(crate) hanging_starts: watch::Sender<Option<usize>>,
     /// The number of garbage collections.
-    pub(crate) collected: watch::Sender<usize>,
+    pub(crate) gc_count: watch::Sender<usize>,
     pub(crate) steps: Mutex<Vec<(Step, Launch)>>,
     /// The exits of steps (init commands and hooks). An unlisted step succeeds, and `None` keeps a
     /// step running.
@@ -145,7 +146,7 @@ impl Executor for FakeExecutor {
         Ok(())
     }
 
-    async fn start(&self, launch: Launch) -> Started {
+    async fn start(&self, launch: Launch) -> StartResult {
         // Every start must already be recorded in the ledger, the worker's state file.
         let ledger = self.0.ledger.lock().unwrap().clone();
         if let Some(stored) = ledger.and_then(|ledger| ledger.read().unwrap()) {
@@ -154,11 +155,11 @@ impl Executor for FakeExecutor {
                     && entry.assignment.id == launch.assignment.id
                     && entry.port == launch.port
             });
-            self.0.ledger_at_start.lock().unwrap().push(is_recorded);
+            self.0.start_was_in_ledger.lock().unwrap().push(is_recorded);
         }
-        if self.0.lost_starts.borrow().is_some() {
-            let lost = |lost: &mut Option<usize>| *lost = lost.map(|lost| lost + 1);
-            self.0.lost_starts.send_modify(lost);
+        if self.0.hanging_starts.borrow().is_some() {
+            let increment = |count: &mut Option<usize>| *count = count.map(|count| count + 1);
+            self.0.hanging_starts.send_modify(increment);
             return std::future::pending().await;
         }
         self.0
@@ -172,7 +173,7 @@ impl Executor for FakeExecutor {
             .lock()
             .unwrap()
             .insert(launch.assignment.id, pid);
-        Started::Running { pid }
+        StartResult::Running { pid }
     }
 
     async fn run_step(&self, launch: Launch) -> Result<ProcessExit, String> {
@@ -231,8 +232,8 @@ impl Executor for FakeExecutor {
         Ok(())
     }
 
-    async fn collect(&self, _: &BTreeSet<Digest>) {
-        self.0.collected.send_modify(|times| *times += 1);
+    async fn remove_unused_artefacts(&self, _: &BTreeSet<Digest>) {
+        self.0.gc_count.send_modify(|times| *times += 1);
     }
 
     fn set_links(&self, _: FrontendId, _: &[Link]) -> Result<(), String> {
@@ -288,10 +289,11 @@ impl Node {
     }
 }
 
+/// Returns a message from the leader with the complete list of assignments, in term 3.
 pub(crate) fn full(index: u64, assignments: Vec<Assignment>) -> Order {
     let items = assignments
         .into_iter()
-        .map(|one| Item::Valid(Box::new(one)))
+        .map(|one| DecodedAssignment::Valid(Box::new(one)))
         .collect();
     order(3, index, Change::Full(items))
 }

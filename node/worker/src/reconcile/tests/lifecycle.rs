@@ -13,7 +13,7 @@ use fleet_supervisor::ProcessExit;
 
 use super::fake::{Node, exit, full, order, run, wait_for_phase, wait_until_removed};
 use crate::{
-    order::{Change, Fence, Item},
+    order::{Change, DecodedAssignment, Fence},
     reconcile::{ApplyError, StaleOrder},
 };
 
@@ -33,7 +33,7 @@ async fn a_frontend_becomes_healthy_stops_and_is_forgotten() {
         desired: Desired::Stop,
         ..run(5)
     };
-    let upserts = vec![Item::Valid(Box::new(stop))];
+    let upserts = vec![DecodedAssignment::Valid(Box::new(stop))];
     let delta = Change::Delta {
         upserts,
         removals: Vec::new(),
@@ -54,7 +54,7 @@ async fn a_frontend_becomes_healthy_stops_and_is_forgotten() {
     assert!(node.machine.inventory().is_empty());
     assert_eq!(node.machine.starts.lock().unwrap().len(), 1);
     assert_eq!(
-        *node.machine.ledger_at_start.lock().unwrap(),
+        *node.machine.start_was_in_ledger.lock().unwrap(),
         [true],
         "the start must be in the ledger before it is executed"
     );
@@ -72,8 +72,8 @@ async fn a_full_order_removes_unlisted_frontends() {
     wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     reconciler.apply(full(11, vec![run(2)])).await.unwrap();
     wait_until_removed(&reconciler, 1).await;
-    let left: Vec<_> = node.machine.inventory().into_keys().collect();
-    assert_eq!(left, [FrontendId(2)]);
+    let remaining: Vec<_> = node.machine.inventory().into_keys().collect();
+    assert_eq!(remaining, [FrontendId(2)]);
 }
 
 #[tokio::test]
@@ -201,7 +201,7 @@ async fn ports_are_unique_and_exhaustion_is_reported() {
 async fn an_invalid_assignment_is_reported_as_failed() {
     let node = Node::new();
     let reconciler = node.start().await;
-    let bad = Item::Invalid {
+    let bad = DecodedAssignment::Invalid {
         id: FrontendId(9),
         incarnation: 1,
         reason: "no command".into(),
@@ -268,11 +268,11 @@ async fn frontends_are_stopped_while_the_ledger_cannot_be_written() {
 #[tokio::test]
 async fn artefacts_are_collected_after_the_first_order() {
     let node = Node::new();
-    let mut collected = node.machine.collected.subscribe();
+    let mut gc_count = node.machine.gc_count.subscribe();
     let reconciler = node.start().await;
-    assert_eq!(*collected.borrow_and_update(), 0);
+    assert_eq!(*gc_count.borrow_and_update(), 0);
     reconciler.apply(full(10, vec![run(1)])).await.unwrap();
-    with_timeout(collected.changed()).await.unwrap();
+    with_timeout(gc_count.changed()).await.unwrap();
 }
 
 async fn with_timeout<T>(future: impl Future<Output = T>) -> T {

@@ -28,7 +28,7 @@ use crate::{
 enum Event {
     /// The pending call completes. The number selects its outcome.
     Complete(u8),
-    /// The pending checks complete.
+    /// The pending checks complete, and pass if the value is true.
     Check(bool),
     /// The running step (the init command or a hook) exits with this status.
     Step(u8),
@@ -150,7 +150,7 @@ impl Simulation {
 
     fn apply(&mut self, event: Event) {
         match event {
-            Event::Complete(how) => self.complete(how),
+            Event::Complete(selector) => self.complete(selector),
             Event::Check(passed) => {
                 for kind in std::mem::take(&mut self.checks) {
                     let result = if passed { Ok(()) } else { Err("no".to_owned()) };
@@ -173,13 +173,13 @@ impl Simulation {
         }
     }
 
-    fn complete(&mut self, how: u8) {
-        let outcome = match (self.call.take(), how % 4) {
+    fn complete(&mut self, selector: u8) {
+        let outcome = match (self.call.take(), selector % 4) {
             (Some(Action::Fetch), 0) => Outcome::FetchFailed {
                 reason: "away".into(),
                 permanent: false,
             },
-            (Some(Action::Fetch), 1) if how == 1 => Outcome::FetchFailed {
+            (Some(Action::Fetch), 1) if selector == 1 => Outcome::FetchFailed {
                 reason: "bad".into(),
                 permanent: true,
             },

@@ -149,7 +149,7 @@ async fn an_unobserved_exit_restarts_a_frontend_and_a_crash_does_not() {
 async fn a_pending_start_is_repeated_by_the_next_agent() {
     let node = Node::new();
     let machine = &node.machine;
-    machine.lost_starts.send_replace(Some(0));
+    machine.hanging_starts.send_replace(Some(0));
     let reconciler = node.start().await;
     let with_step = Assignment {
         init_step: Some(Run::Shell("migrate".to_owned())),
@@ -157,11 +157,11 @@ async fn a_pending_start_is_repeated_by_the_next_agent() {
     };
     let orders = full(10, vec![run(1), with_step]);
     reconciler.apply(orders).await.unwrap();
-    let mut lost = machine.lost_starts.subscribe();
-    lost.wait_for(|lost| *lost == Some(2)).await.unwrap();
+    let mut count = machine.hanging_starts.subscribe();
+    count.wait_for(|count| *count == Some(2)).await.unwrap();
     drop(reconciler);
 
-    machine.lost_starts.send_replace(None);
+    machine.hanging_starts.send_replace(None);
     let reconciler = node.start().await;
     wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     wait_for_phase(&reconciler, 2, Phase::Healthy).await;
@@ -200,8 +200,8 @@ async fn a_process_without_an_assignment_is_stopped() {
     );
     reconciler.apply(full(10, vec![run(1)])).await.unwrap();
     wait_for_phase(&reconciler, 1, Phase::Healthy).await;
-    let left: Vec<_> = node.machine.inventory().into_keys().collect();
-    assert_eq!(left, [FrontendId(1)]);
+    let remaining: Vec<_> = node.machine.inventory().into_keys().collect();
+    assert_eq!(remaining, [FrontendId(1)]);
 }
 
 #[tokio::test]

@@ -73,8 +73,8 @@ async fn a_running_init_step_is_adopted_and_can_be_stopped() {
     let node = Node::new();
     node.machine.hold_step(Step::Init);
     let reconciler = node.start().await;
-    let wanted = vec![with_init(1), with_init(2)];
-    reconciler.apply(full(10, wanted)).await.unwrap();
+    let assigned = vec![with_init(1), with_init(2)];
+    reconciler.apply(full(10, assigned)).await.unwrap();
     for id in [1, 2] {
         node.machine.step_started(Step::Init, FrontendId(id)).await;
     }
@@ -100,13 +100,13 @@ async fn a_running_init_step_is_adopted_and_can_be_stopped() {
 async fn post_start_runs_once_and_its_failure_ends_the_frontend() {
     let node = Node::new();
     let reconciler = node.start().await;
-    let wanted = Assignment {
+    let assigned = Assignment {
         post_start: shell_command("./register"),
         pre_stop: shell_command("./deregister"),
         ..run(1)
     };
     reconciler
-        .apply(full(10, vec![wanted.clone()]))
+        .apply(full(10, vec![assigned.clone()]))
         .await
         .unwrap();
     wait_for_phase(&reconciler, 1, Phase::Healthy).await;
@@ -122,7 +122,7 @@ async fn post_start_runs_once_and_its_failure_ends_the_frontend() {
     node.machine.finish_step(Step::PostStart, exit(4));
     let second = Assignment {
         id: FrontendId(2),
-        ..wanted
+        ..assigned
     };
     reconciler.apply(full(12, vec![second])).await.unwrap();
     let failed = wait_for_phase(&reconciler, 2, Phase::Failed).await;
@@ -133,11 +133,11 @@ async fn post_start_runs_once_and_its_failure_ends_the_frontend() {
 async fn a_failed_liveness_check_stops_the_frontend() {
     let node = Node::new();
     let reconciler = node.start().await;
-    let wanted = Assignment {
+    let assigned = Assignment {
         liveness: Some(check("/alive")),
         ..run(1)
     };
-    reconciler.apply(full(10, vec![wanted])).await.unwrap();
+    reconciler.apply(full(10, vec![assigned])).await.unwrap();
     wait_for_phase(&reconciler, 1, Phase::Healthy).await;
     node.machine.unhealthy.lock().unwrap().insert(FrontendId(1));
     let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;

@@ -131,9 +131,9 @@ fn next_returns_the_expected_action_for_each_stage() {
         ),
         (Gone, Stage::Clean(end), Next::Forget),
     ];
-    for (wanted, stage, expected) in rows {
-        let found = next(wanted, &stage, &assignment, now.instant);
-        assert_eq!(found, expected, "{wanted:?} {stage:?}");
+    for (desired, stage, expected) in rows {
+        let found = next(desired, &stage, &assignment, now.instant);
+        assert_eq!(found, expected, "{desired:?} {stage:?}");
     }
 }
 

@@ -1,4 +1,5 @@
-//! Fetches an artefact from its replicas (the nodes that store it) into the local store.
+//! Fetches an artefact (an object that is named by its digest) from its replicas (the nodes that
+//! store it) into the local store.
 //!
 //! The replicas are tried in the caller's order, nearest first. If a transfer breaks, the next
 //! replica continues at the same offset. The result is verified as a whole. If it is damaged, the
@@ -29,14 +30,14 @@ use fleet_local::trust::Trust;
 pub struct Client {
     /// Authenticates this node to the replicas.
     trust: Trust,
-    deadlines: Deadlines,
+    timeouts: Timeouts,
     locks: DigestLocks,
 }
 
 /// How long to wait for a replica before trying the next one. A whole fetch has no deadline: it
 /// continues as long as bytes arrive, and the caller may drop it at any time.
 #[derive(Clone, Copy, Debug)]
-pub struct Deadlines {
+pub struct Timeouts {
     /// The timeout for establishing the connection.
     pub connect: Duration,
     /// The timeout between two chunks. It must allow a resuming replica to read its file up to the
@@ -44,7 +45,7 @@ pub struct Deadlines {
     pub stall: Duration,
 }
 
-impl Default for Deadlines {
+impl Default for Timeouts {
     fn default() -> Self {
         Self {
             connect: Duration::from_secs(2),
@@ -90,13 +91,13 @@ pub enum Failure {
 
 impl Client {
     pub fn new(trust: Trust) -> Self {
-        Self::with_deadlines(trust, Deadlines::default())
+        Self::with_timeouts(trust, Timeouts::default())
     }
 
-    pub fn with_deadlines(trust: Trust, deadlines: Deadlines) -> Self {
+    pub fn with_timeouts(trust: Trust, timeouts: Timeouts) -> Self {
         Self {
             trust,
-            deadlines,
+            timeouts,
             locks: DigestLocks::default(),
         }
     }
@@ -120,9 +121,9 @@ impl Client {
         store: &Store,
     ) -> Result<(), Error> {
         let (local, digest) = (store.clone(), object.digest.clone());
-        let intact =
+        let has_intact_copy =
             move || Ok(local.open_verified(&digest)?.is_some() && local.touch_if_present(&digest)?);
-        if blocking(intact).await? {
+        if blocking(has_intact_copy).await? {
             return Ok(());
         }
         store.ensure_space(object.size)?;
@@ -163,7 +164,8 @@ impl Client {
         attempts: &mut Vec<Attempt>,
     ) -> Result<bool, store::Error> {
         let mut incoming = Incoming::begin(store).await?;
-        // The limit applied when the object entered the cluster. That of snapshots is higher.
+        // Accept the object even above this store's size limit. Its size was checked when it was
+        // first uploaded, and data snapshots have a higher limit.
         incoming.allow(object.size);
         for replica in replicas {
             let mut failed = |failure| {
@@ -238,7 +240,7 @@ impl Client {
     async fn connect(&self, replica: &str) -> Result<BlobsClient<Channel>, Failure> {
         let endpoint = Endpoint::from_shared(format!("https://{replica}"))
             .map_err(|source| Failure::Address { source })?
-            .connect_timeout(self.deadlines.connect);
+            .connect_timeout(self.timeouts.connect);
         let channel = self.trust.connect(&endpoint, ExpectedPeer::Control).await;
         let channel = channel.map_err(|source| Failure::Connect { source })?;
         Ok(BlobsClient::new(channel))
@@ -248,12 +250,12 @@ impl Client {
         &self,
         answer: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Failure> {
-        match timeout(self.deadlines.stall, answer).await {
+        match timeout(self.timeouts.stall, answer).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(status)) if status.code() == Code::DataLoss => Err(Failure::Damaged),
             Ok(Err(status)) => Err(Failure::Refused { status }),
             Err(_) => Err(Failure::Stalled {
-                after: self.deadlines.stall,
+                after: self.timeouts.stall,
             }),
         }
     }

@@ -20,7 +20,7 @@ pub(super) struct DigestGuard {
     locks: DigestLocks,
     digest: Digest,
     mutex: Arc<tokio::sync::Mutex<()>>,
-    held: Option<OwnedMutexGuard<()>>,
+    lock_guard: Option<OwnedMutexGuard<()>>,
 }
 
 impl DigestLocks {
@@ -30,9 +30,9 @@ impl DigestLocks {
             locks: self.clone(),
             digest: digest.clone(),
             mutex,
-            held: None,
+            lock_guard: None,
         };
-        guard.held = Some(Arc::clone(&guard.mutex).lock_owned().await);
+        guard.lock_guard = Some(Arc::clone(&guard.mutex).lock_owned().await);
         guard
     }
 
@@ -48,7 +48,7 @@ impl DigestLocks {
 
 impl Drop for DigestGuard {
     fn drop(&mut self) {
-        self.held = None;
+        self.lock_guard = None;
         let mut map = self.locks.map();
         // Only the map and this guard refer to the lock, so no other task waits.
         if Arc::strong_count(&self.mutex) == 2 {

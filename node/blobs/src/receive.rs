@@ -66,7 +66,7 @@ impl Incoming {
         })
     }
 
-    /// See [`Upload::allow`].
+    /// Raises the size limit to `bytes`. See [`Upload::allow`].
     pub fn allow(&mut self, bytes: u64) {
         if let Some(upload) = &mut self.upload {
             upload.allow(bytes);

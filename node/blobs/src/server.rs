@@ -49,21 +49,21 @@ impl Blobs for Service {
             .map(|text| parse(text))
             .collect::<Result<Vec<_>, _>>()?;
         let store = self.store.clone();
-        let held = blocking(move || {
-            let mut held = Vec::new();
+        let present = blocking(move || {
+            let mut present = Vec::new();
             for digest in digests {
                 if let Some(size) = store.size(&digest)? {
-                    held.push(Object {
+                    present.push(Object {
                         digest: digest.to_string(),
                         size,
                     });
                 }
             }
-            Ok(held)
+            Ok(present)
         })
         .await
         .map_err(|error| status(&error))?;
-        Ok(Response::new(HasResponse { held }))
+        Ok(Response::new(HasResponse { held: present }))
     }
 
     type FetchStream = Pin<Box<dyn Stream<Item = Result<Chunk, Status>> + Send>>;
@@ -91,9 +91,9 @@ impl Blobs for Service {
                 .await
                 .map_err(|error| status(&error))?;
             match chunk {
-                Step::Chunk(chunk) => Ok(Some((chunk, download))),
-                Step::End => Ok(None),
-                Step::Damaged => Err(Status::data_loss("this node's copy is damaged")),
+                NextMessage::Chunk(chunk) => Ok(Some((chunk, download))),
+                NextMessage::End => Ok(None),
+                NextMessage::Damaged => Err(Status::data_loss("this node's copy is damaged")),
             }
         });
         Ok(Response::new(Box::pin(chunks)))
@@ -110,10 +110,11 @@ struct Download {
     /// The number of bytes before the requested offset, which are hashed but not sent.
     skip: u64,
     total: u64,
+    /// Whether the first message, which has the size of the object and no data, was sent.
     sent_total: bool,
 }
 
-enum Step {
+enum NextMessage {
     Chunk(Chunk),
     End,
     Damaged,
@@ -137,10 +138,10 @@ impl Download {
         }))
     }
 
-    fn next(&mut self) -> Result<Step, store::Error> {
+    fn next(&mut self) -> Result<NextMessage, store::Error> {
         if !self.sent_total {
             self.sent_total = true;
-            return Ok(Step::Chunk(Chunk {
+            return Ok(NextMessage::Chunk(Chunk {
                 data: Bytes::new(),
                 total: self.total,
             }));
@@ -161,7 +162,7 @@ impl Download {
             if skipped < read {
                 buffer.truncate(read);
                 let data = Bytes::from(buffer).slice(skipped..);
-                return Ok(Step::Chunk(Chunk { data, total: 0 }));
+                return Ok(NextMessage::Chunk(Chunk { data, total: 0 }));
             }
         }
     }
@@ -175,13 +176,13 @@ impl Download {
         }
     }
 
-    fn end(&mut self) -> Result<Step, store::Error> {
+    fn end(&mut self) -> Result<NextMessage, store::Error> {
         match self.hasher.take().map(Hasher::finish) {
             Some(found) if found != self.digest => {
                 self.store.quarantine(&self.digest)?;
-                Ok(Step::Damaged)
+                Ok(NextMessage::Damaged)
             }
-            _ => Ok(Step::End),
+            _ => Ok(NextMessage::End),
         }
     }
 }

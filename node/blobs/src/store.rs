@@ -1,4 +1,5 @@
-//! A directory of artefacts.
+//! A directory of artefacts, also called objects: files that are named by the digest of their
+//! content.
 //!
 //! ```text
 //! lock                 prevents a second process from removing this one's uploads
@@ -31,9 +32,9 @@ use std::{
 use rustix::fs::{AtFlags, FlockOperation, Timespec, Timestamps};
 
 pub use self::{
-    collect::{Collected, QUARANTINE_KEPT},
+    collect::{CollectionResult, QUARANTINE_RETENTION},
     error::Error,
-    partial::PARTIAL_KEPT,
+    partial::PARTIAL_RETENTION,
     upload::{Stored, Upload},
 };
 use super::digest::{Digest, Hasher};
@@ -52,12 +53,14 @@ struct Inner {
     objects: PathBuf,
     incoming: PathBuf,
     quarantine: PathBuf,
+    /// The size limit in bytes for objects other than image layers.
     largest: u64,
     next_upload: AtomicU64,
+    /// The current writer of each resumable upload.
     claims: claims::Claims,
-    /// Locked while an object is added, confirmed or removed, so that [`Store::collect_garbage`]
+    /// Locked while an object is added, touched or removed, so that [`Store::collect_garbage`]
     /// never removes an object that was just reported as present.
-    names: Mutex<()>,
+    objects_mutex: Mutex<()>,
     /// Each guard from [`Store::pause_collection`] is a clone. Collection is paused while one
     /// exists.
     pauses: Arc<()>,
@@ -86,7 +89,7 @@ impl Store {
             largest,
             next_upload: AtomicU64::new(0),
             claims: claims::Claims::default(),
-            names: Mutex::new(()),
+            objects_mutex: Mutex::new(()),
             pauses: Arc::default(),
             _lock: lock(dir)?,
         };
@@ -140,7 +143,7 @@ impl Store {
     /// Like [`Store::has`], but also restarts the object's grace period for
     /// [`Store::collect_garbage`]. Call it before creating a reference to the object.
     pub fn touch_if_present(&self, digest: &Digest) -> Result<bool, Error> {
-        let _names = self.names();
+        let _objects_guard = self.lock_objects();
         let exists = self.has(digest);
         if exists {
             touch(&self.path(digest))?;
@@ -201,7 +204,7 @@ impl Store {
 
     /// Moves a damaged object to the quarantine directory.
     pub fn quarantine(&self, digest: &Digest) -> Result<(), Error> {
-        let _names = self.names();
+        let _objects_guard = self.lock_objects();
         let quarantined_path = self.inner.quarantine.join(digest.as_str());
         match fs::rename(self.path(digest), &quarantined_path) {
             Ok(()) => {
@@ -217,7 +220,7 @@ impl Store {
 
     /// Removes an object, and returns whether it existed. Open files stay readable.
     pub fn remove(&self, digest: &Digest) -> Result<bool, Error> {
-        let _names = self.names();
+        let _objects_guard = self.lock_objects();
         let path = self.path(digest);
         match fs::remove_file(&path) {
             Ok(()) => Ok(true),
@@ -239,10 +242,10 @@ impl Store {
         self.inner.objects.join(digest.as_str())
     }
 
-    fn names(&self) -> MutexGuard<'_, ()> {
+    fn lock_objects(&self) -> MutexGuard<'_, ()> {
         // The mutex guards no data, so poisoning is harmless.
         self.inner
-            .names
+            .objects_mutex
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
     }

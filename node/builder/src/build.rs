@@ -35,9 +35,12 @@ pub(crate) fn build(job: &Job, cache: &Cache, spec: &Dockerfile) -> Result<Built
     let for_buildah = buildah::version()
         .map_err(Error::NoBuilder)
         .and_then(|version| Ok((version, buildah::adapt(spec, &text, version)?)));
-    let native = matches!(&for_buildah, Ok((_, adapted)) if !adapted.needs_workaround);
+    let buildah_needs_no_workaround =
+        matches!(&for_buildah, Ok((_, adapted)) if !adapted.needs_workaround);
     mounts::enter_namespace()?;
-    if !native
+    // Use Docker if buildah cannot build this Dockerfile, or if buildah needs a workaround and
+    // Docker does not.
+    if !buildah_needs_no_workaround
         && let Some(version) = docker::version()
         && (for_buildah.is_err() || docker::has_current_syntax(&version))
     {

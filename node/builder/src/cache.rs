@@ -1,4 +1,5 @@
-//! The cache directory: one entry per app that is built and per unfinished pull.
+//! The cache directory: one entry for each app that is built, and one for each unfinished pull. A
+//! job is one build or pull.
 //!
 //! An entry is a directory that is removed as a whole. Its modification time is its last use.
 
@@ -10,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use fleet_images::space;
 
-use crate::error::{At as _, Error};
+use crate::error::{Error, WithPath as _};
 
 const MAX_IDLE: Duration = Duration::from_hours(14 * 24);
 /// Pruning starts when the disk is more than `HIGH_USAGE` percent full, and stops at `LOW_USAGE`.
@@ -43,9 +44,9 @@ impl Cache {
             .recursive(true)
             .mode(0o700)
             .create(path)
-            .at(path)?;
-        let lock = File::open(path).at(path)?;
-        lock.lock().at(path)?;
+            .with_path(path)?;
+        let lock = File::open(path).with_path(path)?;
+        lock.lock().with_path(path)?;
         Ok(Self {
             path: path.to_owned(),
             _lock: lock,
@@ -55,14 +56,16 @@ impl Cache {
     /// Prunes the cache, then creates an entry or marks it as used.
     pub(crate) fn entry(&self, kind: &str, key: &str) -> Result<PathBuf, Error> {
         let entry = self.path.join(format!("{kind}-{:.16}", crate::sha256(key)));
-        prune_except(&self.path, Some(&entry)).at(&self.path)?;
+        prune_except(&self.path, Some(&entry)).with_path(&self.path)?;
         if space::ensure(&self.path, 0).is_err() {
-            discard(&entry).at(&entry)?;
+            discard(&entry).with_path(&entry)?;
             space::ensure(&self.path, 0)?;
         }
-        fs::create_dir_all(&entry).at(&entry)?;
-        let directory = File::open(&entry).at(&entry)?;
-        directory.set_modified(SystemTime::now()).at(&entry)?;
+        fs::create_dir_all(&entry).with_path(&entry)?;
+        let directory = File::open(&entry).with_path(&entry)?;
+        directory
+            .set_modified(SystemTime::now())
+            .with_path(&entry)?;
         Ok(entry)
     }
 }
@@ -72,16 +75,16 @@ fn prune_except(cache: &Path, keep: Option<&Path>) -> io::Result<()> {
         space::measure(cache).map(|disk| disk.free_bytes < disk.total_bytes / 100 * (100 - percent))
     };
     remove(&cache.join(TRASH))?;
-    let pressure = usage_above(HIGH_USAGE)?;
+    let is_nearly_full = usage_above(HIGH_USAGE)?;
     let mut entries = Vec::new();
     for path in list(cache)? {
         remove_secrets(&path)?;
         entries.push((path.metadata()?.modified()?, path));
     }
     entries.sort();
-    for (used, path) in entries {
-        let idle = used.elapsed().is_ok_and(|idle| idle > MAX_IDLE);
-        if keep != Some(&path) && (idle || pressure && usage_above(LOW_USAGE)?) {
+    for (last_used, path) in entries {
+        let idle = last_used.elapsed().is_ok_and(|idle| idle > MAX_IDLE);
+        if keep != Some(&path) && (idle || is_nearly_full && usage_above(LOW_USAGE)?) {
             discard(&path)?;
         }
     }

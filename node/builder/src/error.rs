@@ -82,12 +82,12 @@ impl Error {
 }
 
 /// Adds the path to an I/O error.
-pub(crate) trait At<T> {
-    fn at(self, path: impl AsRef<Path>) -> Result<T, Error>;
+pub(crate) trait WithPath<T> {
+    fn with_path(self, path: impl AsRef<Path>) -> Result<T, Error>;
 }
 
-impl<T, E: Into<io::Error>> At<T> for Result<T, E> {
-    fn at(self, path: impl AsRef<Path>) -> Result<T, Error> {
+impl<T, E: Into<io::Error>> WithPath<T> for Result<T, E> {
+    fn with_path(self, path: impl AsRef<Path>) -> Result<T, Error> {
         self.map_err(|cause| {
             let (path, cause) = (path.as_ref().to_owned(), cause.into());
             match cause.kind() {

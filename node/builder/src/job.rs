@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 pub struct Job {
     pub source: Source,
     pub registries: Vec<Registry>,
-    /// The diffIDs (hex digits) that the cluster has. They are neither downloaded nor exported.
+    /// The layers that the cluster already has, as the hex digits of their uncompressed digests
+    /// (diffIDs). They are neither downloaded nor exported.
     pub known_layers: BTreeSet<String>,
     /// Kept between jobs; created if it is missing.
     pub cache: PathBuf,
@@ -25,7 +26,7 @@ pub enum Source {
     Dockerfile(Dockerfile),
 }
 
-/// Both paths are absolute.
+/// The options of a Dockerfile build. `context` and `file` are absolute paths.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dockerfile {
     pub context: PathBuf,

@@ -21,12 +21,12 @@ pub use job::{Dockerfile, Job, Registry, Source};
 pub use output::{Built, result};
 
 use cache::Cache;
-use error::{At as _, Error};
+use error::{Error, WithPath as _};
 
 /// Runs the job in `job_file` and writes the build log to standard output. A build moves the
 /// calling thread to a new mount namespace.
 pub fn run(job_file: &Path) -> ExitCode {
-    let succeeded = read_job(job_file).at(job_file).and_then(|job| {
+    let succeeded = read_job(job_file).with_path(job_file).and_then(|job| {
         let outcome = make_image(&job);
         output::write_result(&job.output, &outcome)?;
         Ok(outcome.is_ok())

@@ -10,10 +10,11 @@ use fleet_model::ids::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::Job;
-use crate::error::{At as _, Error};
+use crate::error::{Error, WithPath as _};
 
 const RESULT: &str = "result.json";
 
+/// The image that a job has built or pulled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Built {
     /// The image configuration as JSON.
@@ -24,6 +25,7 @@ pub struct Built {
     pub new_layers: Vec<(Digest, PathBuf)>,
 }
 
+/// The form of a successful job in the result file.
 #[derive(Serialize, Deserialize)]
 struct Record {
     config: String,
@@ -63,9 +65,9 @@ pub(crate) fn write_result(output: &Path, outcome: &Result<Built, Error>) -> Res
             .collect(),
     });
     let temporary = output.join("result.tmp");
-    let json = serde_json::to_vec(&record.map_err(Error::to_string)).at(&temporary)?;
-    fs::write(&temporary, json).at(&temporary)?;
-    fs::rename(&temporary, output.join(RESULT)).at(&temporary)
+    let json = serde_json::to_vec(&record.map_err(Error::to_string)).with_path(&temporary)?;
+    fs::write(&temporary, json).with_path(&temporary)?;
+    fs::rename(&temporary, output.join(RESULT)).with_path(&temporary)
 }
 
 /// Parses an image configuration and checks that this node can run the image.
@@ -93,7 +95,7 @@ pub(crate) fn encode_layer(
     id: &Digest,
     source: &Path,
 ) -> Result<(Digest, PathBuf), Error> {
-    let input = File::open(source).at(source)?;
+    let input = File::open(source).with_path(source)?;
     write_layer(output, id, |blob| layer::encode(input, id, blob))
 }
 
@@ -104,7 +106,7 @@ pub(crate) fn write_layer(
 ) -> Result<(Digest, PathBuf), Error> {
     let path = output.join(id.as_str());
     let mut blob = BlobWriter {
-        file: File::create(&path).at(&path)?,
+        file: File::create(&path).with_path(&path)?,
         directory: output,
         space_error: None,
     };

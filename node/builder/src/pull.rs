@@ -10,7 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use oci_spec::distribution::Reference;
 
 use crate::cache::{self, Cache};
-use crate::error::{At as _, Error};
+use crate::error::{Error, WithPath as _};
 use crate::{Built, Job, log, output};
 use client::Client;
 
@@ -22,9 +22,9 @@ pub(crate) fn pull(job: &Job, cache: &Cache, image: &str) -> Result<Built, Error
         pull_from(job, client, reference, &downloads).await
     });
     // After an error other than a full disk, the partial downloads are kept for the next job.
-    let is_empty = cache::list(&downloads).at(&downloads)?.is_empty();
+    let is_empty = cache::list(&downloads).with_path(&downloads)?.is_empty();
     if is_empty || outcome.as_ref().err().is_none_or(Error::is_disk_full) {
-        cache::discard(&downloads).at(&downloads)?;
+        cache::discard(&downloads).with_path(&downloads)?;
     }
     outcome.map_err(|cause| pull_error(image, cause))
 }
@@ -56,7 +56,7 @@ fn try_servers<T>(
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        runtime.at("async runtime")?.block_on(async {
+        runtime.with_path("async runtime")?.block_on(async {
             let client = Client::connect(job.registry(server), reference.repository()).await?;
             action(&client, &reference).await
         })
@@ -92,7 +92,7 @@ async fn pull_from(
         let directory = job.output.clone();
         tokio::task::spawn_blocking(move || output::encode_layer(&directory, &id, &file))
             .await
-            .at(&job.output)?
+            .with_path(&job.output)?
     });
     let new_layers = layers
         .buffer_unordered(PARALLEL_DOWNLOADS)

@@ -81,7 +81,7 @@ pub(crate) fn check() {
     ));
 }
 
-/// A closed output must not interrupt an upgrade.
+/// Prints `text` and ignores errors, because a closed output must not interrupt an upgrade.
 fn print(text: &str) {
     let mut out = std::io::stdout();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
@@ -89,8 +89,9 @@ fn print(text: &str) {
 
 /// Runs `process` on a new runtime.
 ///
-/// The crates of the long-running processes return boxed futures. The code of an `async fn` is generated
-/// in the crate that polls it, which would be this one, with its optimisation level.
+/// The crates of the long-running processes return boxed futures, so that their code is compiled
+/// with their own optimisation level. The code of an `async fn` would be generated in the crate
+/// that polls it, which is this one.
 fn with_runtime<T: Send + 'static>(
     process: impl Future<Output = anyhow::Result<T>> + Send + 'static,
 ) -> anyhow::Result<T> {
@@ -98,7 +99,8 @@ fn with_runtime<T: Send + 'static>(
         .enable_all()
         .build();
     let runtime = runtime.context("failed starting the runtime")?;
-    // On the main thread, each event of the process would wake a second thread.
+    // Spawn the future on a worker thread. If it ran on the main thread, each I/O event would wake
+    // both a worker thread and the main thread.
     let outcome = runtime.block_on(runtime.spawn(process));
     // Do not wait for blocking tasks that are still running.
     runtime.shutdown_background();

@@ -61,7 +61,8 @@ fn build_image() -> Option<ExitCode> {
 fn dispatch(run: Run) -> anyhow::Result<()> {
     let settings = Settings::load(&run.flags).context("invalid settings")?;
     match run.process {
-        // No tokio runtime: the supervisor must stay single-threaded to clone safely.
+        // `fleetd hold` is the supervisor. It gets no tokio runtime, because it must stay
+        // single-threaded to call clone(2) safely.
         Some(Process::Hold) => Ok(fleet_supervisor::run(&settings.data_dir)?),
         Some(Process::Control) => entry::control(settings),
         Some(Process::Ingress) => entry::ingress(settings),

@@ -1,4 +1,5 @@
-//! Tests the worker's runtime with a real supervisor.
+//! Tests the worker's runtime, which starts and stops frontends, with a real supervisor. A step is
+//! a command that runs for a frontend in addition to its main process, such as the init step.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
@@ -80,8 +81,8 @@ impl Node {
         }
     }
 
-    /// Writes an unpacked artefact with these files.
-    fn code(&self, files: &[(&str, &str)]) -> Artefact {
+    /// Writes an unpacked artefact (the code of a build) with these files.
+    fn write_artefact(&self, files: &[(&str, &str)]) -> Artefact {
         let artefact = harness::artefact();
         let artefacts = self.dir.path().join("node/worker/artefacts");
         let code = artefacts.join(artefact.digest.as_str());
@@ -141,7 +142,7 @@ fn spec(id: u64, command: Run, code: Artefact) -> Launch {
     launch
 }
 
-fn line(line: &str) -> Run {
+fn shell_line(line: &str) -> Run {
     Run::Shell(line.into())
 }
 
@@ -150,8 +151,8 @@ async fn a_frontend_runs_its_code_with_its_variables_and_its_own_directories() {
     let node = Node::start().await;
     let app = "#!/bin/sh\n[ $PORT = $1 ] && echo same port; echo x > $HOME/kept && echo y > $TMPDIR/scratch && cat data.txt\n\
                touch $PWD/new 2>/dev/null || echo code is read-only\n";
-    let code = node.code(&[("app", app), ("data.txt", "from the code\n")]);
-    let lines = node.run(7, line("./app $PORT"), code).await.unwrap();
+    let code = node.write_artefact(&[("app", app), ("data.txt", "from the code\n")]);
+    let lines = node.run(7, shell_line("./app $PORT"), code).await.unwrap();
     let mut want = vec!["same port", "from the code"];
     let capabilities = node.runtime.capabilities();
     if capabilities.own_uids || capabilities.landlock_abi > 0 {
@@ -184,7 +185,7 @@ async fn interpreters_work_inside_the_sandbox() {
                   except OSError as e: print(e)\n\
                   t = tempfile.NamedTemporaryFile(); sqlite3.connect(os.path.expanduser('~/db')).execute('create table t(x)')\n\
                   print('python works')\n";
-    let code = node.code(&[("app.py", server)]);
+    let code = node.write_artefact(&[("app.py", server)]);
     for (id, interpreter, command, want) in [
         (1, "/usr/bin/python3", "python3 app.py", "python works"),
         (
@@ -198,7 +199,10 @@ async fn interpreters_work_inside_the_sandbox() {
             eprintln!("skipped: there is no {interpreter}");
             continue;
         }
-        let lines = node.run(id, line(command), code.clone()).await.unwrap();
+        let lines = node
+            .run(id, shell_line(command), code.clone())
+            .await
+            .unwrap();
         assert_eq!(lines, [want], "{command}");
     }
     node.finish().await;
@@ -207,8 +211,8 @@ async fn interpreters_work_inside_the_sandbox() {
 #[tokio::test]
 async fn a_start_repeated_by_a_new_agent_has_no_effect() {
     let node = Node::start().await;
-    let code = node.code(&[]);
-    let launch = spec(3, line("sleep 1000"), code.clone());
+    let code = node.write_artefact(&[]);
+    let launch = spec(3, shell_line("sleep 1000"), code.clone());
     let prepared = node.runtime.prepare(&launch).unwrap();
     let first = node.runtime.start(prepared).await.unwrap();
 
@@ -234,7 +238,7 @@ async fn a_start_repeated_by_a_new_agent_has_no_effect() {
     assert_eq!((second.pid, second.starts), (first.pid, 1));
     // A different command starts nothing either, because the frontend id has been used.
     let prepared = new_runtime
-        .prepare(&spec(3, line("sleep 1001"), code.clone()))
+        .prepare(&spec(3, shell_line("sleep 1001"), code.clone()))
         .unwrap();
     let third = new_runtime.start(prepared).await.unwrap();
     assert_eq!((third.pid, third.starts), (first.pid, 1));
@@ -264,7 +268,7 @@ async fn a_start_repeated_by_a_new_agent_has_no_effect() {
 #[tokio::test]
 async fn a_command_that_cannot_run_fails_with_the_reason() {
     let node = Node::start().await;
-    let code = node.code(&[]);
+    let code = node.write_artefact(&[]);
     let words = |word: &str| Run::Argv(vec![word.to_owned()]);
     let error = node
         .run(1, words("no-such-app"), code.clone())
@@ -279,7 +283,7 @@ async fn a_command_that_cannot_run_fails_with_the_reason() {
 
     let missing = node
         .runtime
-        .prepare(&spec(2, line(""), code.clone()))
+        .prepare(&spec(2, shell_line(""), code.clone()))
         .unwrap_err();
     assert!(matches!(missing, RuntimeError::Impossible(_)), "{missing}");
 
@@ -315,10 +319,10 @@ async fn frontends_do_not_see_one_another() {
         eprintln!("skipped: giving a frontend another uid needs root");
         return node.finish().await;
     }
-    let code = node.code(&[]);
+    let code = node.write_artefact(&[]);
     node.run(
         1,
-        line("echo secret > $HOME/s; chmod 666 $HOME/s"),
+        shell_line("echo secret > $HOME/s; chmod 666 $HOME/s"),
         code.clone(),
     )
     .await
@@ -330,7 +334,7 @@ async fn frontends_do_not_see_one_another() {
         other.display(),
         node.dir.path().join("node/run").display()
     );
-    let lines = node.run(2, line(&script), code).await.unwrap();
+    let lines = node.run(2, shell_line(&script), code).await.unwrap();
     assert_eq!(lines, ["not seen", "not listed"]);
     node.finish().await;
 }
@@ -338,7 +342,7 @@ async fn frontends_do_not_see_one_another() {
 #[tokio::test]
 async fn a_step_runs_once_with_the_directories_of_its_frontend_and_its_own_log() {
     let node = Node::start().await;
-    let code = node.code(&[]);
+    let code = node.write_artefact(&[]);
     let run = "echo step >> $HOME/steps; echo port $1; exit 3";
     let words = ["/bin/sh", "-c", run, "sh", "${PORT}"].map(String::from);
     let step = as_step(Step::Init, spec(7, Run::Argv(words.to_vec()), code.clone()));
@@ -350,7 +354,10 @@ async fn a_step_runs_once_with_the_directories_of_its_frontend_and_its_own_log()
     assert_eq!(again.status(), ExitStatus::Code(3));
 
     // The frontend has the same directories as its init step, but its log lacks that step's output.
-    let lines = node.run(7, line("cat $HOME/steps"), code).await.unwrap();
+    let lines = node
+        .run(7, shell_line("cat $HOME/steps"), code)
+        .await
+        .unwrap();
     assert_eq!(lines, ["step"], "it ran once");
     node.runtime.remove(FrontendId(7)).await.unwrap();
     assert_eq!(node.supervisor.list().await.unwrap(), []);
@@ -360,8 +367,11 @@ async fn a_step_runs_once_with_the_directories_of_its_frontend_and_its_own_log()
 #[tokio::test]
 async fn a_running_step_is_found_and_stops_with_its_frontend() {
     let node = Node::start().await;
-    let code = node.code(&[]);
-    let step = as_step(Step::Init, spec(8, line("echo begun; sleep 600"), code));
+    let code = node.write_artefact(&[]);
+    let step = as_step(
+        Step::Init,
+        spec(8, shell_line("echo begun; sleep 600"), code),
+    );
     let mut running = Box::pin(node.runtime.run_step(&step));
     let found = tokio::time::timeout(Duration::from_secs(30), async {
         let mut polls = tokio::time::interval(Duration::from_millis(10));
@@ -400,9 +410,9 @@ async fn a_running_step_is_found_and_stops_with_its_frontend() {
 async fn more_steps_run_at_once_than_the_supervisor_accepts_connections() {
     const STEPS: u64 = 80;
     let node = Node::start().await;
-    let code = node.code(&[]);
+    let code = node.write_artefact(&[]);
     let steps = futures::future::try_join_all((0..STEPS).map(|number| {
-        let step = spec(1000 + number, line("sleep 600"), code.clone());
+        let step = spec(1000 + number, shell_line("sleep 600"), code.clone());
         let runtime = &node.runtime;
         async move { runtime.run_step(&as_step(Step::Init, step)).await }
     }));

@@ -7,8 +7,8 @@
 mod adopt;
 #[path = "supervisor/claims.rs"]
 mod claims;
-#[path = "supervisor/ends.rs"]
-mod ends;
+#[path = "supervisor/exits.rs"]
+mod exits;
 #[path = "supervisor/harness.rs"]
 mod harness;
 #[path = "supervisor/lease.rs"]

@@ -1,6 +1,7 @@
 //! Tests a worker with a real supervisor, real processes and agents that are killed. The test acts
-//! as the control node, over gRPC. An order is a message that lists the frontends that the worker
-//! must run (its assignments), and a hello is the worker's first message.
+//! as the control node, over gRPC. Assignments are the frontends that the worker must run. Each
+//! list of them has a fence, a Raft term and log index by which the worker recognises outdated
+//! lists. A hello is the worker's first message.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
@@ -52,7 +53,9 @@ async fn a_frontend_outlives_the_agent_and_is_adopted() {
     let (mut session, hello) = control.accept().await;
     assert!(hello.known.is_empty());
     assert!(!hello.capabilities.is_empty(), "the hello has capabilities");
-    session.order(10, vec![control.assignment(1)]).await;
+    session
+        .send_assignments(10, vec![control.assignment(1)])
+        .await;
     let healthy = session.wait_for_phase(1, Phase::Healthy).await;
     let response = get(&healthy.address).await;
     for line in [
@@ -83,7 +86,9 @@ async fn a_frontend_outlives_the_agent_and_is_adopted() {
     assert_eq!(hello.applied, Some(Fence { term: 1, index: 10 }));
 
     // The new agent reports the exit with its output and does not restart the frontend.
-    session.order(11, vec![control.assignment(1)]).await;
+    session
+        .send_assignments(11, vec![control.assignment(1)])
+        .await;
     node::kill(healthy.pid.unwrap());
     let failed = session.wait_for_phase(1, Phase::Failed).await;
     let exit = failed.exit.unwrap();
@@ -102,16 +107,16 @@ async fn an_agent_killed_at_any_moment_starts_nothing_twice() {
     let mut control = Control::start(APP).await;
     let node = Node::start(&control).await;
     let with_step = Assignment {
-        init_step: line("sleep 0.1"),
+        init_step: shell_line("sleep 0.1"),
         ..control.assignment(2)
     };
-    let wanted = vec![control.assignment(1), with_step];
+    let assignments = vec![control.assignment(1), with_step];
     // The delays before the kill range from before the build is downloaded to after the frontend
     // has started.
     for kill_after in [0, 1, 5, 20, 50, 100, 200] {
         let agent = node.agent();
         let (session, _) = control.accept().await;
-        session.order(10, wanted.clone()).await;
+        session.send_assignments(10, assignments.clone()).await;
         let _ = tokio::time::timeout(
             Duration::from_millis(kill_after),
             std::future::pending::<()>(),
@@ -122,14 +127,14 @@ async fn an_agent_killed_at_any_moment_starts_nothing_twice() {
     }
     let agent = node.agent();
     let (mut session, _) = control.accept().await;
-    session.order(11, wanted).await;
+    session.send_assignments(11, assignments).await;
     for id in [1, 2] {
         session.wait_for_phase(id, Phase::Healthy).await;
     }
     for process in node.supervisor.list().await.unwrap() {
         assert_eq!(process.starts, 1, "{}", process.id);
     }
-    session.order(12, Vec::new()).await;
+    session.send_assignments(12, Vec::new()).await;
     node.wait_until_empty().await;
     agent.kill();
     node.finish().await;
@@ -141,7 +146,9 @@ async fn an_app_that_exits_immediately_fails_with_its_output() {
     let node = Node::start(&control).await;
     let agent = node.agent();
     let (mut session, _) = control.accept().await;
-    session.order(10, vec![control.assignment(1)]).await;
+    session
+        .send_assignments(10, vec![control.assignment(1)])
+        .await;
     let failed = session.wait_for_phase(1, Phase::Failed).await;
     assert_eq!(failed.reason, "exited with status 3");
     let exit = failed.exit.unwrap();
@@ -173,7 +180,7 @@ while (1) {
 }
 "#;
 
-fn line(line: &str) -> Option<Run> {
+fn shell_line(line: &str) -> Option<Run> {
     Some(Run::Shell(line.to_owned()))
 }
 
@@ -183,25 +190,27 @@ async fn the_init_step_and_the_hooks_run_in_order() {
     let node = Node::start(&control).await;
     let agent = node.agent();
     let (mut session, _) = control.accept().await;
-    let mut wanted = Assignment {
-        init_step: line("test $INIT_CONTAINER = true && test -n \"$PORT\" && touch $HOME/migrated"),
+    let mut assignment = Assignment {
+        init_step: shell_line(
+            "test $INIT_CONTAINER = true && test -n \"$PORT\" && touch $HOME/migrated",
+        ),
         // This hook fails, and the frontend with it, unless the init step has run before.
-        post_start: line(
+        post_start: shell_line(
             "test -z \"$INIT_CONTAINER\" && test -e $HOME/migrated && touch $HOME/announced",
         ),
-        pre_stop: line("touch $HOME/bye"),
+        pre_stop: shell_line("touch $HOME/bye"),
         ..control.assignment(1)
     };
-    session.order(10, vec![wanted.clone()]).await;
+    session.send_assignments(10, vec![assignment.clone()]).await;
     session.wait_for_phase(1, Phase::Healthy).await;
     let post_start = node.wait_until_exited("f-1.post-start").await;
     assert_eq!(post_start, Some(0));
-    wanted.desired = Desired::Stop;
-    session.order(11, vec![wanted]).await;
+    assignment.desired = Desired::Stop;
+    session.send_assignments(11, vec![assignment]).await;
     let stopped = session.wait_for_phase(1, Phase::Stopped).await;
     let output = stopped.exit.unwrap().output;
     assert_eq!(output, ["migrated", "announced", "bye"]);
-    session.order(12, Vec::new()).await;
+    session.send_assignments(12, Vec::new()).await;
     node.wait_until_empty().await;
     agent.kill();
     node.finish().await;
@@ -213,11 +222,11 @@ async fn a_failed_init_step_is_reported_with_its_output() {
     let node = Node::start(&control).await;
     let agent = node.agent();
     let (mut session, _) = control.accept().await;
-    let wanted = Assignment {
-        init_step: line("echo no such table; exit 3"),
+    let assignment = Assignment {
+        init_step: shell_line("echo no such table; exit 3"),
         ..control.assignment(1)
     };
-    session.order(10, vec![wanted]).await;
+    session.send_assignments(10, vec![assignment]).await;
     let failed = session.wait_for_phase(1, Phase::Failed).await;
     assert_eq!(failed.reason, "init step exited with status 3");
     let exit = failed.exit.unwrap();
@@ -235,7 +244,7 @@ async fn a_frontend_that_fails_its_liveness_check_is_stopped() {
     let node = Node::start(&control).await;
     let agent = node.agent();
     let (mut session, _) = control.accept().await;
-    let wanted = Assignment {
+    let assignment = Assignment {
         startup: Some(RepeatedCheck {
             kind: CheckKind::Tcp,
             interval: Duration::from_millis(20),
@@ -255,7 +264,7 @@ async fn a_frontend_that_fails_its_liveness_check_is_stopped() {
         }),
         ..control.assignment(1)
     };
-    session.order(10, vec![wanted]).await;
+    session.send_assignments(10, vec![assignment]).await;
     session.wait_for_phase(1, Phase::Healthy).await;
     let failed = session.wait_for_phase(1, Phase::Failed).await;
     let expected = "is no longer alive: GET /alive failed 2 times in a row: \

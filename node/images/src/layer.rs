@@ -34,7 +34,7 @@ const ZSTD_LEVEL: i32 = 3;
 
 /// A layer with up to this many entries is synced file by file. A larger one uses `syncfs`, which
 /// is faster for many files but also waits for the writes of every other process.
-const SMALL_LAYER: u64 = 64;
+const SMALL_LAYER_ENTRIES: u64 = 64;
 
 /// Converts a tar, plain or compressed with gzip or zstd, to a blob and returns the blob's size.
 ///
@@ -112,7 +112,7 @@ fn publish(root: &Root, entries: u64, directory: &Path) -> io::Result<()> {
 
 /// Makes an unpacked tree with this many entries durable.
 pub(crate) fn sync(root: &Root, entries: u64) -> io::Result<()> {
-    if entries <= SMALL_LAYER {
+    if entries <= SMALL_LAYER_ENTRIES {
         sync_tree(root.path)
     } else {
         Ok(rustix::fs::syncfs(&root.file)?)

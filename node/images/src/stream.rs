@@ -22,7 +22,7 @@ pub(crate) struct Decompressor<'a> {
 impl<'a> Decompressor<'a> {
     /// Detects the format from the first bytes, because media types are often wrong or missing.
     pub(crate) fn new(input: impl Read + 'a) -> io::Result<Self> {
-        let mut source = BufReader::with_capacity(BUFFER, Source(input));
+        let mut source = BufReader::with_capacity(BUFFER, ErrorTaggingReader(input));
         let magic = read_up_to(&mut source, 6)?;
         let source = Cursor::new(magic.clone()).chain(source);
         let (content, is_compressed): (Box<dyn Read + 'a>, _) = match magic[..] {
@@ -55,9 +55,9 @@ impl Read for Decompressor<'_> {
 }
 
 /// Wraps read errors in [`Error`], to distinguish them from the errors of a decoder.
-struct Source<R>(R);
+struct ErrorTaggingReader<R>(R);
 
-impl<R: Read> Read for Source<R> {
+impl<R: Read> Read for ErrorTaggingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let wrap =
             |error: io::Error| io::Error::new(error.kind(), Error::io("read the image", error));

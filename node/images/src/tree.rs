@@ -54,18 +54,18 @@ fn descend(
         metadata,
         handle,
     };
-    let locate = |error: io::Error| match error.raw_os_error() {
+    let add_path = |error: io::Error| match error.raw_os_error() {
         Some(_) => io::Error::new(error.kind(), format!("{path:?}: {error}")),
         None => error,
     };
-    visit(&node).map_err(locate)?;
+    visit(&node).map_err(add_path)?;
     if !metadata.is_dir() {
         return Ok(());
     }
     if path.iter().count() > MAX_DEPTH {
         return Err(invalid(format!("more than {MAX_DEPTH} nested directories")));
     }
-    for entry in fs::read_dir(node.stable_path()).map_err(locate)? {
+    for entry in fs::read_dir(node.stable_path()).map_err(add_path)? {
         let name = entry?.file_name();
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         match rustix::fs::openat(handle, &name, flags, Mode::empty()) {

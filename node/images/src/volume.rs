@@ -22,8 +22,9 @@ use crate::{
     tar_entry::{Entry, normalize, padding},
 };
 
-/// The owner of an unpacked volume whose files have lost their owners. No process has this uid, so
-/// the next user takes over all files.
+/// The uid of the root directory of an unpacked volume whose files have lost their original owners.
+/// No process has this uid. When the worker finds it, it gives all files to the next process that
+/// mounts the volume.
 pub const UNOWNED: u32 = u32::MAX - 1;
 
 /// Unpacks an archive into an empty directory that no other user can reach, and syncs it. Reads
@@ -59,9 +60,10 @@ fn extract(root: &Root, entry: &mut Entry, content: impl Read) -> io::Result<()>
         }
         (EntryType::Directory, None) => {
             metadata::apply(root, &root.file, entry)?;
-            // The ids of plain processes are too large for containers, and were replaced.
-            let is_replaced = is_root && u16::try_from(entry.uid).is_err();
-            fchown(&root.file, is_replaced.then_some(UNOWNED), None)
+            // A process without a container has a uid above 65535, which unpacking replaces with
+            // `nobody`. Mark such a volume, so that its files get a new owner.
+            let owner_was_replaced = is_root && u16::try_from(entry.uid).is_err();
+            fchown(&root.file, owner_was_replaced.then_some(UNOWNED), None)
         }
         (_, None) => Err(invalid("the root of a volume must be a directory")),
     }

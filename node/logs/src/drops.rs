@@ -7,7 +7,7 @@ use crate::{Record, Stream};
 /// The maximum number of counters. Lines of further sources are added to an existing counter.
 const MAX_COUNTERS: usize = 1024;
 
-/// The number of dropped lines by source and reason.
+/// The number of dropped lines by source (the process that wrote them) and reason.
 #[derive(Default)]
 pub(crate) struct Drops(BTreeMap<(String, &'static str), u64>);
 

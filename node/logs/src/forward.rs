@@ -60,6 +60,7 @@ impl Record {
     }
 }
 
+/// How many lines a forwarder has sent and dropped, and how far it has got in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     pub sent: u64,
@@ -132,7 +133,8 @@ impl Buffer {
         taken
     }
 
-    fn count(&mut self, records: &[Record], dropped: u64) {
+    /// Counts `records` as handled: `dropped` of them as dropped, and the rest as sent.
+    fn record_progress(&mut self, records: &[Record], dropped: u64) {
         let (progress, total) = (&mut self.progress, records.len() as u64);
         progress.dropped += dropped.min(total);
         progress.sent += total.saturating_sub(dropped);
@@ -172,7 +174,7 @@ impl Forwarder {
             buffer.records.extend(records);
             buffer.bytes += bytes;
             let dropped = buffer.take(buffer.bytes.saturating_sub(BUFFER_BYTES));
-            buffer.count(&dropped, dropped.len() as u64);
+            buffer.record_progress(&dropped, dropped.len() as u64);
         });
     }
 
@@ -197,7 +199,7 @@ impl Forwarder {
                 }
             };
             self.0.send_modify(|buffer| {
-                buffer.count(&batch, rejected);
+                buffer.record_progress(&batch, rejected);
                 buffer.stalled = false;
                 buffer.progress.error = error;
             });

@@ -10,29 +10,32 @@ use crate::store::if_exists;
 use crate::{LogName, MAX_LINE, MAX_RECORD, Record, Store, Stream};
 
 impl Store {
-    /// Merges files with lines `TIME out|err TEXT` by time, and deletes them. Each file comes with
-    /// the text form of its source.
+    /// Merges files with lines `TIME out|err TEXT` by time, and deletes them. Each path comes with
+    /// the text form of its [`Source`](crate::Source), which names the process that wrote the file.
     pub fn import(&self, name: &LogName, files: &[(PathBuf, String)]) -> io::Result<()> {
         let dir = self.create(name)?;
         // The next record of each file.
-        let mut next = BTreeMap::new();
+        let mut next_records = BTreeMap::new();
         for (index, (path, source)) in files.iter().enumerate() {
             if let Some(mut file) = if_exists(File::open(path))?.map(BufReader::new)
                 && let Some((time, record)) = read_record(&mut file, source)?
             {
-                next.insert((time, index), (record, file));
+                next_records.insert((time, index), (record, file));
             }
         }
         // Number the segments by time in milliseconds. The log writer uses microseconds, so
         // imported segments sort first, and a repeated import gets the same numbers.
-        let mut number = next.keys().next().map_or(0, |(time, _)| time / 1000);
+        let mut number = next_records
+            .keys()
+            .next()
+            .map_or(0, |(time, _)| time / 1000);
         let mut records = Vec::new();
-        while let Some(((_, index), (record, mut file))) = next.pop_first() {
+        while let Some(((_, index), (record, mut file))) = next_records.pop_first() {
             records.extend(record);
             if let Some((time, record)) = read_record(&mut file, &files[index].1)? {
-                next.insert((time, index), (record, file));
+                next_records.insert((time, index), (record, file));
             }
-            if records.len() as u64 >= SEGMENT_BYTES || next.is_empty() {
+            if records.len() as u64 >= SEGMENT_BYTES || next_records.is_empty() {
                 segment::write_sealed(&dir, number, &records)?;
                 records.clear();
                 number += 1;

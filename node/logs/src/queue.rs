@@ -9,7 +9,7 @@ use crate::{LogName, MAX_RECORD, Record, TokenBucket, drops::Drops};
 const BYTES_PER_SECOND: u32 = 16 << 20;
 const BURST_BYTES: u32 = 32 << 20;
 const MAX_BUFFER: usize = 16 << 20;
-/// While all buffers together are larger, each is limited to [`MIN_BUFFER`].
+/// While all buffers together exceed this size, each is limited to [`MIN_BUFFER`].
 const MAX_TOTAL: usize = 64 << 20;
 const MIN_BUFFER: usize = 256 << 10;
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,6 +40,7 @@ impl Queue {
             // Remove idle buffers. An empty buffer with all its rate limit tokens is the same as a
             // new one.
             self.buffers.retain(|_, buffer| {
+                // Taking a whole burst succeeds only if the bucket is full.
                 buffer.bytes > 0
                     || !buffer.drops.is_empty()
                     || !buffer.rate.take(BURST_BYTES as usize, now)

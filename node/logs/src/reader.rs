@@ -1,4 +1,5 @@
-//! Reads one log page by page.
+//! Reads the log of one environment page by page. A log is a series of files, called segments. All
+//! but the newest are sealed: closed, compressed and given a summary of their sources and times.
 
 mod filter;
 
@@ -113,13 +114,13 @@ impl Reader {
         mut emit: impl FnMut(Line<'_>),
     ) -> Result<Page, Error> {
         // The open segment is the last, so following a log needs no directory listing.
-        let open = Segment::open(cursor.segment);
+        let open = Segment::unsealed(cursor.segment);
         let mut segments = match open.path(&self.dir).exists() {
             true => vec![open],
-            false => segment::snapshot(&self.dir)?,
+            false => segment::list_consistently(&self.dir)?,
         };
         segments.retain(|segment| segment.number >= cursor.segment);
-        let more = |cursor| {
+        let partial_page = |cursor| {
             Ok(Page {
                 cursor,
                 at_end: false,
@@ -128,7 +129,7 @@ impl Reader {
         let (mut size, mut searched) = (0, 0);
         for segment in segments {
             if searched >= PAGE_SEARCH_BYTES {
-                return more(cursor);
+                return partial_page(cursor);
             }
             cursor = cursor.max(Cursor::start_of(segment.number));
             let records = self.load(&segment, cursor.offset, &mut emit)?;
@@ -136,7 +137,7 @@ impl Reader {
                 emit(line);
                 size += line.text.len() + LINE_OVERHEAD;
                 if size >= PAGE_BYTES {
-                    return more(line.cursor);
+                    return partial_page(line.cursor);
                 }
             }
             searched += records.len();
@@ -151,7 +152,7 @@ impl Reader {
     /// The position before the last `lines` matching lines.
     pub fn tail(&mut self, mut lines: usize, deadline: Instant) -> Result<Cursor, Error> {
         let mut found = None;
-        for segment in segment::snapshot(&self.dir)?.iter().rev() {
+        for segment in segment::list_consistently(&self.dir)?.iter().rev() {
             if Instant::now() >= deadline {
                 return Err(Error::Timeout);
             }
@@ -164,6 +165,7 @@ impl Reader {
                 && let Some(first) = self.matches(&records, start).nth(count - taken)
             {
                 *found = first.cursor;
+                // The cursor of a line is the position after it, so step back over the line.
                 found.line -= 1;
             }
             lines -= taken;
@@ -178,7 +180,7 @@ impl Reader {
     /// Reads only the summaries of sealed segments.
     pub fn groups(&mut self) -> Result<Vec<Group>, Error> {
         let mut spans = BTreeMap::new();
-        for segment in segment::snapshot(&self.dir)?.iter().rev() {
+        for segment in segment::list_consistently(&self.dir)?.iter().rev() {
             let summary = segment.summary(&self.dir, &mut self.bytes_read);
             for (source, span) in summary.unwrap_or_default() {
                 let Some(source) = self.filter.select(&source, span) else {
@@ -203,12 +205,13 @@ impl Reader {
         Ok(groups.collect())
     }
 
-    /// The records from `offset` on; none if the name or the summary rules out a match.
+    /// The records from `offset` on; none if the time range in the file name or the summary rules
+    /// out a match.
     fn load(
         &mut self,
         segment: &Segment,
         offset: u32,
-        notify: impl FnOnce(Line<'_>),
+        emit_notice: impl FnOnce(Line<'_>),
     ) -> io::Result<Vec<u8>> {
         if let Some(sealed) = segment.sealed {
             let selected =
@@ -227,7 +230,7 @@ impl Reader {
         ) {
             (Err(error), Some(sealed)) if error.kind() == io::ErrorKind::InvalidData => {
                 let path = segment.path(&self.dir);
-                notify(Line {
+                emit_notice(Line {
                     time_us: sealed.span.last,
                     stream: Stream::System,
                     source: Source::default(),

@@ -1,4 +1,5 @@
-//! Deletes segments by age and size, and the logs of deleted environments.
+//! Deletes segments (the files of a log) by age and size, and deletes the logs of deleted
+//! environments. A sealed segment is one that is closed and compressed.
 
 use std::collections::BTreeMap;
 use std::{fs, io};
@@ -42,21 +43,21 @@ impl Store {
     /// Stores and applies the limits of all environments that exist, and deletes the other logs.
     /// Calls must not overlap.
     pub fn set_retention(&self, all: &BTreeMap<LogName, Retention>, now_us: u64) -> io::Result<()> {
-        let before = self.retention()?;
+        let previous = self.retention()?;
         for name in self.names()?.iter().filter(|name| !all.contains_key(name)) {
             let dir = self.dir(name);
             let modified = micros(fs::metadata(&dir)?.modified()?);
-            if before.contains_key(name) || now_us.saturating_sub(modified) > UNLISTED_GRACE_US {
+            if previous.contains_key(name) || now_us.saturating_sub(modified) > UNLISTED_GRACE_US {
                 fs::remove_dir_all(dir)?;
             }
         }
-        if before == *all {
+        if previous == *all {
             return Ok(());
         }
         // Prune before writing the file, because lowering a limit must free space on a full disk.
         let mut text = String::new();
         for (name, limits) in all {
-            if before.get(name) != Some(limits) {
+            if previous.get(name) != Some(limits) {
                 self.prune(name, *limits, now_us)?;
             }
             text += &format!(
@@ -102,7 +103,7 @@ impl Store {
     pub(crate) fn prune(&self, name: &LogName, limits: Retention, now_us: u64) -> io::Result<()> {
         let dir = self.dir(name);
         let mut total = 0;
-        for (newer, segment) in segment::list(&dir)?.iter().rev().enumerate() {
+        for (newer_count, segment) in segment::list(&dir)?.iter().rev().enumerate() {
             // The open segment does not count towards the size limit, because it is about to be
             // compressed.
             let last = match segment.sealed {
@@ -114,7 +115,7 @@ impl Store {
             };
             total += sealed_size(segment);
             if total > limits.size_bytes
-                || newer >= MAX_SEGMENTS
+                || newer_count >= MAX_SEGMENTS
                 || now_us.saturating_sub(last) > limits.keep_us()
             {
                 segment.remove(&dir)?;

@@ -25,6 +25,7 @@ pub(crate) struct Segment {
     pub(crate) sealed: Option<Sealed>,
 }
 
+/// The time range and the compressed size of a sealed segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sealed {
     pub(crate) span: Span,
@@ -54,11 +55,11 @@ impl Span {
     }
 }
 
-/// The sources in a segment.
+/// Each source (a process that wrote lines) of a segment, with the time range of its lines.
 pub(crate) type Summary = Vec<(String, Span)>;
 
 impl Segment {
-    pub(crate) fn open(number: u64) -> Self {
+    pub(crate) fn unsealed(number: u64) -> Self {
         Self {
             number,
             sealed: None,
@@ -67,7 +68,7 @@ impl Segment {
 
     fn parse(name: &str) -> Option<Self> {
         if let Some(number) = name.strip_suffix(".log") {
-            return number.parse().ok().map(Self::open);
+            return number.parse().ok().map(Self::unsealed);
         }
         let mut fields = name.strip_suffix(".zst")?.split('-');
         let mut next = || fields.next()?.parse().ok();
@@ -154,7 +155,7 @@ pub(crate) fn list(dir: &Path) -> io::Result<Vec<Segment>> {
 }
 
 /// The segments in order, each once and without gaps, also while the writer seals one.
-pub(crate) fn snapshot(dir: &Path) -> io::Result<Vec<Segment>> {
+pub(crate) fn list_consistently(dir: &Path) -> io::Result<Vec<Segment>> {
     let mut segments = list(dir)?;
     // Everything before the newest segment is sealed by now, so a second listing contains it.
     let newest = segments.last().map_or(0, |segment| segment.number);

@@ -8,6 +8,7 @@ const MAX_FIELD: usize = 128;
 /// The process that wrote a line. Its text form, with tabs between the fields, is stored on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Source<'a> {
+    /// The id of the frontend.
     pub process: u64,
     /// When the environment was created; 0 for a process that was started under version 0.1.0.
     pub created_ms: u64,

@@ -1,4 +1,4 @@
-//! Tests of the store, with real files and given times.
+//! Tests of the store, with real files and fixed timestamps.
 
 mod buffering;
 mod reading;
@@ -26,11 +26,11 @@ const WEB: Source<'static> = Source {
 };
 const BLOG: Source<'static> = Source { app: "blog", ..WEB };
 
-fn name() -> LogName {
+fn web_log_name() -> LogName {
     WEB.log_name().unwrap()
 }
 
-fn all() -> Filter {
+fn match_all() -> Filter {
     Filter {
         created_ms: WEB.created_ms,
         ..Filter::default()
@@ -102,23 +102,23 @@ impl Fixture {
         self.writer.append(&bytes, self.space);
     }
 
-    /// The next write starts a new segment.
+    /// Replaces the writer, so that the next write starts a new segment (file).
     fn restart(&mut self) {
         self.writer = Writer::new(self.store.clone());
     }
 
-    fn limit(&self, keep_seconds: u64, size_bytes: u64) {
+    fn set_limits(&self, keep_seconds: u64, size_bytes: u64) {
         let limits = Retention {
             keep_seconds,
             size_bytes,
         };
         self.store
-            .set_retention(&[(name(), limits)].into(), START)
+            .set_retention(&[(web_log_name(), limits)].into(), START)
             .unwrap();
     }
 
     fn reader(&self, filter: Filter) -> Reader {
-        Reader::new(&self.store, &name(), filter)
+        Reader::new(&self.store, &web_log_name(), filter)
     }
 
     fn read(&self, filter: Filter) -> Vec<String> {

@@ -16,7 +16,7 @@ use crate::{LogName, Record, Store};
 /// because retention deletes only whole segments.
 const MIN_SEGMENTS: u64 = 8;
 
-/// Free space on the store's file system.
+/// How much space is free on the store's file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Space {
     Enough,
@@ -40,6 +40,7 @@ pub struct Writer {
 struct OpenSegment {
     path: PathBuf,
     size: u64,
+    /// The number of bytes that are durable.
     synced: u64,
     max_size: u64,
     seal_at_us: u64,
@@ -115,25 +116,26 @@ impl Writer {
     fn rotate(&mut self, name: &LogName, now_us: u64, space: Space) -> io::Result<OpenSegment> {
         let dir = self.store.create(name)?;
         let segments = segment::list(&dir)?;
-        let mut added = 0;
+        let mut sealed_bytes = 0;
         for open in segments.iter().filter(|segment| segment.sealed.is_none()) {
             self.records.clear();
             if let Some(file) = if_exists(File::open(open.path(&dir)))? {
                 file.take(SEGMENT_BYTES).read_to_end(&mut self.records)?;
             }
-            added += segment::write_sealed(&dir, open.number, &self.records)?;
+            sealed_bytes += segment::write_sealed(&dir, open.number, &self.records)?;
             open.remove(&dir)?;
         }
         let mut limits = self.store.retention()?.remove(name).unwrap_or_default();
         let max_size = SEGMENT_BYTES.min(limits.size_bytes / MIN_SEGMENTS);
+        // Leave space for the new segment within the size limit.
         limits.size_bytes -= max_size;
         self.store.prune(name, limits, now_us)?;
         if space == Space::Low {
-            self.store.evict(added)?;
+            self.store.evict(sealed_bytes)?;
         }
         // Segment numbers are timestamps, so they increase even after all segments were deleted.
         let number = now_us.max(segments.last().map_or(0, |last| last.number + 1));
-        let path = Segment::open(number).path(&dir);
+        let path = Segment::unsealed(number).path(&dir);
         File::create_new(&path)?;
         Ok(OpenSegment {
             path,

@@ -1,5 +1,7 @@
 //! Validates a manifest against the table of keys: every key must be known, and every value must
 //! have the right type.
+//!
+//! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
 use fleet_model::manifest as model;
 
@@ -16,16 +18,16 @@ pub(super) fn check(root: &Node) -> Vec<ManifestError> {
     section(root, "the manifest", keys::TOP, root.at)
 }
 
-/// Checks a mapping. `what` is its name in errors, such as `health of service www`, and `at` is the
-/// position of its key.
-pub(super) fn section(node: &Node, what: &str, known: &[Key], at: Position) -> Vec<ManifestError> {
-    let entries = match node.entries(what) {
+/// Checks a mapping. `label` is its name in errors, such as `health of service www`, and `at` is
+/// the position of its key.
+pub(super) fn section(node: &Node, label: &str, known: &[Key], at: Position) -> Vec<ManifestError> {
+    let entries = match node.entries(label) {
         Ok(entries) => entries,
         Err(error) => return vec![error],
     };
     let checked = entries.iter();
     let mut errors: Vec<_> = checked
-        .flat_map(|(name, value)| field(name, value, what, known))
+        .flat_map(|(name, value)| field(name, value, label, known))
         .collect();
     // A misspelt key is reported once, as unknown.
     let is_present = |key: &Key| {
@@ -34,9 +36,9 @@ pub(super) fn section(node: &Node, what: &str, known: &[Key], at: Position) -> V
         })
     };
     let missing = known.iter().filter(|key| key.required && !is_present(key));
-    errors.extend(missing.map(|key| match what {
+    errors.extend(missing.map(|key| match label {
         "the manifest" => ManifestError::at(at, format!("{} are missing", key.name)),
-        _ => ManifestError::at(at, format!("{what} has no {}", key.name)),
+        _ => ManifestError::at(at, format!("{label} has no {}", key.name)),
     }));
     errors
 }
@@ -45,30 +47,30 @@ pub(super) fn section(node: &Node, what: &str, known: &[Key], at: Position) -> V
 pub(super) fn field(
     name: &node::Key,
     value: &Node,
-    what: &str,
+    label: &str,
     known: &[Key],
 ) -> Vec<ManifestError> {
     match known.iter().find(|key| key.name == name.name) {
-        None => vec![unknown(name, what, known)],
+        None => vec![unknown(name, label, known)],
         // As in Convox, a key without a value counts as absent.
         Some(_) if matches!(value.value, Value::Null) => Vec::new(),
-        Some(key) => entry(key, value, what),
+        Some(key) => entry(key, value, label),
     }
 }
 
-fn entry(key: &Key, node: &Node, what: &str) -> Vec<ManifestError> {
+fn entry(key: &Key, node: &Node, label: &str) -> Vec<ManifestError> {
     let name = key.name;
     let error = match &key.kind {
         Kind::Anything => None,
         Kind::Text => values::text(node, name).err(),
         Kind::Flag => values::flag(node, name).err(),
-        Kind::Integer(low, high) => values::whole(node, name, *low, *high).err(),
+        Kind::Integer(low, high) => values::integer(node, name, *low, *high).err(),
         Kind::Choice(words) => values::choice(node, name, words).err(),
-        Kind::Run => values::run(node, name).err(),
+        Kind::Command => values::run(node, name).err(),
         Kind::Port => values::port(node, name).err(),
         Kind::Ports => ports::list(node, name).err(),
         Kind::Path => {
-            values::path(node, &format!("a {} path", health_check_name(name, what))).err()
+            values::path(node, &format!("a {} path", health_check_name(name, label))).err()
         }
         Kind::Count => values::count(node, name).err(),
         Kind::Domains => values::items(node, name, model::domain).err(),
@@ -76,21 +78,21 @@ fn entry(key: &Key, node: &Node, what: &str) -> Vec<ManifestError> {
         Kind::Environment => values::environment(node, name).err(),
         Kind::Texts => values::texts(node, name).err(),
         Kind::Labels => values::labels(node, name).err(),
-        Kind::Section(known) => return section(node, &nested_label(name, what), known, node.at),
-        Kind::Or(_, known) if matches!(node.value, Value::Mapping(_)) => {
-            return section(node, &nested_label(name, what), known, node.at);
+        Kind::Section(known) => return section(node, &nested_label(name, label), known, node.at),
+        Kind::ShortOrSection(_, known) if matches!(node.value, Value::Mapping(_)) => {
+            return section(node, &nested_label(name, label), known, node.at);
         }
-        Kind::Or(short, _) => {
+        Kind::ShortOrSection(short, _) => {
             let kind = **short;
-            return entry(&Key { kind, ..*key }, node, what);
+            return entry(&Key { kind, ..*key }, node, label);
         }
-        Kind::Each(known) => return each(node, name, known),
-        Kind::Items(known) => {
+        Kind::NamedSections(known) => return named_sections(node, name, known),
+        Kind::SectionList(known) => {
             let Value::List(items) = &node.value else {
                 return vec![node.error(format!("{name} must be a list, not {}", node.kind()))];
             };
-            let what = format!("an entry of {}", nested_label(name, what));
-            let errors = |item: &Node| section(item, &what, known, item.at);
+            let label = format!("an entry of {}", nested_label(name, label));
+            let errors = |item: &Node| section(item, &label, known, item.at);
             return items.iter().flat_map(errors).collect();
         }
     };
@@ -98,7 +100,7 @@ fn entry(key: &Key, node: &Node, what: &str) -> Vec<ManifestError> {
 }
 
 /// Checks named entries, such as `service www` in `services`.
-fn each(node: &Node, plural: &str, known: &[Key]) -> Vec<ManifestError> {
+fn named_sections(node: &Node, plural: &str, known: &[Key]) -> Vec<ManifestError> {
     let entries = match node.entries(plural) {
         Ok([]) if plural == "services" => return vec![node.error("services has no entry")],
         Ok(entries) => entries,
@@ -114,9 +116,9 @@ fn each(node: &Node, plural: &str, known: &[Key]) -> Vec<ManifestError> {
 
 /// Returns the name of the check that a path belongs to. In the short form, the key itself is the
 /// check.
-fn health_check_name<'a>(name: &'a str, what: &'a str) -> &'a str {
+fn health_check_name<'a>(name: &'a str, label: &'a str) -> &'a str {
     match name {
-        "path" => what.split(' ').next().unwrap_or(name),
+        "path" => label.split(' ').next().unwrap_or(name),
         _ => name,
     }
 }
@@ -127,14 +129,14 @@ pub(super) fn entry_label(plural: &str, name: &str) -> String {
 }
 
 /// Returns the name of a nested mapping in errors.
-pub(super) fn nested_label(name: &str, what: &str) -> String {
-    match what {
+pub(super) fn nested_label(name: &str, label: &str) -> String {
+    match label {
         "the manifest" => name.to_owned(),
-        _ => format!("{name} of {what}"),
+        _ => format!("{name} of {label}"),
     }
 }
 
-pub(super) fn unknown(key: &node::Key, what: &str, known: &[Key]) -> ManifestError {
+pub(super) fn unknown(key: &node::Key, label: &str, known: &[Key]) -> ManifestError {
     let name = &key.name;
     let advice = match keys::nearest(name, known) {
         Some(nearest) => format!("did you mean {nearest}?"),
@@ -145,5 +147,5 @@ pub(super) fn unknown(key: &node::Key, what: &str, known: &[Key]) -> ManifestErr
             format!("expected one of {}", names.join(", "))
         }
     };
-    ManifestError::at(key.at, format!("unknown key {name:?} in {what}; {advice}"))
+    ManifestError::at(key.at, format!("unknown key {name:?} in {label}; {advice}"))
 }

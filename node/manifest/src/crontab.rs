@@ -147,7 +147,7 @@ fn schedule(mut line: &str) -> Result<(Schedule, &str), String> {
         line = rest;
     }
     // cron requires both day fields to match if one starts with `*`. fleet's schedules, like those
-    // of Kubernetes, do not, so request it with a `+` before the weekday.
+    // of Kubernetes, do not, so request that behaviour with a `+` before the weekday.
     if let [_, _, day, _, weekday] = &mut fields[..]
         && (day != "*" && weekday != "*")
         && (day.starts_with('*') || weekday.starts_with('*'))
@@ -160,6 +160,8 @@ fn schedule(mut line: &str) -> Result<(Schedule, &str), String> {
     }
 }
 
+/// Chooses the service that runs the timers: `preferred`, else `www`, else `web`, else the first
+/// one with a port, else the first one.
 fn service(manifest: &Manifest, preferred: &str) -> Option<ServiceName> {
     let best = manifest.services.iter().min_by_key(|(name, service)| {
         let differs = [preferred, "www", "web"].map(|known| name.as_str() != known);
@@ -179,12 +181,12 @@ fn shell_command(command: &str, shell: &str) -> Run {
     for check in ACTIVE_CHECKS {
         line = replace_path(&line, check, "true");
     }
-    let moved = CODE_PATHS.iter().fold(line.clone(), |line, path| {
+    let with_code_dir = CODE_PATHS.iter().fold(line.clone(), |line, path| {
         replace_path(&line, path, "$CODE_DIR")
     });
-    if moved != line {
+    if with_code_dir != line {
         // Exported for nested shells, as in `flock -c '...'`.
-        line = format!("export CODE_DIR=\"$PWD\"; {moved}");
+        line = format!("export CODE_DIR=\"$PWD\"; {with_code_dir}");
     }
     if !input.is_empty() {
         let input = input.join("\n");

@@ -9,7 +9,8 @@ pub(super) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// The fields of a mapping; a short form has none.
+    /// Returns the fields of a mapping. Any other value, such as the short form `health: /up`, has
+    /// none.
     pub(super) fn of(node: &'a Node) -> Self {
         let entries = match &node.value {
             Value::Mapping(entries) => entries.as_slice(),
@@ -19,7 +20,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Returns the fields of a nested mapping, or none if the key is missing.
-    pub(super) fn within(&self, name: &str) -> Self {
+    pub(super) fn nested(&self, name: &str) -> Self {
         self.get(name).map_or(Self { entries: &[] }, Self::of)
     }
 

@@ -2,15 +2,17 @@
 //!
 //! Validation, suggestions for misspelt keys, the reference in `docs/manifest.md` and the JSON
 //! schema all use this table, so the documentation always matches the validation.
+//!
+//! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
 mod checks;
 mod mounts;
-mod parts;
 mod port;
 mod resource;
 mod scale;
 mod security;
 mod service;
+mod timers_and_balancers;
 mod top;
 
 use std::ops::RangeInclusive;
@@ -43,7 +45,7 @@ pub(super) enum Effect {
     Ignored,
     /// The key is not supported yet. Loading or promoting the release fails, because the app would
     /// not work as its manifest describes.
-    Refused,
+    Unsupported,
 }
 
 /// The type of a value.
@@ -56,7 +58,7 @@ pub(super) enum Kind {
     /// One of a few words.
     Choice(&'static [&'static str]),
     /// A line for the shell, or a list of words.
-    Run,
+    Command,
     Port,
     /// A list of TCP and UDP ports.
     Ports,
@@ -78,11 +80,11 @@ pub(super) enum Kind {
     /// A mapping with these keys.
     Section(&'static [Key]),
     /// A short form, or a mapping with these keys.
-    Or(&'static Kind, &'static [Key]),
+    ShortOrSection(&'static Kind, &'static [Key]),
     /// A mapping from names to mappings with these keys.
-    Each(&'static [Key]),
+    NamedSections(&'static [Key]),
     /// A list of mappings with these keys.
-    Items(&'static [Key]),
+    SectionList(&'static [Key]),
 }
 
 const fn key(
@@ -115,7 +117,7 @@ impl Key {
         }
     }
 
-    const fn or_zero(self) -> Self {
+    const fn zero_means_default(self) -> Self {
         Self {
             zero_is_default: true,
             ..self
@@ -129,9 +131,9 @@ impl Key {
         }
     }
 
-    const fn refused(self) -> Self {
+    const fn unsupported(self) -> Self {
         Self {
-            effect: Effect::Refused,
+            effect: Effect::Unsupported,
             ..self
         }
     }
@@ -141,7 +143,10 @@ impl Kind {
     /// Returns the keys of the nested mapping, if this type has one.
     pub(super) fn keys(&self) -> &'static [Key] {
         match self {
-            Self::Section(keys) | Self::Or(_, keys) | Self::Each(keys) | Self::Items(keys) => keys,
+            Self::Section(keys)
+            | Self::ShortOrSection(_, keys)
+            | Self::NamedSections(keys)
+            | Self::SectionList(keys) => keys,
             _ => &[],
         }
     }

@@ -1,9 +1,10 @@
 //! Parses `fleet.yml` into the model's manifest, or into errors with line and column.
 //!
-//! `convox.yml` is accepted unchanged. All keys are in one table ([`keys`]), against which the
-//! whole text is validated before any value is read. An unknown key is reported with the nearest
-//! known key, because a misspelt `health` would otherwise only be noticed in production. It is an
-//! error in `fleet.yml`, and a warning in `convox.yml`, because Convox ignores it.
+//! `convox.yml`, the manifest of the Convox platform, is accepted unchanged. All keys are in one
+//! table ([`keys`]), against which the whole text is validated before any value is read. An unknown
+//! key is reported with the nearest known key, because a misspelt `health` would otherwise only be
+//! noticed in production. It is an error in `fleet.yml`, and a warning in `convox.yml`, because
+//! Convox ignores it.
 //!
 //! The text is untrusted. It is parsed within limits ([`MAX_BYTES`], [`MAX_DEPTH`],
 //! [`MAX_ALIAS_NODES`]) and with the booleans of YAML 1.2, so `no` is a string.
@@ -57,7 +58,7 @@ pub struct Report {
     pub errors: Vec<ManifestError>,
     /// Keys that are ignored although the app may depend on them.
     pub warnings: Vec<ManifestError>,
-    removed: prune::Removed,
+    removed: prune::RemovedKeys,
 }
 
 impl Report {
@@ -67,8 +68,8 @@ impl Report {
         self.removed.contains(&(service.to_string(), key))
     }
 
-    /// Records the error, if there is one.
-    fn keep<T>(&mut self, result: Result<T, ManifestError>) -> Option<T> {
+    /// Returns the value, or adds the error to the report and returns `None`.
+    fn ok_or_record<T>(&mut self, result: Result<T, ManifestError>) -> Option<T> {
         result.map_err(|error| self.errors.push(error)).ok()
     }
 
@@ -112,7 +113,7 @@ pub fn report(path: &str, text: &str) -> Report {
     // separate thread ensures that the maximum depth does not overflow the caller's stack.
     std::thread::scope(|scope| {
         let reader = std::thread::Builder::new()
-            .stack_size(STACK)
+            .stack_size(STACK_BYTES)
             .spawn_scoped(scope, || report_on_this_thread(text, dialect));
         let refused = |what| Report::failed(ManifestError::at(error::Position::default(), what));
         match reader.map(std::thread::ScopedJoinHandle::join) {
@@ -124,7 +125,7 @@ pub fn report(path: &str, text: &str) -> Report {
 }
 
 /// The stack size of the parser's thread. Only the pages in use cost memory.
-const STACK: usize = 32 << 20;
+const STACK_BYTES: usize = 32 << 20;
 
 fn report_on_this_thread(text: &str, dialect: Dialect) -> Report {
     let mut root = match Node::parse(text) {

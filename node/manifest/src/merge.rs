@@ -2,6 +2,8 @@
 //!
 //! The YAML parser expands only a plain `<<`. Tools that rewrite YAML add the quotes, and Convox
 //! still merges.
+//!
+//! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
 use std::collections::BTreeSet;
 

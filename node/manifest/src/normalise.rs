@@ -1,5 +1,7 @@
 //! Prepares a manifest for validation: converts quoted integers, and removes extension keys, zeros
 //! that select the default, and the unknown keys of a `convox.yml`.
+//!
+//! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
 use super::{
     Dialect, Report, check,
@@ -12,7 +14,8 @@ pub(super) fn normalise(root: &mut Node, dialect: Dialect, report: &mut Report) 
     section(root, "the manifest", keys::TOP, dialect, report);
 }
 
-fn section(node: &mut Node, what: &str, known: &[Key], dialect: Dialect, report: &mut Report) {
+/// `label` names the mapping in warnings, such as `health of service www`.
+fn section(node: &mut Node, label: &str, known: &[Key], dialect: Dialect, report: &mut Report) {
     let Value::Mapping(entries) = &mut node.value else {
         return;
     };
@@ -23,7 +26,7 @@ fn section(node: &mut Node, what: &str, known: &[Key], dialect: Dialect, report:
         .collect();
     entries.retain_mut(|(name, node)| {
         if let Some(key) = known.iter().find(|key| key.name == name.name) {
-            value(node, key, what, dialect, report);
+            value(node, key, label, dialect, report);
             return !(key.zero_is_default && matches!(node.value, Value::Integer(0)));
         }
         if name.name.starts_with("x-") {
@@ -33,42 +36,42 @@ fn section(node: &mut Node, what: &str, known: &[Key], dialect: Dialect, report:
         let is_error = dialect == Dialect::Fleet
             || keys::nearest(&name.name, known).is_some_and(|nearest| missing.contains(&nearest));
         if !is_error {
-            report.warn(|| check::unknown(name, what, known));
+            report.warn(|| check::unknown(name, label, known));
         }
         is_error
     });
 }
 
-fn value(node: &mut Node, key: &Key, what: &str, dialect: Dialect, report: &mut Report) {
-    let what = check::nested_label(key.name, what);
+fn value(node: &mut Node, key: &Key, label: &str, dialect: Dialect, report: &mut Report) {
+    let label = check::nested_label(key.name, label);
     match (key.kind, &mut node.value) {
-        (Kind::Integer(..) | Kind::Or(Kind::Integer(..), _), Value::Text(text)) => {
+        (Kind::Integer(..) | Kind::ShortOrSection(Kind::Integer(..), _), Value::Text(text)) => {
             // `010` stays a string: it is octal in YAML 1.1 and decimal in YAML 1.2.
             let number = text.parse::<i128>().ok();
             if let Some(number) = number.filter(|number| number.to_string() == *text) {
                 node.value = Value::Integer(number);
             }
         }
-        (Kind::Section(known) | Kind::Or(_, known), _) => {
-            section(node, &what, known, dialect, report);
+        (Kind::Section(known) | Kind::ShortOrSection(_, known), _) => {
+            section(node, &label, known, dialect, report);
         }
         // These keys are names, so `x-ray` is a service and not an extension.
-        (Kind::Each(known), Value::Mapping(entries)) => {
+        (Kind::NamedSections(known), Value::Mapping(entries)) => {
             for (name, node) in entries {
-                let what = check::entry_label(key.name, &name.name);
-                section(node, &what, known, dialect, report);
+                let label = check::entry_label(key.name, &name.name);
+                section(node, &label, known, dialect, report);
             }
         }
-        (Kind::Items(known), Value::List(items)) => {
-            let what = format!("an entry of {what}");
+        (Kind::SectionList(known), Value::List(items)) => {
+            let label = format!("an entry of {label}");
             for item in items {
-                section(item, &what, known, dialect, report);
+                section(item, &label, known, dialect, report);
             }
         }
         // Unknown keys in `securityContext` are kept even in a `convox.yml`, so that they cause an
         // error. Otherwise a container would run without a restriction that its author asked for.
         _ if key.name == "securityContext" => {
-            section(node, &what, keys::SECURITY, Dialect::Fleet, report);
+            section(node, &label, keys::SECURITY, Dialect::Fleet, report);
         }
         _ => {}
     }

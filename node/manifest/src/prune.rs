@@ -10,10 +10,10 @@ use super::{
 
 /// The removed keys, as pairs of service name and key. A misspelt key counts as the nearest known
 /// one.
-pub(super) type Removed = BTreeSet<(String, &'static str)>;
+pub(super) type RemovedKeys = BTreeSet<(String, &'static str)>;
 
-pub(super) fn prune(root: &mut Node) -> Removed {
-    let mut removed = Removed::new();
+pub(super) fn prune(root: &mut Node) -> RemovedKeys {
+    let mut removed = RemovedKeys::new();
     let Value::Mapping(entries) = &mut root.value else {
         return removed;
     };
@@ -23,8 +23,8 @@ pub(super) fn prune(root: &mut Node) -> Removed {
         match (name.name.as_str(), &mut node.value) {
             ("services", Value::Mapping(services)) => {
                 for (name, service) in services {
-                    let lost = prune_service(service, known).into_iter();
-                    removed.extend(lost.map(|key| (name.name.clone(), key)));
+                    let removed_keys = prune_service(service, known).into_iter();
+                    removed.extend(removed_keys.map(|key| (name.name.clone(), key)));
                 }
                 true
             }
@@ -42,17 +42,17 @@ pub(super) fn prune(root: &mut Node) -> Removed {
 }
 
 fn prune_service(service: &mut Node, known: &[Key]) -> Vec<&'static str> {
-    let mut lost = Vec::new();
+    let mut removed_keys = Vec::new();
     match &mut service.value {
         Value::Null => {}
         Value::Mapping(entries) => entries.retain(|(name, value)| {
             let is_valid = check::field(name, value, "", known).is_empty();
             if !is_valid {
-                lost.extend(keys::nearest(&name.name, known));
+                removed_keys.extend(keys::nearest(&name.name, known));
             }
             is_valid
         }),
-        _ => lost.extend(known.iter().map(|key| key.name)),
+        _ => removed_keys.extend(known.iter().map(|key| key.name)),
     }
-    lost
+    removed_keys
 }

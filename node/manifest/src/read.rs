@@ -25,22 +25,25 @@ use super::{Dialect, ManifestError, Report, fields::Fields, node::Node, values};
 pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut Report) -> Manifest {
     let top = Fields::of(root);
     let mut services = BTreeMap::new();
-    for (key, node) in top.within("services").entries() {
+    for (key, node) in top.nested("services").entries() {
         let name = ServiceName::parse(&key.name)
             .map_err(|error| ManifestError::at(key.at, error.to_string()));
-        let name = report.keep(name);
+        let name = report.ok_or_record(name);
         let service = service::read(key, node, dialect, report);
-        services.extend(name.zip(report.keep(service)));
+        services.extend(name.zip(report.ok_or_record(service)));
     }
     links::read(&top, &mut services, report);
     resources::check_references(&top, report);
     let balancers = balancers::read(&top, &mut services, report);
     Manifest {
         text: text.to_owned(),
-        environment: report.keep(declared(&top)).unwrap_or_default(),
+        environment: report
+            .ok_or_record(declared_variables(&top))
+            .unwrap_or_default(),
         timers: timers::read(&top, &services, report),
         configs: mounts::configs(&top, &services, report),
-        release: report.keep(release(&top, &services)).flatten(),
+        release: report.ok_or_record(release(&top, &services)).flatten(),
+        // The `v1_` fields are set only in manifests that version 0.1.0 stored.
         v1_timers: BTreeSet::new(),
         services,
         resources: resources::read(text, &top, report),
@@ -54,7 +57,7 @@ fn release(
     top: &Fields<'_>,
     services: &BTreeMap<ServiceName, Service>,
 ) -> Result<Option<ReleaseCommand>, ManifestError> {
-    let fields = top.within("release");
+    let fields = top.nested("release");
     let (Some(node), Some(command)) = (fields.get("service"), fields.get("command")) else {
         return Ok(None);
     };
@@ -71,9 +74,9 @@ fn release(
     }))
 }
 
-fn declared(fields: &Fields<'_>) -> Result<Declared, ManifestError> {
-    let declared = fields
+fn declared_variables(fields: &Fields<'_>) -> Result<Declared, ManifestError> {
+    let variables = fields
         .get("environment")
         .map(|node| values::environment(node, "environment"));
-    Ok(declared.transpose()?.unwrap_or_default())
+    Ok(variables.transpose()?.unwrap_or_default())
 }

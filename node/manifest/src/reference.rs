@@ -26,19 +26,19 @@ pub fn reference() -> String {
     text
 }
 
-fn section(text: &mut String, title: &str, keys: &[Key], within: &str) {
+fn section(text: &mut String, title: &str, keys: &[Key], prefix: &str) {
     // Writing to a string cannot fail.
     let _ = write!(
         text,
         "### {title}\n\n| Key | Value | Default | Example | Meaning |\n|---|---|---|---|---|\n"
     );
-    rows(text, keys, within);
+    rows(text, keys, prefix);
     text.push('\n');
 }
 
-fn rows(text: &mut String, keys: &[Key], within: &str) {
+fn rows(text: &mut String, keys: &[Key], prefix: &str) {
     for key in keys {
-        let name = format!("{within}{}", key.name);
+        let name = format!("{prefix}{}", key.name);
         let default = match (key.required, key.default) {
             (true, _) => "required".to_owned(),
             (false, "") => "–".to_owned(),
@@ -47,7 +47,7 @@ fn rows(text: &mut String, keys: &[Key], within: &str) {
         let effect = match key.effect {
             Effect::Supported => "",
             Effect::Ignored => "; *no effect yet*",
-            Effect::Refused => "; *not supported yet: loading the release fails*",
+            Effect::Unsupported => "; *not supported yet: loading the release fails*",
         };
         let zero = match key.zero_is_default {
             true => ", or 0 for the default",
@@ -61,8 +61,10 @@ fn rows(text: &mut String, keys: &[Key], within: &str) {
             key.description.replace('|', "\\|"),
         );
         match key.kind {
-            Kind::Section(keys) | Kind::Or(_, keys) => rows(text, keys, &format!("{name}.")),
-            Kind::Items(keys) => rows(text, keys, &format!("{name}[].")),
+            Kind::Section(keys) | Kind::ShortOrSection(_, keys) => {
+                rows(text, keys, &format!("{name}."))
+            }
+            Kind::SectionList(keys) => rows(text, keys, &format!("{name}[].")),
             _ => {}
         }
     }
@@ -82,7 +84,7 @@ fn value(kind: &Kind) -> String {
         Kind::Flag => "`true` or `false`".to_owned(),
         Kind::Integer(low, high) => format!("{low} to {high}"),
         Kind::Choice(words) => words.join(", "),
-        Kind::Run => "a string, or a list of strings".to_owned(),
+        Kind::Command => "a string, or a list of strings".to_owned(),
         Kind::Port => "1 to 65535, or `scheme:number`".to_owned(),
         Kind::Ports => "a list of `5000`, `5001/udp` or `{port: 5001, protocol: udp}`".to_owned(),
         Kind::Path => "a path".to_owned(),
@@ -94,8 +96,8 @@ fn value(kind: &Kind) -> String {
         Kind::Labels => "a mapping of names to strings".to_owned(),
         Kind::Anything => "anything".to_owned(),
         Kind::Section(_) => "a mapping".to_owned(),
-        Kind::Or(short, _) => format!("{}, or a mapping", value(short)),
-        Kind::Each(_) => "a mapping of names to mappings".to_owned(),
-        Kind::Items(_) => "a list of mappings".to_owned(),
+        Kind::ShortOrSection(short, _) => format!("{}, or a mapping", value(short)),
+        Kind::NamedSections(_) => "a mapping of names to mappings".to_owned(),
+        Kind::SectionList(_) => "a list of mappings".to_owned(),
     }
 }

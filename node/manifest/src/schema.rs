@@ -48,7 +48,7 @@ fn property(key: &Key) -> Value {
     let effect = match key.effect {
         Effect::Supported => "",
         Effect::Ignored => " (no effect yet)",
-        Effect::Refused => " (not supported yet: loading the release fails)",
+        Effect::Unsupported => " (not supported yet: loading the release fails)",
     };
     schema["description"] = json!(format!("{}{effect}", key.description));
     // A null value counts as an absent key.
@@ -73,7 +73,9 @@ fn value(kind: &Kind) -> Value {
             json!({"anyOf": [{"type": "integer", "minimum": low, "maximum": high}, variable()]})
         }
         Kind::Choice(words) => json!({"enum": words}),
-        Kind::Run => json!({"anyOf": [text(), {"type": "array", "items": text(), "minItems": 1}]}),
+        Kind::Command => {
+            json!({"anyOf": [text(), {"type": "array", "items": text(), "minItems": 1}]})
+        }
         Kind::Port => json!({"anyOf": [
             {"type": "integer", "minimum": 1, "maximum": 65535},
             {"type": "string", "pattern": "^((https?|grpc|secure-grpc):)?[0-9]+$"},
@@ -98,8 +100,10 @@ fn value(kind: &Kind) -> Value {
         Kind::Labels => json!({"type": "object", "additionalProperties": text()}),
         Kind::Anything => json!({}),
         Kind::Section(keys) => mapping(keys),
-        Kind::Or(short, keys) => json!({"anyOf": [value(short), mapping(keys)]}),
-        Kind::Each(keys) => json!({"type": "object", "additionalProperties": mapping(keys)}),
-        Kind::Items(keys) => json!({"type": "array", "items": mapping(keys)}),
+        Kind::ShortOrSection(short, keys) => json!({"anyOf": [value(short), mapping(keys)]}),
+        Kind::NamedSections(keys) => {
+            json!({"type": "object", "additionalProperties": mapping(keys)})
+        }
+        Kind::SectionList(keys) => json!({"type": "array", "items": mapping(keys)}),
     }
 }

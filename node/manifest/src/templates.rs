@@ -1,5 +1,7 @@
-//! Takes the numbers with `${NAME}` out of the services, so that the rest can be validated. The
-//! model sets them when a release is loaded.
+//! Extracts the numeric values that contain `${NAME}` from the services, so that the rest can be
+//! validated. They are stored as templates, and the model evaluates them when a release is loaded.
+//!
+//! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +26,7 @@ pub(super) fn extract(root: &mut Node, dialect: Dialect) -> BTreeMap<String, Num
     for (name, service) in sections.flat_map(|(_, services)| entries(services)) {
         let mut found = NumberTemplates::new();
         section(service, known, "", &mut found);
+        // In a `convox.yml`, `health.grace` is added to the default start deadline.
         if let (Dialect::Convox, Some(grace)) = (dialect, found.get_mut("health.grace")) {
             grace.offset = (Health::default().start_deadline.0 / 1000) as u32;
         }
@@ -65,7 +68,7 @@ fn take(node: &mut Node, key: &Key) -> Option<NumberTemplate> {
         _ => return None,
     };
     let mut kind = key.kind;
-    while let Kind::Or(short, _) = kind {
+    while let Kind::ShortOrSection(short, _) = kind {
         kind = *short;
     }
     let mut replacement = Value::Null;

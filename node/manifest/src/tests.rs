@@ -35,7 +35,7 @@ fn www_with(rest: &str) -> Service {
     ))
 }
 
-fn refused(text: &str) -> String {
+fn parse_error(text: &str) -> String {
     parse(text)
         .err()
         .map(|error| error.to_string())
@@ -183,15 +183,15 @@ fn short_forms_are_expanded() {
         Scheme::Grpc
     );
     assert_eq!(www_with("port: '3000'").port.unwrap().number, 3000);
-    let pinned = |count| {
+    let fixed_count = |count| {
         Some(Scale {
             count,
             min: count,
             max: count,
         })
     };
-    assert_eq!(www_with("scale: 3").scale, pinned(3));
-    assert_eq!(www_with("scale: 0").scale, pinned(0));
+    assert_eq!(www_with("scale: 3").scale, fixed_count(3));
+    assert_eq!(www_with("scale: 0").scale, fixed_count(0));
     assert_eq!(
         www_with("scale: 2-5").scale,
         Some(Scale {
@@ -215,7 +215,7 @@ fn short_forms_are_expanded() {
             .count,
         3
     );
-    assert_eq!(www_with("scale: {min: 2}").scale, pinned(2));
+    assert_eq!(www_with("scale: {min: 2}").scale, fixed_count(2));
     assert_eq!(
         www_with("scale: {max: 4}").scale,
         Some(Scale {
@@ -394,7 +394,7 @@ fn errors_name_the_position_and_suggest_a_key() {
         ),
     ];
     for (text, expected) in cases {
-        assert_eq!(refused(text), expected, "{text}");
+        assert_eq!(parse_error(text), expected, "{text}");
     }
     for path in [
         "//evil",
@@ -407,7 +407,7 @@ fn errors_name_the_position_and_suggest_a_key() {
         "/ü",
         "",
     ] {
-        let message = refused(&format!(
+        let message = parse_error(&format!(
             "services: {{www: {{command: a, health: {path:?}}}}}"
         ));
         assert!(
@@ -450,7 +450,7 @@ fn malformed_and_oversized_yaml_is_refused() {
     ];
     for (text, position, fragment) in cases {
         let started_at = std::time::Instant::now();
-        let message = refused(text);
+        let message = parse_error(text);
         let start = &text[..text.len().min(40)];
         assert!(
             message.starts_with(position) && message.contains(fragment),

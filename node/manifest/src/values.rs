@@ -50,7 +50,7 @@ pub(super) fn flag(node: &Node, name: &str) -> Result<bool, ManifestError> {
 }
 
 /// Reads an integer within inclusive bounds.
-pub(super) fn whole(node: &Node, name: &str, low: u32, high: u32) -> Result<u32, ManifestError> {
+pub(super) fn integer(node: &Node, name: &str, low: u32, high: u32) -> Result<u32, ManifestError> {
     let found = match node.value {
         Value::Integer(value) => u32::try_from(value).ok(),
         _ => None,
@@ -162,7 +162,7 @@ fn parse_scheme(name: &str) -> Option<Scheme> {
 /// `N` or `A-B`.
 pub(super) fn count(node: &Node, name: &str) -> Result<(u32, u32), ManifestError> {
     let Value::Text(text) = &node.value else {
-        let count = whole(node, name, *COUNT.start(), *COUNT.end())?;
+        let count = integer(node, name, *COUNT.start(), *COUNT.end())?;
         return Ok((count, count));
     };
     let parse = |part: &str| {
@@ -187,13 +187,13 @@ pub(super) fn path(node: &Node, name: &str) -> Result<String, ManifestError> {
     let Value::Text(path) = &node.value else {
         return Err(node.error(format!("{name} must be a string, not {}", node.kind())));
     };
-    checked(node, path, manifest::health_path)
+    check_unless_it_has_variables(node, path, manifest::health_path)
         .map_err(|problem| node.error(format!("{name} {problem}, not {}", node.kind())))?;
     Ok(path.clone())
 }
 
 /// A value with variables is validated later, when they are substituted.
-fn checked(
+fn check_unless_it_has_variables(
     node: &Node,
     text: &str,
     check: fn(&str) -> Result<(), Requirement>,
@@ -223,7 +223,7 @@ pub(super) fn items(
             .map(str::trim)
             .filter(|item| !item.is_empty())
         {
-            checked(node, item, check)
+            check_unless_it_has_variables(node, item, check)
                 .map_err(|problem| node.error(format!("{name} {problem}, not {item:?}")))?;
             items.push(item.to_owned());
         }

@@ -90,7 +90,7 @@ impl Applier {
     fn run(&mut self, batch: &[EntryResponder<TypeConfig>]) -> Result<Vec<Bytes>> {
         let proposals: Vec<Committed<'_>> = batch
             .iter()
-            .filter_map(|(entry, _)| committed(entry))
+            .filter_map(|(entry, _)| as_committed_proposal(entry))
             .collect();
         if proposals.is_empty() {
             return Ok(Vec::new());
@@ -111,6 +111,7 @@ impl Applier {
         Ok(responses)
     }
 
+    /// Records a checkpoint of the state, and announces the applied index to readers.
     fn publish(&self) {
         if let Some(last) = self.last_applied {
             self.checkpoints.record(last.index, self.machine.view());
@@ -161,14 +162,15 @@ impl RaftStateMachine<TypeConfig> for Applier {
         snapshot: SnapshotFile,
     ) -> Result<()> {
         // The file was verified when it arrived or when the directory was opened. Restore it before
-        // adopting it: the next start must not depend on a file that the state machine cannot read.
+        // it becomes the current snapshot: the next start must not depend on a file that the state
+        // machine cannot read.
         let machine = &mut self.machine;
         let mut body = snapshot.body()?;
         machine
             .restore(&mut body)
             .map_err(|error| machine_error(format!("cannot restore: {error}")))?;
         io::copy(&mut body, &mut io::sink())?;
-        self.snapshots.adopt(meta, &snapshot)?;
+        self.snapshots.make_current(meta, &snapshot)?;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.publish();
@@ -196,7 +198,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot> {
         let view = self.view.clone();
         let (meta, snapshots) = (self.meta.clone(), self.snapshots.clone());
-        let write = move || write_or_keep(&snapshots, meta, view.as_ref());
+        let write = move || write_or_return_previous(&snapshots, meta, view.as_ref());
         tokio::task::spawn_blocking(write)
             .await
             .map_err(io::Error::other)?
@@ -206,7 +208,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 /// Writes a snapshot. A failure, such as a full disk, must not stop Raft, so this then returns the
 /// previous snapshot. openraft sees that it is not newer, purges nothing, and retries after the
 /// usual number of entries.
-fn write_or_keep(
+fn write_or_return_previous(
     snapshots: &SnapshotDir,
     meta: SnapshotMeta,
     view: &dyn SnapshotView,
@@ -222,7 +224,8 @@ fn write_or_keep(
     Ok(Snapshot { meta, snapshot })
 }
 
-pub(super) fn committed(entry: &Entry) -> Option<Committed<'_>> {
+/// Returns `None` for the blank and membership entries that Raft writes itself.
+pub(super) fn as_committed_proposal(entry: &Entry) -> Option<Committed<'_>> {
     let Payload::Normal(Proposal { time_ms, payload }) = &entry.payload else {
         return None;
     };

@@ -13,8 +13,8 @@ use super::{OpenError, Options};
 /// - pre-vote on: a node that cannot win must not inflate its term and disturb the leader;
 /// - leader restore off: a restarted leader could serve reads from a state that is older than what
 ///   it acknowledged;
-/// - log reversion off: a follower that lost entries forces a new term instead;
-/// - elections off until the log is known to be complete (see [`super::fault`]);
+/// - log reversion off: a follower that lost entries starts a new term when it repairs its log;
+/// - elections off until the log is known to be complete (see [`super::monitor`]);
 /// - a leader that lost its quorum pauses its heartbeats periodically, so that five voters with
 ///   partial partitions can elect another leader;
 /// - purging in large steps: many small range tombstones make reads of the log slow.

@@ -28,7 +28,7 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(10);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An error that is only logged.
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type LoggedError = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
@@ -49,6 +49,8 @@ pub(super) async fn run(handle: &Handle) {
     loop {
         sleep(pause).await;
         pause = LONGEST_PAUSE.min(pause * 2);
+        // Compare the latest state first, which works in an idle cluster. If too few voters have
+        // that state, compare the latest checkpoint, a state that every replica keeps.
         let index_filters: [fn(u64) -> bool; 2] = [|_| true, checkpoints::is_checkpoint_index];
         for accept in index_filters {
             let checkpoints = &handle.core().checkpoints;
@@ -67,7 +69,9 @@ pub(super) async fn run(handle: &Handle) {
                 Verdict::Disputed(node) => {
                     handle.set_fault(Some(Fault::DivergedWithoutMajority { index, node }))
                 }
-                Verdict::Outvoted(majority) => return replace(handle, index, &majority).await,
+                Verdict::Outvoted(majority) => {
+                    return replace_state(handle, index, &majority).await;
+                }
             }
             break;
         }
@@ -123,7 +127,7 @@ async fn request_hash(handle: &Handle, node: u64, address: &str, index: u64) -> 
         index,
         state_format: core.state_format,
     };
-    let call = client.state_hash(core.credentials.request(node, request));
+    let call = client.state_hash(core.call_metadata.request(node, request));
     timeout(HASH_TIMEOUT, call)
         .await
         .ok()?
@@ -133,7 +137,7 @@ async fn request_hash(handle: &Handle, node: u64, address: &str, index: u64) -> 
 }
 
 /// Gives up leadership and fetches a snapshot from the nodes of `majority` in turn.
-async fn replace(handle: &Handle, index: u64, majority: &[u64]) {
+async fn replace_state(handle: &Handle, index: u64, majority: &[u64]) {
     handle.set_fault(Some(Fault::Diverged { index }));
     let mut pause = FIRST_PAUSE;
     for &node in majority.iter().cycle() {
@@ -141,10 +145,10 @@ async fn replace(handle: &Handle, index: u64, majority: &[u64]) {
         if is_leader && let Err(error) = handle.transfer_leader(node).await {
             tracing::warn!(node, %error, "cannot transfer leadership");
         }
-        if let Err(error) = keep_own_state(handle, index).await {
+        if let Err(error) = save_diverged_state(handle, index).await {
             tracing::warn!(%error, "cannot keep a copy of the diverged state");
         }
-        match fetch(handle, node).await {
+        match fetch_snapshot_from(handle, node).await {
             Ok(()) => return handle.set_fault(Some(Fault::SnapshotAwaitsRestart { index, node })),
             Err(error) => tracing::warn!(node, %error, "cannot fetch a snapshot"),
         }
@@ -155,7 +159,7 @@ async fn replace(handle: &Handle, index: u64, majority: &[u64]) {
 
 /// Saves a copy of this replica's state before it is replaced, because it may be the correct one: a
 /// majority can also form when one node installs a wrong snapshot from another.
-async fn keep_own_state(handle: &Handle, index: u64) -> Result<(), Failure> {
+async fn save_diverged_state(handle: &Handle, index: u64) -> Result<(), LoggedError> {
     let own = timeout(SNAPSHOT_TIMEOUT, snapshot_including(handle, index)).await??;
     let path = own.path.with_file_name("diverged");
     tokio::fs::copy(&own.path, &path).await?;
@@ -163,7 +167,8 @@ async fn keep_own_state(handle: &Handle, index: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn fetch(handle: &Handle, node: u64) -> Result<(), Failure> {
+/// Downloads a snapshot from `node` and makes it the current one, which the next start loads.
+async fn fetch_snapshot_from(handle: &Handle, node: u64) -> Result<(), LoggedError> {
     let core = handle.core();
     let address = handle
         .members()
@@ -173,7 +178,7 @@ async fn fetch(handle: &Handle, node: u64) -> Result<(), Failure> {
     let mut client = core.pool.client(node, &address, Purpose::Snapshot)?;
     let index = *core.applied.borrow();
     let call = client.fetch_snapshot(
-        core.credentials
+        core.call_metadata
             .request(node, RaftFetchSnapshotRequest { index }),
     );
     let parts = timeout(SNAPSHOT_TIMEOUT, call).await??.into_inner();
@@ -186,7 +191,7 @@ async fn fetch(handle: &Handle, node: u64) -> Result<(), Failure> {
         return Err(error.into());
     }
     let snapshots = core.snapshots.clone();
-    tokio::task::spawn_blocking(move || snapshots.adopt(&received.meta, &received.snapshot))
+    tokio::task::spawn_blocking(move || snapshots.make_current(&received.meta, &received.snapshot))
         .await??;
     if handle.snapshot_index() != Some(end) {
         return Err("this node has written a newer snapshot meanwhile".into());
@@ -210,7 +215,7 @@ pub(super) async fn answer_hash(handle: &Handle, request: RaftStateHashRequest) 
         .await
 }
 
-/// A snapshot for a diverged replica.
+/// Returns a snapshot that includes the entry at `index`, for a diverged replica to fetch.
 pub(super) async fn answer_fetch(handle: &Handle, index: u64) -> Result<SnapshotFile, Status> {
     if handle.has_diverged() {
         return Err(Status::failed_precondition(

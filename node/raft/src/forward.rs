@@ -28,7 +28,7 @@ use super::proposal_queue::{Applied, Attempt};
 use super::transport::{Purpose, describe};
 
 /// The pause before a retry, unless the leadership changes first.
-const RETRY: Duration = Duration::from_millis(25);
+const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
 impl Handle {
     /// Proposes a payload from any node. Returns when the leader has committed and applied it.
@@ -52,7 +52,7 @@ impl Handle {
         let deadline = now + timeout;
         let retry_deadline = deadline.min(now + self.core().timers.unavailable_after);
         loop {
-            let attempt = match self.responsive_leader(retry_deadline).await {
+            let attempt = match self.check_leader_responds(retry_deadline).await {
                 Ok(()) => self.submit(payload.clone(), deadline).await,
                 Err(reason) => Attempt::NotAppended(reason),
             };
@@ -60,7 +60,7 @@ impl Handle {
                 Attempt::Applied(applied) => return Ok(applied),
                 Attempt::Unknown(reason) => return Err(ProposeError::Unknown { reason }),
                 Attempt::NotAppended(reason) => {
-                    if !self.pause(retry_deadline).await {
+                    if !self.wait_before_retry(retry_deadline).await {
                         return Err(ProposeError::Unavailable { reason });
                     }
                 }
@@ -90,7 +90,7 @@ impl Handle {
                         .await;
                 }
                 Err(reason) => {
-                    if !self.pause(retry_deadline).await {
+                    if !self.wait_before_retry(retry_deadline).await {
                         return Err(ReadError::Unavailable { reason });
                     }
                 }
@@ -114,8 +114,8 @@ impl Handle {
         self.wait_applied(index, retry_deadline - Instant::now())
             .await?;
         let is_leader = {
-            let now = self.core().leadership.borrow();
-            now.is_self && now.term == term
+            let leadership = self.core().leadership.borrow();
+            leadership.is_self && leadership.term == term
         };
         match is_leader {
             true => Ok(()),
@@ -129,8 +129,9 @@ impl Handle {
         self.core().leadership.borrow().leader.clone()
     }
 
-    /// Waits for [`RETRY`], or until the leadership changes. Returns false after the deadline.
-    async fn pause(&self, retry_deadline: Instant) -> bool {
+    /// Waits for [`RETRY_PAUSE`], or until the leadership changes. Returns false after the
+    /// deadline.
+    async fn wait_before_retry(&self, retry_deadline: Instant) -> bool {
         let now = Instant::now();
         if now >= retry_deadline {
             return false;
@@ -138,14 +139,14 @@ impl Handle {
         let mut leadership = self.leadership();
         leadership.mark_unchanged();
         // Retry after a timeout as well as after a change.
-        let _ = timeout_at(retry_deadline.min(now + RETRY), leadership.changed()).await;
+        let _ = timeout_at(retry_deadline.min(now + RETRY_PAUSE), leadership.changed()).await;
         true
     }
 
     /// Checks that the leader responds. A follower does not notice at once that the leader hangs,
     /// and a proposal sent to that leader would have an unknown outcome. So a leader that missed
     /// two heartbeats must first answer a read.
-    async fn responsive_leader(&self, retry_deadline: Instant) -> Result<(), String> {
+    async fn check_leader_responds(&self, retry_deadline: Instant) -> Result<(), String> {
         let core = self.core();
         let leader = self.leader().ok_or("no leader is known")?;
         if leader.id == core.node_id
@@ -160,10 +161,10 @@ impl Handle {
 
     /// Resolves once `leader` has lost the leadership and [`super::Timers::unavailable_after`] has
     /// passed. The caller then stops waiting for its response.
-    async fn leader_replaced(&self, leader: u64) {
+    async fn wait_until_leader_replaced(&self, leader: u64) {
         let mut leadership = self.leadership();
         let leader_change =
-            leadership.wait_for(|now| now.leader.as_ref().is_none_or(|peer| peer.id != leader));
+            leadership.wait_for(|state| state.leader.as_ref().is_none_or(|peer| peer.id != leader));
         if leader_change.await.is_err() {
             return;
         }
@@ -194,12 +195,14 @@ impl Handle {
         let mut client = core
             .pool
             .client(leader.id, &leader.address, Purpose::Forward)?;
-        let request = core.credentials.request(leader.id, RaftReadIndexRequest {});
+        let request = core
+            .call_metadata
+            .request(leader.id, RaftReadIndexRequest {});
         let response = tokio::select! {
             response = timeout_at(retry_deadline, client.read_index(request)) => {
                 response.map_err(|_| format!("node {} did not answer in time", leader.id))?
             }
-            () = self.leader_replaced(leader.id) => return Err("the leader changed".to_owned()),
+            () = self.wait_until_leader_replaced(leader.id) => return Err("the leader changed".to_owned()),
         };
         match response
             .map_err(|status| describe(&status))?
@@ -207,7 +210,7 @@ impl Handle {
             .outcome
         {
             Some(Outcome::Index(index)) => Ok(index),
-            Some(Outcome::NoQuorum(none)) => Err(none.reason),
+            Some(Outcome::NoQuorum(no_quorum)) => Err(no_quorum.reason),
             Some(Outcome::NotLeader(_)) | None => {
                 Err(format!("node {} is not the leader", leader.id))
             }

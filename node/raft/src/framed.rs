@@ -7,9 +7,10 @@
 //! trailer: 0 u32 | blocks u64 | raw bytes u64 | SHA-256 of all before | magic "FLEETEND"
 //! ```
 //!
-//! The checksums of the header and the blocks let a streaming reader stop at the first damaged
-//! block. The counts and the hash in the trailer prove that nothing is missing, added or reordered.
-//! The type of the header ([`Header`]) determines the kind of file.
+//! The stored bytes of a block are compressed, and the raw bytes are not. The checksums of the
+//! header and the blocks let a streaming reader stop at the first damaged block. The counts and the
+//! hash in the trailer prove that nothing is missing, added or reordered. The type of the header
+//! ([`Header`]) determines the kind of file.
 
 use std::io::{self, Read, Write};
 
@@ -55,11 +56,11 @@ impl From<Error> for io::Error {
     }
 }
 
-const END: &[u8; 8] = b"FLEETEND";
+const END_MAGIC: &[u8; 8] = b"FLEETEND";
 /// Uncompressed bytes per block: large enough to compress well, small enough to keep in memory.
 pub const BLOCK: usize = 256 * 1024;
 /// The fastest zstd level already compresses the state several times.
-const LEVEL: i32 = 1;
+const ZSTD_LEVEL: i32 = 1;
 /// The size limit for a header. Real headers are far smaller, so a greater length indicates damage.
 const MAX_HEADER: u32 = 1 << 20;
 
@@ -68,7 +69,7 @@ pub struct Writer<W: Write> {
     out: Hashing<W>,
     block: Vec<u8>,
     blocks: u64,
-    raw: u64,
+    raw_bytes: u64,
 }
 
 impl<W: Write> Writer<W> {
@@ -91,7 +92,7 @@ impl<W: Write> Writer<W> {
             out,
             block: Vec::with_capacity(BLOCK),
             blocks: 0,
-            raw: 0,
+            raw_bytes: 0,
         })
     }
 
@@ -100,10 +101,10 @@ impl<W: Write> Writer<W> {
         self.end_block()?;
         self.out.write_all(&0u32.to_le_bytes())?;
         self.out.write_all(&self.blocks.to_le_bytes())?;
-        self.out.write_all(&self.raw.to_le_bytes())?;
+        self.out.write_all(&self.raw_bytes.to_le_bytes())?;
         let mut inner = self.out.inner;
         inner.write_all(&self.out.hash.finalize())?;
-        inner.write_all(END)?;
+        inner.write_all(END_MAGIC)?;
         inner.flush()?;
         Ok(inner)
     }
@@ -112,14 +113,14 @@ impl<W: Write> Writer<W> {
         if self.block.is_empty() {
             return Ok(());
         }
-        let stored = zstd::bulk::compress(&self.block, LEVEL)?;
+        let stored = zstd::bulk::compress(&self.block, ZSTD_LEVEL)?;
         self.out.write_all(&(stored.len() as u32).to_le_bytes())?;
         self.out
             .write_all(&(self.block.len() as u32).to_le_bytes())?;
         self.out.write_all(&crc32c::crc32c(&stored).to_le_bytes())?;
         self.out.write_all(&stored)?;
         self.blocks += 1;
-        self.raw += self.block.len() as u64;
+        self.raw_bytes += self.block.len() as u64;
         self.block.clear();
         Ok(())
     }
@@ -147,9 +148,9 @@ pub struct Reader<R: Read, H: Header> {
     input: Hashing<R>,
     header: H,
     block: Vec<u8>,
-    at: usize,
+    position: usize,
     blocks: u64,
-    raw: u64,
+    raw_bytes: u64,
     ended: bool,
 }
 
@@ -198,9 +199,9 @@ impl<R: Read, H: Header> Reader<R, H> {
             input,
             header,
             block: Vec::new(),
-            at: 0,
+            position: 0,
             blocks: 0,
-            raw: 0,
+            raw_bytes: 0,
             ended: false,
         })
     }
@@ -225,9 +226,9 @@ impl<R: Read, H: Header> Reader<R, H> {
         }
         let mut sizes = [0; 8];
         self.input.fill(&mut sizes, "block").map_err(damaged::<H>)?;
-        let (raw, sum) = (u32_at(&sizes, 0) as usize, u32_at(&sizes, 4));
+        let (raw_bytes, sum) = (u32_at(&sizes, 0) as usize, u32_at(&sizes, 4));
         // zstd slightly enlarges incompressible data.
-        if raw == 0 || raw > BLOCK || stored > 2 * BLOCK {
+        if raw_bytes == 0 || raw_bytes > BLOCK || stored > 2 * BLOCK {
             return Err(damaged::<H>(format!(
                 "block {} has an impossible size",
                 self.blocks
@@ -238,17 +239,17 @@ impl<R: Read, H: Header> Reader<R, H> {
         if crc32c::crc32c(&bytes) != sum {
             return Err(damaged::<H>(format!("block {} checksum", self.blocks)));
         }
-        self.block = zstd::bulk::decompress(&bytes, raw)
+        self.block = zstd::bulk::decompress(&bytes, raw_bytes)
             .map_err(|error| damaged::<H>(format!("block {}: {error}", self.blocks)))?;
-        if self.block.len() != raw {
+        if self.block.len() != raw_bytes {
             return Err(damaged::<H>(format!(
                 "block {} is shorter than its declared size",
                 self.blocks
             )));
         }
-        self.at = 0;
+        self.position = 0;
         self.blocks += 1;
-        self.raw += raw as u64;
+        self.raw_bytes += raw_bytes as u64;
         Ok(true)
     }
 
@@ -262,13 +263,13 @@ impl<R: Read, H: Header> Reader<R, H> {
         self.input
             .fill(&mut rest, "trailer")
             .map_err(damaged::<H>)?;
-        if u64_at(&counts, 0) != self.blocks || u64_at(&counts, 8) != self.raw {
+        if u64_at(&counts, 0) != self.blocks || u64_at(&counts, 8) != self.raw_bytes {
             return Err(damaged::<H>("blocks are missing or added"));
         }
         if rest[..32] != hash[..] {
             return Err(damaged::<H>("hash of the file"));
         }
-        if &rest[32..] != END {
+        if &rest[32..] != END_MAGIC {
             return Err(damaged::<H>("no end mark"));
         }
         if self.input.inner.read(&mut [0; 1])? != 0 {
@@ -284,14 +285,14 @@ impl<R: Read, H: Header> Read for Reader<R, H> {
         if out.is_empty() {
             return Ok(0);
         }
-        while self.at == self.block.len() {
+        while self.position == self.block.len() {
             if !self.next_block()? {
                 return Ok(0);
             }
         }
-        let length = out.len().min(self.block.len() - self.at);
-        out[..length].copy_from_slice(&self.block[self.at..self.at + length]);
-        self.at += length;
+        let length = out.len().min(self.block.len() - self.position);
+        out[..length].copy_from_slice(&self.block[self.position..self.position + length]);
+        self.position += length;
         Ok(length)
     }
 }
@@ -348,8 +349,8 @@ impl<T: Into<String>> From<T> for ReadFailure {
     }
 }
 
-fn damaged<H: Header>(fault: impl Into<ReadFailure>) -> Error {
-    match fault.into() {
+fn damaged<H: Header>(failure: impl Into<ReadFailure>) -> Error {
+    match failure.into() {
         ReadFailure::Io(error) => Error::Io(error),
         ReadFailure::Damaged(what) => Error::Damaged {
             kind: H::KIND,

@@ -12,10 +12,10 @@ use super::checkpoints::Checkpoints;
 use super::error::{FailedReason, ReadError};
 use super::fault::Fault;
 use super::leadership::{LeaderContact, Leadership};
-use super::log_store::{Counters, LogMeter};
+use super::log_store::{CounterReader, Counters};
 use super::options::{Clock, RemovalReasonLookup, Timers};
 use super::snapshot::SnapshotDir;
-use super::transport::{Credentials, Pool};
+use super::transport::{CallMetadata, Pool};
 
 /// Proposes, reads, and changes members. Clones share one node.
 #[derive(Clone)]
@@ -25,11 +25,12 @@ pub struct Handle(Arc<Core>);
 pub(super) struct Core {
     pub(super) raft: Raft,
     pub(super) node_id: u64,
+    /// The address at which the other control nodes reach this node.
     pub(super) advertise: String,
     pub(super) timers: Timers,
     pub(super) clock: Clock,
     pub(super) removal_reason: RemovalReasonLookup,
-    pub(super) credentials: Credentials,
+    pub(super) call_metadata: CallMetadata,
     pub(super) pool: Pool,
     pub(super) proposals: super::proposal_queue::Queue,
     pub(super) snapshots: SnapshotDir,
@@ -37,9 +38,9 @@ pub(super) struct Core {
     pub(super) checkpoints: Checkpoints,
     pub(super) state_format: u32,
     pub(super) fault: watch::Sender<Option<Fault>>,
-    /// The repair that was unfinished when the node started.
+    /// Set if the log was damaged and rebuilt, and still lacked entries when the node started.
     pub(super) repair: Option<RaftRepair>,
-    pub(super) meter: LogMeter,
+    pub(super) counter_reader: CounterReader,
     pub(super) applied: watch::Receiver<u64>,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) failed: watch::Receiver<Option<FailedReason>>,
@@ -63,7 +64,7 @@ impl Handle {
 
     /// Sets the protocol version of outgoing calls. Nodes that do not support it refuse them.
     pub fn set_protocol_version(&self, version: u64) {
-        self.0.credentials.set_version(version);
+        self.0.call_metadata.set_version(version);
     }
 
     /// Returns a watch of the current leader.
@@ -84,15 +85,19 @@ impl Handle {
     /// [`ReadError::Unavailable`] after `timeout`.
     pub async fn wait_applied(&self, index: u64, timeout: Duration) -> Result<u64, ReadError> {
         let mut applied = self.applied();
-        let reached = tokio::time::timeout(timeout, applied.wait_for(|now| *now >= index)).await;
+        let reached = tokio::time::timeout(
+            timeout,
+            applied.wait_for(|applied_index| *applied_index >= index),
+        )
+        .await;
         match reached {
-            Ok(Ok(now)) => Ok(*now),
+            Ok(Ok(applied_index)) => Ok(*applied_index),
             Ok(Err(_)) => Err(ReadError::Unavailable {
                 reason: "consensus has stopped".to_owned(),
             }),
             Err(_) => {
-                let behind = format!("entry {index} is not applied here within {timeout:?}");
-                Err(ReadError::Unavailable { reason: behind })
+                let reason = format!("entry {index} is not applied here within {timeout:?}");
+                Err(ReadError::Unavailable { reason })
             }
         }
     }
@@ -119,7 +124,7 @@ impl Handle {
 
     /// Returns the log counters since the start of the process.
     pub fn counters(&self) -> Counters {
-        self.0.meter.counters()
+        self.0.counter_reader.counters()
     }
 
     /// Requests a snapshot, which is written in the background.
@@ -134,7 +139,7 @@ impl Handle {
         meta.last_log_id.map(|id| id.index)
     }
 
-    /// Returns a watch of this replica's fault.
+    /// Returns a watch of what is wrong with this replica's data, if anything.
     pub fn fault(&self) -> watch::Receiver<Option<Fault>> {
         self.core().fault.subscribe()
     }

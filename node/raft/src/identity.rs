@@ -53,7 +53,7 @@ pub(super) fn check(found: Option<RaftIdentity>, options: &Options) -> Result<()
 }
 
 /// Refuses a store that has lost durable data.
-pub(super) fn check_tail(found: &Summary, dir: &Path) -> Result<(), OpenError> {
+pub(super) fn check_no_data_lost(found: &Summary, dir: &Path) -> Result<(), OpenError> {
     if !found.lost_data() {
         return Ok(());
     }

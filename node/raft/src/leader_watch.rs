@@ -35,7 +35,7 @@ pub(super) struct LeaderWatch {
     handle: Handle,
     leader: u64,
     requests: u64,
-    closed: bool,
+    ended_cleanly: bool,
 }
 
 impl LeaderWatch {
@@ -44,27 +44,27 @@ impl LeaderWatch {
             handle,
             leader,
             requests: 0,
-            closed: false,
+            ended_cleanly: false,
         }
     }
 
     /// A request has arrived on the stream.
-    pub(super) fn received(&mut self) {
+    pub(super) fn on_request(&mut self) {
         self.requests += 1;
         let last_append = &self.handle.core().leader_contact.last_append;
         last_append.send_replace(Some((self.leader, Instant::now())));
     }
 
     /// The leader has ended the stream without an error.
-    pub(super) fn closed(&mut self) {
-        self.closed = true;
+    pub(super) fn on_clean_end(&mut self) {
+        self.ended_cleanly = true;
     }
 }
 
 impl Drop for LeaderWatch {
     fn drop(&mut self) {
         // No probe after a heartbeat: each one is a stream of one request, so its end is normal.
-        let heartbeat = self.closed && self.requests == 1;
+        let heartbeat = self.ended_cleanly && self.requests == 1;
         if heartbeat || self.handle.is_closing() {
             return;
         }
@@ -81,15 +81,15 @@ impl Drop for LeaderWatch {
 }
 
 async fn on_stream_end(handle: Handle, leader: u64) {
-    let watch = &handle.core().leader_contact;
-    watch.ended_streams.fetch_add(1, Ordering::SeqCst);
-    let Ok(_probing) = watch.probing.try_lock() else {
+    let contact = &handle.core().leader_contact;
+    contact.ended_streams.fetch_add(1, Ordering::SeqCst);
+    let Ok(_probing) = contact.probing.try_lock() else {
         return;
     };
     loop {
-        let before = watch.ended_streams.load(Ordering::SeqCst);
+        let before = contact.ended_streams.load(Ordering::SeqCst);
         probe(&handle, leader).await;
-        if watch.ended_streams.load(Ordering::SeqCst) == before {
+        if contact.ended_streams.load(Ordering::SeqCst) == before {
             return;
         }
     }
@@ -109,7 +109,7 @@ async fn probe(handle: &Handle, leader: u64) {
             tracing::info!(leader, address = %peer.address, "the leader's process has ended");
             let mut leadership = core.leadership.clone();
             let has_new_leader =
-                |now: &Leadership| now.leader.as_ref().is_some_and(|now| now.id != leader);
+                |state: &Leadership| state.leader.as_ref().is_some_and(|peer| peer.id != leader);
             tokio::select! {
                 _ = leadership.wait_for(has_new_leader) => {}
                 () = start_elections(handle, leader) => {}
@@ -130,8 +130,9 @@ async fn start_elections(handle: &Handle, dead_leader: u64) {
     if !vote.committed || vote.leader_id.node_id != dead_leader {
         return;
     }
-    // openraft releases a lease when the leader transfers the leadership, here to itself. A node
-    // that cannot be a candidate releases it too, so that it can vote.
+    // openraft releases the lease when it receives a leadership transfer, so simulate a transfer
+    // from the dead leader to itself. A node that cannot be a candidate releases it too, so that it
+    // can vote.
     let request = TransferLeaderRequest::new(vote, dead_leader, None);
     if core.raft.handle_transfer_leader(request).await.is_err() {
         return;
@@ -144,6 +145,7 @@ async fn start_elections(handle: &Handle, dead_leader: u64) {
     let heartbeats =
         |count: usize| core.timers.heartbeat * u32::try_from(count).unwrap_or(u32::MAX);
     sleep(heartbeats(rank)).await;
+    // `elect(true)` starts with a pre-vote.
     while handle.may_lead() && core.raft.trigger().elect(true).await.is_ok() {
         sleep(heartbeats(voters.len())).await;
     }

@@ -37,25 +37,25 @@ pub use rocks::Rocks;
 use super::codec;
 use super::options::FatalHook;
 use super::types::{Entry, LogId, TypeConfig, Vote};
-use flusher::{Flusher, Health, Request};
+use flusher::{DiskStatus, Flusher, Request};
 use recent::EntryCache;
 
 /// The log storage for openraft.
 pub(crate) struct LogStore {
     shared: Arc<Shared>,
     flusher: Flusher,
-    fatal: FatalHook,
+    on_fatal: FatalHook,
     closed: Option<mpsc::Receiver<Infallible>>,
 }
 
 /// The state that the store shares with its readers.
 struct Shared {
     log: Mutex<Log>,
-    health: Arc<Health>,
+    status: Arc<DiskStatus>,
     io: OpenIo,
 }
 
-/// The open disk. When the last clone is dropped, the disk is closed and [`Closed`] resolves.
+/// The open disk. When the last clone is dropped, the disk is closed and [`CloseWaiter`] resolves.
 #[derive(Clone)]
 struct OpenIo {
     io: Arc<dyn LogIo>,
@@ -72,9 +72,9 @@ impl Deref for OpenIo {
 }
 
 /// Resolves when the store and all its readers are dropped, which releases the lock of the disk.
-pub(crate) struct Closed(Option<mpsc::Receiver<Infallible>>);
+pub(crate) struct CloseWaiter(Option<mpsc::Receiver<Infallible>>);
 
-impl Closed {
+impl CloseWaiter {
     pub(crate) async fn wait(&mut self) {
         if let Some(open) = &mut self.0 {
             // Nothing is ever sent: this returns when the last sender is gone.
@@ -91,7 +91,7 @@ struct Log {
     // The id of the last entry. `None` if the log is empty or completely purged.
     last: Option<LogId>,
     first_index: u64,
-    recent: EntryCache,
+    cache: EntryCache,
 }
 
 /// A summary of a store at the time when it was opened.
@@ -103,6 +103,7 @@ pub(crate) struct Summary {
     pub(crate) purged_index: Option<u64>,
     /// Term of the vote.
     pub(crate) term: u64,
+    /// The highest index and term that were recorded as durable.
     pub(crate) mark: Mark,
 }
 
@@ -115,9 +116,9 @@ impl Summary {
 
 /// Reads the counters of a log. It may outlive the store.
 #[derive(Clone)]
-pub(super) struct LogMeter(Arc<Health>);
+pub(super) struct CounterReader(Arc<DiskStatus>);
 
-impl LogMeter {
+impl CounterReader {
     pub(super) fn counters(&self) -> Counters {
         self.0.counters()
     }
@@ -128,7 +129,7 @@ impl LogStore {
     ///
     /// # Errors
     /// If anything is unreadable. A vote that cannot be decoded is an error, never "no vote".
-    pub(crate) fn open(io: Arc<dyn LogIo>, fatal: FatalHook) -> Result<(Self, Summary)> {
+    pub(crate) fn open(io: Arc<dyn LogIo>, on_fatal: FatalHook) -> Result<(Self, Summary)> {
         let log = load(io.as_ref())?;
         let mut mark = io.read_mark()?;
         let summary = summary_of(&log, mark);
@@ -144,48 +145,48 @@ impl LogStore {
                 mark = current;
             }
         }
-        let health = Arc::new(Health::default());
+        let status = Arc::new(DiskStatus::default());
         let (open, closed) = mpsc::channel(1);
         let io = OpenIo { io, _open: open };
-        let flusher = Flusher::start(io.clone(), health.clone(), fatal.clone(), mark)?;
+        let flusher = Flusher::start(io.clone(), status.clone(), on_fatal.clone(), mark)?;
         let shared = Arc::new(Shared {
             log: Mutex::new(log),
-            health,
+            status,
             io,
         });
         Ok((
             Self {
                 shared,
                 flusher,
-                fatal,
+                on_fatal,
                 closed: Some(closed),
             },
             summary,
         ))
     }
 
-    /// Returns a [`Closed`] for this store. Only the first call gets one that really waits.
-    pub(super) fn closed(&mut self) -> Closed {
-        Closed(self.closed.take())
+    /// Returns a [`CloseWaiter`] for this store. Only the first call gets one that really waits.
+    pub(super) fn closed(&mut self) -> CloseWaiter {
+        CloseWaiter(self.closed.take())
     }
 
-    pub(super) fn meter(&self) -> LogMeter {
-        LogMeter(self.shared.health.clone())
+    pub(super) fn counter_reader(&self) -> CounterReader {
+        CounterReader(self.shared.status.clone())
     }
 
     /// Writes `ops`. After a failure the store refuses all writes, because a batch that failed
     /// half-way must not be followed by another one.
     fn write(&self, ops: Vec<Op>) -> Result<()> {
-        self.shared.health.check()?;
+        self.shared.status.check()?;
         self.shared.io.write(ops).inspect_err(|error| {
-            self.shared.health.fail(
+            self.shared.status.fail(
                 format!("the raft log cannot be written: {error}"),
-                &self.fatal,
+                &self.on_fatal,
             );
         })
     }
 
-    async fn wait(
+    async fn submit_and_wait(
         &self,
         request: impl FnOnce(oneshot::Sender<Result<()>>) -> Request,
     ) -> Result<()> {
@@ -216,7 +217,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let value = codec::to_value(&codec::vote_to_proto(vote));
         self.write(vec![Op::PutMeta(MetaKey::Vote, value)])?;
         let term = vote.leader_id().term();
-        self.wait(|done| Request::Vote { term, done }).await?;
+        self.submit_and_wait(|done| Request::Vote { term, done })
+            .await?;
         self.shared.lock().vote = Some(*vote);
         Ok(())
     }
@@ -252,14 +254,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 codec::to_value(&codec::entry_to_proto(entry)),
             )
         };
-        let membership = entries.iter().any(|entry| entry.get_membership().is_some());
+        let has_membership = entries.iter().any(|entry| entry.get_membership().is_some());
         let count = entries.len() as u64;
         self.write(entries.iter().map(put).collect())?;
         self.shared.lock().append(entries);
         self.flusher.submit(Request::Append {
             last_index: last.index,
             entries: count,
-            membership,
+            has_membership,
             done: callback,
         })
     }
@@ -274,7 +276,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         }
         let last_index = keep_until.unwrap_or(0);
-        self.wait(|done| Request::LowerMark { last_index, done })
+        self.submit_and_wait(|done| Request::LowerMark { last_index, done })
             .await?;
         let from = from.max(self.shared.lock().first_index);
         self.write(vec![Op::TruncateEntries(from..end)])?;
@@ -347,19 +349,19 @@ impl Log {
                 self.first_index = entry.index();
             }
             self.last = Some(entry.log_id);
-            self.recent.push(entry);
+            self.cache.push(entry);
         }
     }
 
     fn truncate(&mut self, from: u64, last: Option<LogId>) {
         self.last = last;
-        self.recent.truncate_from(from);
+        self.cache.truncate_from(from);
     }
 
     fn purge(&mut self, upto: LogId) {
         self.purged = Some(upto);
         self.first_index = upto.index + 1;
-        self.recent.purge_before(self.first_index);
+        self.cache.purge_before(self.first_index);
         if self.last.is_some_and(|last| last.index <= upto.index) {
             self.last = None;
         }
@@ -401,7 +403,7 @@ fn load(io: &dyn LogIo) -> Result<Log> {
         purged,
         last,
         first_index,
-        recent: EntryCache::default(),
+        cache: EntryCache::default(),
     })
 }
 

@@ -28,7 +28,7 @@ use super::types::TypeConfig;
 const MAX_LAG: u64 = 1_000;
 
 /// The pause before retrying a change while another one is in progress.
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 type ChangeResult =
     Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
@@ -140,6 +140,7 @@ impl Handle {
             None => {}
         }
         let node = BasicNode::new(address);
+        // `false`: do not wait until the learner has caught up.
         self.change(|| self.core().raft.add_learner(id, node.clone(), false))
             .await
     }
@@ -173,6 +174,7 @@ impl Handle {
             }
             members.require_caught_up(*id)?;
         }
+        // The argument `true` below keeps former voters as learners.
         let change = ChangeMembers::ReplaceAllVoters(voters);
         self.change(|| self.core().raft.change_membership(change.clone(), true))
             .await
@@ -191,6 +193,7 @@ impl Handle {
         } else {
             return Err(MembershipError::UnknownNode { id });
         };
+        // `false`: do not keep a removed voter as a learner.
         self.change(|| self.core().raft.change_membership(change.clone(), false))
             .await
     }
@@ -220,7 +223,7 @@ impl Handle {
             .map_err(|fatal| stopped(&fatal))?;
         let mut leadership = self.leadership();
         let transferred =
-            leadership.wait_for(|now| now.leader.as_ref().is_some_and(|peer| peer.id == to));
+            leadership.wait_for(|state| state.leader.as_ref().is_some_and(|peer| peer.id == to));
         match tokio::time::timeout(self.core().timers.membership_change_timeout, transferred).await
         {
             Ok(Ok(_)) => Ok(()),
@@ -255,7 +258,7 @@ impl Handle {
             let error = match result {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(RaftError::Fatal(fatal))) => stopped(&fatal),
-                Ok(Err(RaftError::APIError(error))) => self.refused(error),
+                Ok(Err(RaftError::APIError(error))) => self.to_membership_error(error),
                 Err(_) => {
                     let reason = format!(
                         "not committed within {:?}",
@@ -267,11 +270,11 @@ impl Handle {
             if error != MembershipError::InProgress || Instant::now() >= deadline {
                 return Err(error);
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
-    fn refused(&self, error: ClientWriteError<TypeConfig>) -> MembershipError {
+    fn to_membership_error(&self, error: ClientWriteError<TypeConfig>) -> MembershipError {
         let unknown = |reason: String| MembershipError::Unknown { reason };
         match error {
             // A new leader refuses changes until a quorum has responded to it.

@@ -2,7 +2,8 @@
 
 use super::{Fault, Handle, divergence, repair};
 
-/// Enables elections unless a repair is unfinished, and checks the replica until consensus stops.
+/// Enables elections unless a repair is unfinished, and waits for such a repair to finish. Then
+/// compares this replica's state with those of the voters until consensus stops.
 pub(super) fn start(handle: &Handle) {
     let handle = handle.clone();
     let repair = handle.core().repair.clone();
@@ -12,7 +13,7 @@ pub(super) fn start(handle: &Handle) {
     tokio::spawn(async move {
         let checks = async {
             if let Some(repair) = repair {
-                repair::finish(&handle, &repair).await;
+                repair::wait_until_electable(&handle, &repair).await;
                 handle.set_fault(None);
             }
             divergence::run(&handle).await;

@@ -11,10 +11,10 @@ use tokio::sync::watch;
 use super::applier::{Applier, Raft};
 use super::config::raft_config;
 use super::handle::{Core, Handle};
-use super::log_store::{Closed, LogIo, LogStore, Rocks, Summary};
+use super::log_store::{CloseWaiter, LogIo, LogStore, Rocks, Summary};
 use super::status::watch_status;
 use super::storage::{open_snapshots, to_open_error};
-use super::transport::{Credentials, NetworkFactory, Pool, Voters};
+use super::transport::{CallMetadata, NetworkFactory, Pool, Voters};
 use super::{OpenError, Options, StateMachine};
 use super::{identity, monitor, repair, salvage};
 
@@ -24,7 +24,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A consensus node and the threads it runs on.
 pub struct Consensus {
     handle: Handle,
-    closed: Closed,
+    closed: CloseWaiter,
     threads: Threads,
 }
 
@@ -80,12 +80,14 @@ impl Consensus {
         let identity =
             identity::read(io.as_ref()).map_err(|error| to_open_error(&options, error))?;
         identity::check(identity, &options)?;
-        let threads = threads(&options)?;
+        let threads = create_threads(&options)?;
         let (handle, closed) = match &threads.0 {
-            None => build(options, io, machine).await?,
+            None => open_log_and_start(options, io, machine).await?,
             Some(runtime) => {
-                let built = runtime.spawn(build(options, io, machine)).await;
-                built.map_err(|error| OpenError::Start(error.to_string()))??
+                let started = runtime
+                    .spawn(open_log_and_start(options, io, machine))
+                    .await;
+                started.map_err(|error| OpenError::Start(error.to_string()))??
             }
         };
         Ok(Self {
@@ -140,16 +142,16 @@ fn ensure_identity(options: &Options, io: &dyn LogIo) -> Result<(), OpenError> {
     written.map_err(|error| to_open_error(options, error))
 }
 
-async fn build(
+async fn open_log_and_start(
     options: Options,
     io: Arc<dyn LogIo>,
     machine: impl StateMachine,
-) -> Result<(Handle, Closed), OpenError> {
+) -> Result<(Handle, CloseWaiter), OpenError> {
     let repair = repair::unfinished(io.as_ref()).map_err(|error| to_open_error(&options, error))?;
     let (mut store, summary) = LogStore::open(io, options.on_fatal.clone())
         .map_err(|error| to_open_error(&options, error))?;
     let mut closed = store.closed();
-    match assemble(options, store, summary, repair, machine).await {
+    match start_raft(options, store, summary, repair, machine).await {
         Ok(handle) => Ok((handle, closed)),
         Err(error) => {
             // The caller may retry at once, so wait until the flusher has released the disk.
@@ -160,7 +162,7 @@ async fn build(
 }
 
 /// Checks the store and the snapshots, and starts openraft on them.
-async fn assemble(
+async fn start_raft(
     options: Options,
     store: LogStore,
     summary: Summary,
@@ -168,20 +170,20 @@ async fn assemble(
     machine: impl StateMachine,
 ) -> Result<Handle, OpenError> {
     let config = raft_config(&options)?;
-    let credentials =
-        Credentials::new(&options.cluster_id, options.node_id).map_err(OpenError::Options)?;
-    identity::check_tail(&summary, &options.dir)?;
+    let call_metadata =
+        CallMetadata::new(&options.cluster_id, options.node_id).map_err(OpenError::Options)?;
+    identity::check_no_data_lost(&summary, &options.dir)?;
     let snapshots = open_snapshots(&options, summary.purged_index)?;
     let pool = Pool::new(&options);
     let voters = Voters::default();
     let network = NetworkFactory {
         voters: voters.clone(),
         pool: pool.clone(),
-        credentials: credentials.clone(),
+        call_metadata: call_metadata.clone(),
         append_timeout: options.timers.election_max,
         snapshot_bytes_per_second: options.snapshot_bytes_per_second,
     };
-    let meter = store.meter();
+    let counter_reader = store.counter_reader();
     let (applied_tx, applied) = watch::channel(0);
     let applier = Applier::new(machine, snapshots.clone(), applied_tx);
     let checkpoints = applier.checkpoints();
@@ -200,7 +202,7 @@ async fn assemble(
         timers: options.timers,
         clock: options.clock,
         removal_reason: options.removal_reason,
-        credentials,
+        call_metadata,
         pool,
         proposals: super::proposal_queue::Queue::default(),
         snapshots,
@@ -209,7 +211,7 @@ async fn assemble(
         state_format: options.state_format,
         fault: watch::Sender::new(None),
         repair,
-        meter,
+        counter_reader,
         applied,
         leadership: status.leadership,
         failed: status.failed,
@@ -232,7 +234,7 @@ async fn open_database(
 
 /// Creates a runtime for Raft alone. On shared threads, scheduling, encoding and proxied calls
 /// could delay heartbeats and cause elections.
-fn threads(options: &Options) -> Result<Threads, OpenError> {
+fn create_threads(options: &Options) -> Result<Threads, OpenError> {
     if options.threads == 0 {
         return Ok(Threads(None));
     }

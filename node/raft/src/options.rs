@@ -94,7 +94,8 @@ impl Options {
 }
 
 /// The Raft timers. The defaults suit machines with two overloaded cores, where an fsync took up to
-/// 480 ms. Failover then takes 3-4 s. On dedicated cores, 100 ms and 500-1000 ms halve that.
+/// 480 ms. Failover then takes 3-4 s. On dedicated cores, a heartbeat of 100 ms and election
+/// timeouts of 500-1000 ms halve that time.
 #[derive(Debug, Clone)]
 pub struct Timers {
     /// The interval between heartbeats of the leader.

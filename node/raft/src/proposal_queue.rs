@@ -35,9 +35,9 @@ pub(super) enum Attempt {
 
 /// The proposals that wait for a batch. `None` while no task is sending batches.
 #[derive(Default)]
-pub(crate) struct Queue(Mutex<Option<VecDeque<Pending>>>);
+pub(crate) struct Queue(Mutex<Option<VecDeque<PendingProposal>>>);
 
-pub(super) struct Pending {
+pub(super) struct PendingProposal {
     pub(super) payload: Bytes,
     pub(super) deadline: Instant,
     pub(super) reply: oneshot::Sender<Attempt>,
@@ -45,7 +45,7 @@ pub(super) struct Pending {
 
 impl Queue {
     /// Queues a proposal. Returns true if the caller must start the task that sends batches.
-    pub(super) fn push(&self, pending: Pending) -> bool {
+    pub(super) fn push(&self, pending: PendingProposal) -> bool {
         let mut queue = self.lock();
         let idle = queue.is_none();
         queue.get_or_insert_default().push_back(pending);
@@ -53,7 +53,7 @@ impl Queue {
     }
 
     /// Takes the next batch. If it returns `None`, the sending task must end.
-    pub(super) fn next_batch(&self) -> Option<Vec<Pending>> {
+    pub(super) fn next_batch(&self) -> Option<Vec<PendingProposal>> {
         let mut queue = self.lock();
         queue.take_if(|waiting| waiting.is_empty());
         let waiting = queue.as_mut()?;
@@ -66,7 +66,7 @@ impl Queue {
         Some(waiting.drain(..count).collect())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<VecDeque<Pending>>> {
+    fn lock(&self) -> MutexGuard<'_, Option<VecDeque<PendingProposal>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     fn push(queue: &Queue, size: usize) -> bool {
-        queue.push(Pending {
+        queue.push(PendingProposal {
             payload: vec![0; size].into(),
             deadline: Instant::now(),
             reply: oneshot::channel().0,

@@ -142,7 +142,7 @@ pub fn read_stored_state(
         membership = meta.last_membership.membership().clone();
     }
     let replayed = prefix.for_each(|entry| {
-        if let Some(proposal) = applier::committed(&entry) {
+        if let Some(proposal) = applier::as_committed_proposal(&entry) {
             machine.apply(&[proposal]).map_err(io::Error::other)?;
         } else if let Payload::Membership(changed) = entry.payload {
             membership = changed;

@@ -1,8 +1,9 @@
-//! Election rules for a node whose store was rebuilt.
+//! Election rules during a repair, which is the time from the rebuild of a damaged store until the
+//! node has the lost entries again.
 //!
 //! Raft relies on a voter to refuse a candidate that lacks an entry the voter has acknowledged. A
-//! node with a damaged log cannot make that comparison, so it supports a candidate, itself included,
-//! only if [`is_electable`] holds. docs/architecture.md explains why this is sufficient.
+//! node with a damaged log cannot make that comparison, so it supports a candidate, itself
+//! included, only if [`is_electable`] holds. docs/architecture.md explains why this is sufficient.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,7 +19,7 @@ use super::types::LogId;
 use super::{Fault, Handle, codec};
 
 /// The last repair of a store.
-pub(super) fn stored(io: &dyn LogIo) -> io::Result<Option<RaftRepair>> {
+pub(super) fn read_last(io: &dyn LogIo) -> io::Result<Option<RaftRepair>> {
     Ok(io
         .meta(MetaKey::Repair)?
         .map(codec::from_value)
@@ -28,7 +29,7 @@ pub(super) fn stored(io: &dyn LogIo) -> io::Result<Option<RaftRepair>> {
 /// The last repair of a store, unless it is complete.
 pub(super) fn unfinished(io: &dyn LogIo) -> io::Result<Option<RaftRepair>> {
     let last = log_store::last_id(io)?;
-    Ok(stored(io)?.filter(|repair| !is_complete(repair, last)))
+    Ok(read_last(io)?.filter(|repair| !is_complete(repair, last)))
 }
 
 /// Returns whether a log that ends at `last` has an entry from a later term than the one in which
@@ -38,7 +39,7 @@ pub(super) fn is_complete(repair: &RaftRepair, last: Option<LogId>) -> bool {
 }
 
 /// Waits until this node's own log satisfies [`is_electable`].
-pub(super) async fn finish(handle: &Handle, repair: &RaftRepair) {
+pub(super) async fn wait_until_electable(handle: &Handle, repair: &RaftRepair) {
     let core = handle.core();
     loop {
         let last = core.raft.data_metrics().borrow_watched().last_log;
@@ -61,8 +62,8 @@ pub(super) async fn may_vote(handle: &Handle, request: &RaftVoteRequest) -> bool
     is_electable(handle, repair, last, &voters).await
 }
 
-/// Whether a log that ends at `last` holds everything that this node is known to have lost, and every
-/// committed entry that still exists on any voter.
+/// Whether a log that ends at `last` holds everything that this node is known to have lost, and
+/// every committed entry that still exists on any voter.
 async fn is_electable(
     handle: &Handle,
     repair: &RaftRepair,
@@ -75,15 +76,15 @@ async fn is_electable(
     let Some(end) = last.map(|id| (id.committed_leader_id().term, id.index)) else {
         return false;
     };
-    let own = handle.node_id();
-    if !voters.contains_key(&own)
+    let own_id = handle.node_id();
+    if !voters.contains_key(&own_id)
         || repair
             .lost
             .is_some_and(|lost| end < (lost.term, lost.index))
     {
         return false;
     }
-    let others = voters.iter().filter(|(id, _)| **id != own);
+    let others = voters.iter().filter(|(id, _)| **id != own_id);
     let answers = join_all(others.map(|(id, address)| is_ahead(handle, *id, address, last))).await;
     answers.iter().all(|ahead| *ahead == Some(false))
 }
@@ -98,7 +99,7 @@ async fn is_ahead(handle: &Handle, node: u64, address: &str, last: Option<LogId>
         vote: Some(RaftVote::default()),
         ..RaftVoteRequest::default()
     };
-    let call = client.pre_vote(core.credentials.request(node, probe));
+    let call = client.pre_vote(core.call_metadata.request(node, probe));
     let answer = timeout(core.timers.election_max, call).await.ok()?.ok()?;
     Some(
         answer

@@ -19,16 +19,17 @@ use super::types::Vote;
 use super::{OpenError, Options, codec, identity};
 pub(super) use prefix::Prefix;
 
+/// The name of the subdirectory until all files are linked into it.
 const LINKING: &str = "linking";
 const REBUILDING: &str = "rebuilding";
-/// The files as they were before the last repair.
+/// The final name of the subdirectory, which has the files as they were before the last repair.
 const DAMAGED: &str = "damaged";
 
 /// Opens the store, after rebuilding it if necessary.
 pub(super) fn open(options: &Options) -> Result<Rocks, OpenError> {
     let io_failed = |error| to_open_error(options, error);
-    let source = source(options)?;
-    if source == options.dir {
+    let data_dir = data_dir(options)?;
+    if data_dir == options.dir {
         let error = match open_intact(options) {
             Err(
                 error @ (OpenError::Corrupt { .. }
@@ -38,15 +39,15 @@ pub(super) fn open(options: &Options) -> Result<Rocks, OpenError> {
             other => return other,
         };
         // Change nothing unless the intact part can be read and belongs to this node.
-        Prefix::read(options, &source)?;
-        if Rocks::mark_in(&source).map_err(io_failed)?.term == 0 {
+        Prefix::read(options, &data_dir)?;
+        if Rocks::mark_in(&data_dir).map_err(io_failed)?.term == 0 {
             return Err(OpenError::Unrepairable(Box::new(error)));
         }
         tracing::error!(%error, "rebuilding the raft log from its intact part");
         link_files(&options.dir).map_err(io_failed)?;
     }
-    let source = options.dir.join(REBUILDING);
-    let prefix = Prefix::read(options, &source)?;
+    let data_dir = options.dir.join(REBUILDING);
+    let prefix = Prefix::read(options, &data_dir)?;
     rebuild(options, &prefix).map_err(io_failed)?;
     // Called without a purge point, this renames damaged snapshots instead of failing.
     open_snapshots(options, None)?;
@@ -56,7 +57,7 @@ pub(super) fn open(options: &Options) -> Result<Rocks, OpenError> {
 
 /// The longest intact prefix of this node's log. Changes nothing.
 pub(super) fn longest_prefix(options: &Options) -> Result<Prefix, OpenError> {
-    let current = Prefix::read(options, &source(options)?)?;
+    let current = Prefix::read(options, &data_dir(options)?)?;
     // The files kept from before the last repair can yield a longer log, if a missing snapshot has
     // been put back since.
     if current.damage.is_some()
@@ -73,7 +74,7 @@ pub(super) fn longest_prefix(options: &Options) -> Result<Prefix, OpenError> {
 
 /// Returns the directory with the node's data: [`REBUILDING`] during an unfinished rebuild,
 /// otherwise the store's own.
-fn source(options: &Options) -> Result<PathBuf, OpenError> {
+fn data_dir(options: &Options) -> Result<PathBuf, OpenError> {
     [options.dir.join(REBUILDING), options.dir.clone()]
         .into_iter()
         .find(|dir| Rocks::exists(dir))
@@ -84,7 +85,7 @@ fn open_intact(options: &Options) -> Result<Rocks, OpenError> {
     let io_failed = |error| to_open_error(options, error);
     let rocks = Rocks::open(&options.dir, false).map_err(io_failed)?;
     let found = log_store::summarize(&rocks).map_err(io_failed)?;
-    identity::check_tail(&found, &options.dir)?;
+    identity::check_no_data_lost(&found, &options.dir)?;
     identity::check(identity::read(&rocks).map_err(io_failed)?, options)?;
     // Read the whole log to find damage: RocksDB skips zeroed blocks of its write-ahead log
     // silently, and verifies the checksums of a table only when it is read.

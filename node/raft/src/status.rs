@@ -26,11 +26,11 @@ pub(super) fn watch_status(raft: &Raft, closing: Arc<AtomicBool>) -> Status {
     tokio::spawn(async move {
         let reason = loop {
             let next = {
-                let now = metrics.borrow_watched();
-                if let Err(fatal) = &now.running_state {
+                let latest = metrics.borrow_watched();
+                if let Err(fatal) = &latest.running_state {
                     break fatal.to_string();
                 }
-                leadership_of(&now)
+                leadership_of(&latest)
             };
             leadership_tx.send_if_modified(|current| {
                 let changed = *current != next;

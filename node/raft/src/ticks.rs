@@ -1,5 +1,5 @@
-//! Stops Raft's timer on a leader without other members. It has no heartbeats to send, and the timer
-//! would wake its thread 50 times per second.
+//! Stops Raft's timer on a leader without other members. It has no heartbeats to send, and the
+//! timer would wake its thread 50 times per second.
 
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 
@@ -11,9 +11,9 @@ pub(super) fn stop_while_alone(raft: Raft) {
     tokio::spawn(async move {
         loop {
             let is_alone = {
-                let now = metrics.borrow_watched();
-                let members = now.membership_config.membership().nodes().count();
-                now.state == ServerState::Leader && members == 1
+                let latest = metrics.borrow_watched();
+                let members = latest.membership_config.membership().nodes().count();
+                latest.state == ServerState::Leader && members == 1
             };
             raft.runtime_config().tick(!is_alone);
             if metrics.changed().await.is_err() {

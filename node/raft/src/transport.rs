@@ -8,8 +8,8 @@
 //! without closing would block a stream until TCP times out.
 
 mod append;
+mod call_metadata;
 mod client;
-mod credentials;
 mod granted;
 mod message;
 mod pool;
@@ -18,9 +18,9 @@ mod server;
 mod snapshot;
 mod voters;
 
+pub(super) use call_metadata::CallMetadata;
+pub use call_metadata::{FROM_NODE_METADATA, PROTOCOL_VERSIONS};
 pub(super) use client::{NetworkFactory, describe};
-pub(super) use credentials::Credentials;
-pub use credentials::{FROM_NODE_METADATA, PROTOCOL_VERSIONS};
 pub(super) use pool::{Pool, Purpose};
 pub(super) use receive::receive_snapshot;
 pub use server::Service;

@@ -4,7 +4,7 @@ use std::io::{self, BufReader, Read};
 
 use super::{
     Error, Format, Limits, header,
-    meter::{Counter, Counting, Metered},
+    meter::{ByteCountingReader, Counter, LimitedReader},
 };
 
 /// Limits the decoder's window to 2^25 bytes (32 MiB). That is enough for `zstd -19` and
@@ -15,7 +15,7 @@ const ZSTD_WINDOW_LOG: u32 = 25;
 pub(super) fn open<'a>(
     mut reader: impl Read + 'a,
     limits: &Limits,
-) -> Result<(Format, Metered<Box<dyn Read + 'a>>), Error> {
+) -> Result<(Format, LimitedReader<Box<dyn Read + 'a>>), Error> {
     let mut head = Vec::with_capacity(header::BLOCK);
     reader
         .by_ref()
@@ -23,14 +23,17 @@ pub(super) fn open<'a>(
         .read_to_end(&mut head)
         .map_err(|source| Error::Read { source })?;
     let format = detect(&head)?;
-    let packed = Counter::default();
-    let source = Counting::new(io::Cursor::new(head).chain(reader), packed.clone());
+    let compressed_bytes = Counter::default();
+    let source = ByteCountingReader::new(
+        io::Cursor::new(head).chain(reader),
+        compressed_bytes.clone(),
+    );
     let decompress_error = |source| Error::Decompress {
         format,
         entry: None,
         source,
     };
-    let plain: Box<dyn Read + 'a> = match format {
+    let decompressed: Box<dyn Read + 'a> = match format {
         Format::Tar => Box::new(BufReader::with_capacity(64 << 10, source)),
         Format::Gzip => Box::new(flate2::read::MultiGzDecoder::new(source)),
         Format::Zstd => {
@@ -41,7 +44,10 @@ pub(super) fn open<'a>(
             Box::new(decoder)
         }
     };
-    Ok((format, Metered::new(plain, packed, limits)))
+    Ok((
+        format,
+        LimitedReader::new(decompressed, compressed_bytes, limits),
+    ))
 }
 
 fn detect(head: &[u8]) -> Result<Format, Error> {
@@ -56,14 +62,16 @@ fn detect(head: &[u8]) -> Result<Format, Error> {
     if header::looks_like_tar(head) {
         return Ok(Format::Tar);
     }
-    let known: [(&[u8], &str); 5] = [
+    let unsupported_formats: [(&[u8], &str); 5] = [
         (b"PK\x03\x04", "a zip archive"),
         (b"\xfd7zXZ\0", "xz"),
         (b"BZh", "bzip2"),
         (b"\x04\x22\x4d\x18", "lz4"),
         (b"7z\xbc\xaf\x27\x1c", "7-Zip"),
     ];
-    let looks_like = known.iter().find(|(magic, _)| head.starts_with(magic));
+    let looks_like = unsupported_formats
+        .iter()
+        .find(|(magic, _)| head.starts_with(magic));
     Err(Error::UnknownFormat {
         looks_like: looks_like.map(|(_, kind)| *kind),
     })

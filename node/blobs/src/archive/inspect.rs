@@ -6,7 +6,7 @@ use super::{
     Error, Limits, Listing, Totals,
     name::Name,
     stream::Body,
-    walk::{Mode, Sink, walk},
+    walk::{FileMetadata, Sink, walk},
 };
 
 /// The file names of a manifest, in order of precedence.
@@ -23,7 +23,7 @@ pub struct Inspection {
     pub manifest_name: String,
     /// The text of the manifest.
     pub manifest: String,
-    /// Content by file name; `None` if it is not a regular file.
+    /// The content of each crontab by file name; `None` if the entry is not a regular file.
     pub crontabs: BTreeMap<&'static str, Option<Vec<u8>>>,
     pub listing: Listing,
 }
@@ -98,7 +98,7 @@ impl Sink for Inspector {
         self.non_regular_entry(name)
     }
 
-    fn file(&mut self, name: &Name, _: Mode, body: &mut Body<'_, '_>) -> Result<(), Error> {
+    fn file(&mut self, name: &Name, _: FileMetadata, body: &mut Body<'_, '_>) -> Result<(), Error> {
         self.top.record(name);
         self.listing.add_file(name.bytes());
         let Some(found) = known_file_name(name.bytes()) else {
@@ -137,7 +137,9 @@ impl Sink for Inspector {
 /// Tracks whether all entries are in one top directory, for the hint when there is no manifest.
 #[derive(Default)]
 struct TopDirectory {
+    /// The top directory of the first entry.
     first: Option<Vec<u8>>,
+    /// Whether a later entry has another top directory.
     several: bool,
     manifest: Option<String>,
 }

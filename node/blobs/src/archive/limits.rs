@@ -19,8 +19,8 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// A node easily handles `ratio_floor` bytes, whatever their ratio. `max_total_name_bytes`
-    /// allows about 160 bytes for each of 200,000 entries.
+    /// `ratio_floor` is small enough that a node can easily unpack that much from any archive.
+    /// `max_total_name_bytes` allows about 160 bytes for each of 200,000 entries.
     fn default() -> Self {
         Self {
             max_unpacked_bytes: 2 << 30,

@@ -10,7 +10,7 @@ pub(super) const MAX_EXTENSION_BYTES: u64 = 1 << 20;
 
 /// Extensions waiting for the entry they belong to.
 #[derive(Default)]
-pub(super) struct Meta {
+pub(super) struct PendingExtensions {
     name: Option<Vec<u8>>,
     link: Option<Vec<u8>>,
     size: Option<u64>,
@@ -19,7 +19,7 @@ pub(super) struct Meta {
     pax: Option<()>,
 }
 
-impl Meta {
+impl PendingExtensions {
     /// Parses the body of an extension entry of type `kind`.
     pub(super) fn parse_extension(&mut self, kind: Kind, body: &[u8]) -> Result<(), &'static str> {
         match kind {

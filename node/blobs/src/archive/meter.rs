@@ -8,22 +8,22 @@ use std::{
 
 use super::Limits;
 
-/// A byte count that a [`Counting`] shares with a [`Metered`].
+/// A byte count that a [`ByteCountingReader`] shares with a [`LimitedReader`].
 pub(super) type Counter = Rc<Cell<u64>>;
 
 /// Counts the bytes that are read through it.
-pub(super) struct Counting<R> {
+pub(super) struct ByteCountingReader<R> {
     inner: R,
     count: Counter,
 }
 
-impl<R> Counting<R> {
+impl<R> ByteCountingReader<R> {
     pub(super) fn new(inner: R, count: Counter) -> Self {
         Self { inner, count }
     }
 }
 
-impl<R: Read> Read for Counting<R> {
+impl<R: Read> Read for ByteCountingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buffer)?;
         self.count.set(self.count.get() + read as u64);
@@ -33,9 +33,9 @@ impl<R: Read> Read for Counting<R> {
 
 /// The decompressed stream. Reading beyond a limit fails with an error that wraps a
 /// [`LimitExceeded`].
-pub(super) struct Metered<R> {
+pub(super) struct LimitedReader<R> {
     inner: R,
-    packed: Counter,
+    compressed_bytes: Counter,
     unpacked: u64,
     limits: Limits,
 }
@@ -49,17 +49,17 @@ pub(super) enum LimitExceeded {
 }
 
 impl LimitExceeded {
-    /// Extracts the exceeded limit from an error of a [`Metered`].
+    /// Extracts the exceeded limit from an error of a [`LimitedReader`].
     pub(super) fn from_error(error: &io::Error) -> Option<Self> {
         error.get_ref()?.downcast_ref().copied()
     }
 }
 
-impl<R: Read> Metered<R> {
-    pub(super) fn new(inner: R, packed: Counter, limits: &Limits) -> Self {
+impl<R: Read> LimitedReader<R> {
+    pub(super) fn new(inner: R, compressed_bytes: Counter, limits: &Limits) -> Self {
         Self {
             inner,
-            packed,
+            compressed_bytes,
             unpacked: 0,
             limits: *limits,
         }
@@ -81,7 +81,7 @@ impl<R: Read> Metered<R> {
             return Err(LimitExceeded::Size);
         }
         let allowed = self
-            .packed
+            .compressed_bytes
             .get()
             .saturating_mul(max_compression_ratio)
             .max(ratio_floor);
@@ -93,7 +93,7 @@ impl<R: Read> Metered<R> {
     }
 }
 
-impl<R: Read> Read for Metered<R> {
+impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buffer)?;
         self.unpacked += read as u64;

@@ -100,20 +100,20 @@ pub(super) fn check_target(name: &Name, target: &[u8]) -> Result<(), Refusal> {
             limit: MAX_NAME_BYTES,
         });
     }
-    let (mut climbed, mut went_down) = (0, false);
+    let (mut levels_up, mut has_name_before) = (0, false);
     for part in target.split(|byte| *byte == b'/') {
         match part {
             b"" | b"." => {}
-            b".." if went_down => {
+            b".." if has_name_before => {
                 return Err(Refusal::LinkWithInnerParent {
                     target: printable_target(),
                 });
             }
-            b".." => climbed += 1,
-            _ => went_down = true,
+            b".." => levels_up += 1,
+            _ => has_name_before = true,
         }
     }
-    if climbed > name.depth() {
+    if levels_up > name.depth() {
         return Err(Refusal::LinkOutsideArchive {
             target: printable_target(),
         });

@@ -5,11 +5,11 @@ use std::io::{self, Read};
 use super::{
     Error, Format, Limits, decompress,
     header::{BLOCK, Block},
-    meter::{LimitExceeded, Metered},
+    meter::{LimitExceeded, LimitedReader},
 };
 
 pub(super) struct Stream<'a> {
-    inner: Metered<Box<dyn Read + 'a>>,
+    inner: LimitedReader<Box<dyn Read + 'a>>,
     format: Format,
     limits: Limits,
     /// The printable name of the current entry, for errors.

@@ -8,7 +8,7 @@ use super::{Error, Limits, Refusal, error::printable, name::Name};
 pub(super) struct Tree {
     nodes: HashMap<Box<[u8]>, Node>,
     /// The total length of the keys of `nodes`, in bytes.
-    names: u64,
+    name_bytes: u64,
     limits: Limits,
 }
 
@@ -23,7 +23,7 @@ impl Tree {
     pub(super) fn new(limits: &Limits) -> Self {
         Self {
             nodes: HashMap::new(),
-            names: 0,
+            name_bytes: 0,
             limits: *limits,
         }
     }
@@ -60,8 +60,8 @@ impl Tree {
     }
 
     fn insert(&mut self, name: &[u8], node: Node) -> Result<(), Error> {
-        self.names += name.len() as u64;
-        if self.names > self.limits.max_total_name_bytes {
+        self.name_bytes += name.len() as u64;
+        if self.name_bytes > self.limits.max_total_name_bytes {
             return Err(Error::NamesTooLong {
                 limit: self.limits.max_total_name_bytes,
             });

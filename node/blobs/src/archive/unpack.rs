@@ -22,11 +22,11 @@ use super::{
     Error, Limits, Totals,
     name::Name,
     stream::Body,
-    walk::{Mode, Sink, walk},
+    walk::{FileMetadata, Sink, walk},
 };
 
 /// The prefix of the name of an unfinished tree. A number follows.
-const UNFINISHED: &str = ".unpacking-";
+const UNFINISHED_PREFIX: &str = ".unpacking-";
 
 /// Unpacks `reader` into the new directory `dir`. Its parent must exist.
 ///
@@ -39,7 +39,7 @@ pub fn unpack(reader: impl Read, dir: &Path, limits: &Limits) -> Result<Totals, 
         });
     }
     let failed = |action| move |source| write_error(action, &dir.display().to_string(), source);
-    let unfinished = Unfinished::create(dir).map_err(failed("create"))?;
+    let unfinished = UnfinishedTree::create(dir).map_err(failed("create"))?;
     let mut writer = Writer::new(&unfinished.path).map_err(failed("open"))?;
     let totals = walk(reader, limits, &mut writer)?;
     writer.sync().map_err(failed("sync"))?;
@@ -65,7 +65,7 @@ pub fn remove_leftovers(parent: &Path) -> io::Result<()> {
         if entry
             .file_name()
             .as_bytes()
-            .starts_with(UNFINISHED.as_bytes())
+            .starts_with(UNFINISHED_PREFIX.as_bytes())
         {
             fs::remove_dir_all(entry.path())?;
         }
@@ -73,17 +73,17 @@ pub fn remove_leftovers(parent: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A temporary tree that is removed on drop, unless [`Unfinished::keep`] was called.
-struct Unfinished {
+/// A temporary tree that is removed on drop, unless [`UnfinishedTree::keep`] was called.
+struct UnfinishedTree {
     path: PathBuf,
     keep: bool,
 }
 
-impl Unfinished {
+impl UnfinishedTree {
     fn create(dir: &Path) -> io::Result<Self> {
         let parent = parent(dir);
         for number in 0_u32.. {
-            let path = parent.join(format!("{UNFINISHED}{number}"));
+            let path = parent.join(format!("{UNFINISHED_PREFIX}{number}"));
             // Other users must not access the tree before it is complete.
             match rustix::fs::mkdir(&path, Permissions::RWXU) {
                 Ok(()) => return Ok(Self { path, keep: false }),
@@ -99,7 +99,7 @@ impl Unfinished {
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for UnfinishedTree {
     fn drop(&mut self) {
         if self.keep {
             return;
@@ -122,14 +122,14 @@ fn sync_parent(dir: &Path) -> io::Result<()> {
     fs::File::open(parent(dir))?.sync_all()
 }
 
-const DIRECTORY: Permissions = Permissions::from_raw_mode(0o755);
-const FILE: Permissions = Permissions::from_raw_mode(0o644);
-const EXECUTABLE: Permissions = Permissions::from_raw_mode(0o755);
+const DIRECTORY_MODE: Permissions = Permissions::from_raw_mode(0o755);
+const FILE_MODE: Permissions = Permissions::from_raw_mode(0o644);
+const EXECUTABLE_MODE: Permissions = Permissions::from_raw_mode(0o755);
 
 /// The sink that writes the entries to disk.
 struct Writer {
     root: OwnedFd,
-    /// Where free space is measured.
+    /// The directory whose free space is checked before each write.
     parent: PathBuf,
     /// The open directories on the path to the last entry, from the outermost to the innermost.
     open: Vec<(Vec<u8>, OwnedFd)>,
@@ -181,11 +181,11 @@ impl Writer {
     /// Makes the tree durable, with one `syncfs` instead of one `fsync` per file. Otherwise the
     /// rename could survive a power failure without the content.
     fn sync(self) -> io::Result<()> {
-        rustix::fs::fchmod(&self.root, DIRECTORY)?;
+        rustix::fs::fchmod(&self.root, DIRECTORY_MODE)?;
         Ok(rustix::fs::syncfs(&self.root)?)
     }
 
-    fn create(&mut self, name: &Name, mode: Mode) -> io::Result<OwnedFd> {
+    fn create(&mut self, name: &Name, metadata: FileMetadata) -> io::Result<OwnedFd> {
         let (parent, file_name) = name.split();
         let flags =
             OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -196,7 +196,14 @@ impl Writer {
             flags,
             Permissions::RUSR,
         )?;
-        rustix::fs::fchmod(&file, if mode.executable { EXECUTABLE } else { FILE })?;
+        rustix::fs::fchmod(
+            &file,
+            if metadata.executable {
+                EXECUTABLE_MODE
+            } else {
+                FILE_MODE
+            },
+        )?;
         Ok(file)
     }
 }
@@ -215,7 +222,7 @@ fn open_or_create(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
     let dir = rustix::fs::openat(parent, name, OPEN_DIRECTORY, Permissions::empty())?;
     if is_new {
         // Set the mode explicitly, because the umask applies to `mkdir`.
-        rustix::fs::fchmod(&dir, DIRECTORY)?;
+        rustix::fs::fchmod(&dir, DIRECTORY_MODE)?;
     }
     Ok(dir)
 }
@@ -229,9 +236,14 @@ impl Sink for Writer {
         }
     }
 
-    fn file(&mut self, name: &Name, mode: Mode, body: &mut Body<'_, '_>) -> Result<(), Error> {
+    fn file(
+        &mut self,
+        name: &Name,
+        metadata: FileMetadata,
+        body: &mut Body<'_, '_>,
+    ) -> Result<(), Error> {
         let failed = |action| move |error| write_error(action, &name.printable(), error);
-        let mut file = fs::File::from(self.create(name, mode).map_err(failed("create"))?);
+        let mut file = fs::File::from(self.create(name, metadata).map_err(failed("create"))?);
         loop {
             let read = body.read(&mut self.buffer)?;
             // The check also runs for 0 bytes, because an empty file needs an inode.
@@ -241,7 +253,7 @@ impl Sink for Writer {
             }
             io::Write::write_all(&mut file, &self.buffer[..read]).map_err(failed("write"))?;
         }
-        set_modified(&file, mode.modified).map_err(failed("set the time of"))
+        set_modified(&file, metadata.modified).map_err(failed("set the time of"))
     }
 
     fn symlink(&mut self, name: &Name, target: &[u8]) -> Result<(), Error> {

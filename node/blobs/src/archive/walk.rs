@@ -6,7 +6,7 @@ use super::{
     Error, Limits, Refusal,
     error::printable,
     header::{self, BLOCK, Header, Kind},
-    meta::{self, Meta},
+    meta::{self, PendingExtensions},
     name::{self, Name},
     stream::{Body, Stream},
     tree::{Node, Tree},
@@ -15,7 +15,12 @@ use super::{
 /// Receives the entries after validation, parents before children.
 pub(super) trait Sink {
     fn directory(&mut self, name: &Name) -> Result<(), Error>;
-    fn file(&mut self, name: &Name, mode: Mode, body: &mut Body<'_, '_>) -> Result<(), Error>;
+    fn file(
+        &mut self,
+        name: &Name,
+        metadata: FileMetadata,
+        body: &mut Body<'_, '_>,
+    ) -> Result<(), Error>;
     fn symlink(&mut self, name: &Name, target: &[u8]) -> Result<(), Error>;
     /// `target` is a regular file that the sink has already received.
     fn hard_link(&mut self, name: &Name, target: &Name) -> Result<(), Error>;
@@ -23,7 +28,7 @@ pub(super) trait Sink {
 
 /// The metadata that is kept for a file.
 #[derive(Clone, Copy)]
-pub(super) struct Mode {
+pub(super) struct FileMetadata {
     pub(super) executable: bool,
     /// Seconds since 1970.
     pub(super) modified: u64,
@@ -45,7 +50,7 @@ pub(super) fn walk(
 ) -> Result<Totals, Error> {
     let mut stream = Stream::open(reader, limits)?;
     let mut tree = Tree::new(limits);
-    let mut meta = Meta::default();
+    let mut meta = PendingExtensions::default();
     let mut entries = 0;
     let mut headers = 0;
     while let Some(mut header) = next_header(&mut stream)? {
@@ -67,10 +72,10 @@ pub(super) fn walk(
                 .map_err(|problem| stream.malformed(problem))?;
             continue;
         }
-        let completed = std::mem::take(&mut meta).apply_to(&mut header);
+        let extension_result = std::mem::take(&mut meta).apply_to(&mut header);
         let printable_name = printable(&header.name);
         stream.set_current_entry(printable_name.clone());
-        completed
+        extension_result
             .and_then(|()| Entry::check(header))
             .map_err(|refusal| Error::Refused {
                 entry: printable_name,
@@ -105,7 +110,7 @@ fn next_header(stream: &mut Stream<'_>) -> Result<Option<Header>, Error> {
 
 /// The number of zero bytes allowed after the end marker. Writers pad to a full record, by default
 /// 10 KiB.
-const PADDING: usize = 1 << 20;
+const MAX_PADDING: usize = 1 << 20;
 
 /// Reads the rest of the stream, so that the checksum of the compression format is verified.
 /// Refuses non-zero data, which a parser that ignores the end marker would read as more entries.
@@ -120,7 +125,7 @@ fn drain(stream: &mut Stream<'_>) -> Result<(), Error> {
             }
             read => zero_bytes += read,
         }
-        if zero_bytes > PADDING {
+        if zero_bytes > MAX_PADDING {
             return Err(stream.malformed("there are too many zeros after the end of the archive"));
         }
     }
@@ -132,7 +137,7 @@ enum Entry {
     Directory(Name),
     File {
         name: Name,
-        mode: Mode,
+        metadata: FileMetadata,
         size: u64,
     },
     Symlink {
@@ -201,7 +206,7 @@ impl Entry {
             }
             _ => Ok(Self::File {
                 name,
-                mode: Mode {
+                metadata: FileMetadata {
                     executable,
                     modified,
                 },
@@ -222,11 +227,15 @@ impl Entry {
                 tree.add(&name, Node::Directory)?;
                 sink.directory(&name)
             }
-            Self::File { name, mode, size } => {
+            Self::File {
+                name,
+                metadata,
+                size,
+            } => {
                 stream.check_size(size)?;
                 tree.add(&name, Node::File)?;
                 let mut body = Body::new(stream, size);
-                sink.file(&name, mode, &mut body)?;
+                sink.file(&name, metadata, &mut body)?;
                 body.skip()?;
                 skip_padding(stream, size)
             }

@@ -20,7 +20,7 @@ use super::*;
 use crate::{Service, digest};
 use fleet_local::trust::testing::TestAuthority;
 
-/// One authority for all tests of this file.
+/// One certificate authority for all tests of this file.
 static AUTHORITY: LazyLock<TestAuthority> = LazyLock::new(|| TestAuthority::new("c1"));
 
 /// How a fake replica responds to `Fetch`.
@@ -140,11 +140,11 @@ impl Fixture {
     }
 
     async fn fetch(&self, replicas: &[String]) -> Result<(), Error> {
-        let deadlines = Deadlines {
+        let timeouts = Timeouts {
             connect: Duration::from_secs(10),
             stall: Duration::from_secs(10),
         };
-        Client::with_deadlines(worker(), deadlines)
+        Client::with_timeouts(worker(), timeouts)
             .fetch(&self.object, replicas, &self.store)
             .await
     }
@@ -293,8 +293,8 @@ async fn the_error_names_every_replica_and_its_failure() {
 async fn a_node_of_another_authority_is_refused() {
     let fixture = Fixture::new();
     let (replica, offsets) = fixture.replica(Behaviour::Correct).await;
-    let other_authority = TestAuthority::new("c1");
-    let foreign = Client::new(other_authority.node(4, &["worker"]));
+    let other_ca = TestAuthority::new("c1");
+    let foreign = Client::new(other_ca.node(4, &["worker"]));
     let refused = failures(
         foreign
             .fetch(&fixture.object, &[replica], &fixture.store)

@@ -1,4 +1,5 @@
-//! Allows one writer at a time for each resumable upload.
+//! Allows one writer at a time for each resumable upload. A claim is the right to write, and a new
+//! writer takes it from the previous one.
 
 use std::{
     collections::BTreeMap,
@@ -62,7 +63,7 @@ impl Claims {
 
 impl Claim {
     /// Prevents a takeover for as long as the guard lives. Fails if another writer has taken over.
-    pub(super) fn hold(&self) -> Result<MutexGuard<'_, ClaimState>, Error> {
+    pub(super) fn lock_if_current(&self) -> Result<MutexGuard<'_, ClaimState>, Error> {
         let mut guard = lock(&self.state);
         if guard.number == self.number {
             guard.last_used = Instant::now();

@@ -11,11 +11,11 @@ use std::{
 use super::{Digest, Error, Object, Store, entries, touch};
 
 /// How long a damaged object is kept for inspection.
-pub const QUARANTINE_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const QUARANTINE_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// What a collection removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Collected {
+pub struct CollectionResult {
     pub removed: Vec<Object>,
     /// Their total size in bytes.
     pub freed: u64,
@@ -38,8 +38,8 @@ impl Store {
         referenced: &BTreeSet<Digest>,
         grace: Duration,
         now: SystemTime,
-    ) -> Result<Collected, Error> {
-        let mut collected = Collected::default();
+    ) -> Result<CollectionResult, Error> {
+        let mut collected = CollectionResult::default();
         for object in self.list()? {
             if !referenced.contains(&object.digest)
                 && self.remove_aged(&object.digest, grace, now)?
@@ -49,7 +49,7 @@ impl Store {
             }
         }
         for path in entries(&self.inner.quarantine)? {
-            if is_older_than(&path, QUARANTINE_KEPT, now)? {
+            if is_older_than(&path, QUARANTINE_RETENTION, now)? {
                 fs::remove_file(&path).map_err(Error::io("remove", &path))?;
             }
         }
@@ -67,7 +67,7 @@ impl Store {
         grace: Duration,
         now: SystemTime,
     ) -> Result<bool, Error> {
-        let _names = self.names();
+        let _objects_guard = self.lock_objects();
         let path = self.path(digest);
         let paused = Arc::strong_count(&self.inner.pauses) > 1;
         let expired = !paused && is_older_than(&path, grace, now)?;

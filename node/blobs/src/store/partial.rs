@@ -14,7 +14,7 @@ use std::{
 use super::{Digest, Error, Store, Upload, collect::is_older_than, entries, hash};
 
 /// How long a partial upload is kept, so that a user can resume it on the next day.
-pub const PARTIAL_KEPT: Duration = Duration::from_secs(24 * 3600);
+pub const PARTIAL_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// The idle time after which a writer is presumed dead. It is several times any network round trip,
 /// and still a short wait for a user.
@@ -44,14 +44,14 @@ impl Store {
     }
 
     /// Resumes the upload of `digest` at byte `offset`, and discards any later bytes. If the upload
-    /// is dropped before [`Upload::finish`], its data is kept for [`PARTIAL_KEPT`].
+    /// is dropped before [`Upload::finish`], its data is kept for [`PARTIAL_RETENTION`].
     ///
     /// # Errors
     /// [`Error::ResumeOffsetTooLarge`] if fewer than `offset` bytes are stored.
     pub fn resume(&self, digest: &Digest, offset: u64) -> Result<Upload, Error> {
         let claim = self.inner.claims.take(digest);
         let path = self.inner.incoming.join(digest.as_str());
-        let claim_guard = claim.hold()?;
+        let claim_guard = claim.lock_if_current()?;
         let mut file = File::options()
             .create(true)
             .truncate(false)
@@ -82,7 +82,9 @@ impl Store {
     pub(super) fn collect_partial(&self, now: SystemTime) -> Result<(), Error> {
         for path in entries(&self.inner.incoming)? {
             let name = path.file_name().and_then(|name| name.to_str());
-            if name.and_then(Digest::parse).is_some() && is_older_than(&path, PARTIAL_KEPT, now)? {
+            if name.and_then(Digest::parse).is_some()
+                && is_older_than(&path, PARTIAL_RETENTION, now)?
+            {
                 fs::remove_file(&path).map_err(Error::io("remove", &path))?;
             }
         }
@@ -180,7 +182,7 @@ mod tests {
         store.resume(&name, 0).unwrap().write(b"01").unwrap();
         store.collect_partial(SystemTime::now()).unwrap();
         assert_eq!(store.partial_upload_size(&name).unwrap(), 2);
-        let later = SystemTime::now() + PARTIAL_KEPT + Duration::from_secs(60);
+        let later = SystemTime::now() + PARTIAL_RETENTION + Duration::from_secs(60);
         store.collect_partial(later).unwrap();
         assert_eq!(store.partial_upload_size(&name).unwrap(), 0);
     }

@@ -87,7 +87,7 @@ fn a_store_cannot_be_opened_twice() {
 }
 
 #[test]
-fn one_flipped_bit_makes_an_object_missing_and_a_new_copy_heals_it() {
+fn one_flipped_bit_makes_an_object_missing_and_a_new_copy_repairs_it() {
     let (dir, store) = store();
     let digest = store.put(&b"hello"[..]).unwrap().digest;
     let object = dir.path().join("objects").join(digest.as_str());
@@ -119,16 +119,16 @@ fn an_object_of_exactly_the_size_limit_is_accepted() {
 }
 
 #[test]
-fn collection_keeps_referenced_recent_and_confirmed_objects() {
+fn collection_keeps_referenced_recent_and_touched_objects() {
     let (dir, store) = store();
     let digests = [&b"a"[..], b"b", b"c"].map(|bytes| store.put(bytes).unwrap().digest);
-    let [referenced, confirmed, unreferenced] = &digests;
+    let [referenced, touched, unreferenced] = &digests;
     let referenced = BTreeSet::from([referenced.clone()]);
     let now = SystemTime::now();
     let collect = |now| store.collect_garbage(&referenced, HOUR, now).unwrap();
 
-    assert_eq!(collect(now), Collected::default());
-    assert_eq!(collect(now - 2 * HOUR), Collected::default());
+    assert_eq!(collect(now), CollectionResult::default());
+    assert_eq!(collect(now - 2 * HOUR), CollectionResult::default());
 
     for digest in &digests {
         let object = dir.path().join("objects").join(digest.as_str());
@@ -139,12 +139,12 @@ fn collection_keeps_referenced_recent_and_confirmed_objects() {
             .set_modified(now - 2 * HOUR)
             .unwrap();
     }
-    assert!(store.touch_if_present(confirmed).unwrap());
+    assert!(store.touch_if_present(touched).unwrap());
     let removed = vec![Object {
         digest: unreferenced.clone(),
         size: 1,
     }];
-    assert_eq!(collect(now), Collected { removed, freed: 1 });
+    assert_eq!(collect(now), CollectionResult { removed, freed: 1 });
     assert_eq!(store.list().unwrap().len(), 2);
 }
 
@@ -160,11 +160,11 @@ fn quarantined_objects_expire() {
     };
     let now = SystemTime::now();
     store
-        .collect_garbage(&BTreeSet::new(), HOUR, now + QUARANTINE_KEPT / 2)
+        .collect_garbage(&BTreeSet::new(), HOUR, now + QUARANTINE_RETENTION / 2)
         .unwrap();
     assert_eq!(quarantined(), 1);
     store
-        .collect_garbage(&BTreeSet::new(), HOUR, now + QUARANTINE_KEPT + HOUR)
+        .collect_garbage(&BTreeSet::new(), HOUR, now + QUARANTINE_RETENTION + HOUR)
         .unwrap();
     assert_eq!(quarantined(), 0);
 }

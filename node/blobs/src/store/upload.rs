@@ -16,10 +16,10 @@ pub struct Upload {
     path: PathBuf,
     hasher: Hasher,
     written: u64,
-    /// Set for a resumable upload.
+    /// The exclusive right to write to the file. Set only for a resumable upload.
     claim: Option<Claim>,
-    /// Raises the size limit of the store.
-    allowed: u64,
+    /// The size limit in bytes, if it is above that of the store.
+    raised_limit: u64,
     /// Set after any error except [`Error::TakenOver`]. The partial file must then be removed.
     failed: bool,
 }
@@ -47,7 +47,7 @@ impl Upload {
             hasher: Hasher::default(),
             written: 0,
             claim: None,
-            allowed: 0,
+            raised_limit: 0,
             failed: false,
         })
     }
@@ -69,14 +69,14 @@ impl Upload {
             hasher,
             written,
             claim: Some(claim),
-            allowed: 0,
+            raised_limit: 0,
             failed: false,
         }
     }
 
     /// Accepts an object of up to `bytes`, even if that exceeds the limit of the store.
     pub fn allow(&mut self, bytes: u64) {
-        self.allowed = bytes;
+        self.raised_limit = bytes;
     }
 
     /// Appends `bytes`. After an error, the upload is unusable.
@@ -85,7 +85,11 @@ impl Upload {
     /// [`Error::TooLarge`] above the store's limit, [`Error::ReservedSpace`] on a full disk, and
     /// [`Error::TakenOver`].
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let _claim = self.claim.as_ref().map(Claim::hold).transpose()?;
+        let _claim = self
+            .claim
+            .as_ref()
+            .map(Claim::lock_if_current)
+            .transpose()?;
         // The flag is cleared at the end, so every early return leaves it set.
         self.failed = true;
         let written = self.written + bytes.len() as u64;
@@ -93,7 +97,7 @@ impl Upload {
         let largest = self
             .store
             .size_limit(self.hasher.is_layer())
-            .max(self.allowed);
+            .max(self.raised_limit);
         if written > largest {
             return Err(Error::TooLarge { largest });
         }
@@ -122,7 +126,7 @@ impl Upload {
     /// match it.
     pub fn finish(mut self, expected: Option<&Digest>) -> Result<Stored, Error> {
         let claim = self.claim.clone();
-        let _claim = claim.as_ref().map(Claim::hold).transpose()?;
+        let _claim = claim.as_ref().map(Claim::lock_if_current).transpose()?;
         // The flag is cleared at the end, so every early return leaves it set.
         self.failed = true;
         let digest = std::mem::take(&mut self.hasher).finish();
@@ -151,7 +155,7 @@ impl Upload {
     /// damaged copy and resets the object's age, so that it is not collected before anything refers
     /// to it.
     fn publish(&self, digest: &Digest) -> Result<bool, Error> {
-        let _names = self.store.names();
+        let _objects_guard = self.store.lock_objects();
         let already_stored = self.store.has(digest);
         let path = self.store.path(digest);
         fs::rename(&self.path, &path).map_err(Error::io("rename", &path))?;

@@ -11,10 +11,10 @@ use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
-use super::inputs::{IGNORE_FILE, Inputs, LOGINS};
+use super::inputs::{IGNORE_FILE, Inputs, LOGINS_FILE};
 use super::{mounts, process};
 use crate::cache::Cache;
-use crate::error::{At as _, Error};
+use crate::error::{Error, WithPath as _};
 use crate::{Built, log, pull, sha256};
 pub(super) use adapt::adapt;
 pub(super) use stages::warn_of_base_volumes;
@@ -65,11 +65,12 @@ pub(super) fn build(inputs: &Inputs, cache: &Cache) -> Result<Built, Error> {
     // buildah keeps a database of blobs here, regardless of `--root`.
     mounts::tmpfs(Path::new("/var/lib/containers/cache"))?;
     inputs.add_file(registries::FILE, &registries::configuration(inputs))?;
+    // The cache key is `app/service`.
     let key = &inputs.spec.cache_key;
     let app = key.split('/').next().unwrap_or(key);
     let storage = Storage::open(inputs, cache.entry("build", app)?)?;
-    let service = format!("{:.16}", sha256(key));
-    let tag = format!("localhost/fleet-build:{service}");
+    let service_hash = format!("{:.16}", sha256(key));
+    let tag = format!("localhost/fleet-build:{service_hash}");
     let images = match run_steps(inputs, &storage, &tag) {
         Ok(images) => images,
         Err(error) => {
@@ -84,7 +85,7 @@ pub(super) fn build(inputs: &Inputs, cache: &Cache) -> Result<Built, Error> {
             Err(Error::DamagedCache(Box::new(error)))
         }
         outcome => {
-            if let Err(error) = storage.finish(&service, &images) {
+            if let Err(error) = storage.finish(&service_hash, &images) {
                 log(format_args!(
                     "warning: cannot prune the build cache: {error}"
                 ));
@@ -112,7 +113,9 @@ fn run_steps(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Vec<String
     if let Some(files) = getrlimit(Resource::Nofile).maximum {
         command.arg(format!("--ulimit=nofile={0}:{0}", files.min(1 << 20)));
     }
-    command.arg("--authfile").arg(inputs.directory.join(LOGINS));
+    command
+        .arg("--authfile")
+        .arg(inputs.directory.join(LOGINS_FILE));
     command
         .arg("--ignorefile")
         .arg(inputs.directory.join(IGNORE_FILE));
@@ -124,11 +127,15 @@ fn run_steps(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Vec<String
     if stages::has_variable_base(&inputs.text) {
         command.arg("--skip-unused-stages=false");
     }
-    if inputs.text.contains(adapt::LINKS) {
+    if inputs.text.contains(adapt::ROOT_LINK_DIR) {
         let links = inputs.directory.join("links");
-        std::fs::create_dir(&links).at(&links)?;
-        std::os::unix::fs::symlink("/", links.join("root")).at(&links)?;
-        command.arg(format!("--volume={}:{}:ro", links.display(), adapt::LINKS));
+        std::fs::create_dir(&links).with_path(&links)?;
+        std::os::unix::fs::symlink("/", links.join("root")).with_path(&links)?;
+        command.arg(format!(
+            "--volume={}:{}:ro",
+            links.display(),
+            adapt::ROOT_LINK_DIR
+        ));
     }
     inputs.add_arguments(&mut command, tag);
 

@@ -6,7 +6,7 @@ use fleet_images::archive::Archive;
 
 use super::inputs::Inputs;
 use super::process;
-use crate::error::{At as _, Error};
+use crate::error::{Error, WithPath as _};
 use crate::{Built, cache, output, sha256};
 
 pub(super) fn version() -> Option<String> {
@@ -66,7 +66,7 @@ pub(super) fn build(inputs: &Inputs) -> Result<Built, Error> {
         .iter()
         .map(|(_, id)| output::write_layer(&job.output, id, |blob| archive.encode_layer(id, blob)))
         .collect::<Result<_, _>>()?;
-    cache::remove(&path).at(&path)?;
+    cache::remove(&path).with_path(&path)?;
     Ok(Built {
         config,
         pinned: None,

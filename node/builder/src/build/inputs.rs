@@ -8,16 +8,17 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::json;
 
 use super::mounts;
-use crate::error::{At as _, Error};
+use crate::error::{Error, WithPath as _};
 use crate::{Dockerfile, Job};
 
-const MAX_TEXT: u64 = 1 << 20;
-pub(super) const LOGINS: &str = "config.json";
+const MAX_TEXT_BYTES: u64 = 1 << 20;
+pub(super) const LOGINS_FILE: &str = "config.json";
 pub(super) const IGNORE_FILE: &str = "Dockerfile.dockerignore";
 
 pub(super) struct Inputs<'a> {
     pub job: &'a Job,
     pub spec: &'a Dockerfile,
+    /// The content of the Dockerfile.
     pub text: String,
     /// A tmpfs that only the job can see, because it contains secrets and passwords.
     pub directory: PathBuf,
@@ -39,7 +40,7 @@ impl<'a> Inputs<'a> {
         };
         inputs.add_file("Dockerfile", &inputs.text)?;
         inputs.add_file(IGNORE_FILE, &ignore_rules(spec)?)?;
-        inputs.add_file(LOGINS, &logins(job))?;
+        inputs.add_file(LOGINS_FILE, &logins(job))?;
         for (name, value) in &spec.secrets {
             inputs.add_file(&format!("secret-{name}"), value)?;
         }
@@ -48,7 +49,7 @@ impl<'a> Inputs<'a> {
 
     pub(super) fn add_file(&self, name: &str, content: &str) -> Result<(), Error> {
         let path = self.directory.join(name);
-        fs::write(&path, content).at(path)
+        fs::write(&path, content).with_path(path)
     }
 
     /// Completes a `build` command.
@@ -85,11 +86,11 @@ fn check_name(name: &str) -> Result<(), Error> {
 
 /// The path of a file as the user knows it.
 pub(super) fn display_name(spec: &Dockerfile, path: &Path) -> String {
-    let shared = spec
+    let relative = spec
         .context
         .ancestors()
         .find_map(|base| path.strip_prefix(base).ok());
-    shared.unwrap_or(path).display().to_string()
+    relative.unwrap_or(path).display().to_string()
 }
 
 /// Reads a file, without its byte order mark and with LF line ends.
@@ -100,10 +101,10 @@ pub(super) fn read_text(spec: &Dockerfile, path: &Path) -> Result<String, Error>
             "is missing or not a file; check `build` in the manifest",
         ));
     }
-    if path.metadata().at(path)?.len() > MAX_TEXT {
+    if path.metadata().with_path(path)?.len() > MAX_TEXT_BYTES {
         return Err(invalid("is larger than 1 MiB; shorten it"));
     }
-    let bytes = fs::read(path).at(path)?;
+    let bytes = fs::read(path).with_path(path)?;
     if bytes.contains(&0) {
         return Err(invalid("is binary or UTF-16; save it as UTF-8"));
     }

@@ -6,37 +6,37 @@ use std::path::{Path, PathBuf};
 
 use rustix::mount::{self, MountFlags, MountPropagationFlags, UnmountFlags};
 
-use crate::error::{At as _, Error};
+use crate::error::{Error, WithPath as _};
 
 pub(super) fn enter_namespace() -> Result<(), Error> {
     #[expect(deprecated, reason = "only unsharing the descriptor table is unsound")]
-    rustix::thread::unshare(rustix::thread::UnshareFlags::NEWNS).at("mount namespace")?;
+    rustix::thread::unshare(rustix::thread::UnshareFlags::NEWNS).with_path("mount namespace")?;
     mount::mount_change(
         "/",
         MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC,
     )
-    .at("/")
+    .with_path("/")
 }
 
 /// Keeps runc from moving `RUN` steps to new cgroups, where they would escape the job's limits and
 /// survive when the job is killed.
 pub(super) fn make_cgroups_read_only() -> Result<(), Error> {
     let table = "/proc/thread-self/mounts";
-    for line in String::from_utf8_lossy(&fs::read(table).at(table)?).lines() {
+    for line in String::from_utf8_lossy(&fs::read(table).with_path(table)?).lines() {
         if let [_, path, "cgroup" | "cgroup2", ..] = line.split(' ').collect::<Vec<_>>()[..]
             && path.starts_with("/sys/fs/cgroup")
         {
             let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
             mount::mount_remount(path, flags | MountFlags::BIND | MountFlags::RDONLY, "")
-                .at(path)?;
+                .with_path(path)?;
         }
     }
     Ok(())
 }
 
 pub(super) fn tmpfs(path: &Path) -> Result<(), Error> {
-    fs::create_dir_all(path).at(path)?;
-    mount::mount("tmpfs", path, "tmpfs", MountFlags::NODEV, c"mode=0700").at(path)
+    fs::create_dir_all(path).with_path(path)?;
+    mount::mount("tmpfs", path, "tmpfs", MountFlags::NODEV, c"mode=0700").with_path(path)
 }
 
 /// Makes `fsync` in a directory return at once, by covering it with a volatile overlay of itself.

@@ -1,4 +1,4 @@
-//! Runs the commands of a builder.
+//! Runs the commands of buildah or Docker.
 
 use std::io::{self, Read as _};
 use std::os::unix::process::ExitStatusExt as _;
@@ -10,7 +10,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::inputs::Inputs;
 use super::lines::Lines;
-use crate::error::{At as _, Error};
+use crate::error::{Error, WithPath as _};
 
 const CHECK_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
@@ -24,13 +24,13 @@ pub(super) fn probe(program: &str, arguments: &[&str]) -> Option<String> {
     command.args(arguments);
     let deadline = Instant::now() + PROBE_TIMEOUT;
     let mut output = Vec::new();
-    let status = supervise(command, |bytes| {
+    let status = run_with_check(command, |bytes| {
         output.extend_from_slice(bytes);
         deadline
             .checked_duration_since(Instant::now())
             .map(drop)
             .ok_or(io::ErrorKind::TimedOut)
-            .at(program)
+            .with_path(program)
     });
     status.ok().filter(ExitStatus::success)?;
     String::from_utf8_lossy(&output)
@@ -39,9 +39,10 @@ pub(super) fn probe(program: &str, arguments: &[&str]) -> Option<String> {
         .map(str::to_owned)
 }
 
-/// The standard output of a command that needs no disk space.
+/// Returns the standard output of a command. Unlike [`stream`], it does not watch the free disk
+/// space.
 pub(super) fn capture(program: &'static str, mut command: Command) -> Result<String, Error> {
-    let output = command.output().at(command.get_program())?;
+    let output = command.output().with_path(command.get_program())?;
     check_status(
         program,
         output.status,
@@ -51,7 +52,7 @@ pub(super) fn capture(program: &'static str, mut command: Command) -> Result<Str
 }
 
 /// Copies the output of a command to the log and to `observe`, with secrets masked. Kills the
-/// command when free disk space falls to the reserve for the Raft log.
+/// command when free disk space falls to the amount that is kept free for the Raft log.
 pub(super) fn stream(
     program: &'static str,
     command: Command,
@@ -59,22 +60,22 @@ pub(super) fn stream(
     mut observe: impl FnMut(&str),
 ) -> Result<(), Error> {
     let mut lines = Lines::new(inputs.spec.secrets.values().map(String::as_str));
-    let mut last = String::new();
+    let mut last_line = String::new();
     let mut emit = |line: &str| {
         crate::log(line);
         observe(line);
         // buildah logs warnings after its error message.
         if !line.trim().is_empty() && !line.starts_with("time=") {
-            line.trim().clone_into(&mut last);
+            line.trim().clone_into(&mut last_line);
         }
     };
-    let status = supervise(command, |bytes| {
+    let status = run_with_check(command, |bytes| {
         lines.push(bytes, &mut emit);
         space::ensure(&inputs.job.cache, 0)?;
         Ok(space::ensure(&inputs.job.output, 0)?)
     });
     lines.finish(&mut emit);
-    check_status(program, status?, &last)
+    check_status(program, status?, &last_line)
 }
 
 fn check_status(program: &'static str, status: ExitStatus, text: &str) -> Result<(), Error> {
@@ -91,17 +92,17 @@ fn check_status(program: &'static str, status: ExitStatus, text: &str) -> Result
 
 /// Calls `check` with each piece of output, and periodically with an empty slice. If `check` fails,
 /// the command is killed.
-fn supervise(
+fn run_with_check(
     mut command: Command,
     mut check: impl FnMut(&[u8]) -> Result<(), Error>,
 ) -> Result<ExitStatus, Error> {
     let program = command.get_program().to_owned();
-    let (mut reader, writer) = io::pipe().at(&program)?;
+    let (mut reader, writer) = io::pipe().with_path(&program)?;
     command
         .stdin(Stdio::null())
-        .stdout(writer.try_clone().at(&program)?)
+        .stdout(writer.try_clone().with_path(&program)?)
         .stderr(writer);
-    let mut child = command.spawn().at(&program)?;
+    let mut child = command.spawn().with_path(&program)?;
     // This closes the writing ends of the pipe.
     drop(command);
     let mut buffer = [0; 8192];
@@ -111,7 +112,7 @@ fn supervise(
             Some(&CHECK_INTERVAL),
         ) {
             Ok(0) | Err(rustix::io::Errno::INTR) => check(&[]),
-            _ => match reader.read(&mut buffer).at(&program) {
+            _ => match reader.read(&mut buffer).with_path(&program) {
                 Ok(0) => break Ok(()),
                 read => read.and_then(|length| check(&buffer[..length])),
             },
@@ -131,5 +132,5 @@ fn supervise(
             break step;
         }
     };
-    outcome.and(child.wait().at(&program))
+    outcome.and(child.wait().with_path(&program))
 }

@@ -11,7 +11,7 @@ use reqwest::StatusCode;
 use sha2::{Digest as _, Sha256};
 
 use super::client::{Backoff, Client};
-use crate::error::{At as _, Error};
+use crate::error::{Error, WithPath as _};
 use crate::log;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
@@ -40,9 +40,9 @@ pub(super) async fn download(
         .append(true)
         .create(true)
         .open(&path)
-        .at(&path)?;
+        .with_path(&path)?;
     let mut hash = Sha256::new();
-    let length = io::copy(&mut file, &mut hash).at(&path)?;
+    let length = io::copy(&mut file, &mut hash).with_path(&path)?;
     let mut download = Download {
         client,
         blob,
@@ -71,6 +71,7 @@ impl Download<'_> {
         let mut furthest = self.length;
         while self.length < self.blob.size() {
             if let Err(error) = self.request_rest().await {
+                // An attempt that made progress resets the number of retries.
                 if self.length > furthest {
                     furthest = self.length;
                     backoff = Backoff::default();
@@ -90,17 +91,17 @@ impl Download<'_> {
         } else {
             self.truncate()?;
         }
-        let mut reported = Instant::now();
+        let mut last_report = Instant::now();
         while self.length < self.blob.size() {
             let chunk = self.client.chunk(&mut response).await?;
             let chunk = chunk.ok_or_else(|| self.client.unreachable("the response ended early"))?;
             space::ensure(&self.path, chunk.len() as u64)?;
-            self.file.write_all(&chunk).at(&self.path)?;
+            self.file.write_all(&chunk).with_path(&self.path)?;
             self.hash.update(&chunk);
             self.length += chunk.len() as u64;
-            if reported.elapsed() > PROGRESS_INTERVAL {
+            if last_report.elapsed() > PROGRESS_INTERVAL {
                 self.report("downloaded");
-                reported = Instant::now();
+                last_report = Instant::now();
             }
         }
         Ok(())
@@ -109,7 +110,7 @@ impl Download<'_> {
     fn truncate(&mut self) -> Result<(), Error> {
         self.length = 0;
         self.hash.reset();
-        self.file.set_len(0).at(&self.path)
+        self.file.set_len(0).with_path(&self.path)
     }
 
     fn report(&self, state: &str) {

@@ -86,10 +86,10 @@ fn choose_platform(entries: &[Descriptor]) -> Result<&Descriptor, Error> {
         let platform = entry.platform().as_ref()?;
         Some(format!("{}/{}", platform.os(), platform.architecture()))
     };
-    let own = format!("linux/{}", host_architecture());
+    let host_platform = format!("linux/{}", host_architecture());
     entries
         .iter()
-        .filter(|entry| name(entry).as_ref() == Some(&own))
+        .filter(|entry| name(entry).as_ref() == Some(&host_platform))
         // The lowest variant runs on every processor of the architecture.
         .min_by_key(|entry| entry.platform().as_ref().map(|platform| platform.variant()))
         .or_else(|| entries.iter().find(|entry| entry.platform().is_none()))

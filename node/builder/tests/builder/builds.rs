@@ -1,3 +1,5 @@
+//! Builds of Dockerfiles: layers, arguments, secrets, syntax and the cache.
+
 use fleet_images::ImageConfig;
 
 use crate::harness::{BASE, Node, assert_error};
@@ -135,6 +137,7 @@ fn pruning_keeps_all_stages_of_the_latest_build() {
     for content in ["old", "new"] {
         node.write("context/code", content);
         node.build(&text).unwrap();
+        // Every tenth build prunes, so set the counter to make the next build do so.
         node.sh("printf 9 | tee cache/*/builds");
     }
     assert_eq!(node.sh("cat cache/*/root/overlay/*/diff/code"), "new");

@@ -1,3 +1,5 @@
+//! Killed builds, full disks and pruning of the cache.
+
 use std::fs;
 use std::path::Path;
 
@@ -17,18 +19,18 @@ fn a_killed_build_leaves_nothing_and_the_next_one_works() {
         .insert("TOKEN".into(), "s3cr3t-value".into());
     let members = || fs::read_to_string(cgroup.join("cgroup.procs")).unwrap();
     let text = format!("{BASE}RUN --mount=type=secret,id=TOKEN echo step $((6*7)); sleep 600\n");
-    for moment in ["STEP 1", "STEP 2", "STEP 3", "step 42"] {
+    for log_line in ["STEP 1", "STEP 2", "STEP 3", "step 42"] {
         let job = node.start_build(&text);
-        wait_for(moment, || node.log().contains(moment));
-        if moment == "step 42" {
+        wait_for(log_line, || node.log().contains(log_line));
+        if log_line == "step 42" {
             let read = |pid: &str, file| {
                 fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default()
             };
-            let own = read(&job.0.id().to_string(), "cgroup");
+            let job_cgroups = read(&job.0.id().to_string(), "cgroup");
             wait_for("the step in the job's cgroups", || {
-                members()
-                    .lines()
-                    .any(|pid| read(pid, "cmdline").contains("sleep") && read(pid, "cgroup") == own)
+                members().lines().any(|pid| {
+                    read(pid, "cmdline").contains("sleep") && read(pid, "cgroup") == job_cgroups
+                })
             });
             assert!(
                 !members()
@@ -70,7 +72,8 @@ fn the_cache_is_pruned_by_age_and_by_disk_pressure() {
     node.sh("for days in 1 2 3 15; do
         mkdir -p cache/$days; fallocate -l 5M cache/$days/file; touch -d \"-$days days\" cache/$days
     done");
-    // Another test's child process can hold the lock of the previous call until it executes.
+    // Retry, because `prune` does nothing while the cache is locked. A child process that another
+    // test has forked can inherit the lock of the previous call, and holds it until it calls exec.
     let prune_to = |expected| {
         wait_for(expected, || {
             fleet_builder::prune(&node.job.cache).unwrap();

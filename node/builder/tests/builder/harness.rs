@@ -19,7 +19,7 @@ pub(crate) struct Node {
     pub cgroup: Option<PathBuf>,
 }
 
-/// Killed when dropped.
+/// A child process that is killed when it is dropped.
 pub(crate) struct Process(pub Child);
 
 impl Node {
@@ -102,7 +102,7 @@ impl Node {
         self.job.source = source;
         self.sh("rm -rf output && mkdir output");
         self.write("job.json", serde_json::to_vec(&self.job).unwrap());
-        let members = self
+        let cgroup_procs = self
             .cgroup
             .as_ref()
             .map_or("/dev/null".into(), |path| path.join("cgroup.procs"));
@@ -111,7 +111,7 @@ impl Node {
                 "-ec",
                 r#"echo 0 >"$1"; exec "$0" --ignored --quiet --nocapture job_process"#,
             ])
-            .args([std::env::current_exe().unwrap(), members])
+            .args([std::env::current_exe().unwrap(), cgroup_procs])
             .env_clear()
             .env(
                 "PATH",

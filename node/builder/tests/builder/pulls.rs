@@ -1,3 +1,5 @@
+//! Pulls from registries: logins, mirrors, resumed downloads and errors.
+
 use std::sync::mpsc;
 
 use crate::harness::{Node, assert_error};
@@ -39,6 +41,7 @@ fn tokens_are_renewed_and_do_not_follow_redirects() {
     image.serve(SERVER, move |_, request| {
         let path = request.split(' ').nth(1).unwrap();
         if path == "/token?scope=repository%3Aapp%3Apull&service=a%2Cb" {
+            // This is `ann:right` in base64.
             let status = if request.contains("Basic YW5uOnJpZ2h0") {
                 200
             } else {

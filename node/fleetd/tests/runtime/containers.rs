@@ -33,8 +33,8 @@ async fn the_image_and_the_manifest_define_the_process() {
         });
         spec.assignment.id = FrontendId(1);
         spec.assignment.variables.insert("B".into(), "x; y".into());
-        // If this variable reached `fleetd keep` or runc, their dynamic loader would print an
-        // error.
+        // If this variable reached `fleetd keep` (the process that starts runc) or runc, their
+        // dynamic loader would print an error.
         spec.assignment
             .variables
             .insert("LD_PRELOAD".into(), "/missing.so".into());
@@ -91,6 +91,8 @@ async fn the_security_context_changes_the_default_restrictions() {
     let Some(node) = Node::start().await else {
         return;
     };
+    // Prints uid:gid, the capability mask, NoNewPrivs, the seccomp mode, and a word for each
+    // operation that succeeds. The two masked paths at the end must print nothing.
     let script = "echo $(id -u):$(id -g) $(awk '/^(CapEff|NoNewPrivs|Seccomp):/ {print $2}' /proc/self/status) \
         $(touch /file 2>&- && echo root) $(touch /data/file 2>&- && echo volume) \
         $(unshare -U true 2>&- && echo unshare) $(ls /sys/firmware) $(cat /proc/timer_list 2>&-)";

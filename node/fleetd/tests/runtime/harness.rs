@@ -90,7 +90,7 @@ pub(crate) struct Container {
     pub(crate) security: SecurityContext,
 }
 
-pub(crate) struct Started {
+pub(crate) struct StartedFrontend {
     pub(crate) id: FrontendId,
     pub(crate) pid: Option<u32>,
 }
@@ -211,8 +211,8 @@ impl Node {
         spec
     }
 
-    pub(crate) async fn launch(&self, spec: Launch) -> Started {
-        Started {
+    pub(crate) async fn launch(&self, spec: Launch) -> StartedFrontend {
+        StartedFrontend {
             id: spec.assignment.id,
             pid: self.runtime.launch(&spec).await.unwrap().pid,
         }

@@ -12,7 +12,7 @@ use crate::harness::{
     DEADLINE, Node, as_step, busybox, eventually, is_alive, kill, program, shell,
 };
 
-const IDLE: &str = "echo ready; exec sleep 999";
+const IDLE_SCRIPT: &str = "echo ready; exec sleep 999";
 
 #[tokio::test]
 async fn the_init_reaps_orphans_and_the_exit_status_is_preserved() {
@@ -50,7 +50,7 @@ async fn the_stop_signal_works_with_and_without_an_init_on_the_node() {
         only_runc.path().display().to_string(),
     ] {
         for (script, signal, want) in [
-            (IDLE, None, ExitStatus::Signal(15)),
+            (IDLE_SCRIPT, None, ExitStatus::Signal(15)),
             (handler, Some("SIGRTMIN+3"), ExitStatus::Code(7)),
         ] {
             let spec = node.spec(script, |c| c.config.stop_signal = signal.map(Into::into));
@@ -72,7 +72,7 @@ async fn the_init_step_has_its_own_container_and_hooks_share_the_main_one() {
     let Some(node) = Node::start().await else {
         return;
     };
-    let mut spec = node.spec(IDLE, |_| {});
+    let mut spec = node.spec(IDLE_SCRIPT, |_| {});
     spec.assignment.variables.insert("A".into(), "main".into());
     let id = spec.assignment.id;
     let run = async |step, script| {
@@ -113,7 +113,7 @@ async fn a_health_check_runs_like_the_program_and_is_killed_on_timeout() {
         return;
     };
     let id = node
-        .launch(node.spec(IDLE, |c| c.config.user = "app".into()))
+        .launch(node.spec(IDLE_SCRIPT, |c| c.config.user = "app".into()))
         .await
         .id;
     node.wait_for_output(id, "ready").await;

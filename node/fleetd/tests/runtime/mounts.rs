@@ -65,8 +65,8 @@ async fn the_init_step_shares_empty_directories_that_end_with_the_frontend() {
     let want = ["shared", "config", "tmpfs", "read-only", "full"];
     assert_eq!(node.output(main).await, want);
     assert!(!is_mounted(&node));
-    let left = fs::read_dir(node.data_dir.join("worker/mounts"));
-    assert_eq!(left.unwrap().count(), 0);
+    let leftovers = fs::read_dir(node.data_dir.join("worker/mounts"));
+    assert_eq!(leftovers.unwrap().count(), 0);
 }
 
 #[tokio::test]
@@ -138,14 +138,14 @@ async fn containers_get_distinct_gpus() {
     };
     let cdi = tempfile::tempdir().unwrap();
     fs::write(cdi.path().join("driver.so"), "driver\n").unwrap();
-    let node_of = |n| format!("{{path: /dev/gpu{n}, hostPath: /dev/zero}}");
+    let device_node = |n| format!("{{path: /dev/gpu{n}, hostPath: /dev/zero}}");
     let device =
         |name, nodes| format!("{{name: '{name}', containerEdits: {{deviceNodes: [{nodes}]}}}}");
     let devices = [
-        device("0", node_of(0)),
-        device("1", node_of(1)),
-        device("GPU-uuid", node_of(1)),
-        device("all", format!("{}, {}", node_of(0), node_of(1))),
+        device("0", device_node(0)),
+        device("1", device_node(1)),
+        device("GPU-uuid", device_node(1)),
+        device("all", format!("{}, {}", device_node(0), device_node(1))),
     ];
     let specification = format!(
         "cdiVersion: 0.5.0

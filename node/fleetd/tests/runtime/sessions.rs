@@ -1,5 +1,8 @@
 //! Tests `fleet exec` commands, built-in tools and jobs with real `fleetd session` processes, with
 //! and without containers.
+//!
+//! A session connects a client to the input and output of one command or job. The built-in tools
+//! implement `fleet cp` and `fleet proxy`. A plain process is a frontend without a container.
 
 #[path = "sessions/tools.rs"]
 mod tools;
@@ -276,8 +279,8 @@ async fn check_identity(frontend: &Frontend<'_>) {
 #[tokio::test]
 async fn sessions_of_plain_processes() {
     let node = crate::Node::start().await;
-    let code = node.code(&[("file", "content")]);
-    let new = |id, script: &str| crate::spec(id, crate::line(script), code.clone());
+    let code = node.write_artefact(&[("file", "content")]);
+    let new = |id, script: &str| crate::spec(id, crate::shell_line(script), code.clone());
     let spec = new(
         1,
         &format!("echo $$ > ~/pid; {}; exec sleep 600", record_identity()),
@@ -332,7 +335,7 @@ async fn running_and_ended_sessions_are_limited() {
         return eprintln!("SKIPPED: 256 sessions need FLEET_LONG=1");
     }
     let node = crate::Node::start().await;
-    let mut spec = crate::spec(1, crate::line("sleep 600"), node.code(&[]));
+    let mut spec = crate::spec(1, crate::shell_line("sleep 600"), node.write_artefact(&[]));
     spec.assignment.limits = Default::default();
     let frontend = Frontend(&node.runtime, &spec);
     frontend.launch().await;
@@ -352,6 +355,8 @@ async fn running_and_ended_sessions_are_limited() {
     .await;
     frontend.open(&extra).await.unwrap().finish(0, "").await;
     let directories = fs::read_dir(node.dir.path().join("node/worker/sessions"));
+    // The worker keeps 64 ended sessions. The directories also include the extra session, and the
+    // processes include that session and the frontend.
     assert_eq!(directories.unwrap().count(), 64 + 1);
     assert_eq!(node.supervisor.list().await.unwrap().len(), 64 + 2);
     node.finish().await;
@@ -371,7 +376,7 @@ async fn a_new_agent_does_not_reuse_the_uid_of_a_job() {
             .unwrap()
     };
     let job = |id| {
-        let mut spec = crate::spec(id, crate::line("sleep 600"), node.code(&[]));
+        let mut spec = crate::spec(id, crate::shell_line("sleep 600"), node.write_artefact(&[]));
         spec.assignment.job = Some(AssignedJob::default());
         spec
     };

@@ -1,4 +1,5 @@
-//! Tests volumes in containers and plain processes, and their export, import and deletion.
+//! Tests volumes in containers and in plain processes (frontends without a container), and their
+//! export, import and deletion.
 
 use std::{
     fs,
@@ -24,7 +25,7 @@ pub(crate) fn volume(id: u64, path: &str) -> Mount {
 }
 
 /// Returns a container of the user `app` with a volume at `/data`.
-fn user_of(node: &Node, id: u64, script: &str) -> Launch {
+fn container_with_volume(node: &Node, id: u64, script: &str) -> Launch {
     let mut spec = node.spec(script, |c| c.config.user = "app".into());
     spec.assignment.mounts.push(volume(id, "/data"));
     spec
@@ -45,7 +46,7 @@ async fn a_volume_outlives_its_users_and_is_never_replaced_by_an_empty_one() {
         return;
     };
     let write = "chmod 700 $FLEET_MOUNT_DATA; echo kept > /data/a";
-    node.output(user_of(&node, 7, write)).await;
+    node.output(container_with_volume(&node, 7, write)).await;
     let parent = node.data_dir.join(VOLUMES).join("7");
     assert_eq!(fs::metadata(parent.join("data/a")).unwrap().uid(), 1000);
     assert_eq!(fs::metadata(&parent).unwrap().mode() & 0o777, 0o700);
@@ -53,7 +54,7 @@ async fn a_volume_outlives_its_users_and_is_never_replaced_by_an_empty_one() {
     // This frontend has another range of ids.
     let script = "cat /data/a; stat -c %U /data/a; mount -o remount,rw,bind /data 2>&- || true
         touch /data/b 2>&- || echo read-only";
-    let mut reader = user_of(&node, 7, script);
+    let mut reader = container_with_volume(&node, 7, script);
     reader.assignment.mounts[0].read_only = true;
     reader.assignment.security.run_as_user = Some(0);
     reader
@@ -63,15 +64,21 @@ async fn a_volume_outlives_its_users_and_is_never_replaced_by_an_empty_one() {
         .insert("SYS_ADMIN".into());
     assert_eq!(node.output(reader).await, ["kept", "app", "read-only"]);
 
-    let aside = node.data_dir.join("aside");
-    fs::rename(node.data_dir.join("volumes"), &aside).unwrap();
+    let moved_dir = node.data_dir.join("aside");
+    fs::rename(node.data_dir.join("volumes"), &moved_dir).unwrap();
     node.restart_agent().await;
-    let error = node.runtime.launch(&user_of(&node, 7, "true")).await;
+    let error = node
+        .runtime
+        .launch(&container_with_volume(&node, 7, "true"))
+        .await;
     let error = error.unwrap_err().to_string();
     assert!(error.contains("volume 7 is missing"), "{error}");
-    fs::rename(&aside, node.data_dir.join("volumes")).unwrap();
+    fs::rename(&moved_dir, node.data_dir.join("volumes")).unwrap();
 
-    let id = node.launch(user_of(&node, 7, "sleep 999")).await.id;
+    let id = node
+        .launch(container_with_volume(&node, 7, "sleep 999"))
+        .await
+        .id;
     let refused = node.runtime.delete_volume(VolumeId(7)).await;
     assert!(matches!(refused, Err(VolumeError::InUse { .. })));
     node.runtime.stop(id, Duration::ZERO).await.unwrap();
@@ -89,11 +96,14 @@ async fn an_export_is_consistent_and_an_import_is_atomic() {
     let Some(node) = Node::start().await else {
         return;
     };
-    // At every moment, `first` is as long as `last`, or one byte longer. The files between them make
-    // a copy slow enough to miss that.
+    // At every moment, `first` is as long as `last`, or one byte longer. The 200 other files slow
+    // the copy down, so that an export that does not freeze the writer would break this rule.
     let writer = "cd /data; echo | tee first > last; for n in $(seq 200); do echo > $n; done
         echo ready; while :; do echo >> first; echo >> last; done";
-    let id = node.launch(user_of(&node, 1, writer)).await.id;
+    let id = node
+        .launch(container_with_volume(&node, 1, writer))
+        .await
+        .id;
     node.wait_for_output(id, "ready").await;
     let length = |id: u64, name: &str| {
         let path = node.data_dir.join(format!("{VOLUMES}/{id}/data/{name}"));
@@ -112,7 +122,7 @@ async fn an_export_is_consistent_and_an_import_is_atomic() {
         eventually("the writer is thawed", writes).await;
     }
     node.runtime.stop(id, Duration::ZERO).await.unwrap();
-    let owners = user_of(&node, 3, "stat -c %U:%G /data /data/first");
+    let owners = container_with_volume(&node, 3, "stat -c %U:%G /data /data/first");
     assert_eq!(node.output(owners).await, ["app:app", "app:app"]);
 
     let import = |id, bytes: &[u8]| {
@@ -139,13 +149,13 @@ async fn an_export_is_consistent_and_an_import_is_atomic() {
 async fn plain_processes_keep_their_uid_and_find_their_mounts_in_variables() {
     let node = crate::Node::start().await;
     let data_dir = node.dir.path().join("node");
-    // Each frontend has a new agent.
+    // Run each frontend with a new runtime, as after a restart of the agent.
     let run = async |id, mounts, script: &str| {
         let (supervisor, volumes) = (node.supervisor.clone(), data_dir.join(VOLUMES));
         let runtime = Runtime::new(supervisor, data_dir.clone(), volumes, UIDS, settings());
         let runtime = runtime.await.unwrap();
         let script = format!("set -e; id -u; {script}");
-        let mut spec = crate::spec(id, crate::line(&script), node.code(&[]));
+        let mut spec = crate::spec(id, crate::shell_line(&script), node.write_artefact(&[]));
         spec.assignment.mounts = mounts;
         runtime.launch(&spec).await.unwrap();
         let ended = async || match runtime.inventory().await.unwrap().remove(&FrontendId(id))? {
@@ -198,7 +208,7 @@ async fn a_container_takes_over_the_files_of_a_plain_process() {
     let Some(node) = Node::start().await else {
         return;
     };
-    node.output(user_of(
+    node.output(container_with_volume(
         &node,
         1,
         "mkdir -m 700 /data/a; echo kept > /data/a/b",
@@ -213,7 +223,8 @@ async fn a_container_takes_over_the_files_of_a_plain_process() {
         .unwrap();
     for id in [1, 2] {
         assert_eq!(
-            node.output(user_of(&node, id, "cat /data/a/b")).await,
+            node.output(container_with_volume(&node, id, "cat /data/a/b"))
+                .await,
             ["kept"]
         );
     }

@@ -13,10 +13,10 @@ use super::harness::{
 #[tokio::test]
 async fn processes_survive_the_supervisor_and_are_adopted_with_their_output() {
     let mut supervisor = Supervisor::start().await;
-    let go = supervisor.dir.path().join("go");
+    let trigger_file = supervisor.dir.path().join("go");
     let script = format!(
         "echo before; while [ ! -e {} ]; do echo tick; sleep 0.01; done; echo after; exit 9",
-        go.display()
+        trigger_file.display()
     );
     let started = supervisor.client.start(sh("f-1", &script)).await.unwrap();
     wait_for_output(&supervisor, "f-1", "before").await;
@@ -35,7 +35,7 @@ async fn processes_survive_the_supervisor_and_are_adopted_with_their_output() {
     assert_eq!((again.pid, again.starts), (started.pid, 1));
 
     let mut events = supervisor.client.events().await.unwrap();
-    fs::write(&go, "").unwrap();
+    fs::write(&trigger_file, "").unwrap();
     let exit = exited(&mut events, "f-1").await.exit.unwrap();
     let status_is_known = supervisor.capabilities.exit_status_after_adoption;
     assert_eq!(
@@ -65,8 +65,9 @@ async fn an_unobserved_exit_is_reported_and_its_tree_is_killed() {
     assert!(is_alive(child));
 
     supervisor.recover().await;
-    eventually("its tree is cleared", || !is_alive(child)).await;
+    eventually("its descendants are killed", || !is_alive(child)).await;
     let mut ended = info(&supervisor, "f-1").await;
+    // In this phase, the supervisor kills the remaining processes of the tree.
     while ended.phase == Phase::Clearing {
         ended = info(&supervisor, "f-1").await;
     }
@@ -97,7 +98,7 @@ async fn an_adopted_process_is_stopped_like_any_other() {
 }
 
 #[tokio::test]
-async fn an_adopted_managed_process_is_restarted_when_it_exits() {
+async fn an_adopted_process_with_restart_always_is_restarted_when_it_exits() {
     let mut supervisor = Supervisor::start().await;
     let mut spec = sh("control", "echo $SECRET; exec sleep 1000");
     spec.env
@@ -158,7 +159,7 @@ async fn a_process_that_reuses_a_recorded_pid_is_not_killed() {
     fs::write(&path, record.encode()).unwrap();
 
     supervisor.recover().await;
-    eventually("the process of the cgroup is cleared", || {
+    eventually("the process in the cgroup is killed", || {
         !is_alive(started.pid.unwrap())
     })
     .await;

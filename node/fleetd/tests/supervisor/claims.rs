@@ -1,4 +1,7 @@
 //! Exclusive claims, and freezing the processes that have a claim.
+//!
+//! A claim names something that a process uses, such as a volume. The supervisor refuses a second
+//! exclusive claim with the same name.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 
@@ -8,7 +11,7 @@ use super::harness::{Supervisor, eventually, exe, id, sh, skip, wait_for_output}
 
 const VOLUME: &str = "volume 1";
 
-fn user(name: &str, exclusive: bool, script: &str) -> ProcessSpec {
+fn spec_with_claim(name: &str, exclusive: bool, script: &str) -> ProcessSpec {
     let mut spec = sh(name, script);
     let name = VOLUME.into();
     spec.claims.push(Claim { name, exclusive });
@@ -19,7 +22,11 @@ fn user(name: &str, exclusive: bool, script: &str) -> ProcessSpec {
 async fn an_exclusive_claim_survives_the_supervisor_and_ends_with_the_process() {
     let mut supervisor = Supervisor::start().await;
     let client = supervisor.client.clone();
-    let start = async |name, exclusive| client.start(user(name, exclusive, "sleep 600")).await;
+    let start = async |name, exclusive| {
+        client
+            .start(spec_with_claim(name, exclusive, "sleep 600"))
+            .await
+    };
     start("f-1", true).await.unwrap();
     start("f-2", false).await.unwrap();
     supervisor.crash().await;
@@ -72,7 +79,7 @@ async fn check_freezing(mut supervisor: Supervisor) {
         let script = format!(
             "trap 'exit 7' TERM; echo ready; while echo >> {name}; do sleep 0.01; done & wait"
         );
-        let mut spec = user(name, false, &script);
+        let mut spec = spec_with_claim(name, false, &script);
         spec.cwd.clone_from(&directory);
         spec.claims.retain(|_| name == "f-1");
         client.start(spec).await.unwrap();
@@ -83,7 +90,10 @@ async fn check_freezing(mut supervisor: Supervisor) {
     let before = length("f-1");
     wait_for_writes("f-2").await;
     assert_eq!(length("f-1"), before);
-    let refused = client.start(user("f-3", false, "true")).await.unwrap_err();
+    let refused = client
+        .start(spec_with_claim("f-3", false, "true"))
+        .await
+        .unwrap_err();
     assert_eq!(refused.refusal(), Some(Refusal::Internal));
     frozen.thaw().await.unwrap();
     wait_for_writes("f-1").await;

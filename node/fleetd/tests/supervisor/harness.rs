@@ -22,6 +22,7 @@ pub(crate) struct Supervisor {
     pub(crate) client: Client,
     pub(crate) pid: u32,
     pub(crate) capabilities: Capabilities,
+    /// Whether the supervisor has shut down, so that `drop` has nothing to stop.
     pub(crate) finished: bool,
 }
 
@@ -123,12 +124,12 @@ pub(crate) fn sh(name: &str, script: &str) -> ProcessSpec {
 pub(crate) async fn event(
     events: &mut Receiver<ProcessEvent>,
     name: &str,
-    wanted: impl Fn(EventKind) -> bool,
+    matches_kind: impl Fn(EventKind) -> bool,
 ) -> ProcessEvent {
     let next = async {
         loop {
             let event = events.recv().await.expect("the event stream ended");
-            if event.process.id == id(name) && wanted(event.kind) {
+            if event.process.id == id(name) && matches_kind(event.kind) {
                 return event;
             }
         }

@@ -59,13 +59,13 @@ fn request(address: SocketAddr) -> std::io::Result<String> {
 }
 
 /// Connects repeatedly until it is stopped.
-struct Load {
+struct LoadGenerator {
     stop: Arc<AtomicBool>,
     response_count: Arc<AtomicUsize>,
     thread: JoinHandle<Vec<std::io::Result<String>>>,
 }
 
-impl Load {
+impl LoadGenerator {
     fn start(address: SocketAddr) -> Self {
         let (stop, response_count) = (
             Arc::new(AtomicBool::new(false)),
@@ -128,7 +128,7 @@ async fn a_replacement_takes_over_without_a_failed_connection() {
     let supervisor = Supervisor::start().await;
     let address = supervisor.client.listen("http", any_port()).await.unwrap();
     let old = supervisor.client.start(server("ingress-1")).await.unwrap();
-    let load = Load::start(address);
+    let load = LoadGenerator::start(address);
     load.wait_for_progress().await;
 
     let new = supervisor
@@ -308,7 +308,7 @@ async fn sockets_are_recovered_from_the_process_that_has_them() {
     let mut supervisor = Supervisor::start().await;
     let address = supervisor.client.listen("http", any_port()).await.unwrap();
     let old = supervisor.client.start(server("ingress-1")).await.unwrap();
-    let load = Load::start(address);
+    let load = LoadGenerator::start(address);
     load.wait_for_progress().await;
 
     supervisor.crash().await;

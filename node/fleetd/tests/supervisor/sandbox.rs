@@ -31,7 +31,7 @@ fn confined(name: &str, dir: &Path, script: &str) -> ProcessSpec {
     spec
 }
 
-fn own_dir(supervisor: &Supervisor) -> std::path::PathBuf {
+fn create_writable_dir(supervisor: &Supervisor) -> std::path::PathBuf {
     fs::set_permissions(supervisor.dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let dir = supervisor.dir.path().join("own");
     fs::create_dir(&dir).unwrap();
@@ -46,7 +46,7 @@ async fn a_confined_process_has_no_privileges() {
         skip("giving a process another uid needs root");
         return supervisor.finish().await;
     }
-    let dir = own_dir(&supervisor);
+    let dir = create_writable_dir(&supervisor);
     let script = "id -u; id -G; ulimit -n; umask; echo mine > file && cat file; \
                   grep -E '^(NoNewPrivs|Seccomp|CapEff|CapBnd|SigIgn|SigBlk):' /proc/self/status | tr -d '\\t'; ls /proc/self/fd | wc -l";
     let exit = run(&supervisor, confined("f-1", &dir, script))
@@ -80,7 +80,7 @@ async fn a_confined_process_cannot_access_other_files() {
         skip("needs root and a kernel with Landlock");
         return supervisor.finish().await;
     }
-    let dir = own_dir(&supervisor);
+    let dir = create_writable_dir(&supervisor);
     let other = supervisor.dir.path().join("other");
     fs::write(&other, "of another").unwrap();
     fs::set_permissions(&other, fs::Permissions::from_mode(0o666)).unwrap();
@@ -124,7 +124,7 @@ async fn a_confined_process_binds_only_its_port_and_signals_only_itself() {
         skip("needs root and Landlock ABI 6 (kernel 6.12)");
         return supervisor.finish().await;
     }
-    let dir = own_dir(&supervisor);
+    let dir = create_writable_dir(&supervisor);
     let free_port = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()

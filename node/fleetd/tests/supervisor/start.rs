@@ -131,6 +131,7 @@ async fn a_process_inherits_no_variables() {
     spec.env = [("A".to_owned(), "1".to_owned())].into();
     let ended = run(&supervisor, spec).await;
     let lines = ended.exit.unwrap().output;
+    // The supervisor sets `FLEET_HELD` to recognise the processes that it started.
     let lines: Vec<_> = lines
         .iter()
         .filter(|line| !line.starts_with("FLEET_HELD="))
@@ -140,7 +141,7 @@ async fn a_process_inherits_no_variables() {
 }
 
 #[tokio::test]
-async fn managed_processes_are_restarted_with_backoff() {
+async fn processes_with_restart_always_are_restarted_with_backoff() {
     let supervisor = Supervisor::start().await;
     let mut events = supervisor.client.events().await.unwrap();
     let mut spec = sh("control", "exit 3");
@@ -180,16 +181,16 @@ fn sh_always(name: &str, script: &str) -> fleet_supervisor::ProcessSpec {
 async fn a_process_is_ready_after_it_notifies() {
     let supervisor = Supervisor::start().await;
     let mut events = supervisor.client.events().await.unwrap();
-    let go = supervisor.dir.path().join("go");
+    let trigger_file = supervisor.dir.path().join("go");
     let script = format!(
         "while [ ! -e {} ]; do sleep 0.01; done; printf 'READY' >&$NOTIFY_FD; echo '=1' >&$NOTIFY_FD; exec sleep 1000",
-        go.display()
+        trigger_file.display()
     );
     let mut spec = sh("f-1", &script);
     spec.notify = true;
     assert!(!supervisor.client.start(spec).await.unwrap().ready);
     assert!(!info(&supervisor, "f-1").await.ready);
-    fs::write(&go, "").unwrap();
+    fs::write(&trigger_file, "").unwrap();
     assert!(
         event(&mut events, "f-1", |kind| kind == EventKind::Ready)
             .await

@@ -94,7 +94,7 @@ impl Control {
         let mut session = with_timeout(self.sessions.recv()).await.unwrap();
         match with_timeout(session.next()).await {
             Report::Hello(hello) => {
-                session.remember(&hello.known);
+                session.record_statuses(&hello.known);
                 (session, hello)
             }
             other => panic!("expected a hello, got {other:?}"),
@@ -137,9 +137,9 @@ impl Drop for Control {
 }
 
 impl Session {
-    /// Sends the complete list of assignments, with the log index `index`. Ignores the error if the
-    /// worker was killed.
-    pub(crate) async fn order(&self, index: u64, assignments: Vec<Assignment>) {
+    /// Sends the complete list of assignments, with the log index `index` in its fence, by which
+    /// the worker recognises outdated lists. Ignores the error if the worker was killed.
+    pub(crate) async fn send_assignments(&self, index: u64, assignments: Vec<Assignment>) {
         let assignments = assignments.iter().map(|a| a.encode().into()).collect();
         let order = wire::WorkerOrder {
             fence: Some(wire::Fence { term: 1, index }),
@@ -166,14 +166,14 @@ impl Session {
             }
             let next = tokio::time::timeout_at(deadline, self.next()).await;
             match next {
-                Ok(Report::Observed(observed)) => self.remember(&observed.frontends),
+                Ok(Report::Observed(observed)) => self.record_statuses(&observed.frontends),
                 Ok(_) => {}
                 Err(_) => panic!("frontend {id} not {phase:?}: {:?}", self.statuses.get(&id)),
             }
         }
     }
 
-    fn remember(&mut self, frontends: &[Bytes]) {
+    fn record_statuses(&mut self, frontends: &[Bytes]) {
         for bytes in frontends {
             let status = FrontendStatus::decode(bytes).unwrap();
             self.statuses.insert(status.id.0, status);

@@ -1,4 +1,5 @@
-//! Path resolution that cannot leave a layer, and overlayfs markers.
+//! Resolves paths without leaving the directory of a layer, and creates the whiteouts and opaque
+//! directories with which overlayfs hides the files of lower layers.
 //!
 //! Each directory is opened from its parent with `O_NOFOLLOW`. Symbolic links are resolved here as
 //! in a chroot, never by the kernel.
@@ -37,7 +38,7 @@ pub(crate) struct Directory<'a> {
     pub(super) file: File,
 }
 
-/// What a directory has under a name.
+/// The type of a directory entry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Missing,
@@ -55,10 +56,10 @@ impl<'a> Root<'a> {
 
     /// Opens a directory of the layer. Creates missing ones, because a tar need not list them.
     pub(crate) fn resolve(&self, path: &Path) -> io::Result<Directory<'_>> {
-        self.top()?.walk(path, &mut 0)
+        self.root_directory()?.walk(path, &mut 0)
     }
 
-    pub(super) fn top(&self) -> io::Result<Directory<'_>> {
+    pub(super) fn root_directory(&self) -> io::Result<Directory<'_>> {
         Ok(Directory {
             root: self,
             path: PathBuf::new(),
@@ -82,7 +83,7 @@ impl Directory<'_> {
         for component in path.components() {
             self = match component {
                 Component::Normal(name) => self.enter(name, symlinks)?,
-                Component::RootDir => self.root.top()?,
+                Component::RootDir => self.root.root_directory()?,
                 Component::ParentDir if self.depth > 0 => {
                     self.file = self.open("..".as_ref())?;
                     self.path.pop();
@@ -190,7 +191,7 @@ impl Directory<'_> {
                 })?;
                 // Without this attribute, overlayfs shows the whiteout in directory listings if no
                 // other layer has this directory.
-                self.mark("trusted.overlay.origin", b"")
+                self.set_xattr("trusted.overlay.origin", b"")
             }
             _ => Ok(()),
         }
@@ -198,10 +199,10 @@ impl Directory<'_> {
 
     /// Hides the content that this directory has in the lower layers.
     pub(super) fn make_opaque(&self) -> io::Result<()> {
-        self.mark("trusted.overlay.opaque", b"y")
+        self.set_xattr("trusted.overlay.opaque", b"y")
     }
 
-    fn mark(&self, attribute: &str, value: &[u8]) -> io::Result<()> {
+    fn set_xattr(&self, attribute: &str, value: &[u8]) -> io::Result<()> {
         rustix::fs::fsetxattr(&self.file, attribute, value, XattrFlags::empty()).map_err(Into::into)
     }
 }

@@ -112,7 +112,7 @@ fn whiteout(root: &Root, parent: &Path, hidden: &[u8]) -> io::Result<()> {
     if matches!(hidden, b"" | b"." | b"..") {
         return Err(invalid("the whiteout does not name a file"));
     }
-    let mut directory = root.top()?;
+    let mut directory = root.root_directory()?;
     for name in parent {
         // Ignore a whiteout inside a directory that this layer deletes or replaces. Some builders
         // write one for each former entry of such a directory.

@@ -1,8 +1,9 @@
-//! Copies a volume in two passes, so that its users are paused only briefly.
+//! Copies a volume in two passes, so that the processes that use it are paused only briefly.
 //!
-//! The first pass copies the files while they are in use. The second needs them paused, and copies
-//! only those that have changed. Both append to one temporary file, and the archive is a sequence
-//! of its parts. The reader's speed therefore has no effect on the pause.
+//! The first pass copies the files while they are in use. The second runs while the processes are
+//! paused, and copies only the files that have changed. Both append to one temporary file (the
+//! spool), and the archive is a sequence of byte ranges of that file. So a slow reader of the
+//! archive does not prolong the pause.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -28,7 +29,7 @@ use crate::{
 };
 
 /// A file that changed less than this many seconds before the first pass is left to the second.
-/// Timestamps are coarse, so another change might not alter them.
+/// Timestamps are coarse, so a further change of such a file might not alter its change time.
 const SETTLE_SECONDS: i64 = 2;
 
 /// The kernel's limit for the value of an extended attribute, and for the list of their names.
@@ -37,7 +38,8 @@ const MAX_XATTR: usize = 64 << 10;
 /// The device and inode number of a file.
 type Inode = (u64, u64);
 
-/// The size and the change time of a file. Unlike the modification time, programs cannot set it.
+/// The size of a file, and its change time in seconds and nanoseconds. Programs can set the
+/// modification time, but not the change time.
 type Version = (u64, i64, i64);
 
 /// Creates the archive of a volume.
@@ -105,11 +107,11 @@ impl Packer {
             mut copies,
         } = self;
         let mut parts = VecDeque::new();
-        let mut linked: HashMap<Inode, PathBuf> = HashMap::new();
+        let mut first_link_paths: HashMap<Inode, PathBuf> = HashMap::new();
         let mut buffer = vec![0; 2 * MAX_XATTR];
         let add = |node: &Node<'_>| {
             let file = node.metadata;
-            let (kind, link) = match (file.file_type(), linked.get(&inode(file))) {
+            let (kind, link) = match (file.file_type(), first_link_paths.get(&inode(file))) {
                 (_, Some(first)) => (EntryType::Link, first.clone().into_os_string().into_vec()),
                 (kind, _) if kind.is_file() => (EntryType::Regular, Vec::new()),
                 (kind, _) if kind.is_dir() => (EntryType::Directory, Vec::new()),
@@ -123,11 +125,11 @@ impl Packer {
             parts.push_back(spool.append(&header(node, kind, &link, &mut buffer)?)?);
             if kind == EntryType::Regular {
                 parts.push_back(match copies.remove(&inode(file)) {
-                    Some((copied, content)) if copied == version(file) => content,
+                    Some((copied_version, content)) if copied_version == version(file) => content,
                     _ => spool.append_content(node)?,
                 });
                 if file.nlink() > 1 {
-                    linked.insert(inode(file), node.path.to_owned());
+                    first_link_paths.insert(inode(file), node.path.to_owned());
                 }
             }
             Ok(())
@@ -278,7 +280,7 @@ mod tests {
         symlink("/etc//./passwd", from.join("link")).unwrap();
         UnixListener::bind(from.join("socket")).unwrap();
         fs::set_permissions(&from, Permissions::from_mode(0o2750)).unwrap();
-        let tagged =
+        let xattr_result =
             rustix::fs::setxattr(from.join("hard"), "user.a", b"\n\0", XattrFlags::empty());
 
         let archive = Packer::new(&from, scratch.path()).unwrap().finish();
@@ -292,7 +294,7 @@ mod tests {
         assert_eq!(target.as_os_str(), "/etc//./passwd");
         assert!(!to.join("socket").exists());
         let length = rustix::fs::getxattr(to.join("hard"), "user.a", &mut [0_u8; 8][..]);
-        assert_eq!(length.ok(), tagged.ok().map(|()| 2));
+        assert_eq!(length.ok(), xattr_result.ok().map(|()| 2));
     }
 
     #[test]

@@ -110,7 +110,8 @@ impl Scratch {
         self.0.path().join(name)
     }
 
-    /// A script in mount and network namespaces of its own, so that it leaves no mount behind.
+    /// Returns a command that runs a script in new mount and network namespaces, so that it leaves
+    /// no mount behind.
     pub(crate) fn command(&self, script: &str) -> Command {
         let mut command = Command::new("unshare");
         command.args(["-mn", "sh", "-ec", script]);

@@ -178,7 +178,7 @@ fn concurrent_calls_leave_one_directory() {
 }
 
 #[test]
-fn unpacking_stops_before_the_reserve() {
+fn unpacking_stops_before_it_uses_the_reserved_space() {
     let Some(scratch) = Scratch::privileged(&[]) else {
         return;
     };

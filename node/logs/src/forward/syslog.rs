@@ -26,6 +26,7 @@ pub(super) struct Syslog {
     host: ServerName<'static>,
     port: u16,
     tls: Option<TlsConnector>,
+    /// The connection between two batches, and the time of its last use.
     idle: Option<(Box<dyn Connection>, Instant)>,
 }
 

@@ -1,3 +1,5 @@
+//! Splitting output into lines, and the queue in front of the log writer.
+
 use super::*;
 
 #[test]

@@ -1,3 +1,6 @@
+//! Filters, cursors and tails. A log consists of segments (files), and all but the newest are
+//! sealed (closed and compressed).
+
 use super::*;
 
 #[test]
@@ -15,7 +18,7 @@ fn filters_apply_to_open_and_sealed_segments() {
     log.write(BLOG, 2, "other app");
     for _ in 0..2 {
         let read = |change: fn(&mut Filter)| {
-            let mut filter = all();
+            let mut filter = match_all();
             change(&mut filter);
             log.read(filter).concat()
         };
@@ -31,7 +34,7 @@ fn filters_apply_to_open_and_sealed_segments() {
             read(|f| f.deleted_until_us = [("R1".into(), u64::MAX)].into()),
             "c"
         );
-        let groups = log.reader(all()).groups().unwrap();
+        let groups = log.reader(match_all()).groups().unwrap();
         let groups: Vec<_> = groups
             .iter()
             .map(|g| (&*g.name, g.last_us - START))
@@ -59,18 +62,18 @@ fn patterns_are_limited() {
 #[test]
 fn cursors_and_tails_work_across_sealing_and_clock_steps() {
     let mut log = Fixture::new();
-    assert!(tail(&mut log.reader(all()), 3).is_empty());
+    assert!(tail(&mut log.reader(match_all()), 3).is_empty());
     let mut cursors = vec![Cursor::default()];
     for (second, text) in [(100, "a\nb"), (5, "c"), (6, "d\ne\nf")] {
         log.restart();
         log.write(WEB, second, text);
         let last = *cursors.last().unwrap();
-        log.reader(all())
+        log.reader(match_all())
             .page(last, |line| cursors.push(line.cursor))
             .unwrap();
     }
     assert_eq!(cursors.len(), 7);
-    let mut reader = log.reader(all());
+    let mut reader = log.reader(match_all());
     for (index, cursor) in cursors.iter_mut().enumerate() {
         assert_eq!(
             read_to_end_of_log(&mut reader, cursor).concat(),
@@ -86,10 +89,11 @@ fn cursors_and_tails_work_across_sealing_and_clock_steps() {
 }
 
 #[test]
-fn a_follower_gets_each_line_once_while_segments_are_sealed() {
+fn following_a_log_returns_each_line_once_while_segments_are_sealed() {
     let mut log = Fixture::new();
-    log.limit(3600, 1 << 20);
-    let (mut reader, mut cursor, mut lines) = (log.reader(all()), Cursor::default(), Vec::new());
+    log.set_limits(3600, 1 << 20);
+    let (mut reader, mut cursor, mut lines) =
+        (log.reader(match_all()), Cursor::default(), Vec::new());
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| (0..400).for_each(|n| log.write(WEB, 0, &batch(n))));
         while !writer.is_finished() {
@@ -124,7 +128,10 @@ fn a_query_reads_only_the_segments_that_it_needs() {
 
     let before = kernel_bytes_read();
     let since_us = START + (seconds - 300) * SECOND;
-    let mut reader = log.reader(Filter { since_us, ..all() });
+    let mut reader = log.reader(Filter {
+        since_us,
+        ..match_all()
+    });
     let lines = read_to_end_of_log(&mut reader, &mut Cursor::default());
     assert!(
         numbers(&lines)
@@ -144,14 +151,14 @@ fn a_query_reads_only_the_segments_that_it_needs() {
 
     let mut reader = log.reader(Filter {
         process: Some(2),
-        ..all()
+        ..match_all()
     });
     assert_eq!(
         read_to_end_of_log(&mut reader, &mut Cursor::default()),
         ["job"]
     );
     assert!(reader.bytes_read() < 2 * segment);
-    let mut reader = log.reader(all());
+    let mut reader = log.reader(match_all());
     assert_eq!(tail(&mut reader, 100).len(), 100);
     assert!(reader.bytes_read() < 3 * segment);
 }
@@ -168,5 +175,5 @@ fn a_damaged_segment_is_reported_and_skipped() {
     bytes[middle] ^= 0xff;
     std::fs::write(path, bytes).unwrap();
     let notice = format!("lines are missing: {} is damaged", path.display());
-    assert_eq!(log.read(all()), [&notice, "next"]);
+    assert_eq!(log.read(match_all()), [&notice, "next"]);
 }

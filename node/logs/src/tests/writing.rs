@@ -1,3 +1,6 @@
+//! Crashes, retention, full disks and the import of old files. A log consists of segments (files),
+//! and sealing closes and compresses one.
+
 use std::fs;
 use std::time::SystemTime;
 
@@ -10,19 +13,19 @@ fn a_torn_write_loses_only_its_record() {
         log.write(WEB, 0, "kept");
         log.write(WEB, 1, "torn");
         let mut cursor = Cursor::default();
-        read_to_end_of_log(&mut log.reader(all()), &mut cursor);
+        read_to_end_of_log(&mut log.reader(match_all()), &mut cursor);
         let file = fs::File::options()
             .write(true)
             .open(&log.files(WEB)[0])
             .unwrap();
         file.set_len(log.size() - cut).unwrap();
         file.set_len(log.size() + zeros).unwrap();
-        assert_eq!(log.read(all()), ["kept"]);
+        assert_eq!(log.read(match_all()), ["kept"]);
         log.restart();
         log.write(WEB, 2, "new");
-        assert_eq!(log.read(all()), ["kept", "new"]);
+        assert_eq!(log.read(match_all()), ["kept", "new"]);
         assert_eq!(
-            read_to_end_of_log(&mut log.reader(all()), &mut cursor),
+            read_to_end_of_log(&mut log.reader(match_all()), &mut cursor),
             ["new"]
         );
     }
@@ -33,26 +36,26 @@ fn a_crash_while_sealing_repeats_no_line() {
     let mut log = Fixture::new();
     log.write(WEB, 0, "a");
     let records = fs::read(&log.files(WEB)[0]).unwrap();
-    segment::write_sealed(&log.store.dir(&name()), START, &records).unwrap();
-    assert_eq!(log.read(all()), ["a"]);
+    segment::write_sealed(&log.store.dir(&web_log_name()), START, &records).unwrap();
+    assert_eq!(log.read(match_all()), ["a"]);
     log.restart();
     log.write(WEB, 1, "b");
-    assert_eq!(log.read(all()), ["a", "b"]);
+    assert_eq!(log.read(match_all()), ["a", "b"]);
     assert_eq!(log.files(WEB).len(), 2);
 }
 
 #[test]
 fn the_size_limit_keeps_the_newest_lines() {
     let mut log = Fixture::new();
-    log.limit(3600, 1 << 20);
+    log.set_limits(3600, 1 << 20);
     log.write(BLOG, 0, "unaffected");
     for number in 0..2500 {
         log.write(WEB, 0, &batch(number));
     }
     assert!((3 << 18..=1 << 20).contains(&log.size()), "{}", log.size());
-    let kept = numbers(&log.read(all()));
+    let kept = numbers(&log.read(match_all()));
     assert!(kept[0] > 0 && (kept[0]..125_000).eq(kept));
-    log.limit(3600, 1 << 18);
+    log.set_limits(3600, 1 << 18);
     assert!(log.size() < 1 << 19);
     assert_eq!(log.files(BLOG).len(), 1);
 }
@@ -60,13 +63,13 @@ fn the_size_limit_keeps_the_newest_lines() {
 #[test]
 fn old_lines_are_deleted_also_without_new_ones() {
     let mut log = Fixture::new();
-    log.limit(80, 1 << 30);
+    log.set_limits(80, 1 << 30);
     for second in [0, 30, 60, 90] {
         log.write(WEB, second, &second.to_string());
     }
     let mut cursor = Cursor::default();
     assert_eq!(
-        read_to_end_of_log(&mut log.reader(all()), &mut cursor),
+        read_to_end_of_log(&mut log.reader(match_all()), &mut cursor),
         ["30", "60", "90"]
     );
     // The age of the open segment is that of its file.
@@ -76,7 +79,7 @@ fn old_lines_are_deleted_also_without_new_ones() {
     assert_eq!(log.size(), 0);
     log.write(WEB, 91, "new");
     assert_eq!(
-        read_to_end_of_log(&mut log.reader(all()), &mut cursor),
+        read_to_end_of_log(&mut log.reader(match_all()), &mut cursor),
         ["new"]
     );
 }
@@ -84,7 +87,7 @@ fn old_lines_are_deleted_also_without_new_ones() {
 #[test]
 fn logs_of_deleted_environments_are_deleted() {
     let mut log = Fixture::new();
-    log.limit(3600, 1 << 30);
+    log.set_limits(3600, 1 << 30);
     log.write(WEB, 0, "listed before");
     log.write(BLOG, 0, "newer than the list");
     let now = micros(SystemTime::now());
@@ -107,7 +110,7 @@ fn with_little_space_the_largest_log_shrinks() {
     log.write(WEB, 5, "a");
     log.restart();
     log.write(WEB, 6, "b");
-    assert_eq!(log.read(all()), ["a", "b"]);
+    assert_eq!(log.read(match_all()), ["a", "b"]);
     assert_eq!(log.files(BLOG).len(), 3);
 }
 
@@ -126,7 +129,7 @@ fn lines_that_cannot_be_written_are_counted() {
     assert!(log.writer.sync(START, Space::Enough));
     log.write(WEB, 1, "c");
     let notice = "42 lines dropped: the disk of the node was full or not writable";
-    assert_eq!(log.read(all()), [notice, "c"]);
+    assert_eq!(log.read(match_all()), [notice, "c"]);
 }
 
 #[test]
@@ -155,14 +158,14 @@ fn text_files_are_imported_in_order_before_newer_lines() {
                 .to_string(),
             )
         });
-        log.store.import(&name(), &files).unwrap();
-        assert_eq!(log.read(all()), ["a a", "b", "c", "d"]);
+        log.store.import(&web_log_name(), &files).unwrap();
+        assert_eq!(log.read(match_all()), ["a a", "b", "c", "d"]);
         assert!(!files[0].0.exists());
     }
     assert!(
         log.read(Filter {
             created_ms: START / 1000,
-            ..all()
+            ..match_all()
         })
         .is_empty()
     );

@@ -1,9 +1,11 @@
 //! The keys of health, liveness and startup checks.
+//!
+//! The arguments of `key` are the name, the type, an example value and the description.
 
 use super::{HOUR, Key, Kind, key};
 
 const SECONDS: Kind = Kind::Integer(1, HOUR);
-const PORT: Kind = Kind::Or(&Kind::Port, super::port::PORT);
+const PORT: Kind = Kind::ShortOrSection(&Kind::Port, super::port::PORT);
 
 pub(super) const HEALTH: &[Key] = &[
     key(
@@ -20,10 +22,10 @@ pub(super) const HEALTH: &[Key] = &[
         "seconds in which a new frontend must become healthy; otherwise it counts as failed; \
          in `convox.yml`, they are added to the default",
     )
-    .or_zero()
+    .zero_means_default()
     .defaults_to("60"),
     key("interval", SECONDS, "2", "seconds between checks")
-        .or_zero()
+        .zero_means_default()
         .defaults_to("5"),
     key(
         "path",
@@ -40,7 +42,7 @@ pub(super) const HEALTH: &[Key] = &[
     )
     .defaults_to("the service's port"),
     key("timeout", SECONDS, "1", "seconds to wait for a response")
-        .or_zero()
+        .zero_means_default()
         .defaults_to("interval − 1, at least 1"),
 ];
 

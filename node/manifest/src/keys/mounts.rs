@@ -1,17 +1,19 @@
 //! The keys of `volumeOptions`, `configs` and `configMounts`.
+//!
+//! The arguments of `key` are the name, the type, an example value and the description.
 
 use super::{Key, Kind, key};
 
 pub(super) const VOLUME_OPTIONS: Key = key(
     "volumeOptions",
-    Kind::Items(VOLUME_OPTION),
+    Kind::SectionList(VOLUME_OPTION),
     "[{emptyDir: {id: cache, mountPath: /cache}}]",
     "temporary and shared directories, each entry with one of these keys ([data.md](data.md#volumes))",
 );
 
 pub(super) const CONFIG_MOUNTS: Key = key(
     "configMounts",
-    Kind::Items(CONFIG_MOUNT),
+    Kind::SectionList(CONFIG_MOUNT),
     "[{id: app-config, dir: /etc/app, filename: app.conf}]",
     "configs to mount as read-only files",
 );

@@ -1,4 +1,6 @@
 //! The keys of a port in its long form.
+//!
+//! The arguments of `key` are the name, the type, an example value and the description.
 
 use fleet_model::manifest::Scheme;
 

@@ -1,4 +1,6 @@
 //! The keys of a resource.
+//!
+//! The arguments of `key` are the name, the type, an example value and the description.
 
 use super::{Key, Kind, key};
 

@@ -1,4 +1,6 @@
 //! The keys of `scale` and `deployment`.
+//!
+//! The arguments of `key` are the name, the type, an example value and the description.
 
 use super::{COUNT, HOUR, Key, Kind, key};
 
@@ -16,7 +18,7 @@ pub(super) const SCALE: &[Key] = &[
     ),
     key(
         "count",
-        Kind::Or(&Kind::Count, BOUNDS),
+        Kind::ShortOrSection(&Kind::Count, BOUNDS),
         "2-5",
         "the initial number of frontends, or a range for their number",
     )
@@ -27,14 +29,14 @@ pub(super) const SCALE: &[Key] = &[
         "250",
         "the CPU request of a frontend in millicores; it is not a limit",
     )
-    .or_zero(),
+    .zero_means_default(),
     key(
         "gpu",
-        Kind::Or(&GPUS, GPU),
+        Kind::ShortOrSection(&GPUS, GPU),
         "1",
         "the number of GPUs that each frontend gets for itself",
     )
-    .or_zero(),
+    .zero_means_default(),
     key(
         "keda",
         Kind::Anything,
@@ -55,7 +57,7 @@ pub(super) const SCALE: &[Key] = &[
         "512",
         "the memory request of a frontend in MiB; also its limit unless `limit.memory` is set",
     )
-    .or_zero(),
+    .zero_means_default(),
     key("min", FRONTENDS, "2", "the minimum number of frontends").defaults_to("`count`"),
     key(
         "targets",
@@ -75,7 +77,7 @@ pub(super) const SCALE: &[Key] = &[
 const GPUS: Kind = Kind::Integer(1, 64);
 
 const GPU: &[Key] = &[
-    key("count", GPUS, "1", "the number of GPUs").or_zero(),
+    key("count", GPUS, "1", "the number of GPUs").zero_means_default(),
     key(
         "vendor",
         Kind::Text,
@@ -92,7 +94,7 @@ const BOUNDS: &[Key] = &[
 
 const LIMIT: &[Key] = &[
     key("cpu", MILLICORES, "500", "the CPU limit in millicores")
-        .or_zero()
+        .zero_means_default()
         .defaults_to("unlimited"),
     key(
         "memory",
@@ -100,7 +102,7 @@ const LIMIT: &[Key] = &[
         "1024",
         "the memory limit in MiB; a frontend that exceeds it is killed",
     )
-    .or_zero()
+    .zero_means_default()
     .defaults_to("`scale.memory`"),
 ];
 
@@ -119,17 +121,17 @@ const TARGETS: &[Key] = &[
         "70",
         "percent of `scale.cpu`, or of one core",
     )
-    .or_zero(),
+    .zero_means_default(),
     key(
         "custom",
         Kind::Anything,
         "[]",
         "metrics of a provider; use `external`",
     )
-    .refused(),
+    .unsupported(),
     key(
         "external",
-        Kind::Items(EXTERNAL),
+        Kind::SectionList(EXTERNAL),
         "[{command: ./queue-length, averageValue: 100}]",
         "one number that the app provides, such as the length of a queue",
     ),
@@ -139,14 +141,14 @@ const TARGETS: &[Key] = &[
         "80",
         "percent of `scale.memory`, or of `scale.limit.memory`",
     )
-    .or_zero(),
+    .zero_means_default(),
     key(
         "requests",
         Kind::Integer(60, 60_000_000),
         "3000",
         "requests per minute; an alternative to `rps`",
     )
-    .or_zero(),
+    .zero_means_default(),
     key(
         "rps",
         Kind::Integer(1, 1_000_000),
@@ -164,7 +166,7 @@ const EXTERNAL: &[Key] = &[
     ),
     key(
         "command",
-        Kind::Run,
+        Kind::Command,
         "./queue-length",
         "prints the number; it runs in a frontend, a string with `/bin/sh -c`",
     ),
@@ -206,7 +208,7 @@ const AUTOSCALE: &[Key] = &[
     .defaults_to("the environment's setting"),
     key(
         "cpu",
-        Kind::Or(&PERCENT, THRESHOLD),
+        Kind::ShortOrSection(&PERCENT, THRESHOLD),
         "{threshold: 70}",
         "the same as `targets.cpu`",
     ),
@@ -216,10 +218,10 @@ const AUTOSCALE: &[Key] = &[
         "{threshold: 80}",
         "the target GPU utilisation",
     )
-    .refused(),
+    .unsupported(),
     key(
         "memory",
-        Kind::Or(&PERCENT, THRESHOLD),
+        Kind::ShortOrSection(&PERCENT, THRESHOLD),
         "{threshold: 80}",
         "the same as `targets.memory`",
     ),
@@ -236,7 +238,7 @@ const AUTOSCALE: &[Key] = &[
         "{threshold: 10}",
         "the length of a queue; use `targets.external`",
     )
-    .refused(),
+    .unsupported(),
 ];
 
 const THRESHOLD: &[Key] = &[key("threshold", PERCENT, "70", "percent")];

@@ -1,5 +1,7 @@
 //! The keys of `securityContext`. They are checked apart from the rest of the manifest, because a
 //! service that runs without a container ignores the section and accepts any value.
+//!
+//! The arguments of `key` are the name, the type, an example value and the description.
 
 use super::{Key, Kind, key};
 
@@ -31,7 +33,7 @@ pub(crate) const SECURITY: &[Key] = &[
     key("runAsUser", ID, "1000", "overrides USER"),
     key(
         "seccompProfile",
-        Kind::Or(&PROFILE, SECCOMP),
+        Kind::ShortOrSection(&PROFILE, SECCOMP),
         "Unconfined",
         "the system call filter",
     ),

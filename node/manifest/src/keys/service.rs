@@ -1,4 +1,6 @@
 //! The keys of a service.
+//!
+//! The arguments of `key` are the name, the type, an example value and the description.
 
 use super::{
     HOUR, Key, Kind,
@@ -13,7 +15,7 @@ pub(super) const SERVICE: &[Key] = &[
     key("accessControl", Kind::Anything, "{}", "permissions at a cloud provider").ignored(),
     key(
         "agent",
-        Kind::Or(&Kind::Flag, AGENT),
+        Kind::ShortOrSection(&Kind::Flag, AGENT),
         "true",
         "run one frontend on each node; each gets its node's address in \
          `INSTANCE_IP`",
@@ -29,7 +31,7 @@ pub(super) const SERVICE: &[Key] = &[
     .defaults_to("true"),
     key(
         "build",
-        Kind::Or(&Kind::Text, BUILD),
+        Kind::ShortOrSection(&Kind::Text, BUILD),
         "{command: make}",
         "the source directory, with its Dockerfile if it has one, or the build options (docs/deploying.md)",
     )
@@ -37,7 +39,7 @@ pub(super) const SERVICE: &[Key] = &[
     key("certificate", Kind::Anything, "{duration: 2160h}", "the certificate of `domain`").ignored(),
     key(
         "command",
-        Kind::Run,
+        Kind::Command,
         "[./serve, --quiet]",
         "the command of a frontend: a string runs with `/bin/sh -c`, and a list runs directly; \
          in a container it replaces CMD, and a string is split into words without a shell",
@@ -80,7 +82,7 @@ pub(super) const SERVICE: &[Key] = &[
     .defaults_to("false"),
     key(
         "health",
-        Kind::Or(&Kind::Path, HEALTH),
+        Kind::ShortOrSection(&Kind::Path, HEALTH),
         "/health",
         "the check that decides whether a frontend gets requests",
     )
@@ -123,10 +125,10 @@ pub(super) const SERVICE: &[Key] = &[
         "{path: /alive}",
         "the check that decides whether a frontend is stopped and replaced",
     ),
-    key("nlb", Kind::Items(super::parts::NLB), "[{port: 5000}]", "TCP ports of the ingress; each becomes the balancer `SERVICE-nlb-PORT`"),
+    key("nlb", Kind::SectionList(super::timers_and_balancers::NLB), "[{port: 5000}]", "TCP ports of the ingress; each becomes the balancer `SERVICE-nlb-PORT`"),
     key(
         "nodeAffinityLabels",
-        Kind::Items(AFFINITY),
+        Kind::SectionList(AFFINITY),
         "[{weight: 10, label: disk, value: ssd}]",
         "preferred node labels; the weights of a node's matching labels are added",
     ),
@@ -138,7 +140,7 @@ pub(super) const SERVICE: &[Key] = &[
     ),
     key(
         "port",
-        Kind::Or(&Kind::Port, PORT),
+        Kind::ShortOrSection(&Kind::Port, PORT),
         "https:3000",
         "the port of the app, optionally with a scheme; the app may listen on `$PORT` instead; \
          with `grpc`, the ingress connects with HTTP/2",
@@ -149,7 +151,7 @@ pub(super) const SERVICE: &[Key] = &[
     key("resources", Kind::Texts, "[main]", "the resources whose variables the service receives; `main:DATABASE_URL` sets only that variable"),
     key(
         "scale",
-        Kind::Or(&Kind::Count, SCALE),
+        Kind::ShortOrSection(&Kind::Count, SCALE),
         "2-5",
         "the number and size of the frontends; a mapping without `count`, `min` and `max` leaves their \
          number to the environment",
@@ -231,7 +233,7 @@ const BUILD: &[Key] = &[
     ),
     key(
         "command",
-        Kind::Run,
+        Kind::Command,
         "make",
         "a command that a worker runs in the source directory; the resulting directory is the artefact (docs/deploying.md)",
     )
@@ -246,7 +248,7 @@ const BUILD: &[Key] = &[
 const INIT: &[Key] = &[
     key(
         "command",
-        Kind::Run,
+        Kind::Command,
         "./migrate",
         "runs before the frontend, with its variables and `INIT_CONTAINER=true`; any exit status \
          except 0 fails the frontend",
@@ -265,13 +267,13 @@ const INIT: &[Key] = &[
 const LIFECYCLE: &[Key] = &[
     key(
         "postStart",
-        Kind::Run,
+        Kind::Command,
         "./register",
         "runs right after the command has started",
     ),
     key(
         "preStop",
-        Kind::Run,
+        Kind::Command,
         "./deregister",
         "runs before SIGTERM, within the termination grace period",
     ),

@@ -1,11 +1,13 @@
 //! The top-level keys.
+//!
+//! The arguments of `key` are the name, the type, an example value and the description.
 
 use super::{
     Key, Kind, key,
     mounts::CONFIG,
-    parts::{BALANCER, TIMER},
     resource::RESOURCE,
     service::SERVICE,
+    timers_and_balancers::{BALANCER, TIMER},
 };
 
 pub(crate) const TOP: &[Key] = &[
@@ -18,7 +20,7 @@ pub(crate) const TOP: &[Key] = &[
     .ignored(),
     key(
         "balancers",
-        Kind::Each(BALANCER),
+        Kind::NamedSections(BALANCER),
         "{stream: {service: www, ports: {5000: 3000}}}",
         "TCP and UDP ports of the ingress that lead to a service",
     ),
@@ -31,7 +33,7 @@ pub(crate) const TOP: &[Key] = &[
     .ignored(),
     key(
         "configs",
-        Kind::Items(CONFIG),
+        Kind::SectionList(CONFIG),
         "[{id: app-config, value: 'debug = false'}]",
         "the contents of files for `configMounts`",
     ),
@@ -65,20 +67,20 @@ pub(crate) const TOP: &[Key] = &[
     ),
     key(
         "resources",
-        Kind::Each(RESOURCE),
+        Kind::NamedSections(RESOURCE),
         "{main: {type: postgres}}",
         "databases and caches that belong to an environment; see [data.md](data.md#resources)",
     ),
     key(
         "services",
-        Kind::Each(SERVICE),
+        Kind::NamedSections(SERVICE),
         "{www: {command: ./serve, port: 3000}}",
         "the services of the app, by name",
     )
     .required(),
     key(
         "timers",
-        Kind::Each(TIMER),
+        Kind::NamedSections(TIMER),
         "{nightly: {command: ./clean, schedule: '0 3 * * *', service: www}}",
         "commands that run on a schedule; see [deploying.md](deploying.md)",
     ),
@@ -87,7 +89,7 @@ pub(crate) const TOP: &[Key] = &[
 const RELEASE: &[Key] = &[
     key(
         "command",
-        Kind::Run,
+        Kind::Command,
         "./migrate",
         "the command, which runs as a job",
     )

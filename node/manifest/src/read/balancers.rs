@@ -1,4 +1,7 @@
-//! The section `balancers`, and the key `nlb` of services, which is another way to write one.
+//! Reads the section `balancers`. A balancer forwards TCP or UDP ports of the ingress to a service.
+//! The key `nlb` (network load balancer) of a service is another way to write one.
+//!
+//! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
 use std::collections::BTreeMap;
 
@@ -33,18 +36,22 @@ pub(super) fn read(top: &Fields<'_>, services: &mut Services, report: &mut Repor
     let mut found = Vec::new();
     // If no service is valid, that is already reported. Do not add an error for each balancer.
     if !services.is_empty() {
-        for (key, node) in top.within("balancers").entries() {
+        for (key, node) in top.nested("balancers").entries() {
             let balancer = balancer(&key.name, key.at, &Fields::of(node), services);
-            found.extend(report.keep(balancer).map(|b| (key.at, key.name.clone(), b)));
+            found.extend(
+                report
+                    .ok_or_record(balancer)
+                    .map(|b| (key.at, key.name.clone(), b)),
+            );
         }
     }
     for name in services.keys() {
-        let nlb = top.within("services").within(name.as_str()).get("nlb");
+        let nlb = top.nested("services").nested(name.as_str()).get("nlb");
         let Some(Value::List(entries)) = nlb.map(|node| &node.value) else {
             continue;
         };
         for entry in entries {
-            let balancer = report.keep(nlb_entry(name, entry));
+            let balancer = report.ok_or_record(nlb_entry(name, entry));
             found.extend(balancer.map(|(name, balancer)| (entry.at, name, balancer)));
         }
     }
@@ -53,7 +60,7 @@ pub(super) fn read(top: &Fields<'_>, services: &mut Services, report: &mut Repor
         let service = services.get_mut(&balancer.service);
         let added = service.map_or(Ok(()), |service| add_targets(service, &balancer));
         let added = added.and_then(|()| add(&mut balancers, &name, balancer));
-        report.keep(added.map_err(|problem| ManifestError::at(at, problem)));
+        report.ok_or_record(added.map_err(|problem| ManifestError::at(at, problem)));
     }
     balancers
 }
@@ -200,13 +207,13 @@ fn pair(
     let invalid =
         |error: PortError| format!("invalid port mapping {listen:?} to {target:?}: {error}");
     let suffixes = [listen, target].map(|text| text.split_once('/').map(|(_, suffix)| suffix));
-    let named = suffixes.into_iter().chain([protocol]).flatten();
-    let named: Vec<Protocol> = named
+    let protocols = suffixes.into_iter().chain([protocol]).flatten();
+    let protocols: Vec<Protocol> = protocols
         .map(str::parse)
         .collect::<Result<_, _>>()
         .map_err(invalid)?;
-    let protocol = named.first().copied().unwrap_or_default();
-    if named.iter().any(|other| *other != protocol) {
+    let protocol = protocols.first().copied().unwrap_or_default();
+    if protocols.iter().any(|other| *other != protocol) {
         return Err(format!(
             "port {listen} and its target {target} have different protocols"
         ));
@@ -228,17 +235,17 @@ fn nlb_entry(service: &ServiceName, node: &Node) -> Result<(String, Balancer), M
     let fields = Fields::of(node);
     let number = |name| fields.number(name).and_then(|n| u16::try_from(n).ok());
     let port = number("port").ok_or_else(|| node.error("an entry of nlb has no port"))?;
-    let is = |name, word| {
+    let has_value = |name, word| {
         fields
             .text(name)
             .is_some_and(|text| text.eq_ignore_ascii_case(word))
     };
-    if is("protocol", "tls") {
+    if has_value("protocol", "tls") {
         return Err(node
             .error("balancers do not terminate TLS; use protocol: tcp, and serve TLS in the app"));
     }
     let mut whitelist = networks(&fields, "allow_cidr")?;
-    if is("scheme", "internal") {
+    if has_value("scheme", "internal") {
         whitelist.extend(PRIVATE_NETWORKS.map(str::to_owned));
     }
     let balancer = Balancer {

@@ -1,4 +1,6 @@
 //! `health`, `liveness` and `startupProbe`.
+//!
+//! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
 use fleet_model::{
     manifest::{Health, Liveness, Port, Scheme, Startup, Timings},
@@ -15,7 +17,7 @@ use super::super::{
 pub(super) fn health(
     node: &Node,
     dialect: Dialect,
-    main: Option<&Port>,
+    service_port: Option<&Port>,
 ) -> Result<Health, ManifestError> {
     let mut health = Health::default();
     if let Value::Text(_) = node.value {
@@ -39,8 +41,8 @@ pub(super) fn health(
     }
     health.port = port(
         fields.get("port"),
-        main,
-        main.map_or(Scheme::Http, |main| main.scheme),
+        service_port,
+        service_port.map_or(Scheme::Http, |service_port| service_port.scheme),
     )?;
     health.path = match fields.text("path") {
         _ if fields.flag("disable") == Some(true) => None,
@@ -52,14 +54,14 @@ pub(super) fn health(
 
 pub(super) fn liveness(
     service: &Fields<'_>,
-    main: Option<&Port>,
+    service_port: Option<&Port>,
 ) -> Result<Option<Liveness>, ManifestError> {
-    let fields = service.within("liveness");
+    let fields = service.nested("liveness");
     let Some(path) = fields.text("path") else {
         return Ok(None);
     };
     let timings = timings(&fields, Timings::default());
-    let port = port(fields.get("port"), main, Scheme::Http)?;
+    let port = port(fields.get("port"), service_port, Scheme::Http)?;
     Ok(Some(Liveness {
         path,
         port,
@@ -71,7 +73,7 @@ pub(super) fn liveness(
 pub(super) fn startup(
     service: &Fields<'_>,
     liveness: Option<&Liveness>,
-    main: Option<&Port>,
+    service_port: Option<&Port>,
 ) -> Result<Option<Startup>, ManifestError> {
     let Some(node) = service.get("startupProbe") else {
         return Ok(None);
@@ -86,7 +88,7 @@ pub(super) fn startup(
         .unwrap_or_default();
     let timings = timings(&fields, fallback);
     let node = fields.get("tcpSocketPort").or(fields.get("port"));
-    let port = port(node, main, Scheme::Http)?;
+    let port = port(node, service_port, Scheme::Http)?;
     Ok(Some(Startup {
         path,
         port,
@@ -94,11 +96,11 @@ pub(super) fn startup(
     }))
 }
 
-/// Returns the port of a check, unless it is `main`, the port of the service. Another port has the
-/// scheme `default` if the manifest names none.
+/// Returns the port of a check, unless it is `service_port`. Another port has the scheme `default`
+/// if the manifest names none.
 fn port(
     node: Option<&Node>,
-    main: Option<&Port>,
+    service_port: Option<&Port>,
     default: Scheme,
 ) -> Result<Option<Port>, ManifestError> {
     let Some(node) = node else { return Ok(None) };
@@ -107,21 +109,21 @@ fn port(
     let number = fields.get("port").unwrap_or(node);
     let has_prefix = matches!(&number.value, Value::Text(text) if text.contains(':'));
     if !has_prefix && fields.get("scheme").is_none() {
-        let same = main.filter(|main| main.number == port.number);
-        port.scheme = same.map_or(default, |main| main.scheme);
+        let same = service_port.filter(|service_port| service_port.number == port.number);
+        port.scheme = same.map_or(default, |service_port| service_port.scheme);
     }
-    Ok(Some(port).filter(|port| Some(port) != main))
+    Ok(Some(port).filter(|port| Some(port) != service_port))
 }
 
 fn timings(fields: &Fields<'_>, defaults: Timings) -> Timings {
-    let times = |long: &str, short: &str| fields.number(long).or_else(|| fields.number(short));
+    let threshold = |long: &str, short: &str| fields.number(long).or_else(|| fields.number(short));
     Timings {
         grace: fields.seconds("grace").unwrap_or(defaults.grace),
         interval: fields.seconds("interval").unwrap_or(defaults.interval),
         timeout: fields.seconds("timeout").unwrap_or(defaults.timeout),
-        success_threshold: times("successThreshold", "success")
+        success_threshold: threshold("successThreshold", "success")
             .unwrap_or(defaults.success_threshold),
-        failure_threshold: times("failureThreshold", "failure")
+        failure_threshold: threshold("failureThreshold", "failure")
             .unwrap_or(defaults.failure_threshold),
     }
 }

@@ -13,7 +13,7 @@ use super::super::{
 
 /// Returns the metric of a service and its target, in thousandths.
 pub(super) fn read(service: &Fields<'_>) -> Result<Option<(ExternalMetric, u64)>, ManifestError> {
-    let list = service.within("scale").within("targets").get("external");
+    let list = service.nested("scale").nested("targets").get("external");
     let node = match list.map(|node| &node.value) {
         Some(Value::List(items)) => match items.as_slice() {
             [] => return Ok(None),

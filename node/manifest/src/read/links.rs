@@ -1,4 +1,7 @@
-//! `links` of the services.
+//! Reads the `links` of the services. A link names another service, whose address a container then
+//! receives in a variable.
+//!
+//! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,20 +9,20 @@ use fleet_model::{ids::ServiceName, manifest::Service};
 
 use super::super::{Report, fields::Fields, values};
 
-/// Adds their links to the services. A link that leads nowhere is only a warning, because Convox
-/// accepts it.
+/// Sets the links of each service. A link to a missing service, or to one without a port, is only a
+/// warning, because Convox accepts it.
 pub(super) fn read(
     top: &Fields<'_>,
     services: &mut BTreeMap<ServiceName, Service>,
     report: &mut Report,
 ) {
-    for (key, node) in top.within("services").entries() {
+    for (key, node) in top.nested("services").entries() {
         let Some(node) = Fields::of(node).get("links") else {
             continue;
         };
         let mut links = BTreeSet::new();
         for link in report
-            .keep(values::texts(node, "links"))
+            .ok_or_record(values::texts(node, "links"))
             .unwrap_or_default()
         {
             let name = ServiceName::parse(&link).ok();

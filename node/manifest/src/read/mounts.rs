@@ -1,4 +1,6 @@
 //! `volumes`, `volumeOptions`, `configMounts` and the section `configs`.
+//!
+//! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +19,7 @@ use super::super::{
     values,
 };
 
-/// The sources that Convox takes from the node. Every other source names a volume.
+/// The mount sources that Convox treats as paths of the node. Every other source names a volume.
 const HOST_PATHS: [&str; 8] = [
     "/cgroup",
     "/proc",
@@ -37,7 +39,7 @@ pub(super) fn read(service: &str, fields: &Fields<'_>, report: &mut Report) -> V
     for node in list(fields, "volumes") {
         entries.push((node, volume(service, node)));
     }
-    for fields in [fields, &fields.within("initContainer")] {
+    for fields in [fields, &fields.nested("initContainer")] {
         for node in list(fields, "volumeOptions") {
             entries.push((node, volume_option(service, node, report)));
         }
@@ -48,7 +50,7 @@ pub(super) fn read(service: &str, fields: &Fields<'_>, report: &mut Report) -> V
     let mut mounts = Vec::new();
     for (node, mount) in entries {
         let added = mount.and_then(|mount| add(&mut mounts, mount).map_err(|p| node.error(p)));
-        report.keep(added);
+        report.ok_or_record(added);
         if mounts.len() > MAX_MOUNTS {
             let problem = format!("a service can have at most {MAX_MOUNTS} mounts");
             report.errors.push(node.error(problem));
@@ -161,7 +163,8 @@ fn config_mount(node: &Node) -> Result<ServiceMount, ManifestError> {
     })
 }
 
-/// Returns the values of `configs` that a service mounts. Others would only raise the format level.
+/// Returns the values of `configs` that a service mounts. The others are dropped: they have no
+/// effect, and storing them would require a newer format of the cluster's state.
 pub(super) fn configs(
     top: &Fields<'_>,
     services: &BTreeMap<ServiceName, Service>,
@@ -169,7 +172,7 @@ pub(super) fn configs(
 ) -> BTreeMap<String, String> {
     let mut configs = BTreeMap::new();
     for node in list(top, "configs") {
-        let Some((id, value)) = report.keep(config(node)) else {
+        let Some((id, value)) = report.ok_or_record(config(node)) else {
             continue;
         };
         if configs.insert(id.clone(), value).is_some() {

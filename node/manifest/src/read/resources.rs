@@ -1,4 +1,6 @@
 //! The section `resources`, and the references of services to it.
+//!
+//! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +18,8 @@ use super::super::{
     values,
 };
 
-/// The options of Convox's databases at AWS. An author who sets them expects more than one copy, or
-/// another machine.
+/// The options of Convox's databases at AWS. They cause a warning, because an author who sets them
+/// expects a standby copy or a dedicated machine.
 const CLOUD_OPTIONS: [&str; 3] = ["class", "durable", "encrypted"];
 
 /// `source` is the text of the manifest.
@@ -27,7 +29,7 @@ pub(super) fn read(
     report: &mut Report,
 ) -> BTreeMap<ResourceName, ResourceSpec> {
     let mut resources = BTreeMap::new();
-    for (key, node) in top.within("resources").entries() {
+    for (key, node) in top.nested("resources").entries() {
         if resources.len() == MAX_RESOURCES {
             let problem = format!("an app can have at most {MAX_RESOURCES} resources");
             report.errors.push(ManifestError::at(key.at, problem));
@@ -35,14 +37,14 @@ pub(super) fn read(
         }
         let fields = Fields::of(node);
         warn_of_unused_options(&key.name, &fields, report);
-        resources.extend(report.keep(resource(source, key, &fields, top)));
+        resources.extend(report.ok_or_record(resource(source, key, &fields, top)));
     }
     resources
 }
 
 fn warn_of_unused_options(name: &str, fields: &Fields<'_>, report: &mut Report) {
     let mut warn = |option: &str, why: &str| {
-        if let Some(node) = fields.within("options").get(option) {
+        if let Some(node) = fields.nested("options").get(option) {
             report.warn(|| {
                 node.error(format!(
                     "options.{option} has no effect: resource {name} {why}"
@@ -75,14 +77,14 @@ fn resource(
     let error = |problem: String| ManifestError::at(key.at, problem);
     let name = ResourceName::parse(&key.name).map_err(|invalid| error(invalid.to_string()))?;
     let host = format!("resource-{name}");
-    if top.within("services").names().any(|name| name == host) {
+    if top.nested("services").names().any(|name| name == host) {
         return Err(error(format!(
             "resource {name} has the host name {host}, which is also a service; rename one"
         )));
     }
     let kind = fields.get("type");
     let kind = kind.ok_or_else(|| error(format!("resource {name} has no type")))?;
-    let options = fields.within("options");
+    let options = fields.nested("options");
     let option = |name| options.get(name).map(|node| scalar(source, node, name));
     let size = |name| option(name).transpose().map(Option::unwrap_or_default);
     let custom = |name| options.get(name).filter(|_| is_custom(fields));
@@ -122,7 +124,7 @@ fn check_type(name: &ResourceName, spec: &ResourceSpec) -> Result<(), String> {
     }
     spec.check_type(name)
         .map_err(|error| format!("{}; {}", error.message, error.hint.unwrap_or_default()))?;
-    // It becomes the scheme of the URL.
+    // The type must be a valid name, because it becomes the scheme of the resource's URL.
     let as_name = ResourceName::parse(&spec.kind).map(drop);
     as_name.map_err(|error| format!("type {:?} {}", spec.kind, error.problem))
 }
@@ -163,8 +165,8 @@ fn path(node: &Node) -> Result<String, ManifestError> {
 
 /// Checks the `resources` of each service.
 pub(super) fn check_references(top: &Fields<'_>, report: &mut Report) {
-    let known: Vec<_> = top.within("resources").names().collect();
-    for (_, service) in top.within("services").entries() {
+    let known: Vec<_> = top.nested("resources").names().collect();
+    for (_, service) in top.nested("services").entries() {
         let entries = match Fields::of(service).get("resources") {
             Some(Node {
                 value: Value::List(items),

@@ -25,7 +25,7 @@ pub(super) fn counts(node: &Node, service: &str) -> Result<Option<Scale>, Manife
             Some(values::count(node, "count")?).unzip()
         }
         _ => {
-            let bounds = fields.within("count");
+            let bounds = fields.nested("count");
             (bounds.number("min"), bounds.number("max"))
         }
     };
@@ -43,13 +43,13 @@ pub(super) fn requests(scale: &Fields<'_>) -> Resources {
 
 /// `gpu: 1`, or `gpu: {count: 1}`.
 fn gpus(scale: &Fields<'_>) -> Option<u32> {
-    let count = || scale.within("gpu").number("count");
+    let count = || scale.nested("gpu").number("count");
     scale.number("gpu").or_else(count)
 }
 
 /// The memory request is also the limit, unless a limit is set. The CPU request is not.
 pub(super) fn limits(scale: &Fields<'_>) -> Resources {
-    let limit = scale.within("limit");
+    let limit = scale.nested("limit");
     let memory = limit.number("memory").or(scale.number("memory"));
     Resources {
         cpu_millicores: limit.number("cpu"),
@@ -66,7 +66,7 @@ pub(super) fn targets(
     external: Option<u64>,
 ) -> Result<Targets, ManifestError> {
     let scale = Fields::of(node);
-    let (targets, autoscale) = (scale.within("targets"), scale.within("autoscale"));
+    let (targets, autoscale) = (scale.nested("targets"), scale.nested("autoscale"));
     let merged = |name: &str| {
         match (targets.number(name), threshold(&autoscale, name)) {
         (Some(target), Some(threshold)) if target != threshold => Err(node.error(format!(
@@ -95,8 +95,8 @@ pub(super) fn targets(
 
 /// `cpu: 70`, or `cpu: {threshold: 70}`.
 fn threshold(autoscale: &Fields<'_>, name: &str) -> Option<u32> {
-    let within = || autoscale.within(name).number("threshold");
-    autoscale.number(name).or_else(within)
+    let long_form = || autoscale.nested(name).number("threshold");
+    autoscale.number(name).or_else(long_form)
 }
 
 fn mebibytes(number: u32) -> u64 {

@@ -11,7 +11,7 @@ pub(super) fn read(node: &Node) -> Result<SecurityContext, ManifestError> {
     errors.into_iter().next().map_or(Ok(()), Err)?;
     let fields = Fields::of(node);
     let profile = fields.text("seccompProfile");
-    let profile = profile.or_else(|| fields.within("seccompProfile").text("type"));
+    let profile = profile.or_else(|| fields.nested("seccompProfile").text("type"));
     Ok(SecurityContext {
         run_as_non_root: fields.flag("runAsNonRoot") == Some(true),
         run_as_user: fields.number("runAsUser"),
@@ -25,7 +25,7 @@ pub(super) fn read(node: &Node) -> Result<SecurityContext, ManifestError> {
 }
 
 fn capabilities(fields: &Fields<'_>, key: &str) -> Result<BTreeSet<String>, ManifestError> {
-    let Some(node) = fields.within("capabilities").get(key) else {
+    let Some(node) = fields.nested("capabilities").get(key) else {
         return Ok(BTreeSet::new());
     };
     let normalise = |name: &String| {

@@ -15,7 +15,7 @@ use super::{
         node::{Key, Node, Value},
         ports, values,
     },
-    checks, declared, external, mounts, scale, security, unsupported,
+    checks, declared_variables, external, mounts, scale, security, unsupported,
 };
 
 /// Conflicts between values go to the report, and reading continues with the defaults.
@@ -47,7 +47,10 @@ pub(super) fn read(
         .map(|node| checks::health(node, dialect, port.as_ref()))
         .transpose()?;
     let scale = fields.get("scale");
-    let (external_metric, external_target) = report.keep(external::read(&fields)).flatten().unzip();
+    let (external_metric, external_target) = report
+        .ok_or_record(external::read(&fields))
+        .flatten()
+        .unzip();
     Ok(Service {
         command: run(&fields, "command")?,
         image: fields.text("image"),
@@ -55,21 +58,21 @@ pub(super) fn read(
             mounts: mounts::read(&key.name, &fields, report),
             ..runtime(&fields, port.as_ref())
         },
-        build: report.keep(build).flatten(),
+        build: report.ok_or_record(build).flatten(),
         internal: internal || internal_router,
         health: Health {
             grpc: fields.flag("grpcHealthEnabled").unwrap_or(false),
             ..health.unwrap_or_default()
         },
         startup: report
-            .keep(checks::startup(&fields, liveness.as_ref(), port.as_ref()))
+            .ok_or_record(checks::startup(&fields, liveness.as_ref(), port.as_ref()))
             .flatten(),
         liveness,
-        scale: scale.and_then(|node| report.keep(scale::counts(node, &what))?),
-        requests: scale::requests(&fields.within("scale")),
-        limits: scale::limits(&fields.within("scale")),
+        scale: scale.and_then(|node| report.ok_or_record(scale::counts(node, &what))?),
+        requests: scale::requests(&fields.nested("scale")),
+        limits: scale::limits(&fields.nested("scale")),
         targets: scale
-            .and_then(|node| report.keep(scale::targets(node, &what, external_target)))
+            .and_then(|node| report.ok_or_record(scale::targets(node, &what, external_target)))
             .unwrap_or_default(),
         external_metric,
         numbers: BTreeMap::new(),
@@ -78,17 +81,17 @@ pub(super) fn read(
         agent,
         sticky: fields.flag("sticky").unwrap_or(false),
         init: fields.flag("init").unwrap_or(true),
-        init_step: run(&fields.within("initContainer"), "command")?,
-        lifecycle: lifecycle(&fields.within("lifecycle"))?,
+        init_step: run(&fields.nested("initContainer"), "command")?,
+        lifecycle: lifecycle(&fields.nested("lifecycle"))?,
         termination_grace: fields
-            .within("termination")
+            .nested("termination")
             .seconds("grace")
             .unwrap_or(DEFAULT_TERMINATION_GRACE),
         drain: fields.seconds("drain"),
         timeout: fields.seconds("timeout"),
         domains: items(&fields, "domain", manifest::domain)?,
         whitelist: items(&fields, "whitelist", manifest::network)?,
-        environment: declared(&fields)?,
+        environment: declared_variables(&fields)?,
         resources: texts(&fields, "resources")?,
         node_selector: node_selector(&fields)?,
         node_affinity: fields
@@ -104,7 +107,7 @@ pub(super) fn read(
 
 fn extra_ports(fields: &Fields<'_>) -> Result<BTreeSet<TransportPort>, ManifestError> {
     let mut all = BTreeSet::new();
-    let lists = [fields.get("ports"), fields.within("agent").get("ports")];
+    let lists = [fields.get("ports"), fields.nested("agent").get("ports")];
     for node in lists.into_iter().flatten() {
         all.extend(ports::list(node, "ports")?);
         if all.len() > MAX_PORTS {
@@ -128,7 +131,7 @@ fn runtime(fields: &Fields<'_>, port: Option<&manifest::Port>) -> RuntimeOptions
         .transpose();
     RuntimeOptions {
         directory: None,
-        init_image: fields.within("initContainer").text("image"),
+        init_image: fields.nested("initContainer").text("image"),
         overrides_healthcheck: fields.get("health").is_some()
             || fields.flag("grpcHealthEnabled") == Some(true),
         security_error: security.as_ref().err().map(ToString::to_string),
@@ -174,7 +177,7 @@ fn agent(fields: &Fields<'_>) -> bool {
     match fields.get("agent").map(|node| &node.value) {
         None => false,
         Some(Value::Boolean(agent)) => *agent,
-        Some(_) => fields.within("agent").flag("enabled").unwrap_or(true),
+        Some(_) => fields.nested("agent").flag("enabled").unwrap_or(true),
     }
 }
 
@@ -212,7 +215,7 @@ fn deployment(fields: &Fields<'_>, one_at_a_time: bool) -> Deployment {
         true => Deployment::ONE_AT_A_TIME,
         false => Deployment::default(),
     };
-    let fields = fields.within("deployment");
+    let fields = fields.nested("deployment");
     Deployment {
         minimum: fields.number("minimum").unwrap_or(default.minimum),
         maximum: fields.number("maximum").unwrap_or(default.maximum),

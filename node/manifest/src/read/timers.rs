@@ -23,7 +23,7 @@ pub(super) fn read(
     report: &mut Report,
 ) -> BTreeMap<TimerName, Timer> {
     let mut timers = BTreeMap::new();
-    for (key, node) in top.within("timers").entries() {
+    for (key, node) in top.nested("timers").entries() {
         if timers.len() == MAX_TIMERS {
             let problem = format!("an app can have at most {MAX_TIMERS} timers");
             report.errors.push(ManifestError::at(key.at, problem));
@@ -31,7 +31,7 @@ pub(super) fn read(
         }
         let name = TimerName::parse(&key.name)
             .map_err(|error| ManifestError::at(key.at, error.to_string()));
-        let name = report.keep(name);
+        let name = report.ok_or_record(name);
         timers.extend(name.zip(timer(key, &Fields::of(node), services, report)));
     }
     timers
@@ -47,13 +47,15 @@ fn timer(
         let missing = || ManifestError::at(key.at, format!("timer {} has no {name}", key.name));
         fields.get(name).ok_or_else(missing)
     };
-    let schedule = report.keep(required("schedule").and_then(schedule));
-    let command = report.keep(required("command").and_then(|node| values::run(node, "command")));
+    let schedule = report.ok_or_record(required("schedule").and_then(schedule));
+    let command =
+        report.ok_or_record(required("command").and_then(|node| values::run(node, "command")));
     // If no service is valid, that is already reported. Do not add an error for each timer.
     if services.is_empty() {
         return None;
     }
-    let service = report.keep(required("service").and_then(|node| values::service(node, services)));
+    let service =
+        report.ok_or_record(required("service").and_then(|node| values::service(node, services)));
     let concurrency = fields.text("concurrency").unwrap_or_default();
     Some(Timer {
         schedule: schedule?,

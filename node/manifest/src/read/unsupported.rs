@@ -8,7 +8,7 @@ use super::super::{
     node::{Node, Value},
 };
 
-/// Returns the paths of those keys, such as `scale.gpu`.
+/// Returns the paths of those keys, such as `scale.targets.custom`.
 pub(super) fn keys(service: &Node) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let services = TOP.iter().find(|key| key.name == "services");
@@ -17,22 +17,22 @@ pub(super) fn keys(service: &Node) -> BTreeSet<String> {
     found
 }
 
-fn collect(node: &Node, known: &'static [Key], within: &str, found: &mut BTreeSet<String>) {
+fn collect(node: &Node, known: &'static [Key], prefix: &str, found: &mut BTreeSet<String>) {
     let fields = Fields::of(node);
     for key in known {
         let Some(node) = fields.get(key.name) else {
             continue;
         };
-        let name = format!("{within}{}", key.name);
-        if key.effect == Effect::Refused {
+        let name = format!("{prefix}{}", key.name);
+        if key.effect == Effect::Unsupported {
             found.extend(is_enabled(node).then_some(name));
-        } else if let Kind::Section(known) | Kind::Or(_, known) = key.kind {
+        } else if let Kind::Section(known) | Kind::ShortOrSection(_, known) = key.kind {
             collect(node, known, &format!("{name}."), found);
         }
     }
 }
 
-/// Whether a value enables a feature. `privileged: false` and `volumes: []` do not.
+/// Whether a value enables a feature. `false`, 0 and empty values do not.
 fn is_enabled(node: &Node) -> bool {
     match &node.value {
         Value::Null | Value::Boolean(false) | Value::Integer(0) => false,

@@ -2,12 +2,12 @@
 
 use fleet_model::manifest::SecurityContext;
 
-use super::{refused, www_with};
+use super::{parse_error, www_with};
 
 #[test]
 fn context_is_another_name_for_path() {
     assert_eq!(www_with("build: {context: web}"), www_with("build: web"));
-    let both = refused("services: {www: {build: {path: a, context: b}}}");
+    let both = parse_error("services: {www: {build: {path: a, context: b}}}");
     assert!(both.contains("both path and context"), "{both}");
 }
 

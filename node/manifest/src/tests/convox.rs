@@ -1,8 +1,10 @@
 //! The forms that Convox accepts, and the differences between the two file names.
+//!
+//! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
 use fleet_model::time::Millis;
 
-use super::{ManifestError, parse, refused, report, www, www_with};
+use super::{ManifestError, parse, parse_error, report, www, www_with};
 
 fn messages(errors: &[ManifestError]) -> Vec<String> {
     errors.iter().map(ToString::to_string).collect()
@@ -53,7 +55,7 @@ fn invalid_alternative_forms_are_refused() {
         ("'<<': {prot: 1}", "did you mean port?"),
         ("initContainer: {x-command: a}", "has no command"),
     ] {
-        let message = refused(&format!("services: {{www: {{{form}}}}}"));
+        let message = parse_error(&format!("services: {{www: {{{form}}}}}"));
         assert!(message.contains(expected), "{form}: {message}");
     }
 }

@@ -23,7 +23,7 @@ fn service<'a>(manifest: &'a Manifest, name: &str) -> &'a Service {
     &manifest.services[&ServiceName::parse(name).unwrap()]
 }
 
-fn line(text: &str) -> Option<Run> {
+fn shell_command(text: &str) -> Option<Run> {
     Some(Run::Shell(text.to_owned()))
 }
 
@@ -42,7 +42,7 @@ fn all_examples_are_valid() {
 fn all_keys_of_a_web_service_are_parsed() {
     let manifest = read("everything.yml");
     let web = service(&manifest, "web");
-    assert_eq!(web.command, line("bin/web --port ${PORT}"));
+    assert_eq!(web.command, shell_command("bin/web --port ${PORT}"));
     assert_eq!(
         web.build,
         Some(Build {
@@ -55,7 +55,7 @@ fn all_keys_of_a_web_service_are_parsed() {
                 ("MODE".to_owned(), "fast=1".to_owned())
             ]
             .into(),
-            command: line("make web"),
+            command: shell_command("make web"),
         })
     );
     let timings = Timings {
@@ -125,8 +125,8 @@ fn all_keys_of_a_web_service_are_parsed() {
             maximum: 150
         }
     );
-    assert_eq!(web.init_step, line("bin/migrate"));
-    assert_eq!(web.lifecycle.pre_stop, line("sleep 1"));
+    assert_eq!(web.init_step, shell_command("bin/migrate"));
+    assert_eq!(web.lifecycle.pre_stop, shell_command("sleep 1"));
     assert_eq!(
         web.lifecycle.post_start,
         Some(Run::Argv(vec!["bin/announce".to_owned(), "up".to_owned()]))

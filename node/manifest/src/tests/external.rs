@@ -35,7 +35,7 @@ fn an_incomplete_metric_is_refused_with_a_remedy() {
             "one external metric",
         ),
     ] {
-        let error = refused(&format!("services:\n  www:\n    {}\n", keys(metrics)));
+        let error = parse_error(&format!("services:\n  www:\n    {}\n", keys(metrics)));
         assert!(error.contains(expected), "{metrics}: {error}");
     }
 }

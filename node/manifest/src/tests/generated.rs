@@ -60,15 +60,15 @@ fn the_example_of_every_key_is_accepted() {
                 format!("{required}}}{end}"),
             );
             match key.kind {
-                keys::Kind::Section(known) | keys::Kind::Or(_, known) => {
+                keys::Kind::Section(known) | keys::Kind::ShortOrSection(_, known) => {
                     each(known, &begin, &end, others);
                 }
                 // The keys of a metric depend on each other; `external.rs` tests them.
-                keys::Kind::Items(_) if key.name == "external" => {}
-                keys::Kind::Items(known) => {
+                keys::Kind::SectionList(_) if key.name == "external" => {}
+                keys::Kind::SectionList(known) => {
                     each(known, &format!("{begin}["), &format!("]{end}"), others)
                 }
-                keys::Kind::Each(known) => {
+                keys::Kind::NamedSections(known) => {
                     each(
                         known,
                         &format!("{begin}{{name: "),

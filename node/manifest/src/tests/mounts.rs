@@ -2,7 +2,7 @@
 
 use fleet_model::manifest::Storage;
 
-use super::{super::parse, refused, www_with};
+use super::{super::parse, parse_error, www_with};
 
 fn mounts(keys: &str) -> Vec<(Storage, String, bool)> {
     let mounts = www_with(keys).runtime.mounts.into_iter();
@@ -94,7 +94,7 @@ fn refuses_invalid_mounts() {
             "must be absolute",
         ),
     ] {
-        let error = refused(&format!("services: {{www: {{command: x, {keys}}}}}"));
+        let error = parse_error(&format!("services: {{www: {{command: x, {keys}}}}}"));
         assert!(error.contains(expected), "{keys}: {error}");
     }
 }

@@ -74,7 +74,7 @@ fn a_check_keeps_its_port_if_that_of_the_service_is_a_variable() {
 }
 
 #[test]
-fn links_that_lead_nowhere_are_warnings() {
+fn links_to_missing_services_or_services_without_ports_are_warnings() {
     let text = "services: {www: {links: [my-api, job, gone]}, my-api: {ports: [53/udp]}, job: {}}";
     let report = report("fleet.yml", text);
     assert_eq!(report.errors, []);

@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 use crate::handle::Handle;
 use crate::leadership::Peer;
 use crate::options::MAX_PROPOSAL_BYTES;
-use crate::proposal_queue::{Applied, Attempt, Pending};
+use crate::proposal_queue::{Applied, Attempt, PendingProposal};
 use crate::transport::{Purpose, describe};
 use crate::types::{Proposal, TypeConfig};
 
@@ -35,7 +35,7 @@ impl Handle {
     /// Proposes at most [`MAX_PROPOSAL_BYTES`] once, as part of the next batch.
     pub(super) async fn submit(&self, payload: Bytes, deadline: Instant) -> Attempt {
         let (reply, answer) = oneshot::channel();
-        let pending = Pending {
+        let pending = PendingProposal {
             payload,
             deadline,
             reply,
@@ -62,7 +62,7 @@ impl Handle {
         }
     }
 
-    async fn send_batch(self, batch: Vec<Pending>) {
+    async fn send_batch(self, batch: Vec<PendingProposal>) {
         let Some(deadline) = batch.iter().map(|pending| pending.deadline).max() else {
             return;
         };
@@ -157,7 +157,7 @@ impl Handle {
             timeout_ms,
         };
         match client
-            .propose_batch(core.credentials.request(leader.id, batch))
+            .propose_batch(core.call_metadata.request(leader.id, batch))
             .await
         {
             Ok(response) => {
@@ -176,17 +176,17 @@ impl Handle {
                     };
                     async move {
                         match client
-                            .propose(core.credentials.request(leader.id, single))
+                            .propose(core.call_metadata.request(leader.id, single))
                             .await
                         {
                             Ok(response) => decode(response.into_inner(), leader.id),
-                            Err(status) => failed(&status),
+                            Err(status) => attempt_from_status(&status),
                         }
                     }
                 });
                 join_all(calls).await
             }
-            Err(status) => vec![failed(&status); payloads.len()],
+            Err(status) => vec![attempt_from_status(&status); payloads.len()],
         }
     }
 
@@ -260,7 +260,7 @@ fn decode(response: RaftProposeResponse, leader: u64) -> Attempt {
     }
 }
 
-fn failed(status: &Status) -> Attempt {
+fn attempt_from_status(status: &Status) -> Attempt {
     if never_arrived(status) {
         Attempt::NotAppended(describe(status))
     } else {

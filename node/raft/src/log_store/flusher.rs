@@ -35,7 +35,7 @@ pub(super) enum Request {
         last_index: u64,
         entries: u64,
         /// Whether one of them changes the membership.
-        membership: bool,
+        has_membership: bool,
         done: IOFlushed<TypeConfig>,
     },
     /// A vote.
@@ -61,28 +61,28 @@ pub struct Counters {
     pub batches: u64,
 }
 
-/// State shared by the store and its flusher.
+/// The first failure of the disk, if any, and the counters. The store and its flusher share it.
 #[derive(Default)]
-pub(super) struct Health {
-    poison: OnceLock<String>,
+pub(super) struct DiskStatus {
+    failure: OnceLock<String>,
     fsyncs: AtomicU64,
     entries: AtomicU64,
     batches: AtomicU64,
 }
 
-impl Health {
+impl DiskStatus {
     /// Fails if the disk ever failed.
     pub(super) fn check(&self) -> io::Result<()> {
-        match self.poison.get() {
+        match self.failure.get() {
             None => Ok(()),
             Some(reason) => Err(poisoned(reason)),
         }
     }
 
     /// Latches the first failure and calls the hook for it.
-    pub(super) fn fail(&self, reason: String, fatal: &FatalHook) {
-        if self.poison.set(reason.clone()).is_ok() {
-            fatal(&reason);
+    pub(super) fn fail(&self, reason: String, on_fatal: &FatalHook) {
+        if self.failure.set(reason.clone()).is_ok() {
+            on_fatal(&reason);
         }
     }
 
@@ -104,15 +104,15 @@ pub(super) struct Flusher {
 impl Flusher {
     pub(super) fn start(
         io: OpenIo,
-        health: Arc<Health>,
-        fatal: FatalHook,
+        status: Arc<DiskStatus>,
+        on_fatal: FatalHook,
         mark: Mark,
     ) -> io::Result<Self> {
         let (queue, requests) = channel();
         let thread = FlushThread {
             io,
-            health,
-            fatal,
+            status,
+            on_fatal,
             mark,
             written: mark,
             written_at: Instant::now(),
@@ -139,8 +139,8 @@ impl Flusher {
 
 struct FlushThread {
     io: OpenIo,
-    health: Arc<Health>,
-    fatal: FatalHook,
+    status: Arc<DiskStatus>,
+    on_fatal: FatalHook,
     // `mark` has the index and term that are durable now. `written` is the last mark written to
     // disk.
     mark: Mark,
@@ -160,7 +160,7 @@ impl FlushThread {
                     for request in batch.drain(..) {
                         complete(request, Some(&reason));
                     }
-                    self.health.fail(reason, &self.fatal);
+                    self.status.fail(reason, &self.on_fatal);
                 }
             }
         }
@@ -168,7 +168,7 @@ impl FlushThread {
 
     /// Waits for requests and takes all that are queued. Returns false when the queue is closed.
     fn next_batch(&mut self, requests: &Receiver<Request>, batch: &mut Vec<Request>) -> bool {
-        let first = if self.mark == self.written || self.health.check().is_err() {
+        let first = if self.mark == self.written || self.status.check().is_err() {
             requests.recv().map_err(|_| RecvTimeoutError::Disconnected)
         } else {
             requests.recv_timeout(MARK_INTERVAL.saturating_sub(self.written_at.elapsed()))
@@ -188,27 +188,27 @@ impl FlushThread {
     }
 
     fn flush(&mut self, batch: &[Request]) -> io::Result<()> {
-        self.health.check()?;
+        self.status.check()?;
         let mut urgent = false;
         if batch
             .iter()
             .any(|request| !matches!(request, Request::LowerMark { .. }))
         {
             self.io.sync()?;
-            self.health.fsyncs.fetch_add(1, Ordering::Relaxed);
+            self.status.fsyncs.fetch_add(1, Ordering::Relaxed);
         }
         for request in batch {
             match request {
                 Request::Append {
                     last_index,
                     entries,
-                    membership,
+                    has_membership,
                     ..
                 } => {
                     self.mark.index = *last_index;
-                    urgent |= *membership;
-                    self.health.entries.fetch_add(*entries, Ordering::Relaxed);
-                    self.health.batches.fetch_add(1, Ordering::Relaxed);
+                    urgent |= *has_membership;
+                    self.status.entries.fetch_add(*entries, Ordering::Relaxed);
+                    self.status.batches.fetch_add(1, Ordering::Relaxed);
                 }
                 Request::Vote { term, .. } => self.mark.term = self.mark.term.max(*term),
                 Request::LowerMark { last_index, .. } => {
@@ -221,8 +221,9 @@ impl FlushThread {
         // the index of the last membership entry. The mark must also be lowered before the log is
         // truncated. In all other cases it may lag.
         urgent |= self.mark.term != self.written.term;
-        let due = self.mark != self.written && self.written_at.elapsed() >= MARK_INTERVAL;
-        if urgent || due {
+        let interval_elapsed =
+            self.mark != self.written && self.written_at.elapsed() >= MARK_INTERVAL;
+        if urgent || interval_elapsed {
             self.io.write_mark(self.mark)?;
             self.written = self.mark;
             self.written_at = Instant::now();

@@ -17,14 +17,15 @@ use std::sync::Mutex;
 
 use super::io::Mark;
 
-const SLOT: usize = 64;
-const BODY: usize = 24;
+const SLOT_BYTES: usize = 64;
+/// The sequence number, the index and the term. Their checksum follows.
+const BODY_BYTES: usize = 24;
 
 /// An open mark file.
 #[derive(Debug)]
 pub(super) struct MarkFile {
     file: File,
-    // Sequence number of the newest slot.
+    // The sequence number and the mark of the newest slot.
     state: Mutex<(u64, Mark)>,
 }
 
@@ -64,7 +65,7 @@ impl MarkFile {
         let sequence = state.0 + 1;
         let slot = sequence as usize % 2;
         self.file
-            .write_all_at(&encode(sequence, mark), (slot * SLOT) as u64)?;
+            .write_all_at(&encode(sequence, mark), (slot * SLOT_BYTES) as u64)?;
         self.file.sync_data()?;
         *state = (sequence, mark);
         Ok(())
@@ -72,7 +73,7 @@ impl MarkFile {
 }
 
 fn newest(file: &File) -> io::Result<(u64, Mark)> {
-    let mut bytes = [0; 2 * SLOT];
+    let mut bytes = [0; 2 * SLOT_BYTES];
     let mut read = 0;
     while read < bytes.len() {
         match file.read_at(&mut bytes[read..], read as u64)? {
@@ -80,7 +81,7 @@ fn newest(file: &File) -> io::Result<(u64, Mark)> {
             n => read += n,
         }
     }
-    let slots = bytes.chunks(SLOT).filter_map(decode);
+    let slots = bytes.chunks(SLOT_BYTES).filter_map(decode);
     let newest = slots.max_by_key(|(sequence, _)| *sequence);
     Ok(newest.unwrap_or_else(|| {
         tracing::warn!("the durable mark is damaged and is ignored");
@@ -88,25 +89,25 @@ fn newest(file: &File) -> io::Result<(u64, Mark)> {
     }))
 }
 
-fn encode(sequence: u64, mark: Mark) -> [u8; SLOT] {
-    let mut slot = [0; SLOT];
+fn encode(sequence: u64, mark: Mark) -> [u8; SLOT_BYTES] {
+    let mut slot = [0; SLOT_BYTES];
     slot[0..8].copy_from_slice(&sequence.to_le_bytes());
     slot[8..16].copy_from_slice(&mark.index.to_le_bytes());
     slot[16..24].copy_from_slice(&mark.term.to_le_bytes());
-    let sum = crc32c::crc32c(&slot[..BODY]);
-    slot[BODY..BODY + 4].copy_from_slice(&sum.to_le_bytes());
+    let sum = crc32c::crc32c(&slot[..BODY_BYTES]);
+    slot[BODY_BYTES..BODY_BYTES + 4].copy_from_slice(&sum.to_le_bytes());
     slot
 }
 
 fn decode(slot: &[u8]) -> Option<(u64, Mark)> {
     let number = |at: usize| slot[at..at + 8].try_into().ok().map(u64::from_le_bytes);
-    let sum = slot[BODY..BODY + 4]
+    let sum = slot[BODY_BYTES..BODY_BYTES + 4]
         .try_into()
         .ok()
         .map(u32::from_le_bytes)?;
     let sequence = number(0)?;
     // Sequence 0 is never written, so a slot of zeroes is unused.
-    let intact = sequence > 0 && sum == crc32c::crc32c(&slot[..BODY]);
+    let intact = sequence > 0 && sum == crc32c::crc32c(&slot[..BODY_BYTES]);
     intact.then_some((
         sequence,
         Mark {
@@ -158,7 +159,7 @@ mod tests {
     fn a_mark_without_an_intact_slot_is_empty() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("mark");
-        std::fs::write(&path, [7; 2 * SLOT]).unwrap();
+        std::fs::write(&path, [7; 2 * SLOT_BYTES]).unwrap();
         assert_eq!(MarkFile::open(&path).unwrap().read(), Mark::default());
     }
 }

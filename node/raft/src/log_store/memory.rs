@@ -18,24 +18,25 @@ pub struct MemoryDisk {
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
-    released: Condvar,
+    syncs_unblocked: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    written: Image,
-    synced: Image,
+    written: Contents,
+    synced: Contents,
     // Writes since the last sync, in order: a crash may keep any prefix of them.
     unsynced: Vec<Vec<Op>>,
     mark: Mark,
     syncs: u64,
+    // The number of syncs that succeed before one fails.
     fail_after: Option<u64>,
     failed: bool,
     syncs_blocked: bool,
 }
 
 #[derive(Debug, Clone, Default)]
-struct Image {
+struct Contents {
     entries: BTreeMap<u64, Bytes>,
     meta: BTreeMap<MetaKey, Bytes>,
 }
@@ -49,19 +50,19 @@ impl MemoryDisk {
     /// writes survived. The original is unchanged, so an open store can continue to use it.
     pub fn crash(&self, surviving: usize) -> MemoryDisk {
         let state = self.lock();
-        let mut image = state.synced.clone();
+        let mut contents = state.synced.clone();
         for ops in state.unsynced.iter().take(surviving) {
-            image.apply(ops);
+            contents.apply(ops);
         }
-        let found = State {
-            written: image.clone(),
-            synced: image,
+        let after_crash = State {
+            written: contents.clone(),
+            synced: contents,
             mark: state.mark,
             ..State::default()
         };
         MemoryDisk {
             shared: Arc::new(Shared {
-                state: Mutex::new(found),
+                state: Mutex::new(after_crash),
                 ..Shared::default()
             }),
         }
@@ -73,13 +74,13 @@ impl MemoryDisk {
     }
 
     /// Blocks or unblocks syncs, to simulate a busy disk.
-    pub fn hold_syncs(&self, syncs_blocked: bool) {
+    pub fn set_syncs_blocked(&self, syncs_blocked: bool) {
         self.lock().syncs_blocked = syncs_blocked;
-        self.shared.released.notify_all();
+        self.shared.syncs_unblocked.notify_all();
     }
 
-    /// Lets the next `successes` syncs succeed and fails the following one. Like a real kernel, the disk
-    /// then reports success again but loses all further writes.
+    /// Lets the next `successes` syncs succeed and fails the following one. Like a real kernel, the
+    /// disk then reports success again but loses all further writes.
     pub fn fail_sync_after(&self, successes: u64) {
         self.lock().fail_after = Some(successes);
     }
@@ -115,7 +116,7 @@ impl LogIo for MemoryDisk {
     fn sync(&self) -> io::Result<()> {
         let state = self
             .shared
-            .released
+            .syncs_unblocked
             .wait_while(self.lock(), |state| state.syncs_blocked);
         let mut state = state.unwrap_or_else(|poisoned| poisoned.into_inner());
         if let Some(remaining) = state.fail_after {
@@ -178,7 +179,7 @@ impl LogIo for MemoryDisk {
     }
 }
 
-impl Image {
+impl Contents {
     fn apply(&mut self, ops: &[Op]) {
         for op in ops {
             match op {

@@ -63,7 +63,7 @@ pub(super) fn read(
     end: u64,
     max_bytes: usize,
 ) -> io::Result<Vec<Entry>> {
-    shared.health.check()?;
+    shared.status.check()?;
     let (start, end) = {
         let log = shared.lock();
         let end = end.min(log.last.map_or(0, |last| last.index + 1));
@@ -71,7 +71,7 @@ pub(super) fn read(
         if start >= end {
             return Ok(Vec::new());
         }
-        if let Some(entries) = log.recent.range(start, end) {
+        if let Some(entries) = log.cache.range(start, end) {
             return Ok(limit(entries.cloned(), max_bytes));
         }
         (start, end)

@@ -15,7 +15,7 @@ use super::mark::MarkFile;
 
 const LOG: &str = "log";
 const META: &str = "meta";
-const MARK: &str = "durable-mark";
+const MARK_FILE: &str = "durable-mark";
 
 /// An open database. Only one process can open it at a time.
 pub struct Rocks {
@@ -38,13 +38,13 @@ impl Rocks {
         if create {
             std::fs::create_dir_all(dir)?;
         }
-        let mark = MarkFile::open(&dir.join(MARK))?;
+        let mark = MarkFile::open(&dir.join(MARK_FILE))?;
         let families = [
             ColumnFamilyDescriptor::new(LOG, family_options(64 << 20)),
             ColumnFamilyDescriptor::new(META, family_options(1 << 20)),
         ];
-        let db =
-            DB::open_cf_descriptors(&database_options(create), dir, families).map_err(other)?;
+        let db = DB::open_cf_descriptors(&database_options(create), dir, families)
+            .map_err(to_io_error)?;
         let rocks = Self { db, mark };
         // Purging leaves range tombstones in the memtable, which slow down every read. Flush them
         // when there are a few.
@@ -54,7 +54,7 @@ impl Rocks {
                 rocks.family(LOG)?,
                 &[("memtable_max_range_deletions", "64")],
             )
-            .map_err(other)?;
+            .map_err(to_io_error)?;
         if create {
             // If a power failure lost the directory entry, the store would look like a wiped disk.
             sync_directory(dir)?;
@@ -78,12 +78,13 @@ impl Rocks {
     /// Reads the durable mark (the highest durable index and term) in `dir`. It is a separate file,
     /// and readable even if the database is not.
     pub(crate) fn mark_in(dir: &Path) -> io::Result<Mark> {
-        Ok(MarkFile::open(&dir.join(MARK))?.read())
+        Ok(MarkFile::open(&dir.join(MARK_FILE))?.read())
     }
 
     fn read_only(dir: &Path, options: &Options) -> io::Result<Self> {
-        let mark = MarkFile::open(&dir.join(MARK))?;
-        let db = DB::open_cf_for_read_only(options, dir, [LOG, META], false).map_err(other)?;
+        let mark = MarkFile::open(&dir.join(MARK_FILE))?;
+        let db =
+            DB::open_cf_for_read_only(options, dir, [LOG, META], false).map_err(to_io_error)?;
         Ok(Self { db, mark })
     }
 
@@ -116,11 +117,11 @@ impl LogIo for Rocks {
         }
         let mut options = WriteOptions::default();
         options.set_sync(false);
-        self.db.write_opt(batch, &options).map_err(other)
+        self.db.write_opt(batch, &options).map_err(to_io_error)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.db.flush_wal(true).map_err(other)
+        self.db.flush_wal(true).map_err(to_io_error)
     }
 
     fn scan(&self, range: Range<u64>, visit: &mut EntryVisitor<'_>) -> io::Result<()> {
@@ -133,7 +134,7 @@ impl LogIo for Rocks {
         options.set_iterate_upper_bound(to);
         let mode = IteratorMode::From(&from, Direction::Forward);
         for item in self.db.iterator_cf_opt(self.family(LOG)?, options, mode) {
-            let (key, value) = item.map_err(other)?;
+            let (key, value) = item.map_err(to_io_error)?;
             if let ControlFlow::Break(()) = visit(index_of(&key)?, Bytes::from(value))? {
                 break;
             }
@@ -146,7 +147,7 @@ impl LogIo for Rocks {
         match entries.next() {
             None => Ok(None),
             Some(item) => {
-                let (key, value) = item.map_err(other)?;
+                let (key, value) = item.map_err(to_io_error)?;
                 Ok(Some((index_of(&key)?, Bytes::from(value))))
             }
         }
@@ -156,7 +157,7 @@ impl LogIo for Rocks {
         let value = self
             .db
             .get_cf(self.family(META)?, key.name())
-            .map_err(other)?;
+            .map_err(to_io_error)?;
         Ok(value.map(Bytes::from))
     }
 
@@ -178,7 +179,8 @@ fn database_options(create: bool) -> Options {
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_paranoid_checks(true);
-    // One flush covers both families, so that the rarely written one pins no log files.
+    // One flush covers both families, so that the rarely written `meta` family does not keep old
+    // write-ahead log files from being deleted.
     options.set_atomic_flush(true);
     options.set_max_total_wal_size(256 << 20);
     options.set_wal_ttl_seconds(0);
@@ -217,7 +219,7 @@ fn index_of(key: &[u8]) -> io::Result<u64> {
     Ok(u64::from_be_bytes(bytes))
 }
 
-fn other(error: rocksdb::Error) -> io::Error {
+fn to_io_error(error: rocksdb::Error) -> io::Error {
     let kind = match error.kind() {
         rocksdb::ErrorKind::Corruption => io::ErrorKind::InvalidData,
         _ => io::ErrorKind::Other,

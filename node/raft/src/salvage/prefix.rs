@@ -37,15 +37,17 @@ impl Prefix {
         let mut prefix = Self::default();
         let mark = Rocks::mark_in(dir).map_err(io_failed)?;
         let mut rocks = prefix
-            .tolerate(Rocks::open_to_read(dir))
+            .ok_or_record_damage(Rocks::open_to_read(dir))
             .map_err(io_failed)?;
         if rocks.is_none() {
             rocks = prefix
-                .tolerate(Rocks::open_intact_part(dir))
+                .ok_or_record_damage(Rocks::open_intact_part(dir))
                 .map_err(io_failed)?;
         }
         if let Some(rocks) = &rocks
-            && let Some(Some(found)) = prefix.tolerate(identity::read(rocks)).map_err(io_failed)?
+            && let Some(Some(found)) = prefix
+                .ok_or_record_damage(identity::read(rocks))
+                .map_err(io_failed)?
         {
             identity::check(Some(found), options)?;
         }
@@ -75,11 +77,11 @@ impl Prefix {
     }
 
     fn read_log(&mut self, rocks: &Rocks) -> io::Result<()> {
-        if let Some(Some(vote)) = self.tolerate(rocks.meta(MetaKey::Vote))? {
+        if let Some(Some(vote)) = self.ok_or_record_damage(rocks.meta(MetaKey::Vote))? {
             self.term = codec::from_value::<RaftVote>(vote)?.term;
         }
         let committed = self
-            .tolerate(log_store::log_id(rocks, MetaKey::Committed))?
+            .ok_or_record_damage(log_store::log_id(rocks, MetaKey::Committed))?
             .flatten();
         let scanned = scan(rocks, self.last, u64::MAX, |entry| {
             self.last = Some(entry.log_id);
@@ -88,8 +90,8 @@ impl Prefix {
             }
             Ok(())
         });
-        self.tolerate(scanned)?;
-        if let Some(Some(repair)) = self.tolerate(repair::stored(rocks))?
+        self.ok_or_record_damage(scanned)?;
+        if let Some(Some(repair)) = self.ok_or_record_damage(repair::read_last(rocks))?
             && !repair::is_complete(&repair, self.last)
         {
             self.record_damage(&repair.reason);
@@ -118,7 +120,7 @@ impl Prefix {
 
     /// Records damage and returns other errors. A value that passes its checksum and cannot be
     /// decoded is not damage: another version wrote it, and it must not be discarded.
-    fn tolerate<T>(&mut self, result: io::Result<T>) -> io::Result<Option<T>> {
+    fn ok_or_record_damage<T>(&mut self, result: io::Result<T>) -> io::Result<Option<T>> {
         let error = match result {
             Ok(value) => return Ok(Some(value)),
             Err(error) => error,

@@ -17,13 +17,13 @@ pub(crate) struct Incoming {
     file: Option<File>,
     hash: Sha256,
     length: u64,
-    expected: u64,
+    expected_length: u64,
 }
 
 impl Incoming {
-    /// Starts receiving a file of `expected` bytes.
-    pub(crate) fn start(dir: &SnapshotDir, expected: u64) -> Result<Self, SnapshotError> {
-        let path = dir.temporary("receive");
+    /// Starts receiving a file of `expected_length` bytes.
+    pub(crate) fn start(dir: &SnapshotDir, expected_length: u64) -> Result<Self, SnapshotError> {
+        let path = dir.temporary_path("receive");
         let file = File::options()
             .read(true)
             .write(true)
@@ -35,14 +35,14 @@ impl Incoming {
             file: Some(file),
             hash: Sha256::new(),
             length: 0,
-            expected,
+            expected_length,
         })
     }
 
     /// Appends bytes. Fails if the file becomes longer than announced.
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.length += bytes.len() as u64;
-        if self.length > self.expected {
+        if self.length > self.expected_length {
             return Err(SnapshotError::Damaged("longer than announced".to_owned()));
         }
         self.hash.update(bytes);
@@ -58,10 +58,10 @@ impl Incoming {
         mut self,
         sha256: &[u8],
     ) -> Result<(SnapshotMeta, SnapshotFile), SnapshotError> {
-        if self.length != self.expected {
+        if self.length != self.expected_length {
             return Err(SnapshotError::Damaged(format!(
                 "{} bytes of {} arrived",
-                self.length, self.expected
+                self.length, self.expected_length
             )));
         }
         if self.hash.finalize_reset()[..] != *sha256 {

@@ -14,9 +14,9 @@ use crate::machine::SnapshotView;
 use crate::types::SnapshotMeta;
 
 const SUFFIX: &str = ".snap";
-const TEMPORARY: &str = ".tmp";
+const TEMPORARY_SUFFIX: &str = ".tmp";
 /// The extension that a damaged snapshot gets if replaying the log can replace it.
-const SET_ASIDE: &str = "damaged";
+const DAMAGED_EXTENSION: &str = "damaged";
 
 /// The snapshots of one node. Clones share it.
 #[derive(Debug, Clone)]
@@ -35,7 +35,8 @@ impl SnapshotDir {
     /// Opens or creates the directory, removes unfinished files and verifies the newest snapshot.
     ///
     /// `purged` is the last purged index of the log. If it is set, replaying the log cannot replace
-    /// a damaged snapshot, so that is an error. Otherwise a damaged snapshot is set aside.
+    /// a damaged snapshot, so that is an error. Otherwise a damaged snapshot is renamed and
+    /// ignored.
     pub(crate) fn open(
         dir: &Path,
         cluster_id: &str,
@@ -50,7 +51,7 @@ impl SnapshotDir {
                 .unwrap_or_default()
                 .to_string_lossy()
                 .into_owned();
-            if name.ends_with(TEMPORARY) {
+            if name.ends_with(TEMPORARY_SUFFIX) {
                 fs::remove_file(&path)?;
             } else if name.ends_with(SUFFIX) {
                 names.push(path);
@@ -59,7 +60,7 @@ impl SnapshotDir {
         // Names start with the zero-padded index, so the newest one sorts last.
         names.sort();
         let this = Self::empty(dir, cluster_id);
-        let newest = this.newest(names, purged)?;
+        let newest = this.keep_newest_intact(names, purged)?;
         this.set(newest);
         Ok(this)
     }
@@ -114,7 +115,7 @@ impl SnapshotDir {
         meta: &SnapshotMeta,
         view: &dyn SnapshotView,
     ) -> io::Result<SnapshotFile> {
-        let temporary = self.temporary("build");
+        let temporary = self.temporary_path("build");
         let written = self.write_to(&temporary, meta, view);
         if written.is_err() {
             // The file may have filled the disk. If this fails, the next start removes it.
@@ -139,7 +140,7 @@ impl SnapshotDir {
 
     /// Makes a verified file the current snapshot, durably. Renames a temporary file of this
     /// directory, and copies a file from elsewhere.
-    pub(crate) fn adopt(
+    pub(crate) fn make_current(
         &self,
         meta: &SnapshotMeta,
         file: &SnapshotFile,
@@ -150,7 +151,7 @@ impl SnapshotDir {
         if file.path.parent() == Some(&self.inner.dir) {
             return self.publish(&file.path, meta);
         }
-        let temporary = self.temporary("copy");
+        let temporary = self.temporary_path("copy");
         let mut source = PositionedReader::new(&file.file);
         let mut copy = File::create(&temporary)?;
         io::copy(&mut source, &mut copy)?;
@@ -173,13 +174,13 @@ impl SnapshotDir {
     }
 
     /// A name for an unfinished file. Such files are removed at the next start.
-    pub(super) fn temporary(&self, purpose: &str) -> PathBuf {
+    pub(super) fn temporary_path(&self, purpose: &str) -> PathBuf {
         use std::sync::atomic::{AtomicU64, Ordering};
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let unique = NEXT.fetch_add(1, Ordering::Relaxed);
         self.inner
             .dir
-            .join(format!("{purpose}-{unique}{TEMPORARY}"))
+            .join(format!("{purpose}-{unique}{TEMPORARY_SUFFIX}"))
     }
 
     /// Renames a synced file to its final name, syncs the directory, and removes the older
@@ -190,10 +191,10 @@ impl SnapshotDir {
         fs::rename(temporary, &path)?;
         File::open(&self.inner.dir)?.sync_all()?;
         let file = open(&path)?;
-        let newer = current
+        let current_is_newer = current
             .as_ref()
-            .is_some_and(|(now, _)| now.last_log_id > meta.last_log_id);
-        if newer {
+            .is_some_and(|(current_meta, _)| current_meta.last_log_id > meta.last_log_id);
+        if current_is_newer {
             // A slow build finished after a newer snapshot was installed, so it is obsolete.
             fs::remove_file(&path)?;
             return Ok(file);
@@ -207,7 +208,8 @@ impl SnapshotDir {
         Ok(file)
     }
 
-    fn newest(
+    /// Returns the newest intact snapshot of the sorted `names`, and removes the older ones.
+    fn keep_newest_intact(
         &self,
         mut names: Vec<PathBuf>,
         purged: Option<u64>,
@@ -224,7 +226,7 @@ impl SnapshotDir {
                 Err(error) if purged.is_some() => return Err(error),
                 Err(error) => {
                     tracing::warn!(path = %path.display(), %error, "setting a damaged snapshot aside; the log is complete");
-                    fs::rename(&path, path.with_extension(SET_ASIDE))?;
+                    fs::rename(&path, path.with_extension(DAMAGED_EXTENSION))?;
                 }
             }
         }

@@ -215,8 +215,8 @@ async fn a_leader_that_removes_itself_transfers_the_leadership() {
     cluster.node(leader).handle.remove(leader).await.unwrap();
     let other = cluster.running().find(|node| node.id != leader).unwrap();
     wait_until(|| async {
-        let now = other.handle.leadership().borrow().leader.clone()?;
-        (now.id != leader).then_some(())
+        let current_leader = other.handle.leadership().borrow().leader.clone()?;
+        (current_leader.id != leader).then_some(())
     })
     .await;
     other.propose_until_applied("by two").await;
@@ -230,8 +230,8 @@ async fn forwarded_proposals_get_the_leaders_time() {
     let mut nodes = Vec::new();
     for fixture in &fixtures {
         let mut options = fixture.options();
-        let stamp = 1_000 * fixture.id;
-        options.clock = Arc::new(move || stamp);
+        let time_ms = 1_000 * fixture.id;
+        options.clock = Arc::new(move || time_ms);
         let journal = super::harness::Journal::default();
         let consensus = Consensus::create(options, journal.clone()).await.unwrap();
         nodes.push(Node::run(fixture, consensus, journal).await);
@@ -239,7 +239,7 @@ async fn forwarded_proposals_get_the_leaders_time() {
     nodes[0].handle.bootstrap().await.unwrap();
     nodes[0].wait_until_leader().await;
     join(&nodes[0], &nodes[1]).await;
-    assert_eq!(nodes[1].wait_leader().await, 1);
+    assert_eq!(nodes[1].wait_for_known_leader().await, 1);
     let index = nodes[1].propose("from the learner").await;
     nodes[1].handle.wait_applied(index, TIMEOUT).await.unwrap();
     let line = nodes[1].journal.lines().pop().unwrap();

@@ -12,7 +12,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::{RaftLeaderId, RaftVote};
 
-use super::harness::{Journal, TIMEOUT, no_fatal};
+use super::harness::{Journal, TIMEOUT, panic_on_fatal};
 use crate::log_store::{LogIo, LogStore, MemoryDisk, MetaKey, Op};
 use crate::options::FatalHook;
 use crate::types::{Entry, LeaderId, LogId, Payload, Proposal, TypeConfig, Vote};
@@ -38,8 +38,8 @@ fn vote(term: u64) -> Vote {
 }
 
 fn open(disk: &MemoryDisk) -> LogStore {
-    let (store, found) = LogStore::open(Arc::new(disk.clone()), no_fatal()).unwrap();
-    assert!(!found.lost_data(), "{found:?}");
+    let (store, summary) = LogStore::open(Arc::new(disk.clone()), panic_on_fatal()).unwrap();
+    assert!(!summary.lost_data(), "{summary:?}");
     store
 }
 
@@ -73,7 +73,7 @@ async fn a_power_failure_loses_only_unacknowledged_entries() {
             .unwrap();
         flushed.await.unwrap().unwrap();
 
-        disk.hold_syncs(true);
+        disk.set_syncs_blocked(true);
         let mut waiting = Vec::new();
         for index in 4..=6 {
             waiting.push(append(&mut store, vec![entry(1, index)]).await.unwrap());
@@ -87,9 +87,9 @@ async fn a_power_failure_loses_only_unacknowledged_entries() {
             assert!(flushed.try_recv().is_err(), "acknowledged before the sync");
         }
 
-        let found = disk.crash(surviving_writes);
-        disk.hold_syncs(false);
-        let mut store = open(&found);
+        let crashed_disk = disk.crash(surviving_writes);
+        disk.set_syncs_blocked(false);
+        let mut store = open(&crashed_disk);
         let expected: Vec<u64> = (1..=3 + surviving_writes as u64).collect();
         assert_eq!(indexes(&mut store).await, expected);
         assert_eq!(
@@ -104,14 +104,14 @@ async fn a_vote_is_not_cast_before_it_is_durable() {
     let disk = MemoryDisk::new();
     let mut store = open(&disk);
     store.save_vote(&vote(1)).await.unwrap();
-    disk.hold_syncs(true);
+    disk.set_syncs_blocked(true);
     let newer = vote(2);
     let saving = store.save_vote(&newer);
     let waited = tokio::time::timeout(Duration::from_millis(50), saving).await;
     assert!(waited.is_err(), "saved without a sync");
-    let found = disk.crash(0);
-    disk.hold_syncs(false);
-    let mut store = open(&found);
+    let crashed_disk = disk.crash(0);
+    disk.set_syncs_blocked(false);
+    let mut store = open(&crashed_disk);
     assert_eq!(
         store.get_log_reader().await.read_vote().await.unwrap(),
         Some(vote(1))
@@ -134,17 +134,17 @@ async fn a_durable_vote_means_everything_before_it_is_durable() {
 async fn one_sync_completes_all_waiting_appends() {
     let disk = MemoryDisk::new();
     let mut store = open(&disk);
-    let meter = store.meter();
-    disk.hold_syncs(true);
+    let counter_reader = store.counter_reader();
+    disk.set_syncs_blocked(true);
     let first = append(&mut store, vec![entry(1, 1)]).await.unwrap();
     let mut last = None;
     for index in 2..=200 {
         last = Some(append(&mut store, vec![entry(1, index)]).await.unwrap());
     }
-    disk.hold_syncs(false);
+    disk.set_syncs_blocked(false);
     first.await.unwrap().unwrap();
     last.unwrap().await.unwrap().unwrap();
-    let counters = meter.counters();
+    let counters = counter_reader.counters();
     assert_eq!((counters.appended_entries, counters.batches), (200, 200));
     // One sync for the flusher's first batch, and one for the rest.
     assert!(counters.fsyncs <= 3, "{counters:?}");
@@ -239,10 +239,13 @@ async fn the_mark_is_lowered_before_the_log_is_truncated() {
     store.truncate_after(Some(log_id(1, 4))).await.unwrap();
     assert_eq!(disk.read_mark().unwrap().index, 4);
     for surviving_writes in 0..=1 {
-        let found = LogStore::open(Arc::new(disk.crash(surviving_writes)), no_fatal())
+        let summary = LogStore::open(Arc::new(disk.crash(surviving_writes)), panic_on_fatal())
             .unwrap()
             .1;
-        assert!(!found.lost_data(), "{found:?} after an intended truncation");
+        assert!(
+            !summary.lost_data(),
+            "{summary:?} after an intended truncation"
+        );
     }
 }
 
@@ -255,7 +258,7 @@ fn options(dir: &tempfile::TempDir) -> Options {
         1,
         "127.0.0.1:1",
     );
-    options.on_fatal = no_fatal();
+    options.on_fatal = panic_on_fatal();
     options.timers.unavailable_after = TIMEOUT;
     options
 }
@@ -269,7 +272,7 @@ async fn bootstrapped(options: Options) -> (MemoryDisk, Consensus) {
         .unwrap();
     node.handle().bootstrap().await.unwrap();
     let mut leadership = node.handle().leadership();
-    tokio::time::timeout(TIMEOUT, leadership.wait_for(|now| now.is_self))
+    tokio::time::timeout(TIMEOUT, leadership.wait_for(|state| state.is_self))
         .await
         .unwrap()
         .unwrap();

@@ -106,7 +106,7 @@ impl SnapshotView for JournalView {
 }
 
 /// For tests in which no fsync fails.
-pub(super) fn no_fatal() -> FatalHook {
+pub(super) fn panic_on_fatal() -> FatalHook {
     Arc::new(|reason| panic!("fatal: {reason}"))
 }
 
@@ -165,7 +165,7 @@ impl NodeFixture {
             unavailable_after: Duration::from_secs(10),
             ..Timers::default()
         };
-        options.on_fatal = no_fatal();
+        options.on_fatal = panic_on_fatal();
         options
     }
 
@@ -208,12 +208,12 @@ pub(super) struct Node {
     pub(super) journal: Journal,
     consensus: Consensus,
     // Dropping the runtime closes the connections, as the end of a process would.
-    server: Connections,
+    server: ServerRuntime,
 }
 
-struct Connections(Option<Runtime>);
+struct ServerRuntime(Option<Runtime>);
 
-impl Connections {
+impl ServerRuntime {
     fn close(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -221,7 +221,7 @@ impl Connections {
     }
 }
 
-impl Drop for Connections {
+impl Drop for ServerRuntime {
     fn drop(&mut self) {
         self.close();
     }
@@ -254,7 +254,7 @@ impl Node {
             handle,
             journal,
             consensus,
-            server: Connections(Some(server)),
+            server: ServerRuntime(Some(server)),
         }
     }
 
@@ -286,19 +286,19 @@ impl Node {
         wait_until(propose).await.index
     }
 
-    pub(super) async fn wait_leader(&self) -> u64 {
+    pub(super) async fn wait_for_known_leader(&self) -> u64 {
         let mut leadership = self.handle.leadership();
-        let known = leadership.wait_for(|now| now.leader.is_some());
-        let now = tokio::time::timeout(TIMEOUT, known)
+        let known = leadership.wait_for(|state| state.leader.is_some());
+        let state = tokio::time::timeout(TIMEOUT, known)
             .await
             .expect("no leader")
             .unwrap();
-        now.leader.as_ref().unwrap().id
+        state.leader.as_ref().unwrap().id
     }
 
     pub(super) async fn wait_until_leader(&self) {
         let mut leadership = self.handle.leadership();
-        let became_leader = leadership.wait_for(|now| now.is_self);
+        let became_leader = leadership.wait_for(|state| state.is_self);
         tokio::time::timeout(TIMEOUT, became_leader)
             .await
             .expect("the node did not become the leader")

@@ -92,6 +92,7 @@ async fn a_follower_without_a_leader_refuses_requests() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let follower = (1..=3).find(|id| *id != leader).unwrap();
+    // The ids 1, 2 and 3 add up to 6.
     let third = 6 - leader - follower;
     cluster.kill(third).await;
     cluster.kill(leader).await;

@@ -55,13 +55,19 @@ async fn a_surviving_node_recovers_its_whole_log() {
         read_files(&fixture.snapshot_dir()),
     );
 
-    let mut found = Journal::default();
-    let stored = read_stored_state(&fixture.options(), &mut found).unwrap();
-    assert_eq!(found.lines(), lines);
+    let mut recovered = Journal::default();
+    let stored = read_stored_state(&fixture.options(), &mut recovered).unwrap();
+    assert_eq!(recovered.lines(), lines);
     assert_eq!(stored.voters, BTreeMap::from([(1, fixture.address())]));
     assert!(stored.last.index >= lines.last().unwrap().index);
     let options = next_epoch(&fixture);
-    create_from_state(&options, stored.last, stored.term, found.view().as_ref()).unwrap();
+    create_from_state(
+        &options,
+        stored.last,
+        stored.term,
+        recovered.view().as_ref(),
+    )
+    .unwrap();
     let after = (
         read_files(&fixture.log_dir()),
         read_files(&fixture.snapshot_dir()),
@@ -101,13 +107,23 @@ async fn the_two_logs_refuse_each_others_stores() {
     let node = fixture.bootstrap().await;
     node.propose("one").await;
     node.shutdown().await;
-    let mut found = Journal::default();
-    let stored = read_stored_state(&fixture.options(), &mut found).unwrap();
+    let mut recovered = Journal::default();
+    let stored = read_stored_state(&fixture.options(), &mut recovered).unwrap();
     let options = next_epoch(&fixture);
-    create_from_state(&options, stored.last, stored.term, found.view().as_ref()).unwrap();
+    create_from_state(
+        &options,
+        stored.last,
+        stored.term,
+        recovered.view().as_ref(),
+    )
+    .unwrap();
     // A complete store is not created again.
-    let second_creation =
-        create_from_state(&options, stored.last, stored.term, found.view().as_ref());
+    let second_creation = create_from_state(
+        &options,
+        stored.last,
+        stored.term,
+        recovered.view().as_ref(),
+    );
     assert!(
         matches!(second_creation, Err(OpenError::NotEmpty { .. })),
         "{second_creation:?}"

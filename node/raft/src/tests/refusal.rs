@@ -5,7 +5,7 @@ use fleet_proto::internal::{RaftVote, RaftVoteRequest};
 use tonic::Code;
 
 use super::harness::{Journal, NodeFixture, TIMEOUT, wait_until};
-use crate::transport::{Credentials, Pool, Purpose};
+use crate::transport::{CallMetadata, Pool, Purpose};
 use crate::{Consensus, MAX_PROPOSAL_BYTES, OpenError, ProposeError, Rocks, read_stored_state};
 
 async fn open_error(fixture: &NodeFixture) -> OpenError {
@@ -57,11 +57,8 @@ async fn a_foreign_disk_is_refused() {
     fixture.create().await.shutdown().await;
     let mut options = fixture.options();
     options.cluster_id = "another".to_owned();
-    let bootstrapped = Consensus::create(options.clone(), Journal::default()).await;
-    assert!(matches!(
-        bootstrapped.err(),
-        Some(OpenError::Foreign { .. })
-    ));
+    let created = Consensus::create(options.clone(), Journal::default()).await;
+    assert!(matches!(created.err(), Some(OpenError::Foreign { .. })));
     let foreign = Consensus::open(options, Journal::default()).await;
     assert!(matches!(foreign.err(), Some(OpenError::Foreign { .. })));
     fixture.id = 2;
@@ -176,7 +173,7 @@ async fn calls_for_another_node_or_cluster_are_refused() {
         ("elsewhere", 1, Code::FailedPrecondition),
     ];
     for (cluster, to, code) in cases {
-        let caller = Credentials::new(cluster, 2).unwrap();
+        let caller = CallMetadata::new(cluster, 2).unwrap();
         let mut client = pool.client(1, &node.address, Purpose::Control).unwrap();
         let status = client.vote(caller.request(to, vote())).await.unwrap_err();
         assert_eq!(status.code(), code, "{status}");

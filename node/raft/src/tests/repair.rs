@@ -66,7 +66,8 @@ async fn wait_until_repaired(node: &Node) {
     node.read_barrier().await;
 }
 
-/// A stopped node with three proposals, and the index of the second.
+/// Returns a stopped node with three proposals, and the index of the second one, "victim", which
+/// the tests damage.
 async fn stopped_node_with_three_entries() -> (NodeFixture, u64) {
     let fixture = NodeFixture::new(1);
     let node = fixture.create().await;
@@ -92,7 +93,7 @@ async fn grants_vote(voter: &Node, candidate: &Node) -> bool {
         leadership_transfer: true,
         voters: candidate.handle.members().voters.into_iter().collect(),
     };
-    let request = || core.credentials.request(voter.id, message.clone());
+    let request = || core.call_metadata.request(voter.id, message.clone());
     let client = || {
         core.pool
             .client(voter.id, &voter.address, Purpose::Control)

@@ -7,9 +7,9 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use super::harness::{Journal, no_fatal};
+use super::harness::{Journal, panic_on_fatal};
 use crate::applier::Applier;
-use crate::log_store::{Closed, LogIo, LogStore, MemoryDisk, Rocks};
+use crate::log_store::{CloseWaiter, LogIo, LogStore, MemoryDisk, Rocks};
 use crate::snapshot::SnapshotDir;
 use crate::types::TypeConfig;
 
@@ -17,7 +17,7 @@ use crate::types::TypeConfig;
 /// exits while a database is still closing.
 struct Guard {
     _dir: TempDir,
-    closed: Closed,
+    closed: CloseWaiter,
 }
 
 impl Drop for Guard {
@@ -51,8 +51,8 @@ impl StoreBuilder<TypeConfig, LogStore, Applier, Guard> for InMemory {
 }
 
 fn stores(dir: TempDir, io: Arc<dyn LogIo>) -> (Guard, LogStore, Applier) {
-    let (mut store, found) = LogStore::open(io, no_fatal()).unwrap();
-    assert!(!found.lost_data());
+    let (mut store, summary) = LogStore::open(io, panic_on_fatal()).unwrap();
+    assert!(!summary.lost_data());
     let snapshots = SnapshotDir::open(&dir.path().join("snapshots"), "suite", None).unwrap();
     let applier = Applier::new(Journal::default(), snapshots, watch::channel(0).0);
     let closed = store.closed();

@@ -29,14 +29,14 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(30);
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
 type Request = AppendEntriesRequest<TypeConfig>;
-type Answer = Result<StreamAppendResult<TypeConfig>, RpcError>;
+type AppendResult = Result<StreamAppendResult<TypeConfig>, RpcError>;
 
 impl NetStreamAppend<TypeConfig> for Network {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Answer>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -44,7 +44,7 @@ impl NetStreamAppend<TypeConfig> for Network {
             let mut client = self.client(self.purpose)?;
             let (requests, sent_permits) = one_at_a_time(input);
             let messages = requests.map(append_to_proto);
-            let request = self.credentials.request(self.target, messages);
+            let request = self.call_metadata.request(self.target, messages);
             let opening = timeout(option.soft_ttl(), client.append(request)).await;
             let open_result = match opening {
                 Ok(Ok(response)) => Ok(response.into_inner()),
@@ -66,7 +66,7 @@ impl NetStreamAppend<TypeConfig> for Network {
                 last_permit: None,
                 ended: false,
             };
-            let stream: BoxStream<'s, Answer> =
+            let stream: BoxStream<'s, AppendResult> =
                 Box::pin(futures::stream::unfold(answers, |mut answers| async move {
                     answers.next().await.map(|answer| (answer, answers))
                 }));
@@ -126,7 +126,7 @@ struct Responses<'s> {
 }
 
 impl Responses<'_> {
-    async fn next(&mut self) -> Option<Answer> {
+    async fn next(&mut self) -> Option<AppendResult> {
         if self.ended {
             return None;
         }
@@ -141,16 +141,16 @@ impl Responses<'_> {
     }
 
     async fn receive(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, String> {
-        let idle = self.network.append_timeout;
+        let append_timeout = self.network.append_timeout;
         // A stream without a pending request may be idle for any time.
         let overdue = async {
             self.last_permit = self.sent_permits.recv().await;
-            sleep(idle).await;
+            sleep(append_timeout).await;
         };
         let response = tokio::select! {
             biased;
             response = self.responses.message() => response.map_err(|status| describe(&status))?,
-            () = overdue => return Err(format!("no answer to an append within {idle:?}")),
+            () = overdue => return Err(format!("no answer to an append within {append_timeout:?}")),
         };
         if self.last_permit.is_none() {
             self.last_permit = self.sent_permits.try_recv().ok();

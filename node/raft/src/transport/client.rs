@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::message::{transfer_response_from_proto, transfer_to_proto, vote_response_from_proto};
-use super::{Credentials, Pool, Purpose, Voters};
+use super::{CallMetadata, Pool, Purpose, Voters};
 use crate::types::TypeConfig;
 
 pub(super) type RpcError = RPCError<TypeConfig>;
@@ -22,7 +22,7 @@ pub(super) type RpcError = RPCError<TypeConfig>;
 pub(crate) struct NetworkFactory {
     pub(crate) pool: Pool,
     pub(crate) voters: Voters,
-    pub(crate) credentials: Credentials,
+    pub(crate) call_metadata: CallMetadata,
     /// How long an append may wait for its response. An fsync on the follower may take this long.
     /// Pings check the connection itself.
     pub(crate) append_timeout: Duration,
@@ -37,7 +37,7 @@ pub(crate) struct Network {
     pub(super) purpose: Purpose,
     pub(super) pool: Pool,
     voters: Voters,
-    pub(super) credentials: Credentials,
+    pub(super) call_metadata: CallMetadata,
     pub(super) append_timeout: Duration,
     pub(super) snapshot_bytes_per_second: u64,
     /// The number of consecutive failures to open a stream.
@@ -52,7 +52,7 @@ impl NetworkFactory {
             purpose,
             pool: self.pool.clone(),
             voters: self.voters.clone(),
-            credentials: self.credentials.clone(),
+            call_metadata: self.call_metadata.clone(),
             append_timeout: self.append_timeout,
             snapshot_bytes_per_second: self.snapshot_bytes_per_second,
             open_failures: 0,
@@ -111,7 +111,7 @@ impl NetVote<TypeConfig> for Network {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(Purpose::Control)?;
         let request = self
-            .credentials
+            .call_metadata
             .request(self.target, self.voters.encode(&request));
         let response = self.call(option.soft_ttl(), client.vote(request)).await?;
         vote_response_from_proto(&response).map_err(|error| self.unreachable(error))
@@ -124,7 +124,7 @@ impl NetVote<TypeConfig> for Network {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(Purpose::Control)?;
         let request = self
-            .credentials
+            .call_metadata
             .request(self.target, self.voters.encode(&request));
         let response = self
             .call(option.soft_ttl(), client.pre_vote(request))
@@ -141,7 +141,7 @@ impl NetTransferLeader<TypeConfig> for Network {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let mut client = self.client(Purpose::Control)?;
         let request = self
-            .credentials
+            .call_metadata
             .request(self.target, transfer_to_proto(&request));
         let response = self
             .call(option.soft_ttl(), client.transfer_leader(request))

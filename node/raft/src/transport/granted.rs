@@ -7,7 +7,7 @@
 
 use tonic::Status;
 
-use super::credentials::Caller;
+use super::call_metadata::Caller;
 use crate::types::Vote;
 
 /// The term and the recipient of this node's last vote.

@@ -13,9 +13,12 @@ use crate::options::{Connect, Options, Timers};
 /// append window never delays a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
+    /// The append stream that carries entries.
     Log,
+    /// Heartbeats, votes and other small calls.
     Control,
     Snapshot,
+    /// Proposals and reads that a follower forwards to the leader.
     Forward,
 }
 

@@ -16,7 +16,7 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::credentials::Caller;
+use super::call_metadata::Caller;
 use super::granted::LastGrantedVote;
 use super::message::{
     append_from_proto, append_response_to_proto, malformed, transfer_from_proto,
@@ -37,7 +37,7 @@ pub struct Service {
     // Only one snapshot is received at a time, because two would compete for the disk.
     receiving: Arc<Semaphore>,
     // Locked while a vote is decided, so that the next caller sees the result.
-    granted: Arc<tokio::sync::Mutex<LastGrantedVote>>,
+    last_vote: Arc<tokio::sync::Mutex<LastGrantedVote>>,
 }
 
 impl Handle {
@@ -55,21 +55,22 @@ impl Service {
         Self {
             handle,
             receiving: Arc::new(Semaphore::new(1)),
-            granted: Arc::default(),
+            last_vote: Arc::default(),
         }
     }
 
-    fn accept<M>(&self, request: Request<M>) -> Result<M, Status> {
-        self.accept_from(request).map(|(_, message)| message)
+    fn check_caller<M>(&self, request: Request<M>) -> Result<M, Status> {
+        self.check_and_identify_caller(request)
+            .map(|(_, message)| message)
     }
 
-    fn accept_from<M>(&self, request: Request<M>) -> Result<(Caller, M), Status> {
-        let caller = self.handle.core().credentials.check(request.metadata())?;
-        self.admit(caller)?;
+    fn check_and_identify_caller<M>(&self, request: Request<M>) -> Result<(Caller, M), Status> {
+        let caller = self.handle.core().call_metadata.check(request.metadata())?;
+        self.refuse_removed_node(caller)?;
         Ok((caller, request.into_inner()))
     }
 
-    fn admit(&self, caller: Caller) -> Result<(), Status> {
+    fn refuse_removed_node(&self, caller: Caller) -> Result<(), Status> {
         match (self.handle.core().removal_reason)(caller.node) {
             Some(why) => Err(Status::permission_denied(why)),
             None => Ok(()),
@@ -85,10 +86,10 @@ impl RaftRpc for Service {
         &self,
         request: Request<Streaming<RaftAppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        let (caller, requests) = self.accept_from(request)?;
+        let (caller, requests) = self.check_and_identify_caller(request)?;
         // The error that ended the request stream, if any. It is sent after the last response.
         let failure = Arc::new(Mutex::new(None));
-        let sender = Sender {
+        let sender = AppendSender {
             service: self.clone(),
             caller,
             watch: LeaderWatch::new(self.handle.clone(), caller.node),
@@ -103,7 +104,7 @@ impl RaftRpc for Service {
                 Ok(result) => Ok(append_response_to_proto(result)),
                 Err(fatal) => Err(Status::unavailable(fatal.to_string())),
             });
-        let last = futures::stream::once(async move { take(&failure) })
+        let last = futures::stream::once(async move { take_failure(&failure) })
             .filter_map(|failure| async move { failure.map(Err) });
         Ok(Response::new(Box::pin(answers.chain(last))))
     }
@@ -112,18 +113,18 @@ impl RaftRpc for Service {
         &self,
         request: Request<RaftVoteRequest>,
     ) -> Result<Response<RaftVoteResponse>, Status> {
-        let (caller, request) = self.accept_from(request)?;
+        let (caller, request) = self.check_and_identify_caller(request)?;
         if !repair::may_vote(&self.handle, &request).await {
             return Err(Status::unavailable("this node's log is being repaired"));
         }
         let request = vote_request_from_proto(&request).map_err(malformed)?;
         let vote = request.vote;
-        let mut granted = self.granted.lock().await;
-        granted.check(&vote, caller)?;
+        let mut last_vote = self.last_vote.lock().await;
+        last_vote.check(&vote, caller)?;
         let raft = &self.handle.core().raft;
         let response = raft.vote(request).await.map_err(stopped)?;
         if response.vote_granted {
-            granted.remember(&vote, caller);
+            last_vote.remember(&vote, caller);
         }
         Ok(Response::new(vote_response_to_proto(&response)))
     }
@@ -132,7 +133,7 @@ impl RaftRpc for Service {
         &self,
         request: Request<RaftVoteRequest>,
     ) -> Result<Response<RaftVoteResponse>, Status> {
-        let message = self.accept(request)?;
+        let message = self.check_caller(request)?;
         let request = vote_request_from_proto(&message).map_err(malformed)?;
         let mut response = self
             .handle
@@ -150,7 +151,7 @@ impl RaftRpc for Service {
         &self,
         request: Request<RaftTransferRequest>,
     ) -> Result<Response<RaftTransferResponse>, Status> {
-        let request = transfer_from_proto(&self.accept(request)?).map_err(malformed)?;
+        let request = transfer_from_proto(&self.check_caller(request)?).map_err(malformed)?;
         if *request.to_node_id() == self.handle.node_id() && !self.handle.may_lead() {
             return Err(Status::unavailable(
                 "this node is being repaired and cannot lead",
@@ -168,7 +169,7 @@ impl RaftRpc for Service {
         &self,
         request: Request<Streaming<RaftSnapshotPart>>,
     ) -> Result<Response<RaftSnapshotResponse>, Status> {
-        let parts = self.accept(request)?;
+        let parts = self.check_caller(request)?;
         let _permit = self
             .receiving
             .try_acquire()
@@ -188,7 +189,7 @@ impl RaftRpc for Service {
         &self,
         request: Request<RaftStateHashRequest>,
     ) -> Result<Response<RaftStateHashResponse>, Status> {
-        let sha256 = divergence::answer_hash(&self.handle, self.accept(request)?).await;
+        let sha256 = divergence::answer_hash(&self.handle, self.check_caller(request)?).await;
         Ok(Response::new(RaftStateHashResponse { sha256 }))
     }
 
@@ -198,7 +199,7 @@ impl RaftRpc for Service {
         &self,
         request: Request<RaftFetchSnapshotRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
-        let index = self.accept(request)?.index;
+        let index = self.check_caller(request)?.index;
         let file = divergence::answer_fetch(&self.handle, index).await?;
         // Send a placeholder vote. The receiver of a fetched snapshot ignores it, because this node
         // does not have to be the leader.
@@ -211,7 +212,7 @@ impl RaftRpc for Service {
         &self,
         request: Request<RaftProposeRequest>,
     ) -> Result<Response<RaftProposeResponse>, Status> {
-        let request = self.accept(request)?;
+        let request = self.check_caller(request)?;
         let answer =
             forward::answer_proposals(&self.handle, vec![request.payload], request.timeout_ms);
         Ok(Response::new(answer.await.pop().unwrap_or_default()))
@@ -221,7 +222,7 @@ impl RaftRpc for Service {
         &self,
         request: Request<RaftProposeBatchRequest>,
     ) -> Result<Response<RaftProposeBatchResponse>, Status> {
-        let request = self.accept(request)?;
+        let request = self.check_caller(request)?;
         let responses =
             forward::answer_proposals(&self.handle, request.payloads, request.timeout_ms).await;
         Ok(Response::new(RaftProposeBatchResponse { responses }))
@@ -231,7 +232,7 @@ impl RaftRpc for Service {
         &self,
         request: Request<RaftReadIndexRequest>,
     ) -> Result<Response<RaftReadIndexResponse>, Status> {
-        self.accept(request)?;
+        self.check_caller(request)?;
         Ok(Response::new(
             forward::answer_read_index(&self.handle).await,
         ))
@@ -239,7 +240,7 @@ impl RaftRpc for Service {
 }
 
 /// The sender of an open append stream.
-struct Sender {
+struct AppendSender {
     service: Service,
     caller: Caller,
     watch: LeaderWatch,
@@ -249,20 +250,24 @@ struct Sender {
 /// request from a removed node, and that error is stored in `failure`.
 fn decode_requests(
     requests: Streaming<RaftAppendRequest>,
-    sender: Sender,
+    sender: AppendSender,
     failure: Arc<Mutex<Option<Status>>>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send {
     let parts = (requests, sender, failure);
     futures::stream::unfold(parts, |(mut requests, mut sender, failure)| async move {
         let status = match requests.message().await {
             Ok(None) => {
-                sender.watch.closed();
+                sender.watch.on_clean_end();
                 return None;
             }
             Ok(Some(request)) => {
-                sender.watch.received();
+                sender.watch.on_request();
                 let request = append_from_proto(request).map_err(malformed);
-                match sender.service.admit(sender.caller).and(request) {
+                match sender
+                    .service
+                    .refuse_removed_node(sender.caller)
+                    .and(request)
+                {
                     Ok(request) => return Some((request, (requests, sender, failure))),
                     Err(status) => status,
                 }
@@ -276,7 +281,7 @@ fn decode_requests(
     })
 }
 
-fn take(failure: &Mutex<Option<Status>>) -> Option<Status> {
+fn take_failure(failure: &Mutex<Option<Status>>) -> Option<Status> {
     failure
         .lock()
         .unwrap_or_else(|poisoned| poisoned.into_inner())

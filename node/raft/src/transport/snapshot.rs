@@ -44,7 +44,7 @@ impl NetSnapshot<TypeConfig> for Network {
         let deadline = option.hard_ttl() + Duration::from_secs(file.length / slowest);
         let parts = parts(&vote, file, self.snapshot_bytes_per_second);
         let mut client = self.client(Purpose::Snapshot)?;
-        let request = self.credentials.request(self.target, parts);
+        let request = self.call_metadata.request(self.target, parts);
         let response = tokio::select! {
             closed = cancel => return Err(closed.into()),
             response = tokio::time::timeout(deadline, client.snapshot(request)) => response,
@@ -126,8 +126,8 @@ impl Transfer {
     }
 
     async fn chunk(&mut self) -> std::io::Result<Bytes> {
-        let due = Duration::from_secs_f64(self.offset as f64 / self.bytes_per_second as f64);
-        tokio::time::sleep_until(self.started + due).await;
+        let send_after = Duration::from_secs_f64(self.offset as f64 / self.bytes_per_second as f64);
+        tokio::time::sleep_until(self.started + send_after).await;
         let length = CHUNK.min((self.file.length - self.offset) as usize);
         let (file, offset) = (Arc::clone(&self.file.file), self.offset);
         let read = move || {

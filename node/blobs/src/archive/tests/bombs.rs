@@ -89,8 +89,8 @@ fn ten_gigabytes_of_trailing_zeros_are_not_read() {
     let frame = zstd(&vec![0; 64 << 20]);
     let rest = io::repeat(0).take(0).chain(Repeated {
         frame: &frame,
-        left: 160,
-        at: 0,
+        remaining_frames: 160,
+        position: 0,
     });
     let archive = zstd(&Tar::new().end());
     let mut counted = CountingReader {
@@ -108,20 +108,20 @@ fn ten_gigabytes_of_trailing_zeros_are_not_read() {
 /// Repeats one frame.
 struct Repeated<'a> {
     frame: &'a [u8],
-    left: usize,
-    at: usize,
+    remaining_frames: usize,
+    position: usize,
 }
 
 impl Read for Repeated<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.at == self.frame.len() {
-            (self.at, self.left) = (0, self.left.saturating_sub(1));
+        if self.position == self.frame.len() {
+            (self.position, self.remaining_frames) = (0, self.remaining_frames.saturating_sub(1));
         }
-        if self.left == 0 {
+        if self.remaining_frames == 0 {
             return Ok(0);
         }
-        let read = (&self.frame[self.at..]).read(buffer)?;
-        self.at += read;
+        let read = (&self.frame[self.position..]).read(buffer)?;
+        self.position += read;
         Ok(read)
     }
 }

@@ -17,6 +17,8 @@ fn name() -> impl Strategy<Value = String> {
 /// Entry types that are mostly valid, so that archives with several entries are accepted often
 /// enough.
 fn kind() -> impl Strategy<Value = u8> {
+    // The tar type flags: 0 file, 1 hard link, 2 symbolic link, 5 directory, 6 named pipe, x and g
+    // pax headers, L long name.
     prop::sample::select(b"00001122255xLg6".to_vec())
 }
 

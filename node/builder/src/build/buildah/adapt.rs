@@ -25,7 +25,7 @@ const KEEPS_MOUNT_TARGETS_SINCE: Version = Version(1, 31, 0);
 /// A directory that exists only during `RUN` and contains `root`, a link to `/`. Older versions of
 /// buildah delete each mount target after the step, including the image's files in it. They do not
 /// delete a target whose path goes through this link.
-pub(super) const LINKS: &str = "/dev/.fleet";
+pub(super) const ROOT_LINK_DIR: &str = "/dev/.fleet";
 const KEYWORDS: &str = "ADD ARG CMD COPY ENTRYPOINT ENV EXPOSE FROM HEALTHCHECK LABEL MAINTAINER \
     ONBUILD RUN SHELL STOPSIGNAL USER VOLUME WORKDIR";
 const FLAGS_SINCE: [(&str, Version); 4] = [
@@ -35,7 +35,7 @@ const FLAGS_SINCE: [(&str, Version); 4] = [
     ("--parents", Version(1, 40, 0)),
 ];
 
-pub(crate) struct Adapted {
+pub(crate) struct AdaptedDockerfile {
     pub text: String,
     /// The stage to build, spelled as in `text`.
     pub target: Option<String>,
@@ -53,7 +53,11 @@ struct Adapter<'a> {
     warnings: Vec<String>,
 }
 
-pub(crate) fn adapt(spec: &Dockerfile, text: &str, version: Version) -> Result<Adapted, Error> {
+pub(crate) fn adapt(
+    spec: &Dockerfile,
+    text: &str,
+    version: Version,
+) -> Result<AdaptedDockerfile, Error> {
     let mut adapter = Adapter {
         context: &spec.context,
         version,
@@ -62,7 +66,7 @@ pub(crate) fn adapt(spec: &Dockerfile, text: &str, version: Version) -> Result<A
         warnings: Vec::new(),
     };
     let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
-    let mut names = stages::Names::default();
+    let mut names = stages::StageNames::default();
     for instruction in syntax::parse(text) {
         adapter.track_workdir(&instruction);
         let rewritten =
@@ -85,7 +89,7 @@ pub(crate) fn adapt(spec: &Dockerfile, text: &str, version: Version) -> Result<A
         .as_deref()
         .map(|name| names.declared_spelling(name));
     stages::defer_volumes(text, version, target, &mut lines);
-    Ok(Adapted {
+    Ok(AdaptedDockerfile {
         text: lines.join("\n") + "\n",
         target: target.map(str::to_owned),
         needs_workaround: text.lines().ne(&lines) || stages::has_variable_base(text),
@@ -115,7 +119,7 @@ impl Adapter<'_> {
     fn rewrite(
         &mut self,
         instruction: &Instruction,
-        names: &stages::Names,
+        names: &stages::StageNames,
     ) -> Result<Option<String>, String> {
         // Check the keyword here, because buildah does so only after it has run all earlier steps.
         let keyword = &instruction.keyword;
@@ -131,7 +135,7 @@ impl Adapter<'_> {
         }
         let mut flags = Vec::new();
         for flag in &instruction.flags {
-            let flag = &names.spell_in_flag(flag);
+            let flag = &names.with_declared_spellings(flag);
             let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
             let too_new = FLAGS_SINCE
                 .iter()
@@ -254,7 +258,7 @@ impl Adapter<'_> {
             target = workdir.join(value).display().to_string();
         }
         if self.version < KEEPS_MOUNT_TARGETS_SINCE {
-            target = format!("{LINKS}/root{target}");
+            target = format!("{ROOT_LINK_DIR}/root{target}");
         }
         Ok(target)
     }

@@ -9,7 +9,7 @@ use oci_spec::image::{Descriptor, ImageIndex, ImageManifest};
 use super::storage::Storage;
 use crate::build::inputs::Inputs;
 use crate::build::process;
-use crate::error::{At as _, Error};
+use crate::error::{Error, WithPath as _};
 use crate::{Built, cache, log, output};
 
 pub(super) fn export(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Built, Error> {
@@ -34,7 +34,7 @@ pub(super) fn export(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Bu
 
     let layout = job.output.join("layout");
     let blobs = layout.join("blobs/sha256");
-    fs::create_dir_all(&blobs).at(&blobs)?;
+    fs::create_dir_all(&blobs).with_path(&blobs)?;
     // Empty placeholder files skip the known layers: buildah does not export a layer if the
     // destination has a file of that name.
     for id in config
@@ -42,7 +42,7 @@ pub(super) fn export(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Bu
         .iter()
         .filter(|id| job.known_layers.contains(id.as_str()))
     {
-        File::create(blobs.join(id.as_str())).at(&blobs)?;
+        File::create(blobs.join(id.as_str())).with_path(&blobs)?;
     }
     // `--disable-compression` has no effect on an OCI layout.
     let mut push = storage.command(&[
@@ -55,16 +55,16 @@ pub(super) fn export(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Bu
     push.current_dir(&job.output);
     process::stream("buildah", push, inputs, |_| ())?;
 
-    let files = layer_files(&layout, &blobs).at(&layout)?;
+    let files = layer_files(&layout, &blobs).with_path(&layout)?;
     for (position, id) in missing {
         let file = files
             .get(position)
             .ok_or(io::ErrorKind::NotFound)
-            .at(&layout)?;
+            .with_path(&layout)?;
         built
             .new_layers
             .push(output::encode_layer(&job.output, &id, file)?);
-        cache::remove(file).at(file)?;
+        cache::remove(file).with_path(file)?;
     }
     Ok(built)
 }

@@ -9,11 +9,12 @@ use crate::log;
 /// The first version of buildah that keeps what `RUN` writes to a volume.
 const KEEPS_VOLUME_WRITES: Version = Version(1, 37, 0);
 
-/// The stage names so far. BuildKit ignores their case; buildah does not.
+/// The stage names that the Dockerfile has declared so far. BuildKit ignores their case; buildah
+/// does not.
 #[derive(Default)]
-pub(super) struct Names(Vec<String>);
+pub(super) struct StageNames(Vec<String>);
 
-impl Names {
+impl StageNames {
     pub(super) fn add(&mut self, instruction: &Instruction) {
         if let Some((_, Some(name))) = base_and_name(instruction) {
             self.0.push(name.to_owned());
@@ -26,7 +27,8 @@ impl Names {
         declared.map_or(name, String::as_str)
     }
 
-    pub(super) fn spell_in_flag(&self, flag: &str) -> String {
+    /// Returns `flag` with each stage name in it spelled as in its `FROM` line.
+    pub(super) fn with_declared_spellings(&self, flag: &str) -> String {
         let options = flag.split(',').map(|option| match option.rsplit_once('=') {
             Some((key @ ("--from" | "--mount=from" | "from"), name)) => {
                 format!("{key}={}", self.declared_spelling(name))
@@ -37,6 +39,7 @@ impl Names {
     }
 }
 
+/// For `FROM base AS name`, returns the base and the name of the stage.
 fn base_and_name(instruction: &Instruction) -> Option<(&str, Option<&str>)> {
     let mut words = instruction.arguments.split_whitespace();
     (instruction.keyword == "FROM").then_some((words.next()?, words.nth(1)))

@@ -1,4 +1,4 @@
-//! buildah's storage for one app, in an entry of the cache.
+//! buildah's storage for one app, in a subdirectory of the build cache.
 //!
 //! Apps do not share storage: secrets are not part of a step's cache key, and cache mounts are
 //! named only by their path.
@@ -13,13 +13,13 @@ use crate::build::inputs::Inputs;
 use crate::build::mounts::NoSync;
 use crate::build::process;
 use crate::cache;
-use crate::error::{At as _, Error};
+use crate::error::{Error, WithPath as _};
 
 /// The file with the kernel's boot id at the creation of the storage. buildah does not sync layers,
 /// so they can be damaged after a reboot.
-const BOOT: &str = "boot";
+const BOOT_ID_FILE: &str = "boot";
 /// A marker file that exists while buildah may have working containers.
-const DIRTY: &str = "dirty";
+const DIRTY_FILE: &str = "dirty";
 /// The age at which the storage is discarded. This frees what pruning keeps: cache mounts and
 /// unused base images.
 const MAX_AGE: Duration = Duration::from_hours(30 * 24);
@@ -27,7 +27,7 @@ const BUILDS_PER_PRUNE: u32 = 10;
 /// buildah calls fsync in these directories many times in each step, also in a cached one. So each
 /// is covered with a volatile overlayfs mount, where fsync does nothing. `overlay-containers` is
 /// left out: it can contain an overlayfs `upperdir`, which cannot itself be on overlayfs.
-const METADATA: [&str; 3] = ["run", "root/overlay-images", "root/overlay-layers"];
+const METADATA_DIRS: [&str; 3] = ["run", "root/overlay-images", "root/overlay-layers"];
 
 pub(super) struct Storage<'a> {
     inputs: &'a Inputs<'a>,
@@ -38,35 +38,35 @@ pub(super) struct Storage<'a> {
 impl<'a> Storage<'a> {
     /// Opens the storage at `path`, and cleans up after killed builds of any app.
     pub(super) fn open(inputs: &'a Inputs, path: PathBuf) -> Result<Self, Error> {
-        let at = |path| Self {
+        let storage_at = |path| Self {
             inputs,
             path,
             mounts: Vec::new(),
         };
         let boot_id = read(Path::new("/proc/sys/kernel/random/boot_id"));
         for storage in cache::list(&inputs.job.cache)
-            .at(&inputs.job.cache)?
+            .with_path(&inputs.job.cache)?
             .into_iter()
-            .map(at)
+            .map(storage_at)
         {
             if storage.is_expired(&boot_id) {
                 storage.discard()?;
-            } else if storage.path.join(DIRTY).exists() {
+            } else if storage.path.join(DIRTY_FILE).exists() {
                 storage.recover()?;
             }
         }
         for name in ["tmp", "used"] {
-            fs::create_dir_all(path.join(name)).at(&path)?;
+            fs::create_dir_all(path.join(name)).with_path(&path)?;
         }
-        if !path.join(BOOT).exists() {
-            fs::write(path.join(BOOT), boot_id).at(&path)?;
+        if !path.join(BOOT_ID_FILE).exists() {
+            fs::write(path.join(BOOT_ID_FILE), boot_id).with_path(&path)?;
         }
-        fs::write(path.join(DIRTY), "").at(&path)?;
+        fs::write(path.join(DIRTY_FILE), "").with_path(&path)?;
         let scratch = path.join("no-sync");
-        cache::remove(&scratch).at(&scratch)?;
+        cache::remove(&scratch).with_path(&scratch)?;
         // A failed mount is ignored, because it only makes the build slower.
         let mount = |name| NoSync::mount(&path.join(name), &scratch.join(name)).ok();
-        let mounts = METADATA.iter().filter_map(mount).collect();
+        let mounts = METADATA_DIRS.iter().filter_map(mount).collect();
         Ok(Self {
             inputs,
             path,
@@ -75,7 +75,7 @@ impl<'a> Storage<'a> {
     }
 
     fn is_expired(&self, boot_id: &str) -> bool {
-        let file = self.path.join(BOOT);
+        let file = self.path.join(BOOT_ID_FILE);
         let created = file.metadata().and_then(|metadata| metadata.modified());
         created.is_ok_and(|time| {
             read(&file) != boot_id || time.elapsed().is_ok_and(|age| age > MAX_AGE)
@@ -125,12 +125,12 @@ impl<'a> Storage<'a> {
 
     fn remove_leftovers(&self) -> Result<(), Error> {
         // This directory records mounts of a namespace that no longer exists.
-        cache::remove(&self.path.join("run")).at(&self.path)?;
-        for path in cache::list(&self.path.join("tmp")).at(&self.path)? {
+        cache::remove(&self.path.join("run")).with_path(&self.path)?;
+        for path in cache::list(&self.path.join("tmp")).with_path(&self.path)? {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             // These hold the contents of `RUN --mount=type=cache`.
             if !name.starts_with("buildah-cache") {
-                cache::remove(&path).at(&path)?;
+                cache::remove(&path).with_path(&path)?;
             }
         }
         self.capture(&["rm", "--all"])?;
@@ -140,33 +140,33 @@ impl<'a> Storage<'a> {
             .capture(&["containers", "--all", "--quiet"])?
             .is_empty()
         {
-            return Err(std::io::ErrorKind::DirectoryNotEmpty).at(&self.path);
+            return Err(std::io::ErrorKind::DirectoryNotEmpty).with_path(&self.path);
         }
         self.capture(&["images", "--quiet"])?;
-        cache::remove(&self.path.join(DIRTY)).at(&self.path)
+        cache::remove(&self.path.join(DIRTY_FILE)).with_path(&self.path)
     }
 
     pub(super) fn discard(mut self) -> Result<(), Error> {
         self.mounts.clear();
-        cache::discard(&self.path).at(&self.path)
+        cache::discard(&self.path).with_path(&self.path)
     }
 
     /// Records the `images` that the latest build of `service` used, and prunes periodically.
     pub(super) fn finish(self, service: &str, images: &[String]) -> Result<(), Error> {
-        fs::write(self.path.join("used").join(service), images.join("\n")).at(&self.path)?;
+        fs::write(self.path.join("used").join(service), images.join("\n")).with_path(&self.path)?;
         let counter = self.path.join("builds");
         let builds = (read(&counter).parse().unwrap_or(0) + 1) % BUILDS_PER_PRUNE;
-        fs::write(&counter, builds.to_string()).at(&counter)?;
+        fs::write(&counter, builds.to_string()).with_path(&counter)?;
         if builds == 0 {
             self.prune()?;
         }
-        cache::remove(&self.path.join(DIRTY)).at(&self.path)
+        cache::remove(&self.path.join(DIRTY_FILE)).with_path(&self.path)
     }
 
-    /// Removes the untagged images that no latest build used. `rmi --prune` would also remove the
-    /// earlier stages of current multi-stage builds.
+    /// Removes the untagged images, except those that the latest build of each service used.
+    /// `rmi --prune` would also remove the earlier stages of current multi-stage builds.
     fn prune(&self) -> Result<(), Error> {
-        let files = cache::list(&self.path.join("used")).at(&self.path)?;
+        let files = cache::list(&self.path.join("used")).with_path(&self.path)?;
         let used: Vec<_> = files.iter().map(|file| read(file)).collect();
         let is_used = |id: &str| {
             used.iter()

@@ -27,7 +27,7 @@ pub const PROTOCOL_VERSIONS: RangeInclusive<u64> = 1..=2;
 /// Adds this node's metadata to calls and checks that of other nodes. The server has already
 /// authenticated the sender by its certificate.
 #[derive(Clone)]
-pub(crate) struct Credentials {
+pub(crate) struct CallMetadata {
     cluster: MetadataValue<Ascii>,
     cluster_id: Arc<str>,
     /// The protocol version of outgoing calls.
@@ -45,7 +45,7 @@ pub(super) struct Caller {
     pub(super) instance: u64,
 }
 
-impl Credentials {
+impl CallMetadata {
     /// # Errors
     /// If the cluster id is not a valid header value.
     pub(crate) fn new(cluster_id: &str, node_id: u64) -> Result<Self, String> {
@@ -135,14 +135,14 @@ mod tests {
     use super::*;
     use tonic::Code;
 
-    fn node(cluster: &str, id: u64) -> Credentials {
-        Credentials::new(cluster, id).unwrap()
+    fn node(cluster: &str, id: u64) -> CallMetadata {
+        CallMetadata::new(cluster, id).unwrap()
     }
 
     #[test]
     fn a_node_accepts_only_calls_addressed_to_it() {
         let receiver = node("c", 2);
-        let check = |from: &Credentials, to: u64| receiver.check(from.request(to, ()).metadata());
+        let check = |from: &CallMetadata, to: u64| receiver.check(from.request(to, ()).metadata());
         let one = node("c", 1);
         assert_eq!(check(&one, 2).unwrap().node, 1);
         let again = check(&node("c", 1), 2).unwrap();

@@ -49,17 +49,18 @@ async fn descendants_are_killed_and_reaped_when_the_main_process_exits() {
     // member of the supervised process tree.
     let script = "(setsid sh -c 'echo grandchild $$; sleep 1000 & echo great $!; wait' &); sleep 0.01; \
                   while ! read -r _ < \"$GO\"; do :; done 2>/dev/null; exit 5";
-    let go = supervisor.dir.path().join("go");
+    let trigger_file = supervisor.dir.path().join("go");
     rustix::fs::mknodat(
         rustix::fs::CWD,
-        &go,
+        &trigger_file,
         rustix::fs::FileType::Fifo,
         0o600.into(),
         0,
     )
     .unwrap();
     let mut spec = sh("f-1", script);
-    spec.env.insert("GO".into(), go.to_str().unwrap().into());
+    spec.env
+        .insert("GO".into(), trigger_file.to_str().unwrap().into());
     supervisor.client.start(spec).await.unwrap();
     let grandchild: u32 = wait_for_output(&supervisor, "f-1", "grandchild ")
         .await
@@ -70,7 +71,7 @@ async fn descendants_are_killed_and_reaped_when_the_main_process_exits() {
         .parse()
         .unwrap();
     assert!(is_alive(grandchild) && is_alive(great_grandchild));
-    std::fs::write(&go, "go\n").unwrap();
+    std::fs::write(&trigger_file, "go\n").unwrap();
 
     let ended = exited(&mut events, "f-1").await;
     assert_eq!(ended.exit.unwrap().status(), ExitStatus::Code(5));
@@ -288,9 +289,12 @@ async fn a_contended_processor_is_shared_by_weight() {
         poll_delay().await;
         after = read().await;
     }
-    let (light, heavy) = (after.0 - before.0, after.1 - before.1);
+    let (low_weight_usec, high_weight_usec) = (after.0 - before.0, after.1 - before.1);
     // The weights are ten to one.
-    assert!(heavy > 4 * light, "{heavy} us beside {light} us");
+    assert!(
+        high_weight_usec > 4 * low_weight_usec,
+        "{high_weight_usec} us beside {low_weight_usec} us"
+    );
     supervisor.finish().await;
 }
 

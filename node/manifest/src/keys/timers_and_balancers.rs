@@ -1,4 +1,6 @@
 //! The keys of timers and balancers.
+//!
+//! The arguments of `key` are the name, the type, an example value and the description.
 
 use super::{Key, Kind, key};
 
@@ -10,7 +12,7 @@ pub(super) const TIMER: &[Key] = &[
         "annotations for a provider",
     )
     .ignored(),
-    key("command", Kind::Run, "./clean", "the command to run").required(),
+    key("command", Kind::Command, "./clean", "the command to run").required(),
     key(
         "concurrency",
         Kind::Choice(&["Allow", "Forbid", "Replace"]),

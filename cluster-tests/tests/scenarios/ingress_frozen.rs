@@ -1,6 +1,6 @@
 //! `activate --wait` returns only after every live ingress has confirmed. While one ingress is
 //! frozen, the command waits and names its node. After it has returned, the old release serves no
-//! request.
+//! request. `deploy` stops waiting for an ingress that stays frozen, and warns about it.
 
 use std::time::Instant;
 
@@ -65,5 +65,31 @@ async fn an_activation_waits_for_a_frozen_ingress_and_names_its_node() -> Result
         app::responses_from(&history, "one") == 0,
         "the old release served requests: {history}"
     );
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deploy_warns_about_an_unresponsive_ingress() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let mut sources = Shop::create(cluster.path())?;
+    let cli = cluster.cli.in_dir(&sources.repository.dir);
+    cli.ok(&["apps", "create", app::APP]).await?;
+    cli.ok(&["env", "guard", "prod", "0"]).await?;
+    let node = &cluster.nodes[0];
+    let warning = format!("the ingress of node {} does not respond", node.name);
+
+    let frozen = faults::freeze(node, Role::Ingress)?;
+    sources.commit_version("one")?;
+    let printed = cli.ok(&["deploy"]).await?.stderr;
+    ensure!(printed.contains(&warning), "it printed: {printed}");
+
+    frozen.thaw();
+    wait::until("the ingress to serve the release", async || {
+        app::expect_version(cluster.ingresses()[0], "one").await
+    })
+    .await?;
+    sources.commit_version("two")?;
+    let printed = cli.ok(&["deploy"]).await?.stderr;
+    ensure!(!printed.contains(&warning), "it printed: {printed}");
     cluster.end()
 }

@@ -127,6 +127,15 @@ impl<'a> Ingresses<'a> {
         names(self.silent.iter().filter(may_use_old_table))
     }
 
+    /// Returns the nodes that have the ingress role, but no live ingress process.
+    #[must_use]
+    pub fn unresponsive(&self) -> Vec<NodeName> {
+        let is_down = |silent: &&Ingress| self.live.iter().all(|live| live.id != silent.id);
+        let mut nodes = names(self.silent.iter().filter(is_down));
+        nodes.dedup();
+        nodes
+    }
+
     /// Returns the nodes whose ingress may send requests: live ones, and silent ones within
     /// [`SILENT_INGRESS_HOLD`].
     pub fn expected(&self) -> impl Iterator<Item = NodeId> {

@@ -109,10 +109,9 @@ async fn send_progress(
         let current = Some((line.waiting_for.clone(), line.done, line.phase.clone()));
         if line.r#final || last_sent != current {
             last_sent = current;
-            let (node, is_final) = (&context.node.settings, line.r#final);
+            let is_final = line.r#final;
             let promotion = goal.promotion(&state);
-            let failures = context.observations.route_failures();
-            line.rollout = promotion.and_then(|p| rollout::progress(&state, p, node, &failures));
+            line.rollout = promotion.and_then(|p| rollout::progress(&context, &state, p));
             if lines.send(Ok(line)).await.is_err() || is_final {
                 return;
             }

@@ -7,8 +7,9 @@ use fleet_model::{
     environment::Environment,
     ids::{LoadedKey, ServiceName},
     manifest::Service,
-    plan::standby,
+    plan::{ingress::Ingresses, standby},
     release::differing,
+    report::NodeName,
     rollout::{Phase, Rollout},
     route,
     state::Group,
@@ -18,16 +19,16 @@ use fleet_proto::v1::{RolloutProgress, ServiceProgress};
 use crate::{
     api::{balancers, base_url},
     assignments::resource::data_path_warning,
-    route_failures::RouteFailures,
+    context::Context,
 };
 
 /// Returns `None` if the rollout is not a promotion.
 pub(super) fn progress(
+    context: &Context,
     state: &State,
     rollout: &Rollout,
-    node: &Settings,
-    failures: &RouteFailures,
 ) -> Option<RolloutProgress> {
+    let settings = &context.node.settings;
     let (rolling_update, key) = (rollout.rolling_update()?, rollout.incoming_key()?);
     let environment = state.environments.get(&key.environment)?;
     let service = |(name, desired): (&ServiceName, &u32)| ServiceProgress {
@@ -36,7 +37,7 @@ pub(super) fn progress(
         desired: *desired,
         url: manifest_service(state, &key, name)
             .filter(|service| service.public())
-            .map(|service| url(state, environment, name, service, node))
+            .map(|service| url(state, environment, name, service, settings))
             .unwrap_or_default(),
     };
     let old = rollout.outgoing.as_ref();
@@ -53,6 +54,9 @@ pub(super) fn progress(
     let mut warnings = standby::warnings(state, rollout);
     let resources = state.visible_resources(&key.environment);
     warnings.extend(resources.filter_map(|resource| data_path_warning(state, resource)));
+    let failures = context.observations.route_failures();
+    let mut route_problems = unresponsive_ingresses(context, state);
+    route_problems.extend(manifest.iter().flat_map(|m| failures.of_tls(state, m)));
     Some(RolloutProgress {
         release: state.release_label(&key.release),
         outgoing: old
@@ -63,12 +67,21 @@ pub(super) fn progress(
         guard_ms,
         warnings,
         balancers: manifest
-            .map(|manifest| balancers::ports(state, environment, manifest, failures))
+            .map(|manifest| balancers::ports(state, environment, manifest, &failures))
             .unwrap_or_default(),
-        route_problems: manifest
-            .map(|manifest| failures.of_tls(state, manifest))
-            .unwrap_or_default(),
+        route_problems,
     })
+}
+
+/// A promotion succeeds without these ingresses, so its URLs may not work on their nodes.
+fn unresponsive_ingresses(context: &Context, state: &State) -> Vec<String> {
+    let observations = context.observations.snapshot();
+    let nodes = Ingresses::of(state, &observations, context.now()).unresponsive();
+    let describe = |node: NodeName| {
+        let name = node.name;
+        format!("the ingress of node {name} does not respond and may not serve this release; see fleet status")
+    };
+    nodes.into_iter().map(describe).collect()
 }
 
 fn manifest_service<'a>(

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use fleet_model::{
+    assignment::Mount,
     ids::ServiceName,
     manifest::{
         MAX_CONFIG_BYTES, MAX_MOUNTS, Service, ServiceMount, Storage, is_storage_id, names_in,
@@ -49,6 +50,9 @@ pub(super) fn read(service: &str, fields: &Fields<'_>, report: &mut Report) -> V
     }
     let mut mounts = Vec::new();
     for (node, mount) in entries {
+        if let Some(problem) = mount.as_ref().ok().and_then(|m| variable_clash(&mounts, m)) {
+            report.warn(|| node.error(problem));
+        }
         let added = mount.and_then(|mount| add(&mut mounts, mount).map_err(|p| node.error(p)));
         report.ok_or_record(added);
         if mounts.len() > MAX_MOUNTS {
@@ -79,6 +83,18 @@ fn add(mounts: &mut Vec<ServiceMount>, mut mount: ServiceMount) -> Result<(), St
         None => mounts.push(mount),
     }
     Ok(())
+}
+
+/// Returns a warning if another path has the same `FLEET_MOUNT_` variable as `mount`. It is not an
+/// error, because a container does not need the variable.
+fn variable_clash(mounts: &[ServiceMount], mount: &ServiceMount) -> Option<String> {
+    let variable = Mount::variable(&mount.path);
+    let mut paths = mounts.iter().map(|other| &other.path);
+    let other = paths.find(|path| **path != mount.path && Mount::variable(path) == variable)?;
+    Some(format!(
+        "{other} and {} both set {variable}, so a plain process finds only one; change one path",
+        mount.path
+    ))
 }
 
 fn is_same_empty_dir(a: &Storage, b: &Storage) -> bool {

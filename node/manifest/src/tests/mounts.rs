@@ -2,7 +2,7 @@
 
 use fleet_model::manifest::Storage;
 
-use super::{super::parse, parse_error, www_with};
+use super::{super::parse, parse_error, report, www_with};
 
 fn mounts(keys: &str) -> Vec<(Storage, String, bool)> {
     let mounts = www_with(keys).runtime.mounts.into_iter();
@@ -96,5 +96,22 @@ fn refuses_invalid_mounts() {
     ] {
         let error = parse_error(&format!("services: {{www: {{command: x, {keys}}}}}"));
         assert!(error.contains(expected), "{keys}: {error}");
+    }
+}
+
+#[test]
+fn paths_with_the_same_variable_are_a_warning() {
+    for (volumes, expected) in [
+        ("/a-b, /a_b", Some("/a-b and /a_b both set FLEET_MOUNT_A_B")),
+        ("/a/b, /A.B", Some("/a/b and /A.B both set FLEET_MOUNT_A_B")),
+        ("/é, /ü", Some("/é and /ü both set FLEET_MOUNT")),
+        ("/a, /a/, /ab", None),
+    ] {
+        let text = format!("services: {{www: {{volumes: [{volumes}]}}}}");
+        let report = report("fleet.yml", &text);
+        assert_eq!(report.errors, []);
+        let problems = report.warnings.iter().map(|warning| &warning.problem);
+        let clashes: Vec<_> = problems.filter_map(|text| text.split(',').next()).collect();
+        assert_eq!(clashes, expected.as_slice(), "{volumes}");
     }
 }

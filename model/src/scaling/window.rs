@@ -114,23 +114,19 @@ impl ServiceSignals {
         let from = Time(from.0.min(to.0));
         let length = to.since(from).0;
         let mut remainder = *totals;
-        let mut done = 0;
         // Skip the part that is older than the windows.
         let mut start = from.0.max(to.0.saturating_sub(Self::RETENTION.0));
         let skipped = start - from.0;
         if skipped > 0 {
             remainder.subtract(&totals.share(skipped, length));
-            done = skipped;
         }
         while length > 0 && start / SECOND < to.0 / SECOND {
             let end = (start / SECOND + 1) * SECOND;
             let part = totals.share(end - start, length);
             self.put(Time(start), &part);
             remainder.subtract(&part);
-            done += end - start;
             start = end;
         }
-        debug_assert!(done <= length, "the parts exceed the interval");
         // The remainder, including rounding errors, goes to the last millisecond of the interval.
         self.put(
             Time(

@@ -15,7 +15,7 @@ mod upload;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fleet_trust::{ClientConfig, Fingerprint, pinned};
+use fleet_trust::{ClientConfig, Fingerprint, pinned_client_config};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tonic::Request;
@@ -227,5 +227,6 @@ fn tls_config(target: &Target) -> Result<Arc<ClientConfig>> {
             ),
         );
     }
-    pinned(&authorities).map_err(|error| Failure::failed(format!("cannot set up TLS: {error}")))
+    pinned_client_config(&authorities)
+        .map_err(|error| Failure::failed(format!("cannot set up TLS: {error}")))
 }

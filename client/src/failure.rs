@@ -122,7 +122,7 @@ impl From<fleet_package::Error> for Failure {
         use fleet_package::{Error, ErrorKind};
         let Error {
             kind,
-            what: message,
+            message,
             hint,
         } = error;
         let failure = match kind {

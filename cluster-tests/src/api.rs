@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_proto::v1;
-use fleet_trust::{ExpectedPeer, connector, pinned};
+use fleet_trust::{ExpectedPeer, connector, pinned_client_config};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -34,7 +34,7 @@ impl Api {
                 .parse()
                 .context("a token is ASCII")?,
         );
-        let tls = pinned(&[credentials.ca_fingerprint.parse()?])?;
+        let tls = pinned_client_config(&[credentials.ca_fingerprint.parse()?])?;
         let endpoint = Endpoint::from_shared(format!("https://{address}"))?
             .connect_timeout(Duration::from_secs(2));
         let connector = connector(ExpectedPeer::Control, move || tls.clone());

@@ -145,8 +145,8 @@ impl Cluster {
         for (service, slot) in manifest().services.into_keys().flat_map(|service| {
             (1..=FRONTENDS_PER_SERVICE).map(move |slot| (service.clone(), slot))
         }) {
-            let id = state.next_frontend;
-            state.next_frontend += 1;
+            let id = state.next_id;
+            state.next_id += 1;
             state.put_frontend(Frontend {
                 id: FrontendId(id),
                 loaded: key.clone(),

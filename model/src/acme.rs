@@ -89,7 +89,7 @@ pub struct Account {
 
 /// The ACME settings and progress of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Managed {
+pub struct AcmeState {
     /// The directory URL of its account.
     #[wire(1)]
     pub directory: Arc<str>,
@@ -221,7 +221,7 @@ impl Order {
     }
 }
 
-impl Managed {
+impl AcmeState {
     /// Returns when the next order may begin after `failures` consecutive failures. `at` is the
     /// time of the last failure.
     #[must_use]

@@ -294,7 +294,7 @@ pub enum CheckKind {
     /// No check: the process is healthy after it has run for a moment.
     #[default]
     #[wire(0)]
-    Settle,
+    Uptime,
     #[wire(1)]
     Http,
     #[wire(2)]

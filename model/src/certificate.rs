@@ -8,7 +8,7 @@ use std::sync::Arc;
 use fleet_wire::Wire;
 
 pub use crate::builtin::SELF_SIGNED;
-use crate::{Time, acme::Managed, time::Millis};
+use crate::{Time, acme::AcmeState, time::Millis};
 
 /// The maximum number of certificates. Each has 2 to 6 KiB, and an ingress without a route table
 /// receives all of them in one message.
@@ -37,18 +37,18 @@ pub struct Certificate {
     pub route_version: u64,
     /// `None` until the leader or the ACME server has issued it.
     #[wire(402)]
-    pub issued: Option<Arc<Issued>>,
+    pub issued: Option<Arc<IssuedCertificate>>,
     /// The last of [`WARNING_DAYS`] for which a warning was recorded since `issued` last changed.
     #[wire(403)]
     pub last_warning_days: Option<u32>,
     /// `Some` if it is obtained through ACME.
     #[wire(420)]
-    pub managed: Option<Arc<Managed>>,
+    pub managed: Option<Arc<AcmeState>>,
 }
 
 /// The content of a certificate, with its key.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Issued {
+pub struct IssuedCertificate {
     /// The chain in DER, leaf first.
     #[wire(1)]
     pub chain: Vec<Arc<[u8]>>,
@@ -130,7 +130,7 @@ impl Tickets {
     }
 }
 
-impl Issued {
+impl IssuedCertificate {
     /// Returns the earliest expiry in the chain.
     #[must_use]
     pub fn earliest_expiry(&self) -> Time {
@@ -206,8 +206,8 @@ const fn days_to_millis(days: u32) -> Millis {
 mod tests {
     use super::*;
 
-    fn issued(names: &[&str], expires: u64, chain_expires: Option<u64>) -> Issued {
-        Issued {
+    fn issued(names: &[&str], expires: u64, chain_expires: Option<u64>) -> IssuedCertificate {
+        IssuedCertificate {
             chain: vec![[1].into()],
             sealed_key: [2].into(),
             common_name: String::new(),

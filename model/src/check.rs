@@ -63,7 +63,7 @@ fn balancer_ports_are_unique(state: &State, problems: &mut Vec<String>) {
 /// Job ids are unique, and the build and node of each active job exist.
 fn jobs_are_consistent(state: &State, problems: &mut Vec<String>) {
     for job in state.jobs.all() {
-        if job.id.0 >= state.next_frontend || state.frontends.contains_key(&job.id) {
+        if job.id.0 >= state.next_id || state.frontends.contains_key(&job.id) {
             problems.push(format!("job {} has an id that is not unique", job.id));
         }
         if !state.environments.contains_key(&job.spec.environment) {
@@ -304,7 +304,7 @@ fn frontends_are_consistent(state: &State, problems: &mut Vec<String>) {
         if !state.nodes.contains_key(&frontend.node) {
             problems.push(format!("{} is on no node", frontend.name()));
         }
-        if frontend.id.0 >= state.next_frontend {
+        if frontend.id.0 >= state.next_id {
             problems.push(format!(
                 "{} has an id that was not assigned yet",
                 frontend.name()
@@ -345,7 +345,7 @@ fn counts_are_in_bounds(state: &State, problems: &mut Vec<String>) {
             continue;
         };
         let rollout = state.rollouts.get(&key.environment);
-        let rolling = rollout.is_some_and(|rollout| rollout.concerns(&key.release));
+        let rolling = rollout.is_some_and(|rollout| rollout.is_promoting(&key.release));
         // Skips releases in a rollout: a rolling update scales the outgoing release to zero before
         // it unloads it.
         if rolling || !loaded.status.wants_frontends() {

@@ -58,7 +58,7 @@ pub use backup::BackupResult;
 pub use balancer::MoveBalancerPort;
 pub(crate) use balancer::assigned_ports;
 pub use build::NewBuild;
-pub use build_step::{BuildReport, Built};
+pub use build_step::{BuildReport, BuildStepResult};
 pub use certificate::acme::{
     Change as AcmeChange, FailedOrder as AcmeFailed, NewManaged, PlacedOrder,
 };
@@ -71,7 +71,7 @@ pub use job::JobCommand;
 pub use load::LoadResult;
 pub use logs::LogChange;
 pub use node::{NodeChange, Registration};
-pub use recovery::{RECOVERY_ID_GAP, Recovered, Restored};
+pub use recovery::{ClusterRecovery, ClusterRestore, RECOVERY_ID_GAP};
 pub use registry::RegistryChange;
 pub use release::KEPT_RELEASES;
 pub use resource::ResourceCommand;

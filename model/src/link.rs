@@ -27,14 +27,14 @@ const MAX_TARGETS: usize = 100;
 
 /// The frontends, or the jobs, of one service on one node. They have the same links.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Clients {
+pub struct LinkGroup {
     pub release: LoadedKey,
     pub service: ServiceName,
     pub node: NodeId,
     pub are_jobs: bool,
 }
 
-impl Clients {
+impl LinkGroup {
     /// Returns a link for each port of the other services. Those in `links` come first.
     ///
     /// A frontend reaches its own service only if `links` names it. Otherwise each change of a

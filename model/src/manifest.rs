@@ -30,10 +30,10 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use self::{
     balancer::{Balancer, BalancerPort, MAX_BALANCER_PORTS},
     check::{Requirement, domain, health_path, network},
-    declared::{Declared, Variable},
+    declared::{DeclaredVariables, Variable},
     external::{ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, parse_thousandths},
     health::{Health, Liveness, Startup, Timings},
-    interpolate::{interpolated, names_in},
+    interpolate::{interpolated, variable_names_in},
     mount::{MAX_CONFIG_BYTES, MAX_MOUNTS, ServiceMount, Storage, is_storage_id},
     number_template::{NumberTemplate, NumberTemplates},
     ports::MAX_PORTS,
@@ -59,7 +59,7 @@ pub struct Manifest {
     pub text: String,
     /// Variables declared for every service.
     #[wire(3, with = with::omit_default)]
-    pub environment: Declared,
+    pub environment: DeclaredVariables,
     #[wire(2, with = with::keyed)]
     pub services: BTreeMap<ServiceName, Service>,
     #[wire(1100)]

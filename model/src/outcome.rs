@@ -76,7 +76,7 @@ pub enum Detail {
         description: String,
         /// The release that the change was based on, if that is not the active one.
         #[wire(3)]
-        forked_inactive: Option<ReleaseId>,
+        inactive_base: Option<ReleaseId>,
     },
     /// The ids of the new frontends or jobs.
     #[wire(8)]

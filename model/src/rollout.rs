@@ -246,7 +246,7 @@ impl Rollout {
 
     /// Whether a release takes part in a promotion that is in progress.
     #[must_use]
-    pub fn concerns(&self, release: &ReleaseId) -> bool {
+    pub fn is_promoting(&self, release: &ReleaseId) -> bool {
         self.phase.shares_traffic()
             && (self.incoming.as_ref() == Some(release) || self.outgoing.as_ref() == Some(release))
     }

@@ -101,7 +101,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
     let promotion = state.promotion_sharing_traffic(key);
     for (loaded_key, loaded) in state.loaded_in(key) {
         let release = Some(&loaded_key.release);
-        let sharing = promotion.is_some_and(|rollout| rollout.concerns(&loaded_key.release));
+        let sharing = promotion.is_some_and(|rollout| rollout.is_promoting(&loaded_key.release));
         if loaded.status == LoadedStatus::Unloading {
             continue;
         }

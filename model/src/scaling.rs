@@ -25,7 +25,7 @@ mod window;
 
 pub(crate) use self::autoscaled_service::{AutoscaledService, policy_of};
 pub use self::{
-    decide::{Coverage, DecisionInput, Gate, Gates, decide},
+    decide::{Blockers, Coverage, DecisionInput, ScaleDownBlocker, decide},
     decision::{Cause, Decision, Hold, KEPT_DECISIONS, Reading, ScalingHistory, Signal},
     explain::{Explanation, Measure, Point, explain},
     external::{external_metrics, metric_frontend},

@@ -256,7 +256,7 @@ fn select<'a>(
     // If a release is active, frontends of releases that are only loaded are not selected.
     let serving = state.loaded_in(key).filter(|(loaded, _)| {
         active.is_none_or(|active| *active == loaded.release)
-            || rollout.is_some_and(|rollout| rollout.concerns(&loaded.release))
+            || rollout.is_some_and(|rollout| rollout.is_promoting(&loaded.release))
     });
     let frontends = serving.flat_map(|(loaded, _)| state.frontends_of(loaded));
     let running = frontends.filter(|frontend| is_running(frontend) && matches_request(frontend));

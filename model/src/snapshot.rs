@@ -107,7 +107,7 @@ pub enum Verification {
 
 /// A snapshot or restore in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
-pub enum Work {
+pub enum TransferId {
     #[wire(1)]
     Snapshot(SnapshotId),
     #[wire(2)]
@@ -220,7 +220,7 @@ pub struct History {
     pub final_snapshot: Option<FinalSnapshot>,
     /// The last restore of each resource and volume.
     #[wire(3)]
-    pub restored: OrdMap<SourceName, Restored>,
+    pub restored: OrdMap<SourceName, RestoreRecord>,
     /// When an automated snapshot that has failed is repeated.
     #[wire(4)]
     pub retry_at: Option<Time>,
@@ -244,7 +244,7 @@ pub enum FinalSnapshot {
 /// A resource or volume was replaced with the content of a snapshot. It lacks the writes between
 /// `taken` and `at`.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Restored {
+pub struct RestoreRecord {
     #[wire(1)]
     pub snapshot: SnapshotName,
     #[wire(2)]

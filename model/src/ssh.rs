@@ -71,7 +71,7 @@ impl SshKey {
     }
 
     #[must_use]
-    pub fn may_enter(&self, environment: &EnvironmentKey) -> bool {
+    pub fn has_shell_access(&self, environment: &EnvironmentKey) -> bool {
         self.shell && self.allows(environment)
     }
 }

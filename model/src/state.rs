@@ -112,7 +112,7 @@ pub struct State {
     pub tls: Tls,
     pub balance: Balance,
     /// The id the next frontend, job, volume, snapshot or restore gets.
-    pub next_frontend: u64,
+    pub next_id: u64,
     /// The sequence number the next event gets.
     pub next_event: u64,
 
@@ -200,7 +200,7 @@ impl State {
     #[must_use]
     pub fn genesis() -> Self {
         let mut state = Self {
-            next_frontend: 1,
+            next_id: 1,
             next_event: 1,
             ..Self::default()
         };

@@ -6,7 +6,7 @@ mod images;
 use fleet_model::{
     Command, Time,
     build::{Build, BuildStatus, STEP_DEADLINE},
-    command::{BuildReport, Built, Code, NewBuild},
+    command::{BuildReport, BuildStepResult, Code, NewBuild},
     ids::{BuildId, NodeId},
     manifest::{self, Run, Service},
     plan::{Observations, copies},
@@ -95,7 +95,7 @@ impl Shop {
         (step.node, step.attempt)
     }
 
-    fn report(&self, name: &str, end: Built) -> BuildReport {
+    fn report(&self, name: &str, end: BuildStepResult) -> BuildReport {
         let (node, attempt) = self.worker_and_attempt(name);
         BuildReport {
             build: self.build(name).id.clone(),
@@ -110,8 +110,8 @@ impl Shop {
     }
 }
 
-fn new_artefact() -> Built {
-    Built::Artefact {
+fn new_artefact() -> BuildStepResult {
+    BuildStepResult::Artefact {
         digest: digest(50),
         size: 5,
     }
@@ -198,7 +198,7 @@ fn a_step_that_failed_fails_its_build_and_keeps_its_log() {
     let mut shop = Shop::new();
     shop.commit(build_with_step("aaaa111", 1));
     shop.settle();
-    let failed = Built::Failed {
+    let failed = BuildStepResult::Failed {
         reason: "build step of job exited with status 2".to_owned(),
         output: vec!["no header".to_owned()],
     };

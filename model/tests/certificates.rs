@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,
-    certificate::{Issued, MAX_CHAIN_BYTES, SELF_SIGNED, TICKET_PERIOD},
+    certificate::{IssuedCertificate, MAX_CHAIN_BYTES, SELF_SIGNED, TICKET_PERIOD},
     command::{CertificateChange as Change, Code, NewCertificate},
     plan::Observations,
     route,
@@ -42,8 +42,8 @@ fn change(checked: &mut CheckedState, day: u64, change: Change) -> Result<Outcom
 }
 
 /// Returns a certificate with this validity. The times are in days.
-fn issued(begins: u64, expires: u64, chain_expires: Option<u64>) -> Issued {
-    Issued {
+fn issued(begins: u64, expires: u64, chain_expires: Option<u64>) -> IssuedCertificate {
+    IssuedCertificate {
         chain: vec![[1, 2, 3].into()],
         sealed_key: [4, 5].into(),
         common_name: "shop".to_owned(),
@@ -55,7 +55,7 @@ fn issued(begins: u64, expires: u64, chain_expires: Option<u64>) -> Issued {
     }
 }
 
-fn new_certificate(name: &str, issued: Issued) -> NewCertificate {
+fn new_certificate(name: &str, issued: IssuedCertificate) -> NewCertificate {
     NewCertificate {
         name: name.into(),
         issued,
@@ -296,7 +296,7 @@ fn the_self_signed_certificate_matches_the_domain_and_is_renewed() {
     assert!(due(&checked, 100));
     let self_signed = |domain: &str, expected_version| Change::SelfSigned {
         domain: domain.to_owned(),
-        issued: Issued {
+        issued: IssuedCertificate {
             names: vec![domain.to_owned(), format!("*.{domain}")],
             ..issued(100, 400, None)
         },

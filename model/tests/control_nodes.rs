@@ -176,7 +176,7 @@ fn other_nodes_fetch_a_blob_if_the_preferred_node_times_out() {
         .partition(|node| !copies::to_fetch(state, **node).is_empty());
     assert_eq!((preferred.len(), other.len()), (1, 1));
     let mut missing_copies = MissingCopies::default();
-    let mut due = |state, now| missing_copies.due(state, other[0], &[].into(), now);
+    let mut due = |state, now| missing_copies.blobs_to_fetch(state, other[0], &[].into(), now);
     assert_eq!(due(state, NOW), [].into());
     assert_eq!(due(state, NOW.plus(Millis(FETCH_TIMEOUT.0 - 1))), [].into());
     assert_eq!(due(state, NOW.plus(FETCH_TIMEOUT)), [digest(1)].into());
@@ -185,7 +185,7 @@ fn other_nodes_fetch_a_blob_if_the_preferred_node_times_out() {
     record_copy(&mut checked, digest(1), preferred[0]);
     let later = NOW.plus(FETCH_TIMEOUT);
     assert_eq!(
-        missing_copies.due(&checked.state, other[0], &[].into(), later),
+        missing_copies.blobs_to_fetch(&checked.state, other[0], &[].into(), later),
         [].into()
     );
     assert!(missing_copies.is_empty());

@@ -147,8 +147,9 @@ fn a_copy_does_not_wait_for_a_full_disk() {
     let mut nodes = [fleet.node(2), fleet.node(3)];
     nodes.sort_by_key(|node| copies::to_fetch(state, *node).is_empty());
     let [preferred, other] = nodes;
-    let due =
-        |full: BTreeSet<_>| copies::MissingCopies::default().due(state, other, &full, fleet.now);
+    let due = |full: BTreeSet<_>| {
+        copies::MissingCopies::default().blobs_to_fetch(state, other, &full, fleet.now)
+    };
     assert!(due([].into()).is_empty());
     assert_eq!(due([preferred].into()), [digest(101)].into());
 }

@@ -3,7 +3,7 @@
 use fleet_model::{
     Command, Detail, Rejection,
     command::{
-        Code, EnvironmentOptions, JobCommand, KEPT_RELEASES, NodeChange, Recovered, Report,
+        ClusterRecovery, Code, EnvironmentOptions, JobCommand, KEPT_RELEASES, NodeChange, Report,
         VariableChange,
     },
     frontend::{Exit, Phase},
@@ -220,7 +220,7 @@ fn a_recovery_does_not_start_any_job_a_second_time() {
     });
     let (on_survivor, on_removed_node) = (start(&mut fleet, |_| {}), start(&mut fleet, |_| {}));
     let pending = submit(&mut fleet, "active", |_| {}).unwrap();
-    fleet.commit(Command::RecoverCluster(Recovered {
+    fleet.commit(Command::RecoverCluster(ClusterRecovery {
         log_epoch: 1,
         survivor: fleet.node(1),
     }));

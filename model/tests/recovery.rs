@@ -4,7 +4,7 @@ use fleet_model::{
     Command, Time,
     backup::Schedule,
     build::BuildStatus,
-    command::{BackupResult, Code, RECOVERY_ID_GAP, Recovered, Report, Restored},
+    command::{BackupResult, ClusterRecovery, ClusterRestore, Code, RECOVERY_ID_GAP, Report},
     frontend::Phase,
     ids::{FrontendId, NodeId},
     node::Role,
@@ -73,7 +73,7 @@ fn status(checked: &CheckedState, name: &str) -> BuildStatus {
 }
 
 fn restored(log_epoch: u64) -> Command {
-    Command::RestoreCluster(Restored {
+    Command::RestoreCluster(ClusterRestore {
         id: "c2".to_owned(),
         log_epoch,
         taken: Time(10),
@@ -160,7 +160,7 @@ fn a_recovery_keeps_the_frontends_of_the_survivor_and_of_worker_only_nodes() {
         .find(|node| node.name == "n3")
         .unwrap()
         .id;
-    let recover = Command::RecoverCluster(Recovered {
+    let recover = Command::RecoverCluster(ClusterRecovery {
         log_epoch: 1,
         survivor,
     });
@@ -172,7 +172,7 @@ fn a_recovery_keeps_the_frontends_of_the_survivor_and_of_worker_only_nodes() {
     );
     // Frontend ids and route versions jump ahead, because the lost nodes may have assigned higher
     // ones than the survivor knows.
-    assert!(state.next_frontend > RECOVERY_ID_GAP && state.route_version > RECOVERY_ID_GAP);
+    assert!(state.next_id > RECOVERY_ID_GAP && state.route_version > RECOVERY_ID_GAP);
     let slots = state
         .loaded
         .values()
@@ -199,7 +199,7 @@ fn a_recovery_keeps_the_frontends_of_the_survivor_and_of_worker_only_nodes() {
         checked.commit(Time(21), recover).unwrap_err().code,
         Code::Stale
     );
-    let unknown = Command::RecoverCluster(Recovered {
+    let unknown = Command::RecoverCluster(ClusterRecovery {
         log_epoch: 2,
         survivor: NodeId(1),
     });

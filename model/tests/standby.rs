@@ -95,13 +95,13 @@ fn old_frontends_run_without_traffic_until_the_guard_ends() {
 #[test]
 fn a_crash_routes_back_without_starting_a_frontend() {
     let (mut fleet, old) = guarding();
-    let next = fleet.checked.state.next_frontend;
+    let next = fleet.checked.state.next_id;
     fleet.crash_one(&incoming(&fleet));
     fleet.plan();
     assert_eq!(routed(&fleet), old);
     fleet.settle();
     assert_eq!((fleet.active(), ids(&fleet, "web")), ("aaaa111", old));
-    assert_eq!(fleet.checked.state.next_frontend, next);
+    assert_eq!(fleet.checked.state.next_id, next);
 }
 
 #[test]

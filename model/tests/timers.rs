@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Time,
-    command::{Code, Recovered, TimerCommand},
+    command::{ClusterRecovery, Code, TimerCommand},
     format::FormatLevel,
     frontend::Exit,
     ids::TimerName,
@@ -256,7 +256,7 @@ fn a_recovery_does_not_repeat_what_the_lost_log_may_have_run() {
         domain: "localhost".to_owned(),
     });
     fleet.now = Time(10 * MINUTE + 50_000);
-    fleet.commit(Command::RecoverCluster(Recovered {
+    fleet.commit(Command::RecoverCluster(ClusterRecovery {
         log_epoch: 1,
         survivor: fleet.node(1),
     }));

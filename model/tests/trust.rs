@@ -259,7 +259,7 @@ fn an_authority_is_dropped_only_when_no_live_node_needs_it() {
     // The old authority signs until every node trusts both.
     for (at, node) in nodes.iter().enumerate() {
         assert_eq!(settle(&mut checked), Some(Stage::Dual));
-        assert_eq!(checked.state.rotation_awaits(), &nodes[at..]);
+        assert_eq!(checked.state.nodes_blocking_rotation(), &nodes[at..]);
         let signing = checked.state.trust.signing().unwrap().0;
         assert_eq!(signing, old);
         confirm(&mut checked, *node, old, &[old, new]);
@@ -290,12 +290,12 @@ fn a_rotation_waits_for_suspect_nodes_but_not_for_lost_ones() {
         (Lease::Ready, Lease::Suspect),
         (Lease::Suspect, Lease::Lost),
     ] {
-        assert_eq!(checked.state.rotation_awaits(), &nodes[2..]);
+        assert_eq!(checked.state.nodes_blocking_rotation(), &nodes[2..]);
         let node = nodes[2];
         let mark = checked.lease_change(node, from, to);
         checked.commit(Time(1000), mark).unwrap();
     }
-    assert_eq!(checked.state.rotation_awaits(), []);
+    assert_eq!(checked.state.nodes_blocking_rotation(), []);
     // A command for the wrong stage is stale.
     let early = TrustChange::Advance {
         from: Stage::Reissue,

@@ -309,7 +309,7 @@ mod tests {
 
     use super::*;
     use crate::name::CONTROL_HOST;
-    use crate::{Authority, NodeKey, pinned};
+    use crate::{Authority, NodeKey, pinned_client_config};
 
     /// Starts a control node with `limits`. Returns its address, its connections and its
     /// credentials.
@@ -384,7 +384,8 @@ mod tests {
             anonymous: 1,
         };
         let (address, mut incoming, credentials) = listen(limits).await;
-        let anonymous = pinned(&[crate::Fingerprint::of(&credentials.authorities()[0])]).unwrap();
+        let anonymous =
+            pinned_client_config(&[crate::Fingerprint::of(&credentials.authorities()[0])]).unwrap();
         let _first = handshake(dial(CLIENT_IP, address).await, anonymous.clone()).await;
         let first = before_timeout(incoming.next()).await.unwrap().unwrap();
         let mut second = handshake(dial(CLIENT_IP, address).await, anonymous.clone()).await;

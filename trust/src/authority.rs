@@ -11,7 +11,7 @@ use rustls::pki_types::CertificateDer;
 use crate::{Fingerprint, NodeKey, NodeName, PublicKey};
 
 /// The lifetime of a node's certificate, the same as in Docker Swarm.
-pub const LIFETIME: Duration = Duration::from_secs(90 * 86_400);
+pub const NODE_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 
 /// Certificates are backdated by this much, so that a peer with a slow clock accepts a new one.
 pub(crate) const BACKDATE_MARGIN: Duration = Duration::from_secs(3600);
@@ -109,7 +109,7 @@ impl Authority {
             node: id,
             roles: roles.into_iter().map(Into::into).collect(),
         };
-        let (begins, expires) = (now - BACKDATE_MARGIN, now + LIFETIME);
+        let (begins, expires) = (now - BACKDATE_MARGIN, now + NODE_CERTIFICATE_LIFETIME);
         let invalid = |_| AuthorityError::Name(name.uri());
         let mut params = CertificateParams::default();
         // Valid from 1970: a later start date protects nothing here. It would only make the

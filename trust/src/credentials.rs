@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-use crate::{Fingerprint, H2, NodeKey, NodeName, pinned, provider};
+use crate::{Fingerprint, H2, NodeKey, NodeName, pinned_client_config, provider};
 
 /// A node's certificate, its key and its trusted authorities. It is immutable, so a renewal creates
 /// a new value.
@@ -61,7 +61,7 @@ impl Credentials {
         Ok(Self {
             name,
             client: Arc::new(client(chain.clone(), key, roots.clone())?),
-            anonymous: pinned(&fingerprints)?,
+            anonymous: pinned_client_config(&fingerprints)?,
             server: Arc::new(server(chain, key, roots)?),
             authorities: authorities.into(),
         })

@@ -23,14 +23,14 @@ mod web;
 
 pub use accept::{Caller, Incoming, Peer, TlsIo};
 pub use app::AppStream;
-pub use authority::{Authority, AuthorityError, LIFETIME, SignedCertificate};
+pub use authority::{Authority, AuthorityError, NODE_CERTIFICATE_LIFETIME, SignedCertificate};
 pub use credentials::{Credentials, CredentialsError};
 pub use dial::{Connector, ExpectedPeer, connector};
 pub use fingerprint::Fingerprint;
 pub use key::{NodeKey, Proof, PublicKey};
 pub use name::NodeName;
 pub use pem::{certificates_from_pem, certificates_to_pem, key_from_pem, key_to_pem, pem_section};
-pub use pinned::pinned;
+pub use pinned::pinned_client_config;
 pub use rustls::ClientConfig;
 pub use rustls::pki_types::CertificateDer;
 pub use seal::{ClusterKey, SealError};
@@ -38,7 +38,7 @@ pub use token::{JoinToken, TokenError};
 pub use web::{
     Block, Blocks, CertResolver, Fault, Identity, IdentityError, InvalidCertificate,
     SelfSignedIssuer, TicketKeys, WebAcceptor, WebCertificate, WebConnector, WebStream,
-    authority_key_and_serial, issuer_of, ordered_chain, separate_pem_sections,
+    authority_key_and_serial, issuer_common_name, ordered_chain, separate_pem_sections,
 };
 
 /// The ALPN id of HTTP/2, which gRPC requires.

@@ -18,7 +18,7 @@ use crate::{Fingerprint, H2, provider};
 
 /// Returns a configuration without a client certificate. It accepts nodes whose authority has one
 /// of the fingerprints.
-pub fn pinned(authorities: &[Fingerprint]) -> Result<Arc<ClientConfig>, Error> {
+pub fn pinned_client_config(authorities: &[Fingerprint]) -> Result<Arc<ClientConfig>, Error> {
     let provider = provider();
     let verifier = PinnedCaVerifier {
         authorities: authorities.to_vec(),

@@ -18,7 +18,7 @@ mod tickets;
 pub use accept::{CertResolver, WebAcceptor, WebStream};
 pub use acme::WebConnector;
 pub use blocks::{Blocks, separate_pem_sections};
-pub use content::{WebCertificate, issuer_of};
+pub use content::{WebCertificate, issuer_common_name};
 pub use der::authority_key_and_serial;
 pub use faults::{Block, Fault, InvalidCertificate};
 pub use identity::{Identity, IdentityError};

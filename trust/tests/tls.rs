@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fleet_trust::{
-    Authority, Caller, ClientConfig, Credentials, ExpectedPeer, Fingerprint, Incoming, LIFETIME,
-    NodeKey, connector, pinned,
+    Authority, Caller, ClientConfig, Credentials, ExpectedPeer, Fingerprint, Incoming,
+    NODE_CERTIFICATE_LIFETIME, NodeKey, connector, pinned_client_config,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -129,11 +129,11 @@ async fn certificates_are_valid_until_they_expire() {
     let hour = Duration::from_secs(3600);
     let valid_node = || node(&authority, 1, &["control"], now, &[&authority]);
     for (signed_at, is_valid) in [
-        (now - LIFETIME + hour, true),
-        (now - LIFETIME - hour, false),
+        (now - NODE_CERTIFICATE_LIFETIME + hour, true),
+        (now - NODE_CERTIFICATE_LIFETIME - hour, false),
         // These were signed by an authority whose clock is ahead.
         (now + 2 * hour, true),
-        (now + 10 * LIFETIME, true),
+        (now + 10 * NODE_CERTIFICATE_LIFETIME, true),
     ] {
         // A node can start with this certificate. Only its peers check the validity.
         let other = || node(&authority, 2, &["control"], signed_at, &[&authority]);
@@ -150,7 +150,7 @@ async fn a_client_connects_with_only_a_fingerprint() {
     let server = || node(&authority, 1, &["control"], now, &[&authority, &other]);
     let pinned_to = |authorities: &[&Authority]| {
         let fingerprints: Vec<Fingerprint> = authorities.iter().map(|a| a.fingerprint()).collect();
-        pinned(&fingerprints).unwrap()
+        pinned_client_config(&fingerprints).unwrap()
     };
     let caller = call(server(), ExpectedPeer::Control, pinned_to(&[&authority]))
         .await

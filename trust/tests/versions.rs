@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use fleet_trust::{Authority, Credentials, Incoming, NodeKey, pinned};
+use fleet_trust::{Authority, Credentials, Incoming, NodeKey, pinned_client_config};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
 use tokio::net::{TcpListener, TcpStream};
@@ -89,7 +89,7 @@ async fn clients_of_a_node_use_only_tls_1_3() {
             let _ = acceptor.accept(tcp).await;
         }
     });
-    let pinned = pinned(&[authority.fingerprint()]).unwrap();
+    let pinned = pinned_client_config(&[authority.fingerprint()]).unwrap();
     for client in [credentials.client_config(), pinned] {
         let tcp = TcpStream::connect(address).await.unwrap();
         let error = TlsConnector::from(client)

@@ -12,12 +12,12 @@ use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::workload::{self, Load};
 use fleet_cluster_tests::{faults, wait};
-use fleet_metrics::{PATH, Series};
+use fleet_metrics::{PATH, ParsedFamily};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-type Metrics = BTreeMap<String, Series>;
+type Metrics = BTreeMap<String, ParsedFamily>;
 /// The number of requests that each release served.
 type ByRelease = BTreeMap<String, usize>;
 

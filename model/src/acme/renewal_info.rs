@@ -6,7 +6,7 @@ use fleet_wire::Wire;
 use super::jitter_within;
 use crate::{
     Time,
-    certificate::{Certificate, Issued},
+    certificate::{Certificate, IssuedCertificate},
     time::Millis,
 };
 
@@ -38,7 +38,7 @@ pub struct RenewalWindow {
 impl RenewalWindow {
     /// Returns a time in the window that is the same on every node. It is capped, so that a wrong
     /// window cannot let the certificate expire.
-    pub(super) fn renewal(self, certificate: &Certificate, issued: &Issued) -> Time {
+    pub(super) fn renewal(self, certificate: &Certificate, issued: &IssuedCertificate) -> Time {
         let offset = jitter_within(&certificate.name, issued.begins, self.end.since(self.start));
         let lifetime = issued.earliest_expiry().since(issued.begins);
         let latest = issued.earliest_expiry().minus(Millis(lifetime.0 / 9));
@@ -64,7 +64,7 @@ pub fn query_interval(failures: u32, retry_after: Millis) -> Millis {
 impl Certificate {
     /// Returns the current certificate if it was issued by the configured ACME server.
     #[must_use]
-    pub fn issued_by_acme(&self) -> Option<&Issued> {
+    pub fn issued_by_acme(&self) -> Option<&IssuedCertificate> {
         let managed = self.managed.as_deref()?;
         self.issued.as_deref().filter(|_| !managed.needs_reissue)
     }

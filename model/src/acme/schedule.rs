@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{MAX_NAMES, Managed, jitter_within};
+use super::{AcmeState, MAX_NAMES, jitter_within};
 use crate::{
     Time,
-    certificate::{Certificate, Issued},
+    certificate::{Certificate, IssuedCertificate},
     time::Millis,
 };
 
@@ -13,7 +13,7 @@ use crate::{
 /// 1/24 of the lifetime. A certificate that was already old when it was stored is kept for half of
 /// its remaining time; otherwise it would be ordered again immediately.
 #[must_use]
-pub fn renewal(name: &str, issued: &Issued, stored: Time) -> Time {
+pub fn renewal(name: &str, issued: &IssuedCertificate, stored: Time) -> Time {
     let ends = issued.earliest_expiry();
     let lifetime = ends.since(issued.begins);
     let two_thirds = Millis(lifetime.0 / 3 * 2);
@@ -26,7 +26,7 @@ pub fn renewal(name: &str, issued: &Issued, stored: Time) -> Time {
 /// so that a new host never displaces one.
 pub(crate) fn names_that_fit(
     names: BTreeSet<&String>,
-    issued: Option<&Issued>,
+    issued: Option<&IssuedCertificate>,
 ) -> BTreeSet<String> {
     let is_covered = |name: &&String| issued.is_some_and(|issued| issued.covers(name));
     let (old, new): (Vec<_>, Vec<_>) = names.into_iter().partition(is_covered);
@@ -34,9 +34,9 @@ pub(crate) fn names_that_fit(
     all.take(MAX_NAMES).cloned().collect()
 }
 
-impl Managed {
+impl AcmeState {
     /// Returns when the current certificate must be replaced.
-    pub(crate) fn replace_at(&self, certificate: &Certificate, issued: &Issued) -> Time {
+    pub(crate) fn replace_at(&self, certificate: &Certificate, issued: &IssuedCertificate) -> Time {
         match (self.needs_reissue, self.renewal_window) {
             (true, _) => Time::default(),
             (false, Some(window)) => window.renewal(certificate, issued),

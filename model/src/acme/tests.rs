@@ -1,10 +1,10 @@
 use super::*;
-use crate::certificate::Issued;
+use crate::certificate::IssuedCertificate;
 
 const DAY: u64 = 86_400_000;
 
-fn issued(begins: u64, ends: u64) -> Issued {
-    Issued {
+fn issued(begins: u64, ends: u64) -> IssuedCertificate {
+    IssuedCertificate {
         chain: vec![[1].into()],
         sealed_key: [2].into(),
         common_name: String::new(),
@@ -56,7 +56,7 @@ fn an_old_certificate_is_renewed_after_half_of_its_remaining_time() {
 
 #[test]
 fn retry_delays_increase_up_to_the_maximum() {
-    let delay = |failures| Managed::retry_at("shop", failures, Time(0)).0;
+    let delay = |failures| AcmeState::retry_at("shop", failures, Time(0)).0;
     let delays: Vec<u64> = (1..=8).map(delay).collect();
     assert!(delays.is_sorted(), "{delays:?}");
     for (delay, expected) in delays.iter().zip(RETRY_DELAYS) {
@@ -78,7 +78,7 @@ fn retry_delays_increase_up_to_the_maximum() {
 #[test]
 fn a_new_host_does_not_displace_a_covered_one() {
     let names: BTreeSet<String> = (0..MAX_NAMES).map(|n| format!("m{n}.test")).collect();
-    let issued = Issued {
+    let issued = IssuedCertificate {
         names: names.iter().cloned().collect(),
         ..issued(0, 90)
     };

@@ -29,7 +29,7 @@ pub(super) fn are_consistent(state: &State, problems: &mut Vec<String>) {
         };
         let id = process.id;
         let is_id_in_use = state.frontends.contains_key(&id) || state.jobs.get(id).is_some();
-        let is_unique = id.0 < state.next_frontend && !is_id_in_use && processes.insert(id);
+        let is_unique = id.0 < state.next_id && !is_id_in_use && processes.insert(id);
         require(is_unique, "has a process id that is not unique");
         require(state.nodes.contains_key(&process.node), "has no node");
         require(!resource.needs_password(), "runs without a password");

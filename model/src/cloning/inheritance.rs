@@ -8,7 +8,7 @@ use crate::{
     environment::{Environment, Settings},
     ids::EnvironmentName,
     logs::LogSettings,
-    manifest::{Manifest, names_in},
+    manifest::{Manifest, variable_names_in},
     release::Variables,
 };
 
@@ -73,7 +73,7 @@ impl<'a> Inheritance<'a> {
                 .flat_map(|m| m.services.values());
             let domains = services.flat_map(|service| &service.domains);
             domains
-                .flat_map(|text| names_in(text))
+                .flat_map(|text| variable_names_in(text))
                 .any(|used| used == &***name)
         })
     }

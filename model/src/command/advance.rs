@@ -45,8 +45,8 @@ pub(super) fn advance(
         }
         Advance::Fail { reason } => fail(state, key, &rollout, &reason, Outcome::Failed)?,
         Advance::RollingStep
-        | Advance::Settle
-        | Advance::Guarded
+        | Advance::Replaced
+        | Advance::GuardPeriodEnded
         | Advance::Revert { .. }
         | Advance::Reverted => return Err(Rejection::stale(format_args!("the rollout of {key}"))),
     }

@@ -33,7 +33,7 @@ pub struct BuildReport {
     #[wire(5)]
     pub log: Option<(Digest, u64)>,
     #[wire(flatten)]
-    pub end: Built,
+    pub end: BuildStepResult,
     /// One for each of [`Build::pending_images`], unless the step failed.
     #[wire(9)]
     pub images: Vec<Image>,
@@ -45,7 +45,7 @@ pub struct BuildReport {
 
 /// How a build step ended.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub enum Built {
+pub enum BuildStepResult {
     /// It produced a new archive.
     #[wire(6)]
     Artefact {
@@ -144,17 +144,17 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
         return Err(unknown_node(stored_on));
     }
     let mut images_and_layers = None;
-    if !matches!(end, Built::Failed { .. }) {
+    if !matches!(end, BuildStepResult::Failed { .. }) {
         match with_images(state, build, images, &layers, stored_on) {
             Ok(complete) => images_and_layers = Some(complete),
             Err(reason) => {
                 let output = Vec::new();
-                end = Built::Failed { reason, output };
+                end = BuildStepResult::Failed { reason, output };
             }
         }
     }
     let message = match &end {
-        Built::Images => {
+        BuildStepResult::Images => {
             let bytes = layers
                 .iter()
                 .fold(0_u64, |sum, (_, size)| sum.saturating_add(*size));
@@ -164,12 +164,14 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
                 layers.len()
             )
         }
-        Built::Artefact { size, .. } => {
+        BuildStepResult::Artefact { size, .. } => {
             format!("build step of {} ended, with {size} bytes", build.name)
         }
-        Built::Failed { reason, .. } => format!("build of {} failed: {reason}", build.name),
+        BuildStepResult::Failed { reason, .. } => {
+            format!("build of {} failed: {reason}", build.name)
+        }
     };
-    if matches!(end, Built::Failed { .. }) {
+    if matches!(end, BuildStepResult::Failed { .. }) {
         super::base::discard_build(state, &id);
     }
     change(state, &id, message, |build, _| {
@@ -182,14 +184,16 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
             (build.images, build.layers) = images_and_layers;
         }
         match end {
-            Built::Images => build.step = None,
-            Built::Artefact { digest, size } => {
+            BuildStepResult::Images => build.step = None,
+            BuildStepResult::Artefact { digest, size } => {
                 build.step = None;
                 build.digest = digest;
                 build.size = size;
                 build.replicas = imbl::OrdSet::unit(stored_on);
             }
-            Built::Failed { reason, output } => mark_failed(build, &with_output(reason, &output)),
+            BuildStepResult::Failed { reason, output } => {
+                mark_failed(build, &with_output(reason, &output))
+            }
         }
     });
     for (layer, _) in &layers {

@@ -11,7 +11,8 @@ use crate::{
     State, Time,
     builtin::SELF_SIGNED,
     certificate::{
-        Certificate, Issued, MAX_CERTIFICATES, MAX_CHAIN_BYTES, TICKET_KEYS, TicketKey, days_until,
+        Certificate, IssuedCertificate, MAX_CERTIFICATES, MAX_CHAIN_BYTES, TICKET_KEYS, TicketKey,
+        days_until,
     },
     event::Kind,
     ids::EnvironmentKey,
@@ -47,7 +48,7 @@ pub enum Change {
         #[wire(1)]
         domain: String,
         #[wire(2)]
-        issued: Issued,
+        issued: IssuedCertificate,
         /// The route version of the certificate that it replaces.
         #[wire(3)]
         expected_route_version: u64,
@@ -82,7 +83,7 @@ pub struct NewCertificate {
     #[wire(1)]
     pub name: Arc<str>,
     #[wire(2)]
-    pub issued: Issued,
+    pub issued: IssuedCertificate,
     /// Replaces a certificate with the same name.
     #[wire(3)]
     pub replace: bool,
@@ -206,7 +207,11 @@ pub(super) fn check_name(kind: &str, name: &str) -> Result<(), Rejection> {
     ))
 }
 
-pub(super) fn check_content(state: &State, issued: &Issued, force: bool) -> Result<(), Rejection> {
+pub(super) fn check_content(
+    state: &State,
+    issued: &IssuedCertificate,
+    force: bool,
+) -> Result<(), Rejection> {
     let invalid = |what: String| Rejection::new(Code::InvalidValue, what);
     if issued.size() > MAX_CHAIN_BYTES {
         let (size, max) = (issued.size(), MAX_CHAIN_BYTES);
@@ -269,7 +274,7 @@ pub(super) fn describe_expiry(days: i64) -> String {
 }
 
 /// Stores the content of a certificate, clears its ACME state, and publishes it to the ingresses.
-pub(super) fn put(state: &mut State, name: &Arc<str>, issued: Issued) {
+pub(super) fn put(state: &mut State, name: &Arc<str>, issued: IssuedCertificate) {
     let created = state.certificates.get(name).map(|before| before.created);
     let certificate = Certificate {
         name: name.clone(),
@@ -341,7 +346,7 @@ pub(super) fn self_signed_is_read_only(what: &str) -> Rejection {
 fn self_signed(
     state: &mut State,
     domain: &str,
-    issued: Issued,
+    issued: IssuedCertificate,
     expected_version: u64,
 ) -> Result<Detail, Rejection> {
     let before = state.certificates.get(SELF_SIGNED);

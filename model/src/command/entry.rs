@@ -6,10 +6,10 @@ use fleet_wire::Wire;
 
 use super::{
     AccessChange, Advance, AutoscalingChange, BackupResult, BuildReport, CertificateChange,
-    EnvironmentOptions, GitChange, JobCommand, KeyChange, LoadResult, LogChange, NewBuild,
-    NewSession, NodeChange, Placement, Recovered, Registration, RegistryChange, Report, Rescale,
-    ResourceCommand, Restored, Scale, Setting, SnapshotCommand, SqlScriptChange, Step,
-    TimerCommand, TrustChange, VariableChange, VolumeCommand,
+    ClusterRecovery, ClusterRestore, EnvironmentOptions, GitChange, JobCommand, KeyChange,
+    LoadResult, LogChange, NewBuild, NewSession, NodeChange, Placement, Registration,
+    RegistryChange, Report, Rescale, ResourceCommand, Scale, Setting, SnapshotCommand,
+    SqlScriptChange, Step, TimerCommand, TrustChange, VariableChange, VolumeCommand,
 };
 use crate::{
     Time,
@@ -59,10 +59,10 @@ pub enum Command {
     },
     /// The first command of a log that is restored from a backup.
     #[wire(200)]
-    RestoreCluster(Restored),
+    RestoreCluster(ClusterRestore),
     /// The first command of a log that is recovered from a single control node.
     #[wire(201)]
-    RecoverCluster(Recovered),
+    RecoverCluster(ClusterRecovery),
     #[wire(700)]
     RaiseFormatLevel {
         #[wire(1)]

@@ -83,7 +83,7 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
     for placement in placements {
         if let Some(frontend) = new_frontend(state, &placement) {
             placed.push(frontend.id);
-            state.next_frontend += 1;
+            state.next_id += 1;
             let slot = (placement.service, placement.slot);
             if let Some(loaded) = state.loaded.get_mut(&placement.loaded) {
                 loaded.slots.entry(slot).or_default().incarnation = frontend.incarnation;
@@ -145,7 +145,7 @@ fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
         .slots
         .get(&(placement.service.clone(), placement.slot));
     Some(Frontend {
-        id: FrontendId(state.next_frontend),
+        id: FrontendId(state.next_id),
         loaded: placement.loaded.clone(),
         service: placement.service.clone(),
         slot: placement.slot,

@@ -69,7 +69,7 @@ pub enum GitChange {
     },
     /// From the planner: the builds of a pending push have ended, so update the branch.
     #[wire(12)]
-    Settle(BranchName),
+    UpdateBranch(BranchName),
     /// From the planner: load or deploy the queued build.
     #[wire(13)]
     Start(EnvironmentName),
@@ -142,7 +142,7 @@ pub(super) fn change(
             request,
             result,
         } => edit.fetched(&branch, request, result),
-        GitChange::Settle(branch) => edit.settle(&branch)?,
+        GitChange::UpdateBranch(branch) => edit.settle(&branch)?,
         GitChange::Start(name) => {
             let key = edit.key(name);
             start::start(edit.state, &key, &mut edit.repository)?;

@@ -126,7 +126,7 @@ pub(super) fn create(
     if running != Some(true) {
         super::resource::declare(state, &spec.environment, &loaded)?;
     }
-    let id = FrontendId(state.next_frontend);
+    let id = FrontendId(state.next_id);
     let job = Job {
         id,
         spec,
@@ -141,7 +141,7 @@ pub(super) fn create(
         end: None,
         revision: state.index,
     };
-    state.next_frontend += 1;
+    state.next_id += 1;
     if job.timer().is_none() {
         // The event omits the command, which can contain secrets.
         record(

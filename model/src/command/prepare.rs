@@ -240,7 +240,7 @@ pub(super) fn initial_counts(
 ) -> imbl::OrdMap<ServiceName, u32> {
     let count = |name: &ServiceName, service: &Service| {
         if service.agent {
-            return placement::agents(state, loaded, name);
+            return placement::agent_count(state, loaded, name);
         }
         let bounds = loaded.bounds(name, &environment.settings);
         bounds.clamp(service.scale.map_or(bounds.min, |scale| scale.count))

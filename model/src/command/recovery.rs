@@ -25,7 +25,7 @@ use crate::{
 
 /// A cluster restored from a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Restored {
+pub struct ClusterRestore {
     /// Id of the new cluster.
     #[wire(1)]
     pub id: String,
@@ -70,7 +70,7 @@ mod binary_digests {
 
 /// A cluster recovered from one of its control nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Recovered {
+pub struct ClusterRecovery {
     #[wire(1)]
     pub log_epoch: u64,
     /// The node whose log the cluster continues.
@@ -86,8 +86,8 @@ pub struct Recovered {
 /// see them reused. The gap covers almost three hours at 100 commands per second.
 pub const RECOVERY_ID_GAP: u64 = 1_000_000;
 
-pub(super) fn restore(state: &mut State, restored: Restored) -> Result<Detail, Rejection> {
-    let Restored {
+pub(super) fn restore(state: &mut State, restored: ClusterRestore) -> Result<Detail, Rejection> {
+    let ClusterRestore {
         id,
         log_epoch,
         taken,
@@ -135,10 +135,10 @@ pub(super) fn restore(state: &mut State, restored: Restored) -> Result<Detail, R
 
 pub(super) fn recover(
     state: &mut State,
-    recovered: &Recovered,
+    recovered: &ClusterRecovery,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let Recovered {
+    let ClusterRecovery {
         log_epoch,
         survivor,
     } = *recovered;
@@ -185,7 +185,7 @@ pub(super) fn recover(
 /// Advances the counters in the state. The log index is advanced when the new log is created.
 fn advance_counters(state: &mut State) {
     state.route_version += RECOVERY_ID_GAP;
-    state.next_frontend += RECOVERY_ID_GAP;
+    state.next_id += RECOVERY_ID_GAP;
     state.next_event += RECOVERY_ID_GAP;
     let loaded: Vec<_> = state.loaded.keys().cloned().collect();
     for key in &loaded {

@@ -43,8 +43,8 @@ pub(super) fn begin(
             state.record(Kind::Snapshot, actor, Some(key), name, message);
         }
     }
-    let id = RestoreId(state.next_frontend);
-    state.next_frontend += 1;
+    let id = RestoreId(state.next_id);
+    state.next_id += 1;
     let restore = Restore {
         id,
         environment: key.clone(),

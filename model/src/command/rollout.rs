@@ -44,10 +44,10 @@ pub enum Advance {
     RollingStep,
     /// Promotion: the incoming release has replaced the outgoing one.
     #[wire(9)]
-    Settle,
+    Replaced,
     /// Promotion: the guard period, in which a failure still causes a rollback, has ended.
     #[wire(10)]
-    Guarded,
+    GuardPeriodEnded,
     #[wire(11)]
     Revert { reason: String },
     /// Promotion: the outgoing release is restored.

@@ -284,7 +284,7 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
     let bounds = loaded.bounds(&service, &environment.settings);
     let rollout = state.rollouts.get(&key.environment);
     let rollout = rollout.filter(|rollout| !rollout.phase.has_ended());
-    let promotion = rollout.filter(|rollout| rollout.concerns(&key.release));
+    let promotion = rollout.filter(|rollout| rollout.is_promoting(&key.release));
     let count = match promotion {
         Some(promotion) if promotion.shrinking_release() == Some(&key.release) => return None,
         Some(promotion) => promotion.target_counts()?.get(&service),

@@ -121,7 +121,7 @@ pub(super) fn limits(
 fn clamp_desired(state: &mut State, key: &LoadedKey) {
     let index = state.index;
     let rollout = state.rollouts.get(&key.environment);
-    let rolling = rollout.is_some_and(|rollout| rollout.concerns(&key.release));
+    let rolling = rollout.is_some_and(|rollout| rollout.is_promoting(&key.release));
     let settings = state
         .environments
         .get(&key.environment)

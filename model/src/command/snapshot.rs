@@ -27,7 +27,7 @@ use crate::{
     },
     snapshot::{
         Filter, FinalSnapshot, MAX_IN_PROGRESS, MAX_KEPT, MAX_MANUAL, Snapshot, SourceKind, Status,
-        Trigger, Verification, Work, due,
+        TransferId, Trigger, Verification, due,
     },
 };
 
@@ -78,7 +78,7 @@ pub enum SnapshotCommand {
     #[wire(11)]
     Transfer {
         #[wire(1)]
-        work: Work,
+        work: TransferId,
         #[wire(2)]
         expected_revision: u64,
         #[wire(3)]

@@ -389,7 +389,7 @@ fn rotate(
 fn advance(state: &mut State, from: Stage) -> Result<Detail, Rejection> {
     let stage = state.trust.rotation.as_ref().map(|rotation| rotation.stage);
     // Check the confirmations again, because a node may have joined or returned since the plan.
-    if stage != Some(from) || !state.rotation_awaits().is_empty() {
+    if stage != Some(from) || !state.nodes_blocking_rotation().is_empty() {
         return Err(Rejection::stale("the rotation of the authority"));
     }
     let message = match from {

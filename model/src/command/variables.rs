@@ -66,7 +66,7 @@ pub(super) fn set(
         .as_ref()
         .and_then(|id| state.releases.get(id)?.build.clone());
     let active = &reference::environment(state, key)?.active;
-    let forked_inactive = base.filter(|id| active.as_ref() != Some(id));
+    let inactive_base = base.filter(|id| active.as_ref() != Some(id));
     let release = release::create(state, key, build, after, description.clone(), actor);
     // The event has only the names, because the values may be secrets.
     state.record(
@@ -79,7 +79,7 @@ pub(super) fn set(
     Ok(Detail::Variables {
         release,
         description,
-        forked_inactive,
+        inactive_base,
     })
 }
 

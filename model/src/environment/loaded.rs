@@ -283,7 +283,7 @@ impl Loaded {
     /// Whether a service can be autoscaled: it is not an agent service (one frontend per node), and
     /// its minimum is below its maximum.
     #[must_use]
-    pub fn is_elastic(&self, service: &ServiceName, settings: &Settings) -> bool {
+    pub fn can_autoscale(&self, service: &ServiceName, settings: &Settings) -> bool {
         let Limits { min, max } = self.bounds(service, settings);
         let spec = self.manifest.services.get(service);
         min < max && spec.is_some_and(|service| !service.agent)

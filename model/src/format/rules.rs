@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::FormatLevel;
 use crate::{
     Command, Rejection, State,
-    command::{AcmeChange, Built, CertificateChange},
+    command::{AcmeChange, BuildStepResult, CertificateChange},
     ids::NodeId,
     manifest::{Manifest, RuntimeOptions, Service},
     node::Role,
@@ -55,7 +55,7 @@ impl Command {
             }
             Self::SetClock { .. } => FormatLevel::V2,
             Self::ReportBuild(report)
-                if report.end == Built::Images
+                if report.end == BuildStepResult::Images
                     || !report.images.is_empty()
                     || !report.layers.is_empty() =>
             {

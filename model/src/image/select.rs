@@ -13,7 +13,7 @@ use crate::{
     build::BuildStatus,
     format::FormatLevel,
     ids::{EnvironmentKey, ServiceName},
-    manifest::{Build, Manifest, RuntimeOptions, Service, interpolated, names_in},
+    manifest::{Build, Manifest, RuntimeOptions, Service, interpolated, variable_names_in},
     node::{Node, Role},
     rejection::Code,
 };
@@ -176,7 +176,7 @@ impl Selector<'_> {
     }
 
     fn reference(&self, template: &str) -> Result<ImageSource, Rejection> {
-        self.require(names_in(template), &format!("image {template}"))?;
+        self.require(variable_names_in(template), &format!("image {template}"))?;
         let reference = self.interpolate(template);
         Ok(ImageSource::Registry { reference })
     }

@@ -4,7 +4,7 @@ use fleet_wire::Wire;
 
 /// An `environment` section.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
-pub struct Declared {
+pub struct DeclaredVariables {
     /// `"*"`: all variables.
     #[wire(1)]
     pub everything: bool,
@@ -23,7 +23,7 @@ pub struct Variable {
     pub default: Option<String>,
 }
 
-impl Declared {
+impl DeclaredVariables {
     /// Whether nothing is declared.
     #[must_use]
     pub fn is_empty(&self) -> bool {

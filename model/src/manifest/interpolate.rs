@@ -5,8 +5,8 @@
 //! if it were declared. The shell expands it in a command line, and the worker in an argument list.
 
 use super::{
-    Declared, Lifecycle, MAX_CONFIG_BYTES, Manifest, MetricSource, Requirement, Run, Service,
-    check, numbers,
+    DeclaredVariables, Lifecycle, MAX_CONFIG_BYTES, Manifest, MetricSource, Requirement, Run,
+    Service, check, numbers,
 };
 use crate::{release::Variables, timer::Schedule};
 
@@ -46,7 +46,7 @@ impl Manifest {
         }
         for (name, timer) in &mut manifest.timers {
             let template = timer.schedule.as_str();
-            if names_in(template).next().is_some() {
+            if variable_names_in(template).next().is_some() {
                 timer.schedule = Schedule::parse(&substitute(template, variables)).map_err(|error| {
                     format!(
                         "with the variables of this release, schedule {template:?} of timer {name} \
@@ -74,7 +74,7 @@ pub fn interpolated<'a>(text: &str, value: impl Fn(&str) -> Option<&'a str>) -> 
 }
 
 /// Returns the name of each `${NAME}` in `text`, in order.
-pub fn names_in(text: &str) -> impl Iterator<Item = &str> {
+pub fn variable_names_in(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = text;
     std::iter::from_fn(move || {
         let (_, name, after) = split_at_variable(rest)?;
@@ -128,7 +128,7 @@ impl Run {
             Self::Shell(line) => std::slice::from_ref(line),
             Self::Argv(words) => words.as_slice(),
         };
-        texts.iter().flat_map(|text| names_in(text))
+        texts.iter().flat_map(|text| variable_names_in(text))
     }
 }
 
@@ -186,13 +186,13 @@ fn substitute(text: &str, variables: &Variables) -> String {
 /// Returns `None` if the result is too large. The values are measured first, because a config can
 /// repeat a large one thousands of times.
 fn config(template: &str, variables: &Variables) -> Option<String> {
-    let values = names_in(template).filter_map(|name| variables.get(name));
+    let values = variable_names_in(template).filter_map(|name| variables.get(name));
     let added: usize = values.map(|value| value.len()).sum();
     let content = (added <= MAX_CONFIG_BYTES).then(|| substitute(template, variables));
     content.filter(|content| content.len() <= MAX_CONFIG_BYTES)
 }
 
-fn defaults(declared: &mut Declared, variables: &Variables) {
+fn defaults(declared: &mut DeclaredVariables, variables: &Variables) {
     for default in declared
         .variables
         .iter_mut()
@@ -269,7 +269,7 @@ mod tests {
         for (text, expected) in cases {
             assert_eq!(substitute(text, &set), expected, "{text}");
         }
-        let names: Vec<_> = names_in("${A} ${B:-c} ${A}${D}").collect();
+        let names: Vec<_> = variable_names_in("${A} ${B:-c} ${A}${D}").collect();
         assert_eq!(names, ["A", "A", "D"]);
     }
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_wire::{Wire, with};
 
 use super::{
-    Declared, ExternalMetric, Health, Liveness, Manifest, NumberTemplates, Port, Resources, Run,
-    Scale, Scheme, SecurityContext, ServiceMount, Startup, Targets,
+    DeclaredVariables, ExternalMetric, Health, Liveness, Manifest, NumberTemplates, Port,
+    Resources, Run, Scale, Scheme, SecurityContext, ServiceMount, Startup, Targets,
 };
 use crate::{ids::ServiceName, port::TransportPort, time::Millis};
 
@@ -98,7 +98,7 @@ pub struct Service {
     pub whitelist: Vec<String>,
     /// Variables declared for this service alone.
     #[wire(28, with = with::omit_default)]
-    pub environment: Declared,
+    pub environment: DeclaredVariables,
     /// The resources that it uses; see [`super::Binding`].
     #[wire(29)]
     pub resources: Vec<String>,
@@ -354,7 +354,7 @@ impl Default for Service {
             timeout: None,
             domains: Vec::new(),
             whitelist: Vec::new(),
-            environment: Declared::default(),
+            environment: DeclaredVariables::default(),
             resources: Vec::new(),
             node_selector: BTreeMap::new(),
             node_affinity: Vec::new(),

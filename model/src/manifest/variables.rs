@@ -82,11 +82,11 @@ impl Manifest {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::{Declared, Run, Variable},
+        super::{DeclaredVariables, Run, Variable},
         *,
     };
 
-    fn declared(names: &[&str]) -> Declared {
+    fn declared(names: &[&str]) -> DeclaredVariables {
         let variable = |name: &&str| match name.split_once('=') {
             Some((name, default)) => Variable {
                 name: name.to_owned(),
@@ -97,7 +97,7 @@ mod tests {
                 default: None,
             },
         };
-        Declared {
+        DeclaredVariables {
             everything: names.contains(&"*"),
             variables: names.iter().filter(|n| **n != "*").map(variable).collect(),
         }

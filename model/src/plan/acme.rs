@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Draft, ingress::Ingresses};
 use crate::{
     State, Time,
-    acme::{MAX_CONCURRENT_ORDERS, Managed, ORDER_TIMEOUT, Order},
+    acme::{AcmeState, MAX_CONCURRENT_ORDERS, ORDER_TIMEOUT, Order},
     builtin::SELF_SIGNED,
     certificate::Certificate,
     command::{AcmeChange, AcmeFailed, CertificateChange, Command},
@@ -71,7 +71,7 @@ fn environments_by_certificate(state: &State) -> BTreeMap<&str, Vec<&Environment
 /// the challenge responses.
 fn advance(
     certificate: &Certificate,
-    managed: &Managed,
+    managed: &AcmeState,
     order: &Order,
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,

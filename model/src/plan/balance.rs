@@ -82,7 +82,7 @@ fn is_at_desired_count(state: &State, key: &LoadedKey, service: &ServiceName) ->
         .copied()
         .unwrap_or(0);
     state.group(key, service).is_some_and(|group| {
-        (group.live(), group.kept(), group.healthy()) == (desired, desired, desired)
+        (group.live(), group.live_wanted(), group.healthy()) == (desired, desired, desired)
     })
 }
 

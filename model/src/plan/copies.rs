@@ -69,7 +69,7 @@ pub struct MissingCopies(BTreeMap<Digest, Time>);
 impl MissingCopies {
     /// Returns the blobs that `node` should fetch at `now`: [`to_fetch`], those that have been
     /// missing for [`FETCH_TIMEOUT`], and those whose preferred node has a full disk.
-    pub fn due(
+    pub fn blobs_to_fetch(
         &mut self,
         state: &State,
         node: NodeId,

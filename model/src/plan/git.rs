@@ -1,4 +1,4 @@
-//! Advances Git pushes. When the builds of a push have ended, `Settle` updates its branch. When an
+//! Advances Git pushes. When the builds of a push have ended, `UpdateBranch` updates its branch. When an
 //! environment that tracks the branch can take the queued build, `Start` loads or deploys that
 //! build.
 
@@ -18,7 +18,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
                 .iter()
                 .any(|push| push.succeeded(state).is_some())
             {
-                propose(GitChange::Settle(name.clone()));
+                propose(GitChange::UpdateBranch(name.clone()));
             }
         }
         for (name, tracker) in &repository.trackers {

@@ -58,7 +58,7 @@ impl Observations {
         now: Time,
     ) -> bool {
         let rollout = state.rollouts.get(&key.environment);
-        let promoting = rollout.is_some_and(|rollout| rollout.concerns(&key.release));
+        let promoting = rollout.is_some_and(|rollout| rollout.is_promoting(&key.release));
         let responses = self.responses.entry(key).or_default();
         responses.total = responses.total.plus(counts);
         if !promoting {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{BATCH_SIZE, Draft, placement::Tally};
+use super::{BATCH_SIZE, Draft, placement::Placer};
 use crate::{
     State,
     command::{Command, JobCommand},
@@ -13,7 +13,7 @@ use crate::{
 
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
     let (mut placed, mut expired) = (Vec::new(), Vec::new());
-    let mut tally = None;
+    let mut placer = None;
     for job in state.jobs.active() {
         match job.deadline(state) {
             Some((at, _)) if at <= draft.now => {
@@ -29,8 +29,9 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
         {
             continue;
         }
-        let tally = tally.get_or_insert_with(|| Tally::of(state, draft.now).avoiding(full_disks));
-        match tally.place_job(job) {
+        let placer =
+            placer.get_or_insert_with(|| Placer::of(state, draft.now).avoiding(full_disks));
+        match placer.place_job(job) {
             Ok(node) => placed.push((job.id, node)),
             Err(refusals) => draft.waiting.push(Waiting {
                 environment: Some(job.spec.environment.clone()),

@@ -33,7 +33,7 @@ use crate::{
 
 /// The frontends and jobs on each node, including the placements of the current plan.
 #[derive(Debug)]
-pub struct Tally<'a> {
+pub struct Placer<'a> {
     state: &'a State,
     now: Time,
     /// Computed when the first service with resource requests is placed.
@@ -159,7 +159,7 @@ fn allows_privileges(node: &Node, service: &Service) -> bool {
 /// Returns the desired count of an agent service. Lost workers count, because their frontend may
 /// still run. Otherwise the service would have one frontend too many when the node returns, and
 /// another one would be stopped.
-pub(crate) fn agents(state: &State, loaded: &Loaded, service: &ServiceName) -> u32 {
+pub(crate) fn agent_count(state: &State, loaded: &Loaded, service: &ServiceName) -> u32 {
     u32::try_from(agent_nodes(state, loaded, service).count()).unwrap_or(u32::MAX)
 }
 
@@ -259,7 +259,7 @@ pub fn singleton_is_live(
 /// Returns how many nodes each filter rejects for another frontend; empty if a node accepts it.
 #[must_use]
 pub fn refusals(state: &State, loaded: &LoadedKey, service: &ServiceName) -> Vec<Refusal> {
-    let refused = Tally::of(state, state.now).place(loaded, service);
+    let refused = Placer::of(state, state.now).place(loaded, service);
     refused.err().unwrap_or_default()
 }
 
@@ -292,10 +292,10 @@ fn images<'a>(state: &'a State, loaded: &LoadedKey, service: &ServiceName) -> Ve
         .collect()
 }
 
-impl<'a> Tally<'a> {
+impl<'a> Placer<'a> {
     #[must_use]
     pub fn of(state: &'a State, now: Time) -> Self {
-        let mut tally = Self {
+        let mut placer = Self {
             state,
             now,
             requested: OnceCell::new(),
@@ -310,15 +310,15 @@ impl<'a> Tally<'a> {
             .values()
             .filter(|f| f.desired != Desired::Stop)
         {
-            tally.add(&frontend.loaded, &frontend.service, frontend.node);
+            placer.add(&frontend.loaded, &frontend.service, frontend.node);
         }
         for node in state.jobs.active().filter_map(|job| job.node) {
-            *tally.total.entry(node).or_default() += 1;
+            *placer.total.entry(node).or_default() += 1;
         }
         for (_, process) in state.resource_processes() {
-            *tally.total.entry(process.node).or_default() += 1;
+            *placer.total.entry(process.node).or_default() += 1;
         }
-        tally
+        placer
     }
 
     /// Makes these nodes the last choice.

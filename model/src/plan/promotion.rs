@@ -111,12 +111,12 @@ fn plan_rolling_update(
     if is_replacement_done(state, rollout, ingresses)
         || known_good && rolling::replaced(state, rollout)
     {
-        return Some(Advance::Settle);
+        return Some(Advance::Replaced);
     }
     if rollout.deadline <= draft.now {
         // Old frontends that are slow to stop are no reason for a rollback.
         if rolling::replaced(state, rollout) {
-            return Some(Advance::Settle);
+            return Some(Advance::Replaced);
         }
         return revert(timeout_reason(state, rollout, loaded, draft));
     }
@@ -186,7 +186,7 @@ fn plan_guard_period(
         return (standby && !rolling::step(state, rollout).is_empty())
             .then_some(Advance::RollingStep);
     }
-    confirmed(rollout, route_version, ingresses, draft).then_some(Advance::Guarded)
+    confirmed(rollout, route_version, ingresses, draft).then_some(Advance::GuardPeriodEnded)
 }
 
 fn plan_rollback(

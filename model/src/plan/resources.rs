@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Draft, placement::Tally};
+use super::{Draft, placement::Placer};
 use crate::{
     State, Time,
     command::{Command, ResourceCommand},
@@ -26,9 +26,9 @@ pub fn passwords(state: &State, mut random: impl FnMut() -> [u8; 16]) -> Vec<Com
 }
 
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
-    let mut tally = None;
+    let mut placer = None;
     let now = draft.now;
-    let new_tally = || Tally::of(state, now).avoiding(full_disks);
+    let new_tally = || Placer::of(state, now).avoiding(full_disks);
     for resource in state.resources.values() {
         let expected_revision = resource.revision;
         let mut reason = None;
@@ -36,7 +36,10 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             Some(process) => must_leave(state, resource, process, new_tally)
                 .then_some(ResourceCommand::Evict { expected_revision }),
             None if !may_start(state, resource, draft) => None,
-            None => match tally.get_or_insert_with(new_tally).place_resource(resource) {
+            None => match placer
+                .get_or_insert_with(new_tally)
+                .place_resource(resource)
+            {
                 Ok(node) => Some(ResourceCommand::Place {
                     node,
                     expected_revision,
@@ -68,12 +71,12 @@ fn must_leave<'a>(
     state: &State,
     resource: &Resource,
     process: &Process,
-    tally: impl FnOnce() -> Tally<'a>,
+    placer: impl FnOnce() -> Placer<'a>,
 ) -> bool {
     state.nodes.get(&process.node).is_some_and(|node| {
         let drained = node.draining && process.stop_reason.is_none();
         resource.data_node(state) != Some(node.id)
-            && (node.lease == Lease::Lost || drained && tally().place_resource(resource).is_ok())
+            && (node.lease == Lease::Lost || drained && placer().place_resource(resource).is_ok())
     })
 }
 

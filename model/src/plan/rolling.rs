@@ -290,7 +290,7 @@ impl<'a> Side<'a> {
         Counts {
             desired: desired.copied().unwrap_or(0),
             live: group.map_or(0, Group::live),
-            should_run: group.map_or(0, Group::kept),
+            should_run: group.map_or(0, Group::live_wanted),
             healthy: group.map_or(0, Group::healthy),
         }
     }

@@ -11,7 +11,7 @@ use std::{cell::LazyCell, collections::BTreeSet};
 use super::{
     Draft,
     mass_failure::Throttle,
-    placement::{self, Tally},
+    placement::{self, Placer},
     resources, rolling,
 };
 use crate::{
@@ -27,7 +27,7 @@ use crate::{
 
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
     // The tally scans all frontends, so it is built only when something must be placed.
-    let mut tally = None;
+    let mut placer = None;
     let mut throttle = Throttle::of(state, draft.now);
     draining::enforce_deadlines(state, draft);
     for (key, loaded) in &state.loaded {
@@ -41,7 +41,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
         let rollout = state
             .rollouts
             .get(&key.environment)
-            .filter(|rollout| rollout.concerns(&key.release));
+            .filter(|rollout| rollout.is_promoting(&key.release));
         let shrinking =
             rollout.and_then(|rollout| rollout.shrinking_release()) == Some(&key.release);
         let reconciler = Reconciler {
@@ -77,9 +77,9 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
                 throttle.limit(&mut missing);
             }
             if !missing.is_empty() {
-                let tally =
-                    tally.get_or_insert_with(|| Tally::of(state, draft.now).avoiding(full_disks));
-                place(key, loaded, service, &missing, tally, draft);
+                let placer =
+                    placer.get_or_insert_with(|| Placer::of(state, draft.now).avoiding(full_disks));
+                place(key, loaded, service, &missing, placer, draft);
             }
         }
     }
@@ -93,7 +93,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
 fn update_agent_counts(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
     let agents = loaded.manifest.services.iter().filter(|(_, s)| s.agent);
     for (name, _) in agents {
-        let count = placement::agents(state, loaded, name);
+        let count = placement::agent_count(state, loaded, name);
         if loaded.desired.get(name) != Some(&count) {
             draft.commands.push(Command::Recount {
                 loaded: key.clone(),
@@ -186,7 +186,7 @@ impl Reconciler<'_> {
         // Empty the slots above the count, highest first. A frontend that must stay to carry load
         // substitutes for an empty slot, which then gets no new frontend.
         let mut substitutes = 0;
-        for slot in group.beyond(desired).rev() {
+        for slot in group.slots_above(desired).rev() {
             for frontend in self.occupants(group, slot).into_iter().rev() {
                 if surplus.allows(frontend, || 0) {
                     shut_down(frontend, "the count shrank", draft);
@@ -209,9 +209,9 @@ impl Reconciler<'_> {
         let can_place = LazyCell::new(|| {
             let rollout = self.state.rollouts.get(&self.key.environment);
             rollout
-                .filter(|rollout| rollout.concerns(&self.key.release))
+                .filter(|rollout| rollout.is_promoting(&self.key.release))
                 .is_none_or(|rollout| rolling::capacity(self.state, rollout, service) > 0)
-                && Tally::of(self.state, now).place(self.key, service).is_ok()
+                && Placer::of(self.state, now).place(self.key, service).is_ok()
         });
         let fails = |slot: u32| {
             let history = self.loaded.slots.get(&(service.clone(), slot));
@@ -389,11 +389,11 @@ fn place(
     loaded: &Loaded,
     service: &ServiceName,
     slots: &[u32],
-    tally: &mut Tally,
+    placer: &mut Placer,
     draft: &mut Draft,
 ) {
     for (index, slot) in slots.iter().enumerate() {
-        match tally.place(key, service) {
+        match placer.place(key, service) {
             Ok(node) => draft.placements.push(Placement {
                 loaded: key.clone(),
                 service: service.clone(),

@@ -42,7 +42,8 @@ pub(super) fn displaced(state: &State, rollout: &Rollout) -> u32 {
         return 0;
     };
     let missing = |(service, desired): (&ServiceName, &u32)| {
-        let missing = desired.saturating_sub(state.group(&key, service).map_or(0, Group::kept));
+        let missing =
+            desired.saturating_sub(state.group(&key, service).map_or(0, Group::live_wanted));
         (missing > 0 && placement::lacks_capacity(state, &key, service)).then_some(missing)
     };
     loaded.desired.iter().filter_map(missing).sum()

@@ -13,7 +13,7 @@ use crate::{
     report::{Reason, Waiting},
     resource::{Resource, ResourceKey, engine::Engine},
     restore::{Purpose, Restore, Script, Stage},
-    snapshot::{Content, Snapshot, SourceName, Transfer, Work},
+    snapshot::{Content, Snapshot, SourceName, Transfer, TransferId},
     time::Millis,
 };
 
@@ -61,7 +61,7 @@ enum Blocked {
 
 /// Returns the task of a snapshot or restore, if its endpoint is ready.
 #[must_use]
-pub fn task(state: &State, work: Work) -> Option<Task> {
+pub fn task(state: &State, work: TransferId) -> Option<Task> {
     next_task(state, work).ok()
 }
 
@@ -75,7 +75,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
                 continue;
             }
             Err(Blocked::Replicating(0)) => {
-                if let Work::Snapshot(id) = work {
+                if let TransferId::Snapshot(id) = work {
                     draft.commands.push(SnapshotCommand::Publish(id).into());
                 }
                 continue;
@@ -116,11 +116,11 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     }
 }
 
-fn failure(work: Work, transfer: Transfer, reason: String) -> Command {
+fn failure(work: TransferId, transfer: Transfer, reason: String) -> Command {
     command(work, transfer, TransferStep::Failed { reason })
 }
 
-fn command(work: Work, transfer: Transfer, step: TransferStep) -> Command {
+fn command(work: TransferId, transfer: Transfer, step: TransferStep) -> Command {
     Command::from(SnapshotCommand::Transfer {
         work,
         expected_revision: transfer.revision,
@@ -128,7 +128,7 @@ fn command(work: Work, transfer: Transfer, step: TransferStep) -> Command {
     })
 }
 
-fn describe(state: &State, work: Work, task: &Task) -> String {
+fn describe(state: &State, work: TransferId, task: &Task) -> String {
     let verifies = |id| {
         state
             .restores
@@ -136,18 +136,18 @@ fn describe(state: &State, work: Work, task: &Task) -> String {
             .is_some_and(|r| r.purpose == Purpose::Verify)
     };
     let action = match work {
-        Work::Snapshot(_) => "snapshot",
-        Work::Restore(id) if verifies(id) => "verification",
-        Work::Restore(_) => "restore",
+        TransferId::Snapshot(_) => "snapshot",
+        TransferId::Restore(id) if verifies(id) => "verification",
+        TransferId::Restore(_) => "restore",
     };
     format!("the {action} of {}", task.source)
 }
 
-fn next_task(state: &State, work: Work) -> Result<Task, Blocked> {
+fn next_task(state: &State, work: TransferId) -> Result<Task, Blocked> {
     let gone = || Blocked::Failed("it was removed".to_owned());
     match work {
-        Work::Snapshot(id) => save_task(state, state.snapshots.get(&id).ok_or_else(gone)?),
-        Work::Restore(id) => load_task(state, state.restores.get(&id).ok_or_else(gone)?),
+        TransferId::Snapshot(id) => save_task(state, state.snapshots.get(&id).ok_or_else(gone)?),
+        TransferId::Restore(id) => load_task(state, state.restores.get(&id).ok_or_else(gone)?),
     }
 }
 

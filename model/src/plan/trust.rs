@@ -8,7 +8,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     let Some(rotation) = &state.trust.rotation else {
         return;
     };
-    if state.rotation_awaits().is_empty() {
+    if state.nodes_blocking_rotation().is_empty() {
         let from = rotation.stage;
         let advance = TrustChange::Advance { from };
         draft.commands.push(Command::Trust(Box::new(advance)));

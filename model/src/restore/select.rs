@@ -76,7 +76,11 @@ pub fn replacing(
 
 /// Returns a warning if selected data stays lost, because no snapshot has it.
 #[must_use]
-pub fn left_lost(state: &State, key: &EnvironmentKey, selection: &Selection) -> Option<String> {
+pub fn unrestorable_data_warning(
+    state: &State,
+    key: &EnvironmentKey,
+    selection: &Selection,
+) -> Option<String> {
     let items = replacing(state, key, selection).ok()?;
     let stays_lost = |source: &Source| {
         selection.filter.matches(&source.name)

@@ -42,7 +42,7 @@ pub(super) fn routes(
     let promotion = state.promotion_sharing_traffic(&environment.key);
     let is_active = |key: &LoadedKey| environment.active.as_ref() == Some(&key.release);
     let is_sharing =
-        |key: &LoadedKey| promotion.is_some_and(|rollout| rollout.concerns(&key.release));
+        |key: &LoadedKey| promotion.is_some_and(|rollout| rollout.is_promoting(&key.release));
     let is_incoming =
         |key: &LoadedKey| promotion.is_some_and(|r| r.incoming.as_ref() == Some(&key.release));
     let releases = state.loaded_in(&environment.key);

@@ -3,8 +3,8 @@
 use std::{borrow::Cow, fmt};
 
 use super::{
-    Coverage, Decision, DecisionInput, Gate, Gates, MAX_SAMPLE_AGE, Policy, ScalingHistory,
-    ServiceSignals, Size, decide,
+    Blockers, Coverage, Decision, DecisionInput, MAX_SAMPLE_AGE, Policy, ScaleDownBlocker,
+    ScalingHistory, ServiceSignals, Size, decide,
 };
 use crate::{
     State, Time,
@@ -36,7 +36,7 @@ pub(crate) struct AutoscaledService<'a> {
     signals: Cow<'a, ServiceSignals>,
     pub frontends: Coverage,
     pub ingresses: Coverage,
-    gates: Gates,
+    blockers: Blockers,
     now: Time,
 }
 
@@ -103,7 +103,7 @@ impl<'a> AutoscaledService<'a> {
         }
         let rollout = state.rollouts.get(&key.environment);
         let rollout = rollout.filter(|rollout| !rollout.phase.has_ended());
-        let promotion = rollout.filter(|rollout| rollout.concerns(&key.release));
+        let promotion = rollout.filter(|rollout| rollout.is_promoting(&key.release));
         let other = match promotion {
             Some(promotion) => {
                 if promotion.shrinking_release() == Some(&key.release) {
@@ -148,7 +148,7 @@ impl<'a> AutoscaledService<'a> {
             frontends: usage_coverage(state, observations, &groups, &signals, now),
             ingresses: traffic_coverage(observations, ingresses, now),
             signals,
-            gates: gates(loaded, history, rollout, &policy, now),
+            blockers: blockers(loaded, history, rollout, &policy, now),
             now,
         })
     }
@@ -164,7 +164,7 @@ impl<'a> AutoscaledService<'a> {
             signals: &self.signals,
             frontends: self.frontends,
             ingresses: self.ingresses,
-            gates: self.gates,
+            blockers: self.blockers,
             now: self.now,
         })
     }
@@ -187,30 +187,30 @@ fn other_key(promotion: &Rollout, key: &LoadedKey) -> Option<LoadedKey> {
 }
 
 /// Returns the conditions that currently prevent scaling down.
-fn gates(
+fn blockers(
     loaded: &Loaded,
     history: &ScalingHistory,
     rollout: Option<&Rollout>,
     policy: &Policy,
     now: Time,
-) -> Gates {
+) -> Blockers {
     if rollout.is_some() {
-        return Gates {
-            shrink: Some(Gate::Rollout),
+        return Blockers {
+            shrink: Some(ScaleDownBlocker::Rollout),
         };
     }
-    let gate = if loaded.status == LoadedStatus::Active {
+    let blocker = if loaded.status == LoadedStatus::Active {
         // Before its activation, another release carried some or all of the load.
         let until = loaded.since.plus(policy.lookback());
-        (until > now).then_some(Gate::RecentlyActivated { until })
+        (until > now).then_some(ScaleDownBlocker::RecentlyActivated { until })
     } else {
         let count_set_at = history
             .manually_set_at
             .map_or(loaded.since, |set| set.max(loaded.since));
         let until = count_set_at.plus(KEEP_WARM);
-        (until > now).then_some(Gate::Warm { until })
+        (until > now).then_some(ScaleDownBlocker::Warm { until })
     };
-    Gates { shrink: gate }
+    Blockers { shrink: blocker }
 }
 
 /// Returns the coverage of the usage reports for the ready frontends.

@@ -28,7 +28,7 @@ pub struct DecisionInput<'a> {
     pub frontends: Coverage,
     /// The traffic reports of the ingresses.
     pub ingresses: Coverage,
-    pub gates: Gates,
+    pub blockers: Blockers,
     pub now: Time,
 }
 
@@ -46,13 +46,13 @@ pub struct Coverage {
 
 /// Conditions that prevent a change regardless of the load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Gates {
-    pub shrink: Option<Gate>,
+pub struct Blockers {
+    pub shrink: Option<ScaleDownBlocker>,
 }
 
 /// A condition that prevents scaling down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gate {
+pub enum ScaleDownBlocker {
     /// A rollout is in progress in the environment.
     Rollout,
     /// The release is inactive, but keeps its count so that traffic can be switched back to it.
@@ -134,8 +134,8 @@ impl DecisionInput<'_> {
         if to >= self.desired {
             return self.hold(Hold::Steady, readings);
         }
-        if let Some(gate) = self.gates.shrink {
-            return self.hold(gate.hold(self.now), readings);
+        if let Some(blocker) = self.blockers.shrink {
+            return self.hold(blocker.hold(self.now), readings);
         }
         self.decision(to, Cause::Shrank, readings)
     }
@@ -187,7 +187,7 @@ impl DecisionInput<'_> {
     }
 }
 
-impl Gate {
+impl ScaleDownBlocker {
     fn hold(self, now: Time) -> Hold {
         match self {
             Self::Rollout => Hold::Rollout,

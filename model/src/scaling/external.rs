@@ -28,7 +28,7 @@ pub fn external_metrics(
         services.filter_map(move |(name, service)| {
             let metric = service.external_metric.as_ref()?;
             loaded
-                .is_elastic(name, settings)
+                .can_autoscale(name, settings)
                 .then(|| ((key.clone(), name.clone()), metric))
         })
     })

@@ -432,7 +432,7 @@ fn is_autoscaled(state: &State, key: &LoadedKey, service: &ServiceName) -> bool 
     let loaded = state.loaded.get(key);
     let settings = state.environments.get(&key.environment);
     loaded.zip(settings).is_some_and(|(loaded, environment)| {
-        loaded.desired.contains_key(service) && loaded.is_elastic(service, &environment.settings)
+        loaded.desired.contains_key(service) && loaded.can_autoscale(service, &environment.settings)
     })
 }
 

@@ -4,21 +4,21 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     State, Time,
-    acme::{ChallengeResponse, MAX_NAMES, Managed, Method, Order, Progress, names_that_fit},
-    certificate::{Certificate, Issued},
+    acme::{AcmeState, ChallengeResponse, MAX_NAMES, Method, Order, Progress, names_that_fit},
+    certificate::{Certificate, IssuedCertificate},
     environment::Environment,
     format::FormatLevel,
 };
 
 impl State {
     /// Returns the ACME certificates with their ACME state.
-    pub fn acme_certificates(&self) -> impl Iterator<Item = (&Certificate, &Managed)> {
+    pub fn acme_certificates(&self) -> impl Iterator<Item = (&Certificate, &AcmeState)> {
         let all = self.certificates.values();
         all.filter_map(|cert| cert.managed.as_deref().map(|managed| (cert, managed)))
     }
 
     /// Returns the orders in progress.
-    pub fn orders(&self) -> impl Iterator<Item = (&Certificate, &Managed, &Order)> {
+    pub fn orders(&self) -> impl Iterator<Item = (&Certificate, &AcmeState, &Order)> {
         self.acme_certificates().filter_map(|(cert, managed)| {
             managed.order.as_ref().map(|order| (cert, managed, order))
         })
@@ -143,7 +143,8 @@ impl State {
             return None;
         }
         let account = self.acme_accounts.get(&managed.directory)?;
-        let covered = |issued: &&Arc<Issued>| required.iter().all(|name| issued.covers(name));
+        let covered =
+            |issued: &&Arc<IssuedCertificate>| required.iter().all(|name| issued.covers(name));
         let replace_at = certificate
             .issued
             .as_ref()
@@ -180,7 +181,10 @@ impl State {
     /// Returns the certificates whose renewal window must be queried. There are none at format
     /// level 1 (that of fleet 0.1.0), because storing a window would raise the level and prevent a
     /// downgrade.
-    pub fn needs_renewal_info(&self, now: Time) -> impl Iterator<Item = (&Certificate, &Managed)> {
+    pub fn needs_renewal_info(
+        &self,
+        now: Time,
+    ) -> impl Iterator<Item = (&Certificate, &AcmeState)> {
         self.acme_certificates().filter(move |(certificate, _)| {
             let issued = certificate.issued_by_acme();
             self.format_level() >= FormatLevel::V2

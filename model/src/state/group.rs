@@ -86,7 +86,7 @@ impl Group {
 
     /// Returns the number of live frontends that are wanted.
     #[must_use]
-    pub fn kept(&self) -> u32 {
+    pub fn live_wanted(&self) -> u32 {
         self.live_wanted
     }
 
@@ -123,7 +123,7 @@ impl Group {
     }
 
     /// Returns the occupied slots above `count`, in order.
-    pub fn beyond(&self, count: u32) -> impl DoubleEndedIterator<Item = u32> {
+    pub fn slots_above(&self, count: u32) -> impl DoubleEndedIterator<Item = u32> {
         self.slots.range(count + 1..).map(|(slot, _)| *slot)
     }
 
@@ -131,7 +131,7 @@ impl Group {
     /// cost is proportional to the result.
     #[must_use]
     pub fn vacant(&self, count: u32) -> Vec<u32> {
-        let beyond = self.beyond(count).count();
+        let beyond = self.slots_above(count).count();
         let occupied = (self.slots.len() - beyond) as u32;
         if occupied == count {
             return Vec::new();

@@ -11,7 +11,7 @@ use crate::{
     restore::{self, Item, Purpose, Restore, Stage},
     snapshot::{
         self, Content, FinalSnapshot, Part, Snapshot, Source, SourceKind, SourceName, Transfer,
-        Verification, Work,
+        TransferId, Verification,
     },
     volume::{Kind, Volume},
 };
@@ -166,16 +166,16 @@ impl State {
     }
 
     /// Returns the snapshots and restores in progress, each with its environment.
-    pub fn transfers(&self) -> impl Iterator<Item = (Work, &EnvironmentKey, Transfer)> {
+    pub fn transfers(&self) -> impl Iterator<Item = (TransferId, &EnvironmentKey, Transfer)> {
         let snapshots = self.snapshots.values().filter_map(|s| match s.status {
             snapshot::Status::Creating(transfer) => {
-                Some((Work::Snapshot(s.id), &s.environment, transfer))
+                Some((TransferId::Snapshot(s.id), &s.environment, transfer))
             }
             _ => None,
         });
         let restores = self.restores.values().filter_map(|r| match r.status {
             restore::Status::Running(transfer) => {
-                Some((Work::Restore(r.id), &r.environment, transfer))
+                Some((TransferId::Restore(r.id), &r.environment, transfer))
             }
             _ => None,
         });

@@ -35,7 +35,7 @@ impl State {
         let key = self.ssh_keys.get(fingerprint).ok_or(Denied::UnknownKey)?;
         let destination = Destination::parse(user).ok_or(Denied::UserName)?;
         let environment = destination.environment.clone();
-        if !key.may_enter(&environment) {
+        if !key.has_shell_access(&environment) {
             let key = key.name.clone();
             return Err(Denied::Restricted { key, environment });
         }

@@ -25,7 +25,7 @@ impl State {
 
     /// Returns the live nodes that have not confirmed the current stage of a CA rotation.
     #[must_use]
-    pub fn rotation_awaits(&self) -> Vec<NodeId> {
+    pub fn nodes_blocking_rotation(&self) -> Vec<NodeId> {
         let Some(rotation) = &self.trust.rotation else {
             return Vec::new();
         };

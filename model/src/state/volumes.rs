@@ -81,8 +81,8 @@ impl State {
     ) -> VolumeId {
         // Volumes share the id counter of frontends. A recovery of the cluster advances that
         // counter, so a new volume never gets the id of an old directory on a worker.
-        let id = VolumeId(self.next_frontend);
-        self.next_frontend += 1;
+        let id = VolumeId(self.next_id);
+        self.next_id += 1;
         let volume = Volume {
             id,
             environment: environment.clone(),

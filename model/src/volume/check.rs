@@ -8,7 +8,7 @@ use crate::{State, frontend::Desired};
 pub(crate) fn violations(state: &State, problems: &mut Vec<String>) {
     let mut names = BTreeSet::new();
     for (id, volume) in &state.volumes {
-        if id.0 >= state.next_frontend || state.discarded_volumes.contains_key(id) {
+        if id.0 >= state.next_id || state.discarded_volumes.contains_key(id) {
             problems.push(format!("volume {id} has an id that is not unique"));
         }
         if !state.environments.contains_key(&volume.environment) {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use fleet_model::{
     Command, Outcome, Rejection, Time,
     acme::{ChallengeResponse, Method, Order, Progress},
-    certificate::Issued,
+    certificate::IssuedCertificate,
     command::{AcmeChange, AcmeFailed, CertificateChange, NewManaged, PlacedOrder},
     plan::{IngressObservation, Observations},
     time::Millis,
@@ -182,8 +182,8 @@ pub(super) fn request(name: &str, domains: &[&str]) -> NewManaged {
     }
 }
 
-pub(super) fn issued(begins: Time, days: u64, names: &BTreeSet<String>) -> Issued {
-    Issued {
+pub(super) fn issued(begins: Time, days: u64, names: &BTreeSet<String>) -> IssuedCertificate {
+    IssuedCertificate {
         chain: vec![[1].into()],
         sealed_key: [2].into(),
         common_name: String::new(),

@@ -96,7 +96,7 @@ impl Shop {
         self.commit(Command::ReportBuild(BuildReport {
             images: vec![image],
             layers: uploaded.iter().map(|layer| (digest(*layer), 5)).collect(),
-            ..self.report(name, Built::Images)
+            ..self.report(name, BuildStepResult::Images)
         }));
     }
 

@@ -424,7 +424,7 @@ fn only_replaced_were_withdrawn(
     let loaded = &before.loaded[key];
     let rolling = before.rollouts.get(&key.environment);
     // `rolling::bounds_hold` checks the counts during a promotion.
-    let can_place = !rolling.is_some_and(|rollout| rollout.concerns(&key.release))
+    let can_place = !rolling.is_some_and(|rollout| rollout.is_promoting(&key.release))
         && placement::refusals(before, key, service).is_empty();
     let viable = |slot: &u32| {
         let occupants = || was.iter().filter(|f| f.slot == *slot && f.is_live());

@@ -3,7 +3,7 @@
 use fleet_model::{
     Command, Time,
     acme::{ChallengeResponse, Method},
-    certificate::Issued,
+    certificate::IssuedCertificate,
     command::{
         AcmeChange, AcmeFailed, CertificateChange as Change, NewCertificate, NewManaged,
         PlacedOrder,
@@ -90,9 +90,9 @@ fn acme() -> impl Strategy<Value = AcmeChange> {
 }
 
 /// Generates certificates that have expired, expire soon, or never expire.
-fn issued() -> impl Strategy<Value = Issued> {
+fn issued() -> impl Strategy<Value = IssuedCertificate> {
     let end = || select(vec![0, 10_000, 900_000, 90_000_000_000, u64::MAX]);
-    (end(), proptest::option::of(end())).prop_map(|(expires, chain_expires)| Issued {
+    (end(), proptest::option::of(end())).prop_map(|(expires, chain_expires)| IssuedCertificate {
         chain: vec![[1].into()],
         sealed_key: [2].into(),
         common_name: String::new(),

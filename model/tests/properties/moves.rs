@@ -7,8 +7,8 @@ pub use strategies::any_move;
 use fleet_model::{
     Command, Time,
     command::{
-        Advance, BuildReport, Built, EnvironmentOptions, LoadResult, NewBuild, NodeChange, Report,
-        Setting, VariableChange,
+        Advance, BuildReport, BuildStepResult, EnvironmentOptions, LoadResult, NewBuild,
+        NodeChange, Report, Setting, VariableChange,
     },
     environment::Limits,
     frontend::{Exit, Phase},
@@ -296,11 +296,11 @@ impl Run {
         }
         let (build, step) = which.get(&running).clone();
         let end = match succeeded {
-            true => Built::Artefact {
+            true => BuildStepResult::Artefact {
                 digest: digest(6),
                 size: 6,
             },
-            false => Built::Failed {
+            false => BuildStepResult::Failed {
                 reason: "exited with status 1".to_owned(),
                 output: Vec::new(),
             },

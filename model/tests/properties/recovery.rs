@@ -3,7 +3,7 @@
 use fleet_model::{
     Command, Time,
     backup::Schedule,
-    command::{BackupResult, Recovered, Restored},
+    command::{BackupResult, ClusterRecovery, ClusterRestore},
     ids::NodeId,
     time::Millis,
 };
@@ -14,17 +14,21 @@ use crate::common::{digest, registration};
 pub fn command() -> impl Strategy<Value = Command> {
     let schedule = (50_000..70_000_u64, 0..3_u32, option::of("/?backups"));
     prop_oneof![
-        (0..4_u64, 1..5_u64).prop_map(|(log_epoch, number)| Command::RestoreCluster(Restored {
-            id: format!("c{log_epoch}"),
-            log_epoch,
-            taken: Time(5),
-            first_node: registration(number, Some(1)),
-            artefacts: [digest(number)].into(),
-        })),
-        (0..4_u64, 1..6_u64).prop_map(|(log_epoch, node)| Command::RecoverCluster(Recovered {
-            log_epoch,
-            survivor: NodeId(node),
-        })),
+        (0..4_u64, 1..5_u64).prop_map(|(log_epoch, number)| Command::RestoreCluster(
+            ClusterRestore {
+                id: format!("c{log_epoch}"),
+                log_epoch,
+                taken: Time(5),
+                first_node: registration(number, Some(1)),
+                artefacts: [digest(number)].into(),
+            }
+        )),
+        (0..4_u64, 1..6_u64).prop_map(|(log_epoch, node)| Command::RecoverCluster(
+            ClusterRecovery {
+                log_epoch,
+                survivor: NodeId(node),
+            }
+        )),
         option::of(schedule).prop_map(|schedule| Command::SetBackupSchedule {
             schedule: schedule.map(|(every, keep, directory)| Schedule {
                 every: Millis(every),

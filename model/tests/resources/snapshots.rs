@@ -18,7 +18,7 @@ use fleet_model::{
         copies,
         transfers::{self, Direction, Task},
     },
-    snapshot::{Filter, RETRY_AFTER, Schedule, Snapshot, SourceKind, Status, Work},
+    snapshot::{Filter, RETRY_AFTER, Schedule, Snapshot, SourceKind, Status, TransferId},
     status::{Monitor, ProblemKind, View},
     time::Millis,
 };
@@ -158,7 +158,7 @@ impl Shop {
         }
     }
 
-    fn step(&mut self, work: Work, step: TransferStep) -> Result<Detail, Code> {
+    fn step(&mut self, work: TransferId, step: TransferStep) -> Result<Detail, Code> {
         let found = self.state().transfers().find(|(other, ..)| *other == work);
         self.request(SnapshotCommand::Transfer {
             work,
@@ -168,10 +168,10 @@ impl Shop {
     }
 
     /// Begins the next task, as the leader does.
-    fn begin_next_task(&mut self) -> Option<(Work, Task)> {
+    fn begin_next_task(&mut self) -> Option<(TransferId, Task)> {
         self.run_workers();
         let state = self.state();
-        let all: Vec<Work> = state.transfers().map(|(work, ..)| work).collect();
+        let all: Vec<TransferId> = state.transfers().map(|(work, ..)| work).collect();
         let ready = |work| Some((work, transfers::task(state, work)?));
         let (work, task) = all.into_iter().find_map(ready)?;
         self.step(work, TransferStep::Begin).unwrap();

@@ -212,7 +212,7 @@ impl Cluster {
         let active = state.environments[&prod()].active.as_ref();
         let serves = |release| {
             let rollout = state.rollouts.get(&prod());
-            active == Some(release) || rollout.is_some_and(|rollout| rollout.concerns(release))
+            active == Some(release) || rollout.is_some_and(|rollout| rollout.is_promoting(release))
         };
         let healthy: Vec<(FrontendId, NodeId, bool)> = state
             .frontends

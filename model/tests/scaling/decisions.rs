@@ -5,8 +5,8 @@ use fleet_model::{
     Time,
     environment::Limits,
     scaling::{
-        Cause, Coverage, DecisionInput, Gate, Gates, Policy, ScalingHistory, ServiceSignals, Size,
-        Step, Target, Totals, decide,
+        Blockers, Cause, Coverage, DecisionInput, Policy, ScaleDownBlocker, ScalingHistory,
+        ServiceSignals, Size, Step, Target, Totals, decide,
     },
     time::Millis,
 };
@@ -24,7 +24,7 @@ struct Input {
     samples: Vec<(Time, Time, Totals)>,
     frontends: Coverage,
     ingresses: Coverage,
-    gates: Gates,
+    blockers: Blockers,
     now: Time,
 }
 
@@ -44,7 +44,7 @@ impl Input {
             signals: &signals,
             frontends: self.frontends,
             ingresses: self.ingresses,
-            gates: self.gates,
+            blockers: self.blockers,
             now: self.now,
         })
     }
@@ -180,17 +180,17 @@ fn input() -> impl Strategy<Value = Input> {
             manually_set_at,
             ..ScalingHistory::default()
         });
-    let gate = prop_oneof![
-        Just(Gate::Rollout),
-        time_value().prop_map(|until| Gate::Warm { until })
+    let blocker = prop_oneof![
+        Just(ScaleDownBlocker::Rollout),
+        time_value().prop_map(|until| ScaleDownBlocker::Warm { until })
     ];
-    let gates = option::weighted(0.2, gate).prop_map(|shrink| Gates { shrink });
+    let blockers = option::weighted(0.2, blocker).prop_map(|shrink| Blockers { shrink });
     let coverage = || prop_oneof![coverage(), complete_coverage()];
     (
         (policy(), limits, size),
         (count(), count(), history),
         vec((time_value(), time_value(), totals()), 0..12),
-        (coverage(), coverage(), gates),
+        (coverage(), coverage(), blockers),
         prop_oneof![4 => Just(Time(NOW)), 1 => time_value()],
     )
         .prop_map(
@@ -198,7 +198,7 @@ fn input() -> impl Strategy<Value = Input> {
                 (policy, bounds, size),
                 (desired, ready, history),
                 samples,
-                (frontends, ingresses, gates),
+                (frontends, ingresses, blockers),
                 now,
             )| Input {
                 policy,
@@ -210,7 +210,7 @@ fn input() -> impl Strategy<Value = Input> {
                 samples,
                 frontends,
                 ingresses,
-                gates,
+                blockers,
                 now,
             },
         )
@@ -245,7 +245,7 @@ proptest! {
         }
         prop_assert!(input.ready > 0);
         prop_assert!(decision.to >= 1, "autoscaling never scales to zero");
-        prop_assert_eq!(input.gates.shrink, None);
+        prop_assert_eq!(input.blockers.shrink, None);
         let complete = |coverage: Coverage, expected_sources: u32, window: Millis| {
             let since = |time: Option<Time>| time.map(|time| input.now.since(time));
             coverage.fresh >= expected_sources && since(coverage.first).min(since(coverage.complete_since)) >= Some(window)

@@ -6,7 +6,7 @@ use fleet_model::{
     frontend::{Desired, Frontend, Observed, Phase},
     ids::{FrontendId, LoadedKey, NodeId},
     scaling::{
-        Coverage, Decision, DecisionInput, FrontendUsage, Gates, Policy, ScalingHistory,
+        Blockers, Coverage, Decision, DecisionInput, FrontendUsage, Policy, ScalingHistory,
         ServiceSignals, Signals, Size, Target, Totals, decide,
     },
     time::Millis,
@@ -223,7 +223,7 @@ fn decision_with(
         signals,
         frontends: Coverage { fresh, ..all },
         ingresses: all,
-        gates: Gates::default(),
+        blockers: Blockers::default(),
         now: second(60),
     })
 }

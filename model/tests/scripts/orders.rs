@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use fleet_model::{
     Command, State, Time,
     acme::{ChallengeResponse, Method, Order, Progress},
-    certificate::Issued,
+    certificate::IssuedCertificate,
     command::{AcmeChange, AcmeFailed, CertificateChange, NewManaged, PlacedOrder},
     time::Millis,
 };
@@ -84,8 +84,8 @@ fn challenge_responses(order: &Order) -> Vec<ChallengeResponse> {
     order.names.iter().map(response).collect()
 }
 
-fn issued(order: &Order, now: Time) -> Issued {
-    Issued {
+fn issued(order: &Order, now: Time) -> IssuedCertificate {
+    IssuedCertificate {
         chain: vec![[1].into()],
         sealed_key: [2].into(),
         common_name: String::new(),

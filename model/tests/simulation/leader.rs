@@ -202,7 +202,7 @@ impl World {
     fn check_switch_confirmed(&self, command: &Command) {
         let Command::AdvanceRollout {
             environment,
-            step: Advance::Settle | Advance::Guarded | Advance::Confirmed,
+            step: Advance::Replaced | Advance::GuardPeriodEnded | Advance::Confirmed,
             ..
         } = command
         else {

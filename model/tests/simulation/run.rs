@@ -83,7 +83,7 @@ impl Stats {
                 ..
             } => self.switches += 1,
             Command::AdvanceRollout {
-                step: Advance::Guarded,
+                step: Advance::GuardPeriodEnded,
                 ..
             } => self.promotions += 1,
             Command::AdvanceRollout {

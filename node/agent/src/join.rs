@@ -8,7 +8,7 @@ use fleet_local::{
 };
 use fleet_model::{format::FormatLevel, node::Role};
 use fleet_proto::{internal as wire, internal::membership_client::MembershipClient};
-use fleet_trust::{CertificateDer, ExpectedPeer, JoinToken, connector, pinned};
+use fleet_trust::{CertificateDer, ExpectedPeer, JoinToken, connector, pinned_client_config};
 use tonic::{
     Code, Request, Status,
     transport::{Channel, Endpoint as Transport},
@@ -209,7 +209,8 @@ async fn register_at(
 
 /// Accepts only a server certificate from the CA whose fingerprint is in the token.
 async fn connect(address: &Endpoint, token: &JoinToken) -> Result<Channel, Status> {
-    let config = pinned(&[token.authority]).map_err(|error| Status::internal(error.to_string()))?;
+    let config = pinned_client_config(&[token.authority])
+        .map_err(|error| Status::internal(error.to_string()))?;
     let transport = Transport::from_shared(address.uri())
         .map_err(|error| Status::unavailable(error.to_string()))?
         .connect_timeout(CONNECT_TIMEOUT);

@@ -45,7 +45,7 @@ pub use self::{running_nodes::running_nodes, stop::stop, upgrade::upgrade};
 
 /// Why the agent has ended.
 #[derive(Debug, PartialEq, Eq)]
-pub enum End {
+pub enum ExitReason {
     Stopped,
     /// The caller must execute this program in the same process, with the same arguments.
     Upgrade(PathBuf),
@@ -71,11 +71,11 @@ struct Agent {
 ///
 /// # Errors
 /// If another agent uses the data directory, or the directory, the supervisor or the worker fails.
-pub fn run(settings: Settings) -> BoxFuture<'static, anyhow::Result<End>> {
+pub fn run(settings: Settings) -> BoxFuture<'static, anyhow::Result<ExitReason>> {
     Box::pin(run_agent(settings))
 }
 
-async fn run_agent(settings: Settings) -> anyhow::Result<End> {
+async fn run_agent(settings: Settings) -> anyhow::Result<ExitReason> {
     // Every health check in progress needs a socket.
     fleet_local::descriptors::raise_limit();
     let paths = settings.paths();
@@ -125,14 +125,14 @@ async fn run_agent(settings: Settings) -> anyhow::Result<End> {
     tokio::select! {
         () = telemetry::terminated() => {
             tracing::info!("the agent is stopping; the other processes keep running");
-            Ok(End::Stopped)
+            Ok(ExitReason::Stopped)
         }
         () = agent.upgrades.wait_for_restart_request() => {
             tracing::info!("the agent is restarting with the installed program");
-            Ok(End::Upgrade(exe))
+            Ok(ExitReason::Upgrade(exe))
         }
-        ended = local => ended.context("the local socket panicked")?.map(|()| End::Stopped),
-        ended = run_node(&agent) => ended.map(|()| End::Stopped),
+        ended = local => ended.context("the local socket panicked")?.map(|()| ExitReason::Stopped),
+        ended = run_node(&agent) => ended.map(|()| ExitReason::Stopped),
     }
 }
 

@@ -18,7 +18,7 @@ use futures::future::join_all;
 
 use super::{Agent, membership::MembershipError, ready};
 
-pub(super) struct Recovered {
+pub(super) struct RecoverySummary {
     pub(super) node: Arc<Node>,
     pub(super) new_log: NewLog,
     pub(super) last_index: u64,
@@ -33,7 +33,7 @@ pub(super) struct Recovered {
 /// # Errors
 /// [`MembershipError::Quorum`] if a quorum still responds. After any error, the control process
 /// restarts unchanged.
-pub(super) async fn recover(agent: &Agent) -> Result<Recovered, MembershipError> {
+pub(super) async fn recover(agent: &Agent) -> Result<RecoverySummary, MembershipError> {
     let _lock = agent.membership_lock.lock().await;
     let node = agent
         .node
@@ -61,7 +61,10 @@ pub(super) async fn recover(agent: &Agent) -> Result<Recovered, MembershipError>
     result
 }
 
-async fn start_new_epoch(agent: &Agent, node: &Arc<Node>) -> Result<Recovered, MembershipError> {
+async fn start_new_epoch(
+    agent: &Agent,
+    node: &Arc<Node>,
+) -> Result<RecoverySummary, MembershipError> {
     agent.processes.stop_control().await?;
     let log = {
         let node = node.clone();
@@ -103,7 +106,7 @@ async fn start_new_epoch(agent: &Agent, node: &Arc<Node>) -> Result<Recovered, M
         .write(&paths)
         .map_err(MembershipError::FirstStart)?;
     next.identity.replace(&paths)?;
-    Ok(Recovered {
+    Ok(RecoverySummary {
         node: Arc::new(next),
         new_log,
         last_index,

@@ -4,7 +4,7 @@ use std::{os::unix::fs::OpenOptionsExt as _, path::Path, sync::Arc};
 
 use fleet_control::{
     backup::Backup,
-    recovery::{self, Restored},
+    recovery::{self, RestoreSummary},
 };
 use fleet_local::{
     config::{FirstStart, Node},
@@ -28,7 +28,7 @@ pub(super) struct RestoredCluster {
     pub(super) restored_from: String,
     /// When the backup was taken, in milliseconds since 1970.
     pub(super) taken_ms: u64,
-    pub(super) restored: Restored,
+    pub(super) restored: RestoreSummary,
 }
 
 /// Receives and verifies a backup, and creates a cluster from it with this node as the only member.

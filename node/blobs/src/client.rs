@@ -166,7 +166,7 @@ impl Client {
         let mut incoming = Incoming::begin(store).await?;
         // Accept the object even above this store's size limit. Its size was checked when it was
         // first uploaded, and data snapshots have a higher limit.
-        incoming.allow(object.size);
+        incoming.raise_size_limit(object.size);
         for replica in replicas {
             let mut failed = |failure| {
                 tracing::debug!(digest = %object.digest, replica, %failure, "artefact not fetched");

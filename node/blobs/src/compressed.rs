@@ -26,7 +26,7 @@ impl Writer {
     pub async fn begin(store: &Store, limit: u64) -> Result<Self, Error> {
         let store = store.clone();
         let mut upload = blocking(move || store.begin_upload()).await?;
-        upload.allow(limit);
+        upload.raise_size_limit(limit);
         let encoder = zstd::Encoder::new(Vec::new(), ZSTD_LEVEL).map_err(compression)?;
         Ok(Self { upload, encoder })
     }

@@ -67,9 +67,9 @@ impl Incoming {
     }
 
     /// Raises the size limit to `bytes`. See [`Upload::allow`].
-    pub fn allow(&mut self, bytes: u64) {
+    pub fn raise_size_limit(&mut self, bytes: u64) {
         if let Some(upload) = &mut self.upload {
-            upload.allow(bytes);
+            upload.raise_size_limit(bytes);
         }
     }
 

@@ -10,7 +10,7 @@ mod syntax;
 
 use crate::cache::Cache;
 use crate::error::Error;
-use crate::{Built, Dockerfile, Job, log, output};
+use crate::{BuiltImage, Dockerfile, Job, log, output};
 use inputs::Inputs;
 
 /// The builder of this machine with its version, or why there is none.
@@ -29,7 +29,7 @@ fn require_root() -> Result<(), String> {
     Err("building images requires root; run fleetd as root".to_owned())
 }
 
-pub(crate) fn build(job: &Job, cache: &Cache, spec: &Dockerfile) -> Result<Built, Error> {
+pub(crate) fn build(job: &Job, cache: &Cache, spec: &Dockerfile) -> Result<BuiltImage, Error> {
     require_root().map_err(Error::NoBuilder)?;
     let text = inputs::read_text(spec, &spec.file)?;
     let for_buildah = buildah::version()

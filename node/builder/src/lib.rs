@@ -18,7 +18,7 @@ use std::process::ExitCode;
 pub use build::detect;
 pub use cache::prune;
 pub use job::{Dockerfile, Job, Registry, Source};
-pub use output::{Built, result};
+pub use output::{BuiltImage, result};
 
 use cache::Cache;
 use error::{Error, WithPath as _};
@@ -46,7 +46,7 @@ fn read_job(file: &Path) -> io::Result<Job> {
     serde_json::from_slice(&fs::read(file)?).map_err(|_| io::Error::other("not a valid job file"))
 }
 
-fn make_image(job: &Job) -> Result<Built, Error> {
+fn make_image(job: &Job) -> Result<BuiltImage, Error> {
     let cache = Cache::open(&job.cache)?;
     match &job.source {
         Source::Registry { reference } => pull::pull(job, &cache, reference),

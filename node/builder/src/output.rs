@@ -16,7 +16,7 @@ const RESULT: &str = "result.json";
 
 /// The image that a job has built or pulled.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Built {
+pub struct BuiltImage {
     /// The image configuration as JSON.
     pub config: Vec<u8>,
     /// `name:tag@sha256:...` of a pulled image.
@@ -34,7 +34,7 @@ struct Record {
 }
 
 /// The image or the error message of a job. `None`: the job did not finish.
-pub fn result(output: &Path) -> io::Result<Option<Result<Built, String>>> {
+pub fn result(output: &Path) -> io::Result<Option<Result<BuiltImage, String>>> {
     let json = match fs::read(output.join(RESULT)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
@@ -45,7 +45,7 @@ pub fn result(output: &Path) -> io::Result<Option<Result<Built, String>>> {
     };
     let layers = record.new_layers.iter();
     let layers = layers.map(|hex| Some((Digest::parse(hex)?, output.join(hex))));
-    Ok(Some(Ok(Built {
+    Ok(Some(Ok(BuiltImage {
         new_layers: layers
             .collect::<Option<_>>()
             .ok_or(io::ErrorKind::InvalidData)?,
@@ -54,7 +54,10 @@ pub fn result(output: &Path) -> io::Result<Option<Result<Built, String>>> {
     })))
 }
 
-pub(crate) fn write_result(output: &Path, outcome: &Result<Built, Error>) -> Result<(), Error> {
+pub(crate) fn write_result(
+    output: &Path,
+    outcome: &Result<BuiltImage, Error>,
+) -> Result<(), Error> {
     let record = outcome.as_ref().map(|built| Record {
         config: String::from_utf8_lossy(&built.config).into_owned(),
         pinned: built.pinned.clone(),

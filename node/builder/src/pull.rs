@@ -11,12 +11,12 @@ use oci_spec::distribution::Reference;
 
 use crate::cache::{self, Cache};
 use crate::error::{Error, WithPath as _};
-use crate::{Built, Job, log, output};
+use crate::{BuiltImage, Job, log, output};
 use client::Client;
 
 const PARALLEL_DOWNLOADS: usize = 3;
 
-pub(crate) fn pull(job: &Job, cache: &Cache, image: &str) -> Result<Built, Error> {
+pub(crate) fn pull(job: &Job, cache: &Cache, image: &str) -> Result<BuiltImage, Error> {
     let downloads = cache.entry("pull", image)?;
     let outcome = try_servers(job, image, async |client, reference| {
         pull_from(job, client, reference, &downloads).await
@@ -77,7 +77,7 @@ async fn pull_from(
     client: &Client,
     reference: &Reference,
     downloads: &Path,
-) -> Result<Built, Error> {
+) -> Result<BuiltImage, Error> {
     log(format_args!("Pulling {reference} from {}", client.server()));
     let image = manifest::resolve(client, reference).await?;
     let missing = output::missing_layers(job, &image.config);
@@ -102,7 +102,7 @@ async fn pull_from(
         Some(_) => reference.to_string(),
         None => format!("{reference}@sha256:{}", image.digest),
     };
-    Ok(Built {
+    Ok(BuiltImage {
         config: image.raw_config,
         pinned: Some(pinned),
         new_layers,

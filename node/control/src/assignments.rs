@@ -305,7 +305,7 @@ fn health_check(service: &Service) -> HealthCheck {
     let health = &service.health;
     let (kind, path) = match (health.port.as_ref().or(service.port.as_ref()), &health.path) {
         // Without a port, the process counts as healthy after it has run for a moment.
-        (None, _) => (CheckKind::Settle, None),
+        (None, _) => (CheckKind::Uptime, None),
         (Some(_), _) if health.grpc => (CheckKind::Grpc, None),
         (Some(_), Some(path)) => (CheckKind::Http, Some(path)),
         (Some(_), None) => (CheckKind::Tcp, None),

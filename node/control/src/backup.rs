@@ -199,7 +199,7 @@ impl Backup {
         for _ in 0..self.header.artefacts {
             let (digest, size) = self.next_artefact().map_err(BackupError::State)?;
             let mut upload = store.begin_upload()?;
-            upload.allow(size);
+            upload.raise_size_limit(size);
             let mut content = (&mut self.body).take(size);
             let mut chunk = vec![0; framed::BLOCK];
             loop {

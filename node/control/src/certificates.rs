@@ -10,7 +10,7 @@ use fleet_local::trust::{FilesError, TICKET_KEY_PURPOSE, TLS_KEY_PURPOSE};
 use fleet_model::{
     Command, State, Time,
     acme::{ChallengeResponse, Method},
-    certificate::{Certificate, Issued, SELF_SIGNED, TICKET_PERIOD},
+    certificate::{Certificate, IssuedCertificate, SELF_SIGNED, TICKET_PERIOD},
     command::CertificateChange,
 };
 use fleet_proto::internal::{
@@ -26,7 +26,10 @@ use crate::{
 };
 
 /// Encrypts the key of a certificate for the state.
-pub(super) fn encrypt_key(certificate: WebCertificate, cluster_key: &ClusterKey) -> Issued {
+pub(super) fn encrypt_key(
+    certificate: WebCertificate,
+    cluster_key: &ClusterKey,
+) -> IssuedCertificate {
     let WebCertificate {
         chain,
         key,
@@ -37,7 +40,7 @@ pub(super) fn encrypt_key(certificate: WebCertificate, cluster_key: &ClusterKey)
         expires,
         chain_expires,
     } = certificate;
-    Issued {
+    IssuedCertificate {
         chain: chain.into_iter().map(Arc::from).collect(),
         sealed_key: cluster_key.seal(TLS_KEY_PURPOSE, &key).into(),
         common_name,

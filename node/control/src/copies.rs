@@ -56,7 +56,8 @@ async fn serve(queue: Queue, context: Arc<Context>, mut stopped: watch::Receiver
     loop {
         let current = state.borrow_and_update().clone();
         let full_disks = context.monitor.full_disks(&current);
-        let mut to_fetch = missing_copies.due(&current, context.id(), &full_disks, context.now());
+        let mut to_fetch =
+            missing_copies.blobs_to_fetch(&current, context.id(), &full_disks, context.now());
         to_fetch.retain(|digest| queue.has(&current, digest));
         // Also poll while another node lacks a copy, because that copy can be reassigned to this
         // node.

@@ -1,7 +1,7 @@
 //! The leader's task that copies data for snapshots and restores of resources and volumes.
 //! `fleet_model` decides what is copied. (Raft's snapshots are in `fleet_raft`.)
 //!
-//! `Work` identifies a snapshot or restore in progress. It has one part for each resource or
+//! `TransferId` identifies a snapshot or restore in progress. It has one part for each resource or
 //! volume, and its `Transfer` is the progress of copying the current part. A revision is the log
 //! index of the transfer's last change; the state machine rejects a step that names an older one.
 
@@ -14,7 +14,7 @@ use fleet_model::{
     State,
     command::{SnapshotCommand, TransferStep},
     plan::transfers::{self, MAX_CONCURRENT, Task},
-    snapshot::{Transfer, Work},
+    snapshot::{Transfer, TransferId},
 };
 use futures::FutureExt as _;
 use tokio::{task::JoinSet, time::sleep};
@@ -60,7 +60,7 @@ async fn run_transfers(context: &Arc<Context>) {
 }
 
 /// Copies one part and commits the result. It stops when the work is cancelled.
-async fn attempt(context: Arc<Context>, work: Work, transfer: Transfer, task: Task) {
+async fn attempt(context: Arc<Context>, work: TransferId, transfer: Transfer, task: Task) {
     let Some(revision) = commit(&context, work, transfer.revision, TransferStep::Begin).await
     else {
         return;
@@ -96,7 +96,12 @@ async fn attempt(context: Arc<Context>, work: Work, transfer: Transfer, task: Ta
 }
 
 /// Commits a step and returns its log index.
-async fn commit(context: &Context, work: Work, revision: u64, step: TransferStep) -> Option<u64> {
+async fn commit(
+    context: &Context,
+    work: TransferId,
+    revision: u64,
+    step: TransferStep,
+) -> Option<u64> {
     let command = SnapshotCommand::Transfer {
         work,
         expected_revision: revision,

@@ -102,12 +102,12 @@ pub(super) async fn run(context: Arc<Context>) {
 
 fn page(consensus: &RaftMetrics, state: &State, process: &Process) -> String {
     let mut page = Page::new();
-    page.one(&TERM, consensus.leadership.term);
-    page.one(&LEADER, u64::from(consensus.leadership.is_self));
-    page.one(&APPLIED, consensus.applied);
-    page.one(&SNAPSHOT, consensus.snapshot.unwrap_or_default());
-    page.one(&FSYNCS, consensus.fsyncs);
-    page.one(&ROUTE_VERSION, state.route_version);
+    page.write_unlabelled(&TERM, consensus.leadership.term);
+    page.write_unlabelled(&LEADER, u64::from(consensus.leadership.is_self));
+    page.write_unlabelled(&APPLIED, consensus.applied);
+    page.write_unlabelled(&SNAPSHOT, consensus.snapshot.unwrap_or_default());
+    page.write_unlabelled(&FSYNCS, consensus.fsyncs);
+    page.write_unlabelled(&ROUTE_VERSION, state.route_version);
     let mut counts = BTreeMap::from(PHASES.map(|phase| (phase, 0_u64)));
     for frontend in state.frontends.values() {
         *counts.entry(frontend.observed.phase).or_insert(0) += 1;
@@ -147,7 +147,8 @@ mod tests {
         let read = fleet_metrics::read(&text).unwrap();
         let path = "../../docs/metrics.md";
         let manual = std::fs::read_to_string(path).unwrap();
-        let expected = fleet_metrics::with_table(&manual, "## Control metrics", &read).unwrap();
+        let expected =
+            fleet_metrics::replace_docs_table(&manual, "## Control metrics", &read).unwrap();
         match std::env::var_os("UPDATE_DOCS") {
             Some(_) => std::fs::write(path, expected).unwrap(),
             None => assert!(

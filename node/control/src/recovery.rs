@@ -29,7 +29,7 @@ pub struct NewLog {
 
 /// The result of restoring a backup.
 #[derive(Debug)]
-pub struct Restored {
+pub struct RestoreSummary {
     pub new_log: NewLog,
     /// The number of artefacts in the backup.
     pub artefacts: u64,
@@ -61,7 +61,7 @@ pub fn restore(
     settings: &Settings,
     identity: &Identity,
     backup: &mut Backup,
-) -> anyhow::Result<Restored> {
+) -> anyhow::Result<RestoreSummary> {
     let paths = settings.paths();
     let (machine, _) = ReplicatedState::from_state(backup.state.clone());
     let at = Position {
@@ -76,7 +76,7 @@ pub fn restore(
     let artefacts = backup.artefacts_into(&store)?;
     let builds = backup.state.builds.values();
     let lost = builds.filter(|build| build.content().any(|(digest, ..)| !store.has(digest)));
-    Ok(Restored {
+    Ok(RestoreSummary {
         new_log,
         artefacts,
         builds_without_artefact: lost

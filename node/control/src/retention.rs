@@ -72,7 +72,8 @@ async fn delete_builds(context: &Context, state: &State, retention: &mut Retenti
 async fn delete_objects(context: &Context, unused: BTreeSet<Digest>) {
     for digest in unused {
         let store = context.blobs.clone();
-        let removed = blocking(move || store.remove_aged(&digest, GRACE_PERIOD, SystemTime::now()));
+        let removed =
+            blocking(move || store.remove_if_older_than(&digest, GRACE_PERIOD, SystemTime::now()));
         if let Err(error) = removed.await {
             tracing::warn!(%error, "could not remove an object of a deleted build");
         }

@@ -10,7 +10,7 @@ use fleet_local::{
 };
 use fleet_model::{
     Command, State,
-    command::{NewAuthority, Recovered, Registration, Restored, TrustChange},
+    command::{ClusterRecovery, ClusterRestore, NewAuthority, Registration, TrustChange},
     format::FormatLevel,
     ids::NodeId,
 };
@@ -197,7 +197,7 @@ async fn start_new_epoch(context: &Context) -> anyhow::Result<()> {
     let (identity, log_epoch) = (&context.node.identity, context.node.identity.log_epoch);
     let needed = state.cluster.log_epoch < log_epoch;
     if state.cluster.id == identity.cluster_id {
-        let recover = Command::RecoverCluster(Recovered {
+        let recover = Command::RecoverCluster(ClusterRecovery {
             log_epoch,
             survivor: context.id(),
         });
@@ -208,7 +208,7 @@ async fn start_new_epoch(context: &Context) -> anyhow::Result<()> {
         .list()
         .context("failed listing the artefacts")?;
     let mut stored = stored.into_iter().map(|object| object.digest);
-    let restore = Command::RestoreCluster(Restored {
+    let restore = Command::RestoreCluster(ClusterRestore {
         id: identity.cluster_id.clone(),
         log_epoch,
         taken: state.now,

@@ -3,7 +3,7 @@
 use std::{io::Write as _, os::unix::process::CommandExt as _, process::Command};
 
 use anyhow::Context as _;
-use fleet_agent::End;
+use fleet_agent::ExitReason;
 use fleet_local::{
     config::{Node, Paths, Settings},
     version,
@@ -12,9 +12,9 @@ use fleet_local::{
 /// Runs the agent.
 pub(crate) fn agent(settings: Settings) -> anyhow::Result<()> {
     match with_runtime(fleet_agent::run(settings))? {
-        End::Stopped => Ok(()),
+        ExitReason::Stopped => Ok(()),
         // The pid stays the same, so this also works without a service manager.
-        End::Upgrade(exe) => {
+        ExitReason::Upgrade(exe) => {
             let error = Command::new(&exe).args(std::env::args_os().skip(1)).exec();
             Err(error).with_context(|| format!("failed executing {}", exe.display()))
         }

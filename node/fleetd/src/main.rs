@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _};
-use fleet_local::config::{Process, Run, Settings};
+use fleet_local::config::{Cli, Process, Settings};
 use fleet_local::{telemetry, version};
 use fleet_worker::BUILD_IMAGE;
 
@@ -35,8 +35,8 @@ fn main() -> ExitCode {
         );
     }
     version::set(VERSION);
-    let matches = Run::command().version(VERSION).get_matches();
-    let run = Run::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let matches = Cli::command().version(VERSION).get_matches();
+    let run = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     telemetry::init();
     exit_code(dispatch(run))
 }
@@ -58,7 +58,7 @@ fn build_image() -> Option<ExitCode> {
     }
 }
 
-fn dispatch(run: Run) -> anyhow::Result<()> {
+fn dispatch(run: Cli) -> anyhow::Result<()> {
     let settings = Settings::load(&run.flags).context("invalid settings")?;
     match run.process {
         // `fleetd hold` is the supervisor. It gets no tokio runtime, because it must stay

@@ -285,7 +285,7 @@ async fn a_command_that_cannot_run_fails_with_the_reason() {
         .runtime
         .prepare(&spec(2, shell_line(""), code.clone()))
         .unwrap_err();
-    assert!(matches!(missing, RuntimeError::Impossible(_)), "{missing}");
+    assert!(matches!(missing, RuntimeError::Permanent(_)), "{missing}");
 
     if node.runtime.capabilities().own_uids {
         // The program is in a directory that other users cannot enter, like a home directory.

@@ -64,7 +64,7 @@ mod stream;
 
 pub use limit::connection_limits::PerIpLimits;
 pub use limit::{BufferLimits, Timeouts};
-pub use process::inherited::{Duplicate, Listeners};
+pub use process::inherited::{DuplicateFd, Listeners};
 pub use process::signals::Command;
 pub use process::{DrainOutcome, Options, run, serve};
 pub use proxy::upstream::handoff::Handoff;

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-use self::inherited::{Duplicate, Inherited, Listeners};
+use self::inherited::{DuplicateFd, Inherited, Listeners};
 use self::signals::{Command, wait_for_command};
 use crate::body::buffering::Buffers;
 use crate::clock::now_ms;
@@ -107,11 +107,11 @@ pub struct DrainOutcome {
 ///
 /// It uses the sockets named `http` and `https` that it inherits from the node's supervisor
 /// process. Without any, it binds the node's `http_listen` and `https_listen`.
-pub fn run(node: Node, duplicate: Duplicate) -> BoxFuture<'static, anyhow::Result<()>> {
+pub fn run(node: Node, duplicate: DuplicateFd) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move { run_ingress(&node, duplicate).await })
 }
 
-async fn run_ingress(node: &Node, duplicate: Duplicate) -> anyhow::Result<()> {
+async fn run_ingress(node: &Node, duplicate: DuplicateFd) -> anyhow::Result<()> {
     let mut inherited = Inherited::take(duplicate).context("failed to take over the sockets")?;
     descriptors::raise_limit();
     let mut listeners = std::mem::take(&mut inherited.listeners);

@@ -28,7 +28,7 @@ pub use disk::{has_space, sync_directory, write_atomic};
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::SettingsError;
 pub use first_start::FirstStart;
-pub use flags::{Flags, Process, Run};
+pub use flags::{Cli, Flags, Process};
 pub use fleet_model::network::{Network, NetworkError};
 pub use identity::{Identity, IdentityError};
 pub use ingress_timeouts::IngressTimeouts;

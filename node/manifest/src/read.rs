@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     ids::ServiceName,
-    manifest::{Declared, Manifest, ReleaseCommand, Service},
+    manifest::{DeclaredVariables, Manifest, ReleaseCommand, Service},
 };
 
 use super::{Dialect, ManifestError, Report, fields::Fields, node::Node, values};
@@ -74,7 +74,7 @@ fn release(
     }))
 }
 
-fn declared_variables(fields: &Fields<'_>) -> Result<Declared, ManifestError> {
+fn declared_variables(fields: &Fields<'_>) -> Result<DeclaredVariables, ManifestError> {
     let variables = fields
         .get("environment")
         .map(|node| values::environment(node, "environment"));

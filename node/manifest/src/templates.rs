@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use fleet_model::manifest::{Health, NumberTemplate, NumberTemplates, names_in};
+use fleet_model::manifest::{Health, NumberTemplate, NumberTemplates, variable_names_in};
 
 use super::{
     Dialect,
@@ -96,5 +96,5 @@ fn take(node: &mut Node, key: &Key) -> Option<NumberTemplate> {
 }
 
 fn has_variables(text: &str) -> bool {
-    names_in(text).next().is_some()
+    variable_names_in(text).next().is_some()
 }

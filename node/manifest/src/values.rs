@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fleet_model::ids::ServiceName;
 use fleet_model::manifest::{
-    self, Declared, Port, Requirement, Run, Scheme, Service, Variable, names_in,
+    self, DeclaredVariables, Port, Requirement, Run, Scheme, Service, Variable, variable_names_in,
 };
 
 use super::{
@@ -199,7 +199,7 @@ fn check_unless_it_has_variables(
     check: fn(&str) -> Result<(), Requirement>,
 ) -> Result<(), Requirement> {
     debug_assert!(matches!(node.value, Value::Text(_)));
-    match names_in(text).next() {
+    match variable_names_in(text).next() {
         Some(_) => Ok(()),
         None => check(text),
     }
@@ -255,14 +255,14 @@ pub(super) fn labels(node: &Node, name: &str) -> Result<Vec<(String, String)>, M
 
 /// A list of `NAME`, `NAME=default` or `*`. It may contain further lists, because an alias cannot
 /// be spliced into a list.
-pub(super) fn environment(node: &Node, name: &str) -> Result<Declared, ManifestError> {
+pub(super) fn environment(node: &Node, name: &str) -> Result<DeclaredVariables, ManifestError> {
     let Value::List(nodes) = &node.value else {
         return Err(node.error(format!(
             "{name} must be a list of NAME or NAME=default, not {}",
             node.kind()
         )));
     };
-    let mut declared = Declared::default();
+    let mut declared = DeclaredVariables::default();
     for node in nodes {
         if let Value::List(_) = node.value {
             let nested = environment(node, name)?;

@@ -17,5 +17,5 @@ pub use endpoint::{CONTENT_TYPE, PATH, serve};
 pub use family::{Family, Kind};
 pub use page::{Number, Page, Samples};
 pub use process::{PROCESS, Process};
-pub use read::{ReadError, Sample, Series, read};
-pub use reference::with_table;
+pub use read::{ParsedFamily, ReadError, Sample, read};
+pub use reference::replace_docs_table;

@@ -43,7 +43,7 @@ impl Page {
     }
 
     /// Writes a family that has one series and no labels.
-    pub fn one(&mut self, family: &Family, value: impl Into<Number>) {
+    pub fn write_unlabelled(&mut self, family: &Family, value: impl Into<Number>) {
         self.family(family).add(&[], value);
     }
 

@@ -63,7 +63,7 @@ impl Process {
     pub fn write(&self, page: &mut Page) {
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let cpu = Duration::try_from(cpu).unwrap_or_default();
-        page.one(&CPU, cpu.as_secs_f64());
+        page.write_unlabelled(&CPU, cpu.as_secs_f64());
         let mut family = page.family(&RESIDENT);
         if let Some(bytes) = resident() {
             family.add(&[], bytes);
@@ -78,7 +78,7 @@ impl Process {
             family.add(&[], limit);
         }
         let since = self.started.duration_since(UNIX_EPOCH).unwrap_or_default();
-        page.one(&STARTED, since.as_secs_f64());
+        page.write_unlabelled(&STARTED, since.as_secs_f64());
     }
 }
 

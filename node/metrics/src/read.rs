@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A parsed metric family: the type, the help text and all series of one name.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Series {
+pub struct ParsedFamily {
     pub kind: String,
     pub help: String,
     pub samples: Vec<Sample>,
@@ -33,8 +33,8 @@ pub struct ReadError {
 /// # Errors
 /// For invalid syntax, duplicate families or series, series without a header, and decreasing
 /// buckets.
-pub fn read(page: &str) -> Result<BTreeMap<String, Series>, ReadError> {
-    let mut families: BTreeMap<String, Series> = BTreeMap::new();
+pub fn read(page: &str) -> Result<BTreeMap<String, ParsedFamily>, ReadError> {
+    let mut families: BTreeMap<String, ParsedFamily> = BTreeMap::new();
     let mut current = String::new();
     let mut known_series = BTreeSet::new();
     if !page.is_empty() && !page.ends_with('\n') {
@@ -51,9 +51,9 @@ pub fn read(page: &str) -> Result<BTreeMap<String, Series>, ReadError> {
         };
         if let Some(rest) = line.strip_prefix("# HELP ") {
             let (name, help) = rest.split_once(' ').ok_or_else(|| failed("no help"))?;
-            let series = Series {
+            let series = ParsedFamily {
                 help: unescaped(help),
-                ..Series::default()
+                ..ParsedFamily::default()
             };
             if families.insert(name.to_owned(), series).is_some() {
                 return Err(failed("a family is repeated"));
@@ -83,7 +83,7 @@ pub fn read(page: &str) -> Result<BTreeMap<String, Series>, ReadError> {
     Ok(families)
 }
 
-impl Series {
+impl ParsedFamily {
     /// The sum of all series with these labels.
     pub fn sum(&self, labels: &[(&str, &str)]) -> f64 {
         let matches = |sample: &&Sample| {

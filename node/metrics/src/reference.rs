@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::read::Series;
+use crate::read::ParsedFamily;
 
 /// Returns `manual` with the first table after `heading` replaced by a table of `families`.
 ///
 /// Returns `None` if there is no such table.
 #[must_use]
-pub fn with_table(
+pub fn replace_docs_table(
     manual: &str,
     heading: &str,
-    families: &BTreeMap<String, Series>,
+    families: &BTreeMap<String, ParsedFamily>,
 ) -> Option<String> {
     const SEPARATOR: &str = "|---|---|---|\n";
     let section = manual.find(heading)?;
@@ -27,7 +27,7 @@ pub fn with_table(
     Some(format!("{}{rows}{}", &manual[..start], &manual[end..]))
 }
 
-fn row(name: &str, series: &Series) -> String {
+fn row(name: &str, series: &ParsedFamily) -> String {
     let labels = series
         .samples
         .iter()

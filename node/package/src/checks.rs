@@ -101,7 +101,7 @@ fn limit_problems(entries: &Entries) -> impl Iterator<Item = Error> {
         "add what the app does not need to .dockerignore (for a Git object, mark it export-ignore)";
     problems
         .into_iter()
-        .map(move |what| Error::invalid(what).hint(hint))
+        .map(move |message| Error::invalid(message).hint(hint))
 }
 
 /// The top-level name with the greatest total weight.

@@ -47,11 +47,11 @@ impl<'a> CommitTree<'a> {
             .skip(1)
             .filter_map(|archive| archive.path().metadata().ok());
         if linked.map(|metadata| metadata.len()).sum::<u64>() > MAX_BYTES {
-            let what = format!(
+            let message = format!(
                 "build paths that are links lead to more than {} GiB",
                 MAX_BYTES >> 30
             );
-            return Err(Error::invalid(what).hint("set build.path to the targets of the links"));
+            return Err(Error::invalid(message).hint("set build.path to the targets of the links"));
         }
         let (scratch, file) = Scratch::create()?;
         self.commit.archive(tree, file)?;

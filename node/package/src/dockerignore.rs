@@ -192,7 +192,7 @@ mod tests {
     fn malformed_patterns_are_refused_with_their_line() {
         for pattern in ["!", "[a", "[]", "a\\"] {
             let failure = parse(&format!("ok\n{pattern}")).err().unwrap();
-            assert!(failure.what.starts_with("f, line 2"), "{failure}");
+            assert!(failure.message.starts_with("f, line 2"), "{failure}");
         }
         assert!(parse("a\0\n\0").is_err());
     }

@@ -4,10 +4,10 @@ use std::fmt::Display;
 use std::path::Path;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{what}")]
+#[error("{message}")]
 pub struct Error {
     pub kind: ErrorKind,
-    pub what: String,
+    pub message: String,
     pub hint: Option<String>,
 }
 
@@ -22,25 +22,29 @@ pub enum ErrorKind {
 }
 
 impl Error {
-    fn new(kind: ErrorKind, what: impl Into<String>) -> Self {
-        let (what, hint) = (what.into(), None);
-        Self { kind, what, hint }
+    fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        let (message, hint) = (message.into(), None);
+        Self {
+            kind,
+            message,
+            hint,
+        }
     }
 
-    pub(crate) fn usage(what: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Usage, what)
+    pub(crate) fn usage(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Usage, message)
     }
 
-    pub(crate) fn not_found(what: impl Into<String>) -> Self {
-        Self::new(ErrorKind::NotFound, what)
+    pub(crate) fn not_found(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::NotFound, message)
     }
 
-    pub(crate) fn invalid(what: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Invalid, what)
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Invalid, message)
     }
 
-    pub(crate) fn failed(what: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Failed, what)
+    pub(crate) fn failed(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Failed, message)
     }
 
     pub(crate) fn unreadable(path: &Path, error: &impl Display) -> Self {

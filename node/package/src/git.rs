@@ -60,13 +60,13 @@ pub(super) fn resolve(revision_name: &str, directory: &Path) -> Result<Option<Co
 /// it. With `--quiet`, Git prints nothing for a revision that does not exist.
 fn fatal_error(output: &Output) -> Option<Error> {
     let stderr = String::from_utf8_lossy(&output.stderr);
-    let what = stderr
+    let message = stderr
         .lines()
         .find_map(|line| line.strip_prefix("fatal: "))?;
-    if what.starts_with("not a git repository") {
+    if message.starts_with("not a git repository") {
         return None;
     }
-    let failure = Error::failed(format!("git: {what}"));
+    let failure = Error::failed(format!("git: {message}"));
     // Git prints the command that fixes the problem on a separate line.
     let remedy = stderr
         .lines()

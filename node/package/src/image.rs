@@ -35,8 +35,8 @@ impl Image {
             return Ok(Self::Reference(word.to_owned()));
         }
         if !path.exists() {
-            let what = format!("--image: {word} does not exist");
-            return Err(Error::not_found(what).hint("create it: docker save -o FILE IMAGE"));
+            let message = format!("--image: {word} does not exist");
+            return Err(Error::not_found(message).hint("create it: docker save -o FILE IMAGE"));
         }
         let archive = Archive::open(&path).map_err(|error| {
             let failure = Error::invalid(error.to_string());

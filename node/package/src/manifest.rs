@@ -162,14 +162,14 @@ fn build(service: &Value) -> Option<Build> {
 /// manifest.
 pub(super) fn missing(source: &str, options: &Options, hint: Option<String>) -> Error {
     let expected_names = candidates(options.manifest.as_deref()).join(" or ");
-    let what = format!("no {expected_names} in {source}");
+    let message = format!("no {expected_names} in {source}");
     match hint {
         _ if options.manifest.is_some() => {
-            Error::invalid(what).hint("give --manifest a path relative to the source")
+            Error::invalid(message).hint("give --manifest a path relative to the source")
         }
-        Some(hint) => Error::invalid(what).hint(hint),
+        Some(hint) => Error::invalid(message).hint(hint),
         None => Error::invalid(format!(
-            "{what}; a minimal fleet.yml is:\nservices:\n  web:\n    port: 3000"
+            "{message}; a minimal fleet.yml is:\nservices:\n  web:\n    port: 3000"
         ))
         .hint("run fleet init, or add this file with the port that the app listens on"),
     }

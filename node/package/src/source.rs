@@ -53,8 +53,8 @@ impl Source {
             (Ok(None), _, true) => Err(Error::usage(format!("{word} is not an archive"))
                 .hint(format!("archives end in {}", ARCHIVE_EXTENSIONS.join(", ")))),
             (Ok(None), false, false) => {
-                let what = format!("{word} is not a git object, directory or archive");
-                let unknown = Error::not_found(what);
+                let message = format!("{word} is not a git object, directory or archive");
+                let unknown = Error::not_found(message);
                 Err(if is_path {
                     unknown
                 } else {

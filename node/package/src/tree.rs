@@ -97,8 +97,8 @@ pub(super) fn contains(entries: &Entries, path: &Path) -> bool {
 /// Refuses a file that is too large for [`Tree::read`].
 pub(super) fn check_text_size(path: &Path, size: u64) -> Result<(), Error> {
     if size > MAX_TEXT_BYTES {
-        let what = format!("{} is larger than {MAX_TEXT_BYTES} bytes", path.display());
-        return Err(Error::invalid(what).hint("shorten it"));
+        let message = format!("{} is larger than {MAX_TEXT_BYTES} bytes", path.display());
+        return Err(Error::invalid(message).hint("shorten it"));
     }
     Ok(())
 }

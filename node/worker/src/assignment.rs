@@ -70,7 +70,7 @@ pub(crate) fn validate(mut assignment: Assignment) -> Result<Assignment, Validat
         // These checks use the network, so they need a port.
         check.take_if(|check| {
             let has_port = assignment.wants_port || check.port.is_some();
-            !has_port || matches!(check.kind, CheckKind::Settle | CheckKind::Command)
+            !has_port || matches!(check.kind, CheckKind::Uptime | CheckKind::Command)
         });
         check.as_mut().map(validate_repeated).transpose()?;
     }
@@ -105,12 +105,12 @@ fn validate_health(check: &mut HealthCheck, has_port: bool) -> Result<(), Valida
     match check.kind {
         CheckKind::Http => validate_path(&mut check.path)?,
         CheckKind::Command => check.retries = check.retries.max(1),
-        CheckKind::Settle | CheckKind::Tcp | CheckKind::Grpc => {}
+        CheckKind::Uptime | CheckKind::Tcp | CheckKind::Grpc => {}
     }
-    // Only a command can check a frontend that has no port. `Settle` means no check: the frontend
+    // Only a command can check a frontend that has no port. `Uptime` means no check: the frontend
     // is healthy after it has run for a moment.
     if !has_port && check.kind != CheckKind::Command {
-        check.kind = CheckKind::Settle;
+        check.kind = CheckKind::Uptime;
     }
     for (value, default) in [
         (&mut check.interval, DEFAULT_CHECK_INTERVAL),

@@ -9,7 +9,7 @@ use fleet_supervisor::{ProcessId, Refusal};
 pub enum RuntimeError {
     /// The request cannot succeed on this node. The message is for the user.
     #[error("{0}")]
-    Impossible(String),
+    Permanent(String),
     #[error("{action} {}", path.display())]
     Files {
         action: &'static str,
@@ -66,7 +66,7 @@ impl From<fleet_supervisor::Error> for RuntimeError {
     fn from(error: fleet_supervisor::Error) -> Self {
         match error.refusal() {
             Some(Refusal::Spawn) => Self::NotExecutable(error.to_string()),
-            Some(Refusal::Invalid | Refusal::LeaseExpired) => Self::Impossible(error.to_string()),
+            Some(Refusal::Invalid | Refusal::LeaseExpired) => Self::Permanent(error.to_string()),
             _ => Self::Unavailable(Box::new(error)),
         }
     }

@@ -39,8 +39,8 @@ pub(crate) async fn probe(check: &HealthCheck, address: &str, host: &str) -> Res
     let host = if host.is_empty() { address } else { host };
     let attempt = async {
         match check.kind {
-            // `Settle` means that the frontend has no check.
-            CheckKind::Settle => Ok(()),
+            // `Uptime` means that the frontend has no check.
+            CheckKind::Uptime => Ok(()),
             // For a command check, only the port is tested here. The runtime executes the command.
             CheckKind::Command if address.is_empty() => Ok(()),
             CheckKind::Tcp | CheckKind::Command => connect(address).await.map(drop),

@@ -348,7 +348,7 @@ impl Runtime {
         }
         let mut uids = self.uids();
         let uid = uids.allocate(owner).ok_or_else(|| {
-            RuntimeError::Impossible(format!(
+            RuntimeError::Permanent(format!(
                 "all {} user ids of the node are in use; widen its setting frontend_uids",
                 uids.capacity()
             ))

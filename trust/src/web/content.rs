@@ -97,7 +97,7 @@ impl std::fmt::Debug for WebCertificate {
 /// Returns the common name of a certificate's issuer. It is empty if there is none or the
 /// certificate is invalid.
 #[must_use]
-pub fn issuer_of(certificate: &[u8]) -> String {
+pub fn issuer_common_name(certificate: &[u8]) -> String {
     der::common_name(&subject_and_issuer(certificate).1)
 }
 

@@ -7,7 +7,7 @@
 //! never starts at time zero.
 //!
 //! A *loaded* release is one whose frontends run in an environment. A *slot* is the number of a
-//! frontend within its service. [`Coverage`] describes how complete the reports are, and [`Gates`]
+//! frontend within its service. [`Coverage`] describes how complete the reports are, and [`Blockers`]
 //! are conditions that block scaling regardless of the load.
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use fleet_model::ids::{LoadedKey, NodeId, ReleaseId, ServiceName};
 use fleet_model::manifest::{Manifest, Service};
 use fleet_model::release::Variables;
 use fleet_model::scaling::{
-    Coverage, DecisionInput, FrontendTraffic, FrontendUsage, Gates, Policy, ScalingHistory,
+    Blockers, Coverage, DecisionInput, FrontendTraffic, FrontendUsage, Policy, ScalingHistory,
     ServiceSignals, Signals, Size, decide,
 };
 use fleet_model::{State, Time};
@@ -172,7 +172,7 @@ impl Autoscaler for Fleet {
             signals,
             frontends: self.frontend_coverage(view, signals),
             ingresses: self.ingress_coverage(now),
-            gates: Gates::default(),
+            blockers: Blockers::default(),
             now,
         });
         let to = decision.to;

@@ -14,7 +14,7 @@ use fleet_proto::internal::{self as wire, RaftVoteRequest, worker_report::Report
 use fleet_proto::v1;
 use fleet_trust::{
     Authority, CertificateDer, Credentials, ExpectedPeer, NodeKey, certificates_from_pem,
-    connector, key_from_pem, pinned,
+    connector, key_from_pem, pinned_client_config,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -84,7 +84,7 @@ async fn callers_without_a_certificate_are_refused(
     address: SocketAddr,
     cluster: &Cluster,
 ) -> Result<()> {
-    let tls = pinned(&[cluster.credentials.ca_fingerprint.parse()?])?;
+    let tls = pinned_client_config(&[cluster.credentials.ca_fingerprint.parse()?])?;
     let connector = connector(ExpectedPeer::Control, move || tls.clone());
     let channel = endpoint(address)?.connect_with_connector(connector).await?;
     let mut caller = Caller {

@@ -10,11 +10,11 @@ pub use self::change::{Change, FailedOrder, NewManaged, PlacedOrder};
 use crate::{
     State, Time,
     acme::{
-        AcceptedOrder, ChallengeResponse, MAX_CONCURRENT_ORDERS, MAX_NAMES, MAX_RETRY_AFTER,
-        MAX_ROOTS_BYTES, Managed, Order, WINDOW, renewal_info::RenewalWindow,
+        AcceptedOrder, AcmeState, ChallengeResponse, MAX_CONCURRENT_ORDERS, MAX_NAMES,
+        MAX_RETRY_AFTER, MAX_ROOTS_BYTES, Order, WINDOW, renewal_info::RenewalWindow,
     },
     builtin::SELF_SIGNED,
-    certificate::{Certificate, Issued},
+    certificate::{Certificate, IssuedCertificate},
     command::{Code, Detail, Rejection, certificate, system_actor},
     event::Kind,
     manifest::check,
@@ -73,7 +73,7 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
         Some(managed) => managed.needs_reissue || managed.directory != new.directory,
         None => true,
     };
-    let managed = Managed {
+    let managed = AcmeState {
         needs_reissue: before
             .as_ref()
             .is_some_and(|before| before.issued.is_some() && has_other_issuer(before)),
@@ -199,7 +199,7 @@ fn stale(name: &str) -> Rejection {
     Rejection::stale(format_args!("the order of certificate {name}"))
 }
 
-fn managed<'a>(state: &'a mut State, name: &str) -> Result<&'a mut Managed, Rejection> {
+fn managed<'a>(state: &'a mut State, name: &str) -> Result<&'a mut AcmeState, Rejection> {
     let certificate = state.certificates.get_mut(name);
     let managed = certificate.and_then(|certificate| certificate.managed.as_mut());
     managed.map(Arc::make_mut).ok_or_else(|| stale(name))
@@ -255,7 +255,12 @@ fn mark_ready(state: &mut State, name: &str, id: u64) -> Result<Detail, Rejectio
     Ok(Detail::Done)
 }
 
-fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<Detail, Rejection> {
+fn issue(
+    state: &mut State,
+    name: &Arc<str>,
+    id: u64,
+    issued: IssuedCertificate,
+) -> Result<Detail, Rejection> {
     certificate::check_content(state, &issued, false)?;
     let order = order(state, name, id)?;
     if order.placed.as_ref().is_none_or(|placed| !placed.ready) {
@@ -281,7 +286,7 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
     match omitted_host {
         // The certificate omits a host that failed validation. Order all hosts again later, with
         // the same backoff as after a failure.
-        Some(_) => updated.not_before = Managed::retry_at(name, updated.failures, now),
+        Some(_) => updated.not_before = AcmeState::retry_at(name, updated.failures, now),
         None => {
             updated.failures = 0;
             updated.failed_hosts = BTreeSet::new();
@@ -307,7 +312,7 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
 fn acme_state_field<'a>(
     state: &'a mut State,
     name: &str,
-) -> Result<&'a mut Option<Arc<Managed>>, Rejection> {
+) -> Result<&'a mut Option<Arc<AcmeState>>, Rejection> {
     let certificate = state.certificates.get_mut(name);
     certificate
         .map(|certificate| &mut certificate.managed)
@@ -333,7 +338,7 @@ fn fail(state: &mut State, failed: FailedOrder) -> Result<Detail, Rejection> {
     managed.failures = managed.failures.saturating_add(1);
     managed.problem = sanitize(&problem);
     let requested = not_before.map_or(now, |at| at.min(now.plus(MAX_RETRY_AFTER)));
-    managed.not_before = Managed::retry_at(&name, managed.failures, now).max(requested);
+    managed.not_before = AcmeState::retry_at(&name, managed.failures, now).max(requested);
     let delay = format_delay(managed.not_before.since(now));
     let message = format!(
         "certificate {name} was not issued: {}; the next attempt is in {delay}",

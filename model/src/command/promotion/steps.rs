@@ -37,8 +37,8 @@ pub(in crate::command) fn advance(
 ) -> Result<(), Rejection> {
     match step {
         Advance::RollingStep => roll(state, key, rollout),
-        Advance::Settle if rolling::replaced(state, rollout) => settle(state, key, rollout),
-        Advance::Guarded => complete(state, key, rollout),
+        Advance::Replaced if rolling::replaced(state, rollout) => settle(state, key, rollout),
+        Advance::GuardPeriodEnded => complete(state, key, rollout),
         Advance::Revert { reason } => revert(state, key, rollout, reason, Outcome::Failed),
         Advance::Reverted => reverted(state, key, rollout),
         _ => Err(Rejection::stale(format_args!("the promotion in {key}"))),
@@ -233,7 +233,9 @@ fn keep_remaining_frontends(state: &mut State, rollout: &Rollout) {
     };
     let index = state.index;
     for (service, before) in &roll.outgoing {
-        let remaining = state.group(&outgoing, service).map_or(0, Group::kept);
+        let remaining = state
+            .group(&outgoing, service)
+            .map_or(0, Group::live_wanted);
         if let Some(loaded) = state.loaded.get_mut(&outgoing)
             && let Some(count) = loaded.desired.get_mut(service)
         {

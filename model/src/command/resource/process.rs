@@ -33,13 +33,13 @@ pub(super) fn place(state: &mut State, mut resource: Resource, node: NodeId) -> 
         resource.port = None;
     }
     resource.process = Some(Process {
-        id: FrontendId(state.next_frontend),
+        id: FrontendId(state.next_id),
         node,
         placed_at: state.now,
         stop_reason: None,
         observed: Observed::assigned(state.now),
     });
-    state.next_frontend += 1;
+    state.next_id += 1;
     let what = format!("is starting on node {}", state.nodes.get(&node)?.name);
     record(state, &resource, &what);
     put(state, resource);

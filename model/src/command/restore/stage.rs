@@ -10,7 +10,7 @@ use crate::{
     ids::{EnvironmentKey, ResourceName},
     resource::ResourceKey,
     restore::{Item, Purpose, Restore, Stage},
-    snapshot::{Content, Restored},
+    snapshot::{Content, RestoreRecord},
     volume::Kind,
 };
 
@@ -148,7 +148,7 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
     if purpose == Purpose::Clone {
         return;
     }
-    let restored = Restored {
+    let restored = RestoreRecord {
         snapshot: name.clone(),
         taken: part
             .data

@@ -50,8 +50,8 @@ pub(in crate::command) fn begin(
         Some(name) => name,
         None => generated_name(state, key, trigger)?,
     };
-    let id = SnapshotId(state.next_frontend);
-    state.next_frontend += 1;
+    let id = SnapshotId(state.next_id);
+    state.next_id += 1;
     let now = state.now;
     match trigger {
         Trigger::Automated => {

@@ -1,5 +1,5 @@
 //! Records the progress of copying the parts of snapshots and restores. A part is the data of one
-//! resource or volume, and `Work` identifies the snapshot or restore.
+//! resource or volume, and `TransferId` identifies the snapshot or restore.
 
 use fleet_wire::Wire;
 use imbl::OrdSet;
@@ -12,7 +12,7 @@ use crate::{
     event::Kind,
     ids::{Digest, NodeId, SnapshotId},
     plan::copies,
-    snapshot::{self, ATTEMPTS, Data, Transfer, Work},
+    snapshot::{self, ATTEMPTS, Data, Transfer, TransferId},
     time::Time,
 };
 
@@ -49,7 +49,7 @@ pub enum TransferStep {
 
 pub(super) fn apply(
     state: &mut State,
-    work: Work,
+    work: TransferId,
     expected_revision: u64,
     step: TransferStep,
 ) -> Result<(), Rejection> {
@@ -70,11 +70,11 @@ pub(super) fn apply(
             (next.queued, next.failures) = (step == TransferStep::Queued, before.failures);
             set(state, work, next);
         }
-        (TransferStep::Stored { digest, size, node }, Work::Snapshot(id), true) => {
+        (TransferStep::Stored { digest, size, node }, TransferId::Snapshot(id), true) => {
             set(state, work, next);
             store(state, id, (digest, size), node, before.since).ok_or_else(stale)?;
         }
-        (TransferStep::Loaded, Work::Restore(id), true) => {
+        (TransferStep::Loaded, TransferId::Restore(id), true) => {
             set(state, work, next);
             restore::item_loaded(state, id);
         }
@@ -83,14 +83,14 @@ pub(super) fn apply(
             set(state, work, next);
             let message = format!("trying again: {reason}");
             state.record_system(Kind::Snapshot, &key, subject(state, work), message);
-            if let Work::Restore(id) = work {
+            if let TransferId::Restore(id) = work {
                 restore::restart_item(state, id);
             }
         }
         (TransferStep::Interrupted { reason }, _, true) | (TransferStep::Failed { reason }, ..) => {
             match work {
-                Work::Snapshot(id) => lifecycle::fail(state, id, reason),
-                Work::Restore(id) => restore::end(state, id, Some(reason)),
+                TransferId::Snapshot(id) => lifecycle::fail(state, id, reason),
+                TransferId::Restore(id) => restore::end(state, id, Some(reason)),
             }
         }
         _ => return Err(stale()),
@@ -98,14 +98,14 @@ pub(super) fn apply(
     Ok(())
 }
 
-fn set(state: &mut State, work: Work, transfer: Transfer) {
+fn set(state: &mut State, work: TransferId, transfer: Transfer) {
     match work {
-        Work::Snapshot(id) => {
+        TransferId::Snapshot(id) => {
             if let Some(snapshot) = state.snapshots.get_mut(&id) {
                 snapshot.status = snapshot::Status::Creating(transfer);
             }
         }
-        Work::Restore(id) => {
+        TransferId::Restore(id) => {
             if let Some(restore) = state.restores.get_mut(&id) {
                 restore.status = crate::restore::Status::Running(transfer);
             }
@@ -114,10 +114,10 @@ fn set(state: &mut State, work: Work, transfer: Transfer) {
 }
 
 /// Returns the name of the snapshot that is being written or read.
-fn subject(state: &State, work: Work) -> String {
+fn subject(state: &State, work: TransferId) -> String {
     let id = match work {
-        Work::Snapshot(id) => Some(id),
-        Work::Restore(id) => {
+        TransferId::Snapshot(id) => Some(id),
+        TransferId::Restore(id) => {
             let item = state.restores.get(&id).and_then(|r| r.current_item());
             item.map(|item| item.snapshot)
         }

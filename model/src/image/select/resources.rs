@@ -5,7 +5,7 @@ use crate::{
     Rejection,
     ids::ResourceName,
     image::{CONTAINERS_CAPABILITY, ImageSource},
-    manifest::{ResourceSpec, names_in},
+    manifest::{ResourceSpec, variable_names_in},
     node::Role,
     resource::{ResourceKey, engine::Engine},
 };
@@ -31,7 +31,10 @@ impl Selector<'_> {
             ..template.clone()
         };
         let required = [Some(&template.kind), template.image.as_ref()];
-        let required = required.into_iter().flatten().flat_map(|t| names_in(t));
+        let required = required
+            .into_iter()
+            .flatten()
+            .flat_map(|t| variable_names_in(t));
         let runnable = self
             .require(required, &format!("resource {name}"))
             .and_then(|()| spec.check_type(name));

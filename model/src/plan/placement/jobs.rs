@@ -4,7 +4,7 @@
 use std::{borrow::Cow, cmp::Reverse, collections::BTreeMap};
 
 use super::{
-    Candidate, FILTERS, Tally, affinity,
+    Candidate, FILTERS, Placer, affinity,
     capacity::{Fit, Requested},
     volumes::VolumeNeeds,
 };
@@ -77,7 +77,7 @@ pub(crate) fn admits(state: &State, job: &Job, node: NodeId) -> bool {
     })
 }
 
-impl Tally<'_> {
+impl Placer<'_> {
     /// Chooses a node for a job and counts it there.
     ///
     /// # Errors

@@ -4,7 +4,7 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use super::{
-    Candidate, FILTERS, Tally,
+    Candidate, FILTERS, Placer,
     capacity::{Fit, Requested},
 };
 use crate::{
@@ -64,7 +64,7 @@ pub(crate) fn admits(state: &State, resource: &Resource, node: NodeId) -> bool {
     })
 }
 
-impl Tally<'_> {
+impl Placer<'_> {
     /// Chooses a node for a resource and counts it there.
     ///
     /// # Errors

@@ -70,8 +70,8 @@ fn state(change: impl FnOnce(&mut Service)) -> State {
 
 /// Places `count` frontends, and returns the node or the refusals for each.
 fn placements(state: &State, count: usize) -> Vec<String> {
-    let mut tally = Tally::of(state, Time::default());
-    let place = |_| match tally.place(&key(), &web()) {
+    let mut placer = Placer::of(state, Time::default());
+    let place = |_| match placer.place(&key(), &web()) {
         Ok(node) => node.to_string(),
         Err(refusals) => {
             let each = refusals.iter().map(|r| format!("{} {}", r.nodes, r.why));

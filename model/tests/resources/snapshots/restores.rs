@@ -196,10 +196,10 @@ fn the_users_of_a_lost_volume_follow_it_to_its_new_node() {
         snapshot: Some(name("database")),
         ..Selection::default()
     };
-    let warning = select::left_lost(shop.state(), &prod(), &database);
+    let warning = select::unrestorable_data_warning(shop.state(), &prod(), &database);
     assert!(warning.unwrap().ends_with("volume uploads"));
     assert_eq!(
-        select::left_lost(shop.state(), &prod(), &only_lost_data()),
+        select::unrestorable_data_warning(shop.state(), &prod(), &only_lost_data()),
         None
     );
     assert!(shop.fleet.healthy("web").is_empty());

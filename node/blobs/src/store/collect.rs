@@ -42,7 +42,7 @@ impl Store {
         let mut collected = CollectionResult::default();
         for object in self.list()? {
             if !referenced.contains(&object.digest)
-                && self.remove_aged(&object.digest, grace, now)?
+                && self.remove_if_older_than(&object.digest, grace, now)?
             {
                 collected.freed += object.size;
                 collected.removed.push(object);
@@ -61,7 +61,7 @@ impl Store {
     ///
     /// The check and the removal happen under one lock. So a concurrent upload of the same content
     /// either resets the age first, or stores the object again afterwards.
-    pub fn remove_aged(
+    pub fn remove_if_older_than(
         &self,
         digest: &Digest,
         grace: Duration,

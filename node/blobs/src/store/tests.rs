@@ -226,9 +226,9 @@ fn nothing_is_collected_during_a_pause() {
     let digest = store.put(&b"unused"[..]).unwrap().digest;
     let later = SystemTime::now() + 2 * HOUR;
     let pause = store.pause_collection();
-    assert!(!store.remove_aged(&digest, HOUR, later).unwrap());
+    assert!(!store.remove_if_older_than(&digest, HOUR, later).unwrap());
     drop(pause);
-    assert!(store.remove_aged(&digest, HOUR, later).unwrap());
+    assert!(store.remove_if_older_than(&digest, HOUR, later).unwrap());
 }
 
 #[test]
@@ -238,6 +238,10 @@ fn an_object_with_a_future_time_is_kept_for_one_grace_period_from_now() {
     let now = SystemTime::now();
     let file = File::open(store.path(&digest)).unwrap();
     file.set_modified(now + 720 * HOUR).unwrap();
-    assert!(!store.remove_aged(&digest, HOUR, now).unwrap());
-    assert!(store.remove_aged(&digest, HOUR, now + 2 * HOUR).unwrap());
+    assert!(!store.remove_if_older_than(&digest, HOUR, now).unwrap());
+    assert!(
+        store
+            .remove_if_older_than(&digest, HOUR, now + 2 * HOUR)
+            .unwrap()
+    );
 }

@@ -75,7 +75,7 @@ impl Upload {
     }
 
     /// Accepts an object of up to `bytes`, even if that exceeds the limit of the store.
-    pub fn allow(&mut self, bytes: u64) {
+    pub fn raise_size_limit(&mut self, bytes: u64) {
         self.raised_limit = bytes;
     }
 

@@ -15,7 +15,7 @@ use super::inputs::{IGNORE_FILE, Inputs, LOGINS_FILE};
 use super::{mounts, process};
 use crate::cache::Cache;
 use crate::error::{Error, WithPath as _};
-use crate::{Built, log, pull, sha256};
+use crate::{BuiltImage, log, pull, sha256};
 pub(super) use adapt::adapt;
 pub(super) use stages::warn_of_base_volumes;
 use storage::Storage;
@@ -60,7 +60,7 @@ pub(super) fn version() -> Result<Version, String> {
     }
 }
 
-pub(super) fn build(inputs: &Inputs, cache: &Cache) -> Result<Built, Error> {
+pub(super) fn build(inputs: &Inputs, cache: &Cache) -> Result<BuiltImage, Error> {
     mounts::make_cgroups_read_only()?;
     // buildah keeps a database of blobs here, regardless of `--root`.
     mounts::tmpfs(Path::new("/var/lib/containers/cache"))?;

@@ -7,7 +7,7 @@ use fleet_images::archive::Archive;
 use super::inputs::Inputs;
 use super::process;
 use crate::error::{Error, WithPath as _};
-use crate::{Built, cache, output, sha256};
+use crate::{BuiltImage, cache, output, sha256};
 
 pub(super) fn version() -> Option<String> {
     process::probe(
@@ -29,7 +29,7 @@ pub(super) fn has_current_syntax(version: &str) -> bool {
     major >= Some(23_u32)
 }
 
-pub(super) fn build(inputs: &Inputs) -> Result<Built, Error> {
+pub(super) fn build(inputs: &Inputs) -> Result<BuiltImage, Error> {
     let job = inputs.job;
     let docker = |arguments: &[&str]| {
         let mut command = Command::new("docker");
@@ -67,7 +67,7 @@ pub(super) fn build(inputs: &Inputs) -> Result<Built, Error> {
         .map(|(_, id)| output::write_layer(&job.output, id, |blob| archive.encode_layer(id, blob)))
         .collect::<Result<_, _>>()?;
     cache::remove(&path).with_path(&path)?;
-    Ok(Built {
+    Ok(BuiltImage {
         config,
         pinned: None,
         new_layers,

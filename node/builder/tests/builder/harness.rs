@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use fleet_builder::{Built, Dockerfile, Job, Registry, Source};
+use fleet_builder::{BuiltImage, Dockerfile, Job, Registry, Source};
 use rustix::thread::UnshareFlags;
 
 pub(crate) const BASE: &str = "FROM scratch\nCOPY sh /bin/sh\n";
@@ -130,13 +130,13 @@ impl Node {
         Process(child.unwrap())
     }
 
-    fn finish(&self, mut process: Process) -> Result<Built, String> {
+    fn finish(&self, mut process: Process) -> Result<BuiltImage, String> {
         wait_for("the job to end", || process.0.try_wait().unwrap().is_some());
         eprintln!("{}", self.log());
         fleet_builder::result(&self.job.output).unwrap().unwrap()
     }
 
-    pub(crate) fn pull(&mut self, reference: &str) -> Result<Built, String> {
+    pub(crate) fn pull(&mut self, reference: &str) -> Result<BuiltImage, String> {
         let process = self.start(Source::Registry {
             reference: reference.into(),
         });
@@ -148,7 +148,7 @@ impl Node {
         self.start(Source::Dockerfile(self.spec.clone()))
     }
 
-    pub(crate) fn build(&mut self, dockerfile: &str) -> Result<Built, String> {
+    pub(crate) fn build(&mut self, dockerfile: &str) -> Result<BuiltImage, String> {
         let process = self.start_build(dockerfile);
         self.finish(process)
     }
@@ -158,7 +158,7 @@ impl Node {
     }
 
     /// Unpacks the new layers below `layers` and makes them known to the cluster.
-    pub(crate) fn store(&mut self, built: &Built) {
+    pub(crate) fn store(&mut self, built: &BuiltImage) {
         self.sh("rm -rf layers && mkdir layers");
         for (id, blob) in &built.new_layers {
             let directory = self.path("layers").join(id.as_str());
@@ -194,7 +194,7 @@ pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 #[track_caller]
-pub(crate) fn assert_error(outcome: Result<Built, String>, parts: &[&str]) {
+pub(crate) fn assert_error(outcome: Result<BuiltImage, String>, parts: &[&str]) {
     let message = outcome.map(drop).unwrap_err();
     assert!(parts.iter().all(|part| message.contains(part)), "{message}");
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use fleet_local::trust::ACME_ACCOUNT_PURPOSE;
 use fleet_model::{
-    acme::{Account as StoredAccount, Managed, ORDER_TIMEOUT},
+    acme::{Account as StoredAccount, AcmeState, ORDER_TIMEOUT},
     command::AcmeChange,
 };
 use fleet_trust::{CertificateDer, ClusterKey, WebConnector};
@@ -41,7 +41,7 @@ impl AcmeClient {
     /// Returns a client for the CA of a certificate, and creates the account if necessary.
     pub(super) async fn account_client(
         &self,
-        managed: &Managed,
+        managed: &AcmeState,
     ) -> Result<AccountClient, AcmeError> {
         let cluster_key = self.context.cluster_key();
         let cluster_key = cluster_key.map_err(|error| AcmeError::Local(error.to_string()))?;
@@ -86,7 +86,7 @@ impl AcmeClient {
     }
 
     /// Reads the account from the current state, because another order may have created it.
-    pub(super) fn stored_account(&self, managed: &Managed) -> Result<StoredAccount, AcmeError> {
+    pub(super) fn stored_account(&self, managed: &AcmeState) -> Result<StoredAccount, AcmeError> {
         let state = self.context.state.borrow();
         let stored = state.acme_accounts.get(&managed.directory);
         stored.cloned().ok_or(AcmeError::Outdated)

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use fleet_local::trust::TLS_KEY_PURPOSE;
 use fleet_model::{
-    acme::{AcceptedOrder, ChallengeResponse, Managed, Method, Order as StoredOrder},
+    acme::{AcceptedOrder, AcmeState, ChallengeResponse, Method, Order as StoredOrder},
     certificate::Certificate,
     command::{AcmeChange, PlacedOrder},
 };
@@ -35,7 +35,7 @@ impl AcmeClient {
     pub(super) async fn place(
         &self,
         certificate: &Certificate,
-        managed: &Managed,
+        managed: &AcmeState,
         order: &StoredOrder,
     ) -> Result<AcmeChange, AcmeError> {
         let client = self.account_client(managed).await?;
@@ -65,7 +65,7 @@ impl AcmeClient {
     pub(super) async fn finish(
         &self,
         pending: &PendingOrder,
-        managed: &Managed,
+        managed: &AcmeState,
         stored_order: &StoredOrder,
         placed: &AcceptedOrder,
     ) -> Result<AcmeChange, AcmeError> {

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, time::Duration};
 use fleet_model::{
     Time,
     acme::{
-        Managed,
+        AcmeState,
         renewal_info::{RenewalWindow, query_interval},
     },
     certificate::Certificate,
@@ -114,7 +114,12 @@ impl AcmeClient {
         }
     }
 
-    async fn query(&self, certificate: &Certificate, managed: &Managed, failures: u32) -> Schedule {
+    async fn query(
+        &self,
+        certificate: &Certificate,
+        managed: &AcmeState,
+        failures: u32,
+    ) -> Schedule {
         let retry_after = RetryAfter::default();
         let updated = self.update_window(certificate, managed, &retry_after).await;
         if let Err(AcmeError::Local(problem) | AcmeError::Order { problem, .. }) = &updated {
@@ -142,7 +147,7 @@ impl AcmeClient {
     async fn update_window(
         &self,
         certificate: &Certificate,
-        managed: &Managed,
+        managed: &AcmeState,
         retry_after: &RetryAfter,
     ) -> Result<(), AcmeError> {
         let Some(id) = identifier(certificate) else {

@@ -10,7 +10,8 @@ use fleet_model::{
 };
 use fleet_proto::v1::{self, certificates_server::Certificates};
 use fleet_trust::{
-    Blocks, CertificateDer, InvalidCertificate, WebCertificate, certificates_to_pem, issuer_of,
+    Blocks, CertificateDer, InvalidCertificate, WebCertificate, certificates_to_pem,
+    issuer_common_name,
 };
 use tonic::{Request, Status};
 
@@ -124,9 +125,9 @@ fn warnings(state: &State, added: &Certificate) -> Vec<String> {
     let mut warnings: Vec<String> = uncovered.collect();
     if let Some(issued) = &added.issued
         && let [leaf] = &*issued.chain
-        && issuer_of(leaf) != issued.common_name
+        && issuer_common_name(leaf) != issued.common_name
     {
-        let issuer = issuer_of(leaf);
+        let issuer = issuer_common_name(leaf);
         warnings.push(format!(
             "the chain lacks the certificate of the issuer {issuer:?}, so clients that do not have \
              it will reject this one (certbot writes both into fullchain.pem)"
@@ -165,7 +166,7 @@ fn to_api(state: &State, certificate: &Certificate) -> v1::Certificate {
         expires: Some(instant(issued.earliest_expiry())),
         uploaded: Some(instant(certificate.uploaded)),
         environments,
-        issuer: leaf.map(|der| issuer_of(der)).unwrap_or_default(),
+        issuer: leaf.map(|der| issuer_common_name(der)).unwrap_or_default(),
         acme,
     }
 }

@@ -139,7 +139,7 @@ fn rotation(state: &State) -> String {
         return String::new();
     };
     let name = |id| state.nodes.get(id).map(|node| node.name.as_str());
-    let awaited = state.rotation_awaits();
+    let awaited = state.nodes_blocking_rotation();
     let awaited: Vec<_> = awaited.iter().filter_map(name).collect();
     let stage = rotation.stage.as_str();
     match awaited.as_slice() {

@@ -230,7 +230,7 @@ fn endpoints(state: &State, environment: &Environment, ssh_port: Option<u16>) ->
     let has_key = state
         .ssh_keys
         .values()
-        .any(|key| key.may_enter(&environment.key));
+        .any(|key| key.has_shell_access(&environment.key));
     let ssh = ssh_port.filter(|_| has_key).map(|port| v1::Endpoint {
         name: fleet_model::ssh::ENDPOINT.to_owned(),
         host: route::ssh_endpoint(state, &environment.key),

@@ -24,7 +24,7 @@ use fleet_proto::internal::{
     RenewExpiredRequest, RenewExpiredResponse, RenewRequest, RenewResponse, TrustRequest,
     TrustResponse, membership_server::Membership,
 };
-use fleet_trust::{Caller, Fingerprint, LIFETIME, Peer, Proof, PublicKey};
+use fleet_trust::{Caller, Fingerprint, NODE_CERTIFICATE_LIFETIME, Peer, Proof, PublicKey};
 use tonic::{Request, Response, Status};
 
 use super::{Reply, message, reply, request_id};
@@ -67,7 +67,7 @@ impl Membership for Service {
             registration,
             token,
             key: key_digest(&key),
-            expires: to_model_time(SystemTime::now() + LIFETIME),
+            expires: to_model_time(SystemTime::now() + NODE_CERTIFICATE_LIFETIME),
         }));
         let actor = format!("node {}", request.name);
         let context = &self.context;

@@ -129,7 +129,7 @@ impl Snapshots for Api {
         let warnings = [
             skipped_scripts_warning(&state, &key, &request.name),
             // Selected data that stays lost, because no snapshot has it.
-            select::left_lost(&state, &key, &selection),
+            select::unrestorable_data_warning(&state, &key, &selection),
         ];
         if request.dry_run {
             let items = select::replacing(&state, &key, &selection).map_err(rejected)?;

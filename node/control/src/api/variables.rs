@@ -146,14 +146,14 @@ impl Api {
         let Detail::Variables {
             release,
             description,
-            forked_inactive,
+            inactive_base,
         } = &outcome.detail
         else {
             return Err(Status::internal("unexpected result of changing variables"));
         };
         let state = self.0.local_state();
-        // `forked_inactive` is the base of the new release, if that base is not the active release.
-        let warning = forked_inactive
+        // `inactive_base` is the base of the new release, if that base is not the active release.
+        let warning = inactive_base
             .as_ref()
             .and_then(|base| different_code_warning(&state, &key, base));
         let mut receipt = receipt::of_environment(&outcome, &key);

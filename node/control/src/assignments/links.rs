@@ -2,7 +2,7 @@
 //! worker to run a frontend or job) is sent again when its links change.
 //!
 //! A link lets a container reach another service or a resource by host name. Its targets are the
-//! addresses that connections are relayed to. `Clients` identifies the frontends, or the jobs, of
+//! addresses that connections are relayed to. `LinkGroup` identifies the frontends, or the jobs, of
 //! one service on one node, which all have the same links.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,13 +11,13 @@ use fleet_model::{
     State,
     assignment::Link,
     ids::{FrontendId, NodeId},
-    link::Clients,
+    link::LinkGroup,
     resource::users::Dependencies,
 };
 
 /// The links that a worker has last received.
 #[derive(Debug, Default)]
-pub(super) struct SentLinks(BTreeMap<Clients, ClientLinks>);
+pub(super) struct SentLinks(BTreeMap<LinkGroup, ClientLinks>);
 
 #[derive(Debug)]
 struct ClientLinks {
@@ -67,9 +67,9 @@ impl SentLinks {
     }
 }
 
-fn clients(state: &State, id: FrontendId) -> Option<Clients> {
+fn clients(state: &State, id: FrontendId) -> Option<LinkGroup> {
     Some(match state.frontends.get(&id) {
-        Some(frontend) => Clients {
+        Some(frontend) => LinkGroup {
             release: frontend.loaded.clone(),
             service: frontend.service.clone(),
             node: frontend.node,
@@ -77,7 +77,7 @@ fn clients(state: &State, id: FrontendId) -> Option<Clients> {
         },
         None => {
             let job = state.jobs.get(id)?;
-            Clients {
+            LinkGroup {
                 release: job.release_key(),
                 service: job.spec.service.clone(),
                 node: job.node?,

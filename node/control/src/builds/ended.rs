@@ -7,7 +7,7 @@ use fleet_blobs::{receive::blocking, store};
 use fleet_model::{
     Command,
     build::BuildStep,
-    command::{BuildReport, Built},
+    command::{BuildReport, BuildStepResult},
     ids::{BuildId, Digest, NodeId},
     plan::copies,
 };
@@ -35,10 +35,10 @@ pub(crate) async fn commit_result(
         .map(within_limit)
         .ok_or_else(|| Status::invalid_argument("the result of a build step is invalid"))?;
     while is_awaited(context, &report) {
-        // `Built` is the result of the step.
+        // `BuildStepResult` is the result of the step.
         let artefact = match &report.end {
-            Built::Artefact { digest, .. } => Some(digest),
-            Built::Images | Built::Failed { .. } => None,
+            BuildStepResult::Artefact { digest, .. } => Some(digest),
+            BuildStepResult::Images | BuildStepResult::Failed { .. } => None,
         };
         for digest in artefact
             .into_iter()
@@ -84,7 +84,7 @@ fn within_limit(report: BuildReport) -> BuildReport {
         return report;
     }
     BuildReport {
-        end: Built::Failed {
+        end: BuildStepResult::Failed {
             reason: format!("the configurations of its images exceed {LIMIT} bytes; split the app"),
             output: Vec::new(),
         },
@@ -117,10 +117,10 @@ fn parse(context: &Context, node: NodeId, ended: BuildEnded) -> Option<BuildRepo
     let end = match ended.end? {
         End::Artefact(object) => {
             let (digest, size) = object_of(object)?;
-            Built::Artefact { digest, size }
+            BuildStepResult::Artefact { digest, size }
         }
-        End::OnlyImages(_) => Built::Images,
-        End::Failed(failure) => Built::Failed {
+        End::OnlyImages(_) => BuildStepResult::Images,
+        End::Failed(failure) => BuildStepResult::Failed {
             reason: failure.reason,
             output: failure.last_lines,
         },

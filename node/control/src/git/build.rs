@@ -137,7 +137,7 @@ fn pack(store: &Store, repo: &Path, id: &CommitId) -> Result<(CreateBuildRequest
     let packed = fleet_package::pack(&source, &options)?;
     let Some(package) = packed.package else {
         let problems = packed.report.problems.into_iter().take(MAX_PROBLEMS);
-        let problems = problems.map(|p| with_hint(&p.what, &p.hint.unwrap_or_default()));
+        let problems = problems.map(|p| with_hint(&p.message, &p.hint.unwrap_or_default()));
         bail!(problems.collect::<Vec<_>>().join("\n"));
     };
     store.ensure_space(package.size)?;

@@ -77,7 +77,7 @@ impl Packer {
     }
 
     /// The first pass, which is optional.
-    pub fn copy_ahead(&mut self) -> Result<(), Error> {
+    pub fn first_pass(&mut self) -> Result<(), Error> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         self.copy_older_than(now.unwrap_or_default().as_secs().cast_signed() - SETTLE_SECONDS)
             .map_err(failed)

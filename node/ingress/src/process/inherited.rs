@@ -12,7 +12,7 @@ use std::net::TcpListener;
 use std::os::fd::{OwnedFd, RawFd};
 
 /// Returns a copy of a descriptor of this process.
-pub type Duplicate = fn(RawFd) -> io::Result<OwnedFd>;
+pub type DuplicateFd = fn(RawFd) -> io::Result<OwnedFd>;
 
 /// The first passed descriptor, by the `LISTEN_FDS` convention.
 const FIRST_FD: i32 = 3;
@@ -57,7 +57,7 @@ pub(crate) enum Error {
 
 impl Inherited {
     /// Takes the descriptors that the environment variables name, if any.
-    pub(crate) fn take(duplicate: Duplicate) -> Result<Self, Error> {
+    pub(crate) fn take(duplicate: DuplicateFd) -> Result<Self, Error> {
         let take = |number, name: &str| {
             let name = name.to_owned();
             duplicate(number).map_err(|source| Error::Take {

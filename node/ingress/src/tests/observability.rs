@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use fleet_metrics::{PATH, Series};
+use fleet_metrics::{PATH, ParsedFamily};
 use fleet_proto::internal as wire;
 use serde_json::Value;
 use tokio::net::TcpStream;
@@ -27,7 +27,7 @@ pub(super) struct ObservedIngress {
     metrics_address: SocketAddr,
 }
 
-pub(super) type Metrics = BTreeMap<String, Series>;
+pub(super) type Metrics = BTreeMap<String, ParsedFamily>;
 
 impl ObservedIngress {
     pub(super) async fn start(table: wire::RouteTable) -> (MockControl, Self) {
@@ -438,7 +438,8 @@ async fn the_metrics_match_the_manual_and_pass_promtool() {
     assert!(exposed.values().all(|series| !series.samples.is_empty()));
     let path = "../../docs/metrics.md";
     let manual = std::fs::read_to_string(path).unwrap();
-    let expected = fleet_metrics::with_table(&manual, "## Ingress metrics", &exposed).unwrap();
+    let expected =
+        fleet_metrics::replace_docs_table(&manual, "## Ingress metrics", &exposed).unwrap();
     match std::env::var_os("UPDATE_DOCS") {
         Some(_) => std::fs::write(path, expected).unwrap(),
         None => assert!(

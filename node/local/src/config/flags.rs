@@ -13,7 +13,7 @@ use clap::{Args, Parser, Subcommand};
     version,
     about = "The daemon that runs on every machine of a fleet"
 )]
-pub struct Run {
+pub struct Cli {
     #[command(subcommand)]
     pub process: Option<Process>,
     #[command(flatten)]

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use clap::{Arg, CommandFactory as _};
 
 use super::file::File;
-use super::{RaftTimers, Run};
+use super::{Cli, RaftTimers};
 
 const PAGE: &str = "../../docs/settings.md";
 
@@ -63,7 +63,7 @@ fn flag_row(flag: &Arg, has_key: bool) -> String {
 fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
     let mut keys = file_keys();
-    for flag in Run::command().get_arguments() {
+    for flag in Cli::command().get_arguments() {
         page += &flag_row(flag, keys.remove(flag.get_id().as_str()));
     }
     assert_eq!(Vec::from_iter(keys), ["raft"], "keys without a flag");

@@ -1,7 +1,7 @@
 //! `scale.targets.external`.
 
 use fleet_model::manifest::{
-    ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, names_in, parse_thousandths,
+    ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, parse_thousandths, variable_names_in,
 };
 
 use super::super::{
@@ -59,7 +59,7 @@ fn url(node: &Node, service: &Fields<'_>) -> Result<String, ManifestError> {
             None => Err(node.error("url is a path, but the service has no port")),
         };
     }
-    let is_variable = url.starts_with("${") && names_in(&url).next().is_some();
+    let is_variable = url.starts_with("${") && variable_names_in(&url).next().is_some();
     if is_variable || url.starts_with("http://") || url.starts_with("https://") {
         return Ok(url);
     }

@@ -8,7 +8,8 @@ use fleet_model::{
     assignment::Mount,
     ids::ServiceName,
     manifest::{
-        MAX_CONFIG_BYTES, MAX_MOUNTS, Service, ServiceMount, Storage, is_storage_id, names_in,
+        MAX_CONFIG_BYTES, MAX_MOUNTS, Service, ServiceMount, Storage, is_storage_id,
+        variable_names_in,
     },
     volume::SHARED_DIRECTORY,
 };
@@ -224,7 +225,7 @@ fn id(node: &Node) -> Result<String, ManifestError> {
 
 /// Refuses variables, because a change of one would replace a volume with an empty one.
 fn literal<'a>(node: &Node, text: &'a str) -> Result<&'a str, ManifestError> {
-    let problem = if names_in(text).next().is_some() {
+    let problem = if variable_names_in(text).next().is_some() {
         "cannot contain variables".to_owned()
     } else if text.is_empty() || text.len() > MAX_PATH_BYTES || text.contains(char::is_control) {
         format!("must have 1 to {MAX_PATH_BYTES} bytes and no control characters")

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use fleet_model::{
     builtin::SYSTEM_VARIABLES,
     ids::ResourceName,
-    manifest::{Binding, MAX_RESOURCES, ResourceSpec, names_in},
+    manifest::{Binding, MAX_RESOURCES, ResourceSpec, variable_names_in},
     resource::engine::Engine,
 };
 
@@ -102,7 +102,7 @@ fn resource(
     };
     check_type(&name, &spec).map_err(|problem| kind.error(problem))?;
     // Sizes with variables are checked when a release supplies their values.
-    let literal = |text: &String| match names_in(text).next() {
+    let literal = |text: &String| match variable_names_in(text).next() {
         Some(_) => String::new(),
         None => text.clone(),
     };
@@ -119,7 +119,7 @@ fn resource(
 
 fn check_type(name: &ResourceName, spec: &ResourceSpec) -> Result<(), String> {
     // A type of a cloud provider is valid if the user sets its URL, which only the cluster knows.
-    if names_in(&spec.kind).next().is_some() || spec.cloud_engine().is_some() {
+    if variable_names_in(&spec.kind).next().is_some() || spec.cloud_engine().is_some() {
         return Ok(());
     }
     spec.check_type(name)
@@ -200,5 +200,5 @@ pub(super) fn check_references(top: &Fields<'_>, report: &mut Report) {
 }
 
 fn is_assignable(name: &str) -> bool {
-    names_in(&format!("${{{name}}}")).eq([name]) && !SYSTEM_VARIABLES.contains(&name)
+    variable_names_in(&format!("${{{name}}}")).eq([name]) && !SYSTEM_VARIABLES.contains(&name)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fleet_model::{
     ids::{ServiceName, TimerName},
-    manifest::{Concurrency, MAX_TIMERS, Parallelism, Service, Timer, names_in},
+    manifest::{Concurrency, MAX_TIMERS, Parallelism, Service, Timer, variable_names_in},
     timer::Schedule,
 };
 
@@ -74,7 +74,7 @@ fn timer(
 fn schedule(node: &Node) -> Result<Schedule, ManifestError> {
     let text = values::text(node, "schedule")?;
     // A schedule with variables is checked later, when a release supplies their values.
-    if names_in(&text).next().is_some() {
+    if variable_names_in(&text).next().is_some() {
         return Ok(Schedule::unchecked(text));
     }
     Schedule::parse(&text).map_err(|error| node.error(format!("schedule {error}")))

@@ -289,7 +289,7 @@ fn defaults_are_filled_in_and_network_checks_need_a_port() {
     .unwrap();
     assert_eq!(
         (portless.health.kind, portless.liveness),
-        (CheckKind::Settle, None)
+        (CheckKind::Uptime, None)
     );
 }
 

@@ -84,7 +84,7 @@ impl Client {
                 }
             };
             mounted.await.map_err(|reason| {
-                RuntimeError::Impossible(format!("cannot mount {} with NFS: {reason}", mount.path))
+                RuntimeError::Permanent(format!("cannot mount {} with NFS: {reason}", mount.path))
             })?;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Derives the health of a frontend from the results of its checks. With `CheckKind::Settle` a
+//! Derives the health of a frontend from the results of its checks. With `CheckKind::Uptime` a
 //! frontend has no check, and is healthy after it has run for a moment.
 
 use std::time::Duration;
@@ -87,7 +87,7 @@ impl Health {
     /// Returns the delay until the next check, or `None` if no more checks are needed.
     pub(crate) fn next_check_delay(&self, check: &HealthCheck) -> Option<Duration> {
         match (&check.kind, self.verdict) {
-            (CheckKind::Settle, _) => None,
+            (CheckKind::Uptime, _) => None,
             (_, Verdict::Starting) => Some(STARTING_INTERVAL.min(check.interval)),
             (_, Verdict::Healthy | Verdict::Unhealthy) => Some(check.interval),
         }
@@ -96,7 +96,7 @@ impl Health {
     /// Returns the delay between the start and the first check.
     pub(crate) fn first_check_delay(check: &HealthCheck) -> Duration {
         match check.kind {
-            CheckKind::Settle => MIN_UPTIME_WITHOUT_CHECK,
+            CheckKind::Uptime => MIN_UPTIME_WITHOUT_CHECK,
             // Most applications listen within a few hundred milliseconds.
             _ => Duration::from_millis(50),
         }
@@ -192,7 +192,7 @@ mod tests {
             Some(quick.interval)
         );
         let settle = HealthCheck {
-            kind: CheckKind::Settle,
+            kind: CheckKind::Uptime,
             ..check
         };
         assert_eq!(health.next_check_delay(&settle), None);

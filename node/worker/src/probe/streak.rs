@@ -55,7 +55,7 @@ impl Streak {
         let target = match check.kind {
             CheckKind::Http => format!("GET {}", check.path),
             CheckKind::Grpc => "the gRPC health check".to_owned(),
-            CheckKind::Tcp | CheckKind::Command | CheckKind::Settle => {
+            CheckKind::Tcp | CheckKind::Command | CheckKind::Uptime => {
                 "a connection to its port".to_owned()
             }
         };

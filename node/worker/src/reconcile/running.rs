@@ -277,7 +277,7 @@ fn deadline_message(health: &Health, check: &HealthCheck) -> String {
         CheckKind::Grpc => "did not pass the gRPC health check".to_owned(),
         CheckKind::Tcp => "did not accept a connection".to_owned(),
         CheckKind::Command => "did not pass HEALTHCHECK".to_owned(),
-        CheckKind::Settle => "did not settle".to_owned(),
+        CheckKind::Uptime => "did not settle".to_owned(),
     };
     match health.last_failure() {
         Some(failure) => format!("{problem} within {seconds} s of its start: {failure}"),

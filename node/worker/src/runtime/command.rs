@@ -66,7 +66,7 @@ pub(super) fn words(
         braced = add_braces(&braced, "TIMER_INDEX");
     }
     let words = shlex::split(&braced).ok_or_else(|| {
-        RuntimeError::Impossible(format!(
+        RuntimeError::Permanent(format!(
             "the command {line:?} has an unclosed quote or ends with a backslash"
         ))
     })?;
@@ -90,7 +90,7 @@ fn add_braces(line: &str, name: &str) -> String {
 }
 
 pub(super) fn empty() -> RuntimeError {
-    RuntimeError::Impossible("the command is empty".into())
+    RuntimeError::Permanent("the command is empty".into())
 }
 
 /// Returns whether the line is one program with arguments: no second command, assignment or
@@ -170,7 +170,7 @@ mod tests {
         ] {
             assert!(matches!(
                 argv(&empty, false, &environment),
-                Err(RuntimeError::Impossible(_))
+                Err(RuntimeError::Permanent(_))
             ));
         }
     }

@@ -95,8 +95,7 @@ impl Containers {
         binds: Vec<Bind>,
         gpus: &[Gpu],
     ) -> Result<ProcessSpec, RuntimeError> {
-        let impossible =
-            |error: &dyn std::error::Error| RuntimeError::Impossible(error.to_string());
+        let impossible = |error: &dyn std::error::Error| RuntimeError::Permanent(error.to_string());
         let image = ImageConfig::parse(image.config.as_bytes()).map_err(|e| impossible(&e))?;
         let mut process = ProcessSpec::new(name, vec![self.fleetd.clone()]);
         if let Some(Step::PostStart | Step::PreStop) = launch.step {
@@ -189,7 +188,7 @@ impl Containers {
     /// have set-user-id files.
     fn layer_store(&self, image: &ImageConfig) -> Result<PathBuf, RuntimeError> {
         if image.layers.is_empty() {
-            return Err(RuntimeError::Impossible("the image has no files".into()));
+            return Err(RuntimeError::Permanent("the image has no files".into()));
         }
         fs::set_permissions(&self.layer_store, fs::Permissions::from_mode(0o700))
             .map_err(failed("restrict access to", &self.layer_store))?;
@@ -201,7 +200,7 @@ impl Containers {
             .ranges()
             .allocate(&Owner::Frontend(id))
             .ok_or_else(|| {
-                RuntimeError::Impossible(
+                RuntimeError::Permanent(
                 "the node has no free user ids for a container; widen its setting container_ids"
                     .into(),
             )
@@ -272,7 +271,7 @@ fn argv(
         None => image.cmd.clone(),
     });
     if argv.is_empty() {
-        return Err(RuntimeError::Impossible(
+        return Err(RuntimeError::Permanent(
             "the image has neither ENTRYPOINT nor CMD; add one, or set command in the manifest"
                 .into(),
         ));
@@ -282,7 +281,7 @@ fn argv(
 
 fn stop_signal(name: &str) -> Result<i32, RuntimeError> {
     fleet_container::parse_signal(name).ok_or_else(|| {
-        RuntimeError::Impossible(format!(
+        RuntimeError::Permanent(format!(
             "STOPSIGNAL {name:?} of the image is not a signal; use a name such as SIGQUIT"
         ))
     })

@@ -114,7 +114,7 @@ impl Directories {
                 continue;
             }
             if !dir.starts_with(&self.data_dir) {
-                return Err(RuntimeError::Impossible(format!(
+                return Err(RuntimeError::Permanent(format!(
                     "frontends run as uid {} and cannot enter {} (mode {:o}), above the data directory {}; \
                      run chmod o+x on it or move the data directory",
                     user.uid,

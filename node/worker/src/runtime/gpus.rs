@@ -22,13 +22,13 @@ impl Runtime {
     /// Returns as many free GPUs as a frontend needs. The caller must start it before the next call.
     pub(super) async fn choose_gpus(&self, launch: &Launch) -> Result<Vec<Gpu>, RuntimeError> {
         if launch.image().is_none() {
-            return Err(RuntimeError::Impossible(
+            return Err(RuntimeError::Permanent(
                 "only containers get GPUs; add a Dockerfile or an image to the service".into(),
             ));
         }
         let directories = self.containers.cdi_dirs.clone();
         let gpus = blocking(move || gpu::detect(&directories)).await;
-        let mut gpus = gpus.map_err(|error| RuntimeError::Impossible(error.to_string()))?;
+        let mut gpus = gpus.map_err(|error| RuntimeError::Permanent(error.to_string()))?;
         let (total, needed) = (gpus.len(), launch.assignment.gpus as usize);
         let mut others = self.supervisor.list().await?;
         // The frontend has a process already if this start is a repeated one.
@@ -48,7 +48,7 @@ impl Runtime {
         } else if soon_free >= needed {
             Err(RuntimeError::Unavailable(shortage.into()))
         } else {
-            Err(RuntimeError::Impossible(shortage))
+            Err(RuntimeError::Permanent(shortage))
         }
     }
 }

@@ -53,7 +53,7 @@ impl Runtime {
             // killed.
             Some(_) if self.capabilities.cgroups == Cgroups::None => {
                 let problem = &self.capabilities.cgroup_problem;
-                return Err(RuntimeError::Impossible(format!(
+                return Err(RuntimeError::Permanent(format!(
                     "containers need cgroups, but {problem}"
                 )));
             }
@@ -80,7 +80,7 @@ impl Runtime {
         if (assignment.privileged || assignment.mounts.iter().any(is_host))
             && !self.containers.allow_privileged
         {
-            return Err(RuntimeError::Impossible(
+            return Err(RuntimeError::Permanent(
                 "the node allows neither privileged containers nor host paths; set allow_privileged \
                  in its settings"
                     .into(),

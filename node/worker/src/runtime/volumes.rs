@@ -25,7 +25,7 @@ impl Runtime {
         let packer = blocking(move || {
             let mut packer = store.packer(id)?;
             if is_used {
-                packer.copy_ahead()?;
+                packer.first_pass()?;
             }
             Ok::<_, VolumeError>(packer)
         });

@@ -7,7 +7,7 @@ use fleet_wire::{Wire, with};
 use crate::{
     Time,
     acme::{ChallengeResponse, Method, renewal_info::RenewalWindow},
-    certificate::Issued,
+    certificate::IssuedCertificate,
 };
 
 /// A change of an ACME certificate, account or order.
@@ -58,7 +58,7 @@ pub enum Change {
         #[wire(2)]
         order: u64,
         #[wire(3)]
-        issued: Issued,
+        issued: IssuedCertificate,
     },
     /// From the leader or the planner: an order failed.
     #[wire(7)]

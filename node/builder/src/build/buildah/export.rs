@@ -10,9 +10,9 @@ use super::storage::Storage;
 use crate::build::inputs::Inputs;
 use crate::build::process;
 use crate::error::{Error, WithPath as _};
-use crate::{Built, cache, log, output};
+use crate::{BuiltImage, cache, log, output};
 
-pub(super) fn export(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Built, Error> {
+pub(super) fn export(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<BuiltImage, Error> {
     let job = inputs.job;
     // Ask buildah for the configuration, because the one in the OCI layout lacks HEALTHCHECK.
     let json = storage.capture(&["inspect", "--type=image", "--format={{.Config}}", tag])?;
@@ -23,7 +23,7 @@ pub(super) fn export(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Bu
         missing.len(),
         config.layers.len()
     ));
-    let mut built = Built {
+    let mut built = BuiltImage {
         config: json.into_bytes(),
         pinned: None,
         new_layers: Vec::new(),

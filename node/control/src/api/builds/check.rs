@@ -7,7 +7,7 @@ use fleet_model::{
     command::Code,
     ids::{Digest, EnvironmentKey},
     image::BuildInput,
-    manifest::{Service, names_in},
+    manifest::{Service, variable_names_in},
 };
 use fleet_proto::v1;
 use tonic::Status;
@@ -128,7 +128,8 @@ fn promotion_problems(
 /// `Builds.Create` checks it later, in the archive.
 fn has_variable_paths(service: &Service) -> bool {
     let builds = service.build.iter();
-    let mut names = builds.flat_map(|build| names_in(&build.path).chain(names_in(&build.manifest)));
+    let mut names = builds
+        .flat_map(|build| variable_names_in(&build.path).chain(variable_names_in(&build.manifest)));
     names.next().is_some()
 }
 

@@ -79,7 +79,9 @@ fn unresponsive_ingresses(context: &Context, state: &State) -> Vec<String> {
     let nodes = Ingresses::of(state, &observations, context.now()).unresponsive();
     let describe = |node: NodeName| {
         let name = node.name;
-        format!("the ingress of node {name} does not respond and may not serve this release; see fleet status")
+        format!(
+            "the ingress of node {name} does not respond and may not serve this release; see fleet status"
+        )
     };
     nodes.into_iter().map(describe).collect()
 }

@@ -105,7 +105,7 @@ pub(in crate::codec) struct Header {
     #[wire(5)]
     route_version: u64,
     #[wire(6)]
-    next_frontend: u64,
+    next_id: u64,
     #[wire(7)]
     next_event: u64,
     #[wire(40, with = with::or_default)]
@@ -136,7 +136,7 @@ impl Header {
             index: state.index,
             now: state.now,
             route_version: state.route_version,
-            next_frontend: state.next_frontend,
+            next_id: state.next_id,
             next_event: state.next_event,
             trust: state.trust.clone(),
             balance: state.balance.clone(),
@@ -157,7 +157,7 @@ impl Header {
         state.index = self.index;
         state.now = self.now;
         state.route_version = self.route_version;
-        state.next_frontend = self.next_frontend;
+        state.next_id = self.next_id;
         state.next_event = self.next_event;
         state.trust = self.trust;
         state.balance = self.balance;

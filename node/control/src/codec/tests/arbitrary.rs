@@ -291,10 +291,10 @@ pub(super) fn command_result() -> impl Strategy<Value = Result<Outcome, Rejectio
             }
         }),
         (release(), text(), option::of(release())).prop_map(
-            |(release, description, forked_inactive)| Detail::Variables {
+            |(release, description, inactive_base)| Detail::Variables {
                 release,
                 description,
-                forked_inactive,
+                inactive_base,
             }
         ),
         vec(frontend(), 0..4).prop_map(Detail::Placed),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use fleet_blobs::Object;
-use fleet_builder::{Built, Dockerfile, Job, Registry, Source as JobSource};
+use fleet_builder::{BuiltImage, Dockerfile, Job, Registry, Source as JobSource};
 use fleet_model::assignment::{BuildOrder, ImageInput, Limits, RegistryAccess};
 
 use super::{AttemptError, LIMITS, failed, log_failed, run};
@@ -130,7 +130,7 @@ fn write_job(job: &Job, file: &Path) -> io::Result<()> {
     fs::rename(new, file)
 }
 
-fn add_image(output: &mut Output, built: Built) -> io::Result<()> {
+fn add_image(output: &mut Output, built: BuiltImage) -> io::Result<()> {
     let image = fleet_images::image_from_config(&built.config, built.pinned);
     output.images.push(image.map_err(io::Error::other)?);
     for (digest, file) in built.new_layers {

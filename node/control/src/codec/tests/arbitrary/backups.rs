@@ -3,7 +3,7 @@
 use fleet_model::{
     Command, Time,
     backup::Schedule,
-    command::{BackupResult, Recovered, Restored},
+    command::{BackupResult, ClusterRecovery, ClusterRestore},
     time::Millis,
 };
 use proptest::{collection::btree_set, option, prelude::*};
@@ -20,7 +20,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
     );
     prop_oneof![
         restored.prop_map(|(id, log_epoch, taken, first_node, artefacts)| {
-            Command::RestoreCluster(Restored {
+            Command::RestoreCluster(ClusterRestore {
                 id,
                 log_epoch,
                 taken: Time(taken),
@@ -29,7 +29,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
             })
         }),
         (0..3_u64, node()).prop_map(|(log_epoch, survivor)| {
-            Command::RecoverCluster(Recovered {
+            Command::RecoverCluster(ClusterRecovery {
                 log_epoch,
                 survivor,
             })

@@ -2,7 +2,7 @@
 
 use fleet_model::{
     Command,
-    command::{BuildReport, Built},
+    command::{BuildReport, BuildStepResult},
     ids::BuildId,
 };
 use proptest::{collection::vec, option, prelude::*};
@@ -34,9 +34,10 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
 fn report() -> impl Strategy<Value = BuildReport> {
     let blob = || (0..3_u8, any::<u64>()).prop_map(|(digit, size)| (digest(digit), size));
     let end = prop_oneof![
-        Just(Built::Images),
-        blob().prop_map(|(digest, size)| Built::Artefact { digest, size }),
-        (text(), vec(text(), 0..3)).prop_map(|(reason, output)| Built::Failed { reason, output }),
+        Just(BuildStepResult::Images),
+        blob().prop_map(|(digest, size)| BuildStepResult::Artefact { digest, size }),
+        (text(), vec(text(), 0..3))
+            .prop_map(|(reason, output)| BuildStepResult::Failed { reason, output }),
     ];
     (
         build(),

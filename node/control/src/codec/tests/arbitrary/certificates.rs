@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fleet_model::{
     Command, Time,
     acme::{ChallengeResponse, Method},
-    certificate::Issued,
+    certificate::IssuedCertificate,
     command::{AcmeChange, AcmeFailed, CertificateChange, NewCertificate, NewManaged, PlacedOrder},
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};
@@ -131,13 +131,13 @@ fn name() -> impl Strategy<Value = Arc<str>> {
     ]
 }
 
-fn issued() -> impl Strategy<Value = Issued> {
+fn issued() -> impl Strategy<Value = IssuedCertificate> {
     let texts = (text(), text(), vec(text(), 0..3));
     let times = (any::<u32>(), any::<u32>(), option::of(any::<u64>()));
     (vec(bytes(), 0..3), bytes(), texts, times).prop_map(|(chain, sealed_key, texts, times)| {
         let (common_name, organization, names) = texts;
         let (begins, expires, chain_expires) = times;
-        Issued {
+        IssuedCertificate {
             chain,
             sealed_key,
             common_name,

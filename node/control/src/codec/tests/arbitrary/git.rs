@@ -46,7 +46,7 @@ pub(super) fn command() -> BoxedStrategy<Command> {
         GitChange::RequestFetch(branch()),
         fetched(Ok(id("c"))),
         fetched(Err("refused".to_owned())),
-        GitChange::Settle(branch()),
+        GitChange::UpdateBranch(branch()),
         GitChange::Start(key.name.clone()),
     ];
     select(changes)

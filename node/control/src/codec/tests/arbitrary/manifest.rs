@@ -3,9 +3,9 @@
 use fleet_model::{
     ids::{BalancerName, ServiceName, TimerName},
     manifest::{
-        Affinity, Balancer, Build, Concurrency, Declared, Deployment, ExternalMetric, Health,
-        Lifecycle, Liveness, Manifest, MetricSource, NumberTemplate, Parallelism, Port, Resources,
-        Run, Scale, Scheme, Service, Startup, Targets, Timer, Timings, Variable,
+        Affinity, Balancer, Build, Concurrency, DeclaredVariables, Deployment, ExternalMetric,
+        Health, Lifecycle, Liveness, Manifest, MetricSource, NumberTemplate, Parallelism, Port,
+        Resources, Run, Scale, Scheme, Service, Startup, Targets, Timer, Timings, Variable,
     },
     port::TransportPort,
     time::Millis,
@@ -329,10 +329,10 @@ fn lifecycle() -> impl Strategy<Value = Lifecycle> {
     })
 }
 
-fn declared() -> impl Strategy<Value = Declared> {
+fn declared() -> impl Strategy<Value = DeclaredVariables> {
     let variable =
         (text(), option::of(text())).prop_map(|(name, default)| Variable { name, default });
-    (any::<bool>(), vec(variable, 0..3)).prop_map(|(everything, variables)| Declared {
+    (any::<bool>(), vec(variable, 0..3)).prop_map(|(everything, variables)| DeclaredVariables {
         everything,
         variables,
     })

@@ -34,8 +34,8 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         Just(Advance::Drained),
         text().prop_map(|reason| Advance::Fail { reason }),
         Just(Advance::RollingStep),
-        Just(Advance::Settle),
-        Just(Advance::Guarded),
+        Just(Advance::Replaced),
+        Just(Advance::GuardPeriodEnded),
         text().prop_map(|reason| Advance::Revert { reason }),
         Just(Advance::Reverted),
     ];

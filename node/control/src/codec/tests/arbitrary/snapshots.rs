@@ -5,7 +5,7 @@ use fleet_model::{
     command::{ScheduleChange, SnapshotCommand, TransferStep},
     ids::{RestoreId, SnapshotId, SnapshotName},
     restore::select::Selection,
-    snapshot::{Filter, SourceKind, Trigger, Work},
+    snapshot::{Filter, SourceKind, TransferId, Trigger},
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
@@ -25,8 +25,8 @@ fn filter() -> impl Strategy<Value = Filter> {
 
 fn transfer() -> BoxedStrategy<SnapshotCommand> {
     let work = prop_oneof![
-        (0..3_u64).prop_map(|id| Work::Snapshot(SnapshotId(id))),
-        (0..3_u64).prop_map(|id| Work::Restore(RestoreId(id))),
+        (0..3_u64).prop_map(|id| TransferId::Snapshot(SnapshotId(id))),
+        (0..3_u64).prop_map(|id| TransferId::Restore(RestoreId(id))),
     ];
     let step = prop_oneof![
         Just(TransferStep::Begin),

@@ -263,7 +263,7 @@ impl Code {
         }
     }
 
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 43] = [
         Self::InvalidName,
         Self::InvalidValue,
         Self::RequestIdReused,
@@ -274,6 +274,7 @@ impl Code {
         Self::UnknownVariable,
         Self::UnknownService,
         Self::UnknownTimer,
+        Self::UnknownResource,
         Self::UnknownSnapshot,
         Self::NoData,
         Self::UnknownToken,
@@ -307,10 +308,4 @@ impl Code {
         Self::LimitReached,
         Self::Stale,
     ];
-
-    /// The inverse of [`Code::as_str`].
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|code| code.as_str() == text)
-    }
 }

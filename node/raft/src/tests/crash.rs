@@ -207,7 +207,8 @@ async fn gaps_are_refused_and_conflicts_are_truncated() {
         .await
         .unwrap()
         .unwrap();
-    let mut store = open(&disk.crash(0));
+    let disk = disk.crash(0);
+    let mut store = open(&disk);
     assert_eq!(indexes(&mut store).await, [1, 2, 3]);
     let state = store.get_log_state().await.unwrap();
     assert_eq!(state.last_log_id, Some(log_id(2, 3)));
@@ -219,8 +220,7 @@ async fn gaps_are_refused_and_conflicts_are_truncated() {
         .unwrap()
         .unwrap();
     let mut store = open(&disk.crash(0));
-    // `crash` returned a copy, so the purge did not affect the original disk.
-    assert_eq!(indexes(&mut store).await, [1, 2, 3]);
+    assert_eq!(indexes(&mut store).await, [3, 4]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -293,14 +293,15 @@ fn only_release_of(
     }
 }
 
-/// Resolves `reference` to the newest usable build. A prefix of two different commits is ambiguous.
+/// Resolves `reference` to the newest usable build. A whole name takes precedence over a prefix. A
+/// prefix of two different commits is ambiguous.
 pub fn build<'a>(
     state: &'a State,
     app: &'a AppName,
     reference: &str,
 ) -> Result<&'a Build, Rejection> {
     let builds = state.builds_newest_first(app);
-    let matching: Vec<&Build> = builds
+    let mut matching: Vec<&Build> = builds
         .iter()
         .copied()
         .filter(|b| {
@@ -309,8 +310,11 @@ pub fn build<'a>(
                 || is_hex(reference) && b.name.starts_with(reference)
         })
         .collect();
+    // At format level 1, a newer build with a longer name must win, as it does in 0.1.0.
+    if state.has_format_level_2() && matching.iter().any(|b| b.name == reference) {
+        matching.retain(|b| b.name == reference);
+    }
     let mut names: Vec<&str> = matching.iter().map(|b| b.name.as_str()).collect();
-    names.dedup();
     names.sort_unstable();
     names.dedup();
     if names.len() > 1 && !names.contains(&reference) {

@@ -257,6 +257,22 @@ fn an_upgrade_discards_the_release_that_failed_before_it() {
 }
 
 #[test]
+fn the_whole_name_of_a_build_wins_over_a_newer_build_that_starts_with_it() {
+    let services = [("web", web())];
+    for (mut fleet, expected) in [
+        (Fleet::latest(2, &services), "bbbb222"),
+        (Fleet::at_level_1(2, &services), "bbbb222f"),
+    ] {
+        fleet.build("bbbb222", &services);
+        fleet.advance(1);
+        fleet.build("bbbb222f", &services);
+        let app = app();
+        let found = reference::build(&fleet.checked.state, &app, "bbbb222").unwrap();
+        assert_eq!(found.name, expected);
+    }
+}
+
+#[test]
 fn a_git_name_of_several_releases_is_refused_unless_only_one_is_loaded() {
     let mut shop = Shop::new();
     let second = shop.set("A=1");

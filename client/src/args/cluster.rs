@@ -89,10 +89,10 @@ pub enum BackupVerb {
         #[arg(value_parser = parse_interval)]
         every: Option<BackupInterval>,
         /// How many files each node keeps
-        #[arg(long, value_name = "N", default_value_t = 7)]
+        #[arg(long, value_name = "N", default_value_t = 7, requires = "every")]
         keep: u32,
         /// Directory on the control nodes; default: backups in their data directories
-        #[arg(long, value_name = "DIR")]
+        #[arg(long, value_name = "DIR", requires = "every")]
         dir: Option<String>,
     },
     /// List the backups taken by schedule

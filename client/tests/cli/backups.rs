@@ -104,10 +104,11 @@ async fn schedules_are_set_shown_and_disabled() {
     let off: serde_json::Value = serde_json::from_str(&off.output).unwrap();
     assert_eq!(off["every_ms"], serde_json::Value::Null);
     assert_eq!(off["backups"][0]["index"], 42);
-    let invalid = fleet("cluster backup schedule often", &[&address])
-        .run()
-        .await;
-    assert_eq!(invalid.exit, Exit::Usage);
+    for arguments in ["often", "--keep 3", "--dir /mnt/b"] {
+        let line = format!("cluster backup schedule {arguments}");
+        let invalid = fleet(&line, &[&address]).run().await;
+        assert_eq!(invalid.exit, Exit::Usage, "{line}");
+    }
 }
 
 #[tokio::test]

@@ -106,12 +106,11 @@ impl Cluster {
     }
 
     /// Restores a backup on one new node. Also returns the output of the command.
-    pub async fn restore(backup: &Path) -> Result<(Cluster, Output)> {
+    pub async fn restore(backup: &Path, flags: &[&str]) -> Result<(Cluster, Output)> {
         let mut cluster = Self::empty(None)?;
         let file = backup.to_string_lossy();
-        let output = cluster
-            .create_first_node(&["cluster", "restore", &file, "-o", "json"])
-            .await?;
+        let command = [&["cluster", "restore", &file, "-o", "json"], flags].concat();
+        let output = cluster.create_first_node(&command).await?;
         Ok((cluster, output))
     }
 

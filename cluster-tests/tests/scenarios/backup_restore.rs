@@ -51,7 +51,7 @@ async fn check_restore_with_artefacts(
     releases: &[String],
     old_credentials: &Credentials,
 ) -> Result<()> {
-    let (mut restored, report) = Cluster::restore(&backup.path).await?;
+    let (mut restored, report) = Cluster::restore(&backup.path, &[]).await?;
     let report = report.json()?;
     ensure!(
         report["state_hash"] == backup.state_hash,
@@ -109,7 +109,11 @@ async fn check_restore_with_artefacts(
 /// The state is the same, and the restore reports the builds that have lost their artefacts.
 async fn check_restore_without_artefacts(backup: &Backup, old_id: &str) -> Result<()> {
     check_damaged_files_are_refused(backup).await?;
-    let (restored, report) = Cluster::restore(&backup.path).await?;
+    let refused = Cluster::restore(&backup.path, &["--name", "Node_1"]).await;
+    let refused = refused.err().context("an invalid node name was accepted")?;
+    let text = format!("{refused:#}");
+    ensure!(text.contains("is not a node name"), "{text}");
+    let (restored, report) = Cluster::restore(&backup.path, &[]).await?;
     let report = report.json()?;
     ensure!(
         report["state_hash"] == backup.state_hash,
@@ -149,7 +153,7 @@ async fn check_damaged_files_are_refused(backup: &Backup) -> Result<()> {
     ] {
         let path = backup.path.with_extension(name);
         std::fs::write(&path, bytes)?;
-        let refused = Cluster::restore(&path).await.err();
+        let refused = Cluster::restore(&path, &[]).await.err();
         let text = format!("{:#}", refused.context("the damaged backup was accepted")?);
         ensure!(
             text.contains(expected_message) && text.contains(&format!("ended with {REFUSED}")),
@@ -299,7 +303,7 @@ async fn backups_are_taken_by_schedule() -> Result<()> {
         .ok(&["cluster", "backup", "schedule", "off"])
         .await?;
     cluster.end()?;
-    let (restored, report) = Cluster::restore(&copy).await?;
+    let (restored, report) = Cluster::restore(&copy, &[]).await?;
     ensure!(
         report.json()?["state_hash"] == first_backup["state_hash"],
         "{report} is not {first_backup}"

@@ -76,9 +76,14 @@ async fn check_removed_node_is_refused(cluster: &Cluster, node: &mut Node) -> Re
     wait_for_refusal(cluster, node, "was removed from this cluster").await?;
 
     let local_cli = cluster.cli_on(node);
-    local_cli
-        .ok(&["node", "leave", "--force", "--no-confirm"])
-        .await?;
+    let leave = ["node", "leave", "--force", "--no-confirm"];
+    // A directory in place of a file makes the first attempt fail after it has deleted some data.
+    let obstacle = node.dir.join("first-start.toml");
+    std::fs::create_dir(&obstacle)?;
+    let failed = local_cli.run(&leave).await?;
+    ensure!(failed.stderr.contains("failed removing"), "{failed:?}");
+    std::fs::remove_dir(&obstacle)?;
+    local_cli.ok(&leave).await?;
     let (address, token) = (
         cluster.nodes[0].api().to_string(),
         cluster.token(&[]).await?,

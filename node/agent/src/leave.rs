@@ -1,8 +1,8 @@
 //! Leaves a cluster: the cluster removes the node, and then the node deletes its data.
 
-use std::{io, path::Path, time::Duration};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
-use fleet_local::config::{Endpoint, Node, Paths, Peers};
+use fleet_local::config::{Endpoint, Identity, Node, Paths, Peers};
 use fleet_proto::{internal as wire, internal::membership_client::MembershipClient};
 use fleet_trust::ExpectedPeer;
 use tonic::{
@@ -28,11 +28,7 @@ pub(super) async fn leave(
     progress: &Progress,
 ) -> Result<(), MembershipError> {
     let _lock = agent.membership_lock.lock().await;
-    let node = agent
-        .node
-        .borrow()
-        .clone()
-        .ok_or(MembershipError::NotAMember)?;
+    let node = current_node(agent)?;
     progress
         .report("waiting until the frontends of this node run elsewhere")
         .await;
@@ -60,6 +56,15 @@ pub(super) async fn leave(
     }
     progress.report("this machine has left the cluster").await;
     Ok(())
+}
+
+/// After a failed leave, the identity exists only on disk.
+fn current_node(agent: &Agent) -> Result<Arc<Node>, MembershipError> {
+    if let Some(node) = agent.node.borrow().clone() {
+        return Ok(node);
+    }
+    Identity::read(&agent.paths)?.ok_or(MembershipError::NotAMember)?;
+    Ok(Arc::new(Node::load(agent.settings.clone())?))
 }
 
 async fn request_removal(node: &Node, request_id: String) -> Result<(), MembershipError> {
@@ -105,12 +110,13 @@ async fn stop_frontends(agent: &Agent) -> Result<(), MembershipError> {
     Ok(())
 }
 
-/// Deletes the identity last, so that an interrupted call can be repeated.
+/// Deletes the identity after the data, so that an interrupted call can be repeated. The
+/// certificates follow it, because the agent cannot start with an identity but without them.
 fn delete_data(paths: &Paths, log_epoch: u64) -> Result<(), MembershipError> {
     // Each restore or recovery starts a new Raft log (epoch) and leaves the earlier ones on disk.
     let logs =
         (0..=log_epoch).flat_map(|e| [paths.raft_of_epoch(e), paths.raft_snapshots_of_epoch(e)]);
-    for directory in logs.chain([paths.blobs(), paths.git(), paths.worker(), paths.trust()]) {
+    for directory in logs.chain([paths.blobs(), paths.git(), paths.worker()]) {
         remove(&directory, |path| std::fs::remove_dir_all(path))?;
     }
     // Not fatal: the log writer may still be adding the last lines of the frontends.
@@ -128,7 +134,7 @@ fn delete_data(paths: &Paths, log_epoch: u64) -> Result<(), MembershipError> {
     for file in files {
         remove(&file, |path| std::fs::remove_file(path))?;
     }
-    Ok(())
+    remove(&paths.trust(), |path| std::fs::remove_dir_all(path))
 }
 
 fn remove(path: &Path, remove: impl Fn(&Path) -> io::Result<()>) -> Result<(), MembershipError> {

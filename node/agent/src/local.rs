@@ -25,7 +25,7 @@ use super::{
     Agent, disk_usage, init,
     join::{JoinOptions, join},
     leave::leave,
-    membership::MembershipError,
+    membership::{MembershipError, check_name},
     progress::Progress,
     ready,
     reconnect::reconnect,
@@ -67,7 +67,7 @@ impl Local for Service {
         call: Request<v1::InitRequest>,
     ) -> Result<Response<v1::InitResponse>, Status> {
         let request = call.into_inner();
-        check_name(&request.name)?;
+        check_name(&request.name).map_err(status)?;
         let node = init::init(&self.0, &request.name, &request.domain)
             .await
             .map_err(status)?;
@@ -80,7 +80,7 @@ impl Local for Service {
         call: Request<v1::JoinRequest>,
     ) -> Result<Response<v1::JoinResponse>, Status> {
         let request = call.into_inner();
-        check_name(&request.name)?;
+        check_name(&request.name).map_err(status)?;
         let options = JoinOptions {
             roles: request.roles().filter_map(role).collect(),
             request_id: request.request_id,
@@ -348,14 +348,6 @@ fn managed_process(process: &ProcessInfo) -> v1::LocalProcess {
         pid: process.pid.unwrap_or_default(),
         state: state.to_owned(),
         restarts: process.starts.saturating_sub(1),
-    }
-}
-
-fn check_name(name: &str) -> Result<(), Status> {
-    let legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    match name.len() <= 63 && !name.starts_with('-') && name.chars().all(legal) {
-        true => Ok(()),
-        false => Err(status(MembershipError::Name(name.to_owned()))),
     }
 }
 

@@ -84,6 +84,15 @@ fn quorum_message(responding: &[String], voters: usize) -> String {
     )
 }
 
+/// Checks the name that the user has chosen for this node. An empty name selects the default.
+pub(super) fn check_name(name: &str) -> Result<(), MembershipError> {
+    let legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    match name.len() <= 63 && !name.starts_with('-') && name.chars().all(legal) {
+        true => Ok(()),
+        false => Err(MembershipError::Name(name.to_owned())),
+    }
+}
+
 /// Writes the identity last. Until then the node is not a member and the command can be repeated;
 /// once the identity exists, all other files do too.
 pub(super) fn become_member(

@@ -19,7 +19,7 @@ use tonic::{Status, Streaming};
 use super::{
     Agent,
     init::{create_credentials, new_cluster_id},
-    membership::{MembershipError, already_member, become_member},
+    membership::{MembershipError, already_member, become_member, check_name},
 };
 
 pub(super) struct RestoredCluster {
@@ -91,6 +91,7 @@ async fn create_cluster(
     file: &Path,
     name: &str,
 ) -> Result<RestoredCluster, MembershipError> {
+    check_name(name)?;
     let settings = agent.settings.clone();
     let name = match name {
         "" => settings.name.clone(),

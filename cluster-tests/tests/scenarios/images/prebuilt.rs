@@ -118,7 +118,7 @@ fn a_backup_with_artefacts_restores_images() -> Result<()> {
         cluster.end()?;
         drop(registry);
 
-        let (restored, _) = Cluster::restore(&backup).await?;
+        let (restored, _) = Cluster::restore(&backup, &[]).await?;
         Project::open(&restored, "hello")?
             .expect_page("Hello")
             .await?;

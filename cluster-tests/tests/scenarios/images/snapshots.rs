@@ -83,7 +83,7 @@ async fn restore_from_backup(cluster: &Cluster, cli: &Cli) -> Result<()> {
     let path = file.to_string_lossy();
     cli.ok(&["cluster", "backup", &path, "--with-artefacts"])
         .await?;
-    let (restored, _) = Cluster::restore(&file).await?;
+    let (restored, _) = Cluster::restore(&file, &[]).await?;
     let cli = &restored.cli;
     cli.ok(&["snapshot", "restore", "--lost", "--no-confirm"])
         .await?;

@@ -140,7 +140,7 @@ pub enum Noun {
     /// Manage apps
     #[command(subcommand)]
     Apps(AppVerb),
-    /// Manage the library of builds, by git name
+    /// Manage builds, which are named by their commit
     #[command(subcommand)]
     Release(ReleaseVerb),
     /// Build a directory and create a release

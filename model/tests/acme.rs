@@ -363,11 +363,7 @@ fn an_order_times_out() {
     assert_eq!(fixture.progress("shop"), Progress::PublishingChallenges);
     fixture.now = deadline;
     fixture.settle();
-    assert!(
-        fixture
-            .last_event()
-            .contains("did not end the order in an hour")
-    );
+    assert!(fixture.last_event().contains("timed out after an hour"));
     assert_eq!(fixture.checked.state.challenge_responses().count(), 0);
     assert!(fixture.next_order_at("shop") > deadline);
 }

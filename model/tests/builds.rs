@@ -247,7 +247,7 @@ fn a_step_moves_from_a_lost_worker_whose_report_is_then_stale() {
     let BuildStatus::Failed { reason } = &shop.build("aaaa111").status else {
         panic!("the build has not failed");
     };
-    assert_eq!(reason, "3 workers were lost during its step, n3 the last");
+    assert_eq!(reason, "3 workers were lost during the build (last: n3)");
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn a_step_times_out() {
     let BuildStatus::Failed { reason } = &shop.build("aaaa111").status else {
         panic!("the build has not failed");
     };
-    assert_eq!(reason, "its step had not ended on n1 after 60 min");
+    assert_eq!(reason, "it timed out on n1 after 60 min");
 }
 
 #[test]

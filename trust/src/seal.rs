@@ -19,7 +19,9 @@ pub struct ClusterKey([u8; 32]);
 pub enum SealError {
     #[error("not a cluster key: 64 hexadecimal digits expected")]
     Malformed,
-    #[error("sealed with another cluster key, for another purpose, or damaged")]
+    #[error(
+        "cannot decrypt the value: the cluster key or the purpose is wrong, or the data is damaged"
+    )]
     Undecryptable,
 }
 

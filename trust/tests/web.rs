@@ -310,7 +310,7 @@ fn a_misordered_or_invalid_chain_is_refused() {
         ),
         (
             blocks(&server.pem, &[&high.pem], &server.key()),
-            "the chain block does not begin with the one that signed the certificate, which is \"low\"",
+            "the chain block does not begin with the certificate's issuer, \"low\"",
         ),
         (
             blocks(&server.pem, &[&server.pem, &low.pem], &server.key()),
@@ -342,7 +342,7 @@ fn a_misordered_or_invalid_chain_is_refused() {
                 &[&high.pem],
                 &server.key(),
             ),
-            "the certificate block contains 2 certificates, and there is a chain block",
+            "the certificate block contains 2 certificates, but must contain only one if a chain is given separately",
         ),
     ];
     for (blocks, message) in cases {

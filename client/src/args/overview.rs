@@ -18,7 +18,7 @@ pub struct TopArgs {
 
 #[derive(Debug, Args)]
 pub struct WhyArgs {
-    /// Name of an app, a frontend or a node; else everything
+    /// Name of an app, a frontend or a node; default: all
     pub subject: Option<String>,
     /// Number of reasons, at most 1000
     #[arg(long, value_name = "N", default_value = "20", value_parser = value_parser!(u32).range(1..=1000))]

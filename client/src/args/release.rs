@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub enum ReleaseVerb {
-    /// List the library, newest first
+    /// List the builds, newest first
     List,
     /// Create a release from a git object, a directory, an archive or an image
     Create(ReleaseCreate),

@@ -40,7 +40,7 @@ pub enum ResourceVerb {
     /// Remove a resource and delete its data
     Destroy {
         resource: String,
-        /// Also if a loaded release uses it; an empty one then replaces it
+        /// Destroy it even if a loaded release uses it; an empty one then replaces it
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation

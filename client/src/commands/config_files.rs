@@ -79,7 +79,7 @@ fn content(session: &mut Session, options: &SetConfigFile) -> Result<String> {
         (Some(path), _) => read(&session.invocation.directory.join(path))?,
         (None, Some(value)) => value.clone().into_bytes(),
         (None, None) if session.console.stdin_is_terminal => {
-            return Err(Failure::usage("the config needs a content")
+            return Err(Failure::usage("no content was given")
                 .hint("use --file FILE, --value TEXT or standard input"));
         }
         (None, None) => session.console.read_bytes()?,

@@ -127,7 +127,7 @@ async fn deactivate(session: &mut Session, environment: String) -> Result {
 }
 
 async fn cancel(session: &mut Session, environment: String) -> Result {
-    let message = format!("The rollout in environment {environment} is now being reversed");
+    let message = format!("The rollout in environment {environment} is now being rolled back");
     let request = base_request(session, environment).await?;
     mutate(session, EnvironmentsClient::cancel, request, |_| message).await
 }

@@ -148,7 +148,7 @@ async fn set_moves(session: &mut Session, per_minute: u32) -> Result {
         per_minute,
     };
     let response = session.write(NodesClient::set_moves, request).await?;
-    let message = format!("Limiting moves to {per_minute} a minute... OK");
+    let message = format!("Limiting moves to {per_minute} per minute... OK");
     receipt::report(session, response.receipt, &message).await
 }
 

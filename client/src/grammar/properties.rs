@@ -70,7 +70,7 @@ proptest! {
             prop_assert!(
                 inserted_words.contains(&token.as_str()) || typed(&token) || value.is_some_and(|(_, v)| typed(v))
                     || ["--wait", "--stale"].contains(&token.as_str()),
-                "{token} comes from nowhere in {line:?}"
+                "{token} is not in {line:?}"
             );
         }
     }

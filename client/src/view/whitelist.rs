@@ -61,12 +61,12 @@ pub(crate) struct LimitView {
 }
 
 impl LimitView {
-    /// Formats as `100 in flight, 50 a second (100 at once)`.
+    /// Formats as `100 in flight, 50 per second (burst 100)`.
     pub(crate) fn text(&self) -> String {
         let mut parts = Vec::new();
         parts.extend(self.in_flight.map(|max| format!("{max} in flight")));
         if let (Some(rate), Some(burst)) = (self.per_second, self.burst) {
-            parts.push(format!("{rate} a second ({burst} at once)"));
+            parts.push(format!("{rate} per second (burst {burst})"));
         }
         parts.join(", ")
     }

@@ -228,7 +228,7 @@ async fn rate_limit(cluster: &Cluster) -> Result<()> {
     let describe_command = ["env", "describe", "prod", "-a", "shop"];
     let stdout = cluster.cli.ok(&describe_command).await?.stdout;
     ensure!(
-        stdout.contains("limits by address  1 a second (2 at once)"),
+        stdout.contains("limits by address  1 per second (burst 2)"),
         "{stdout}"
     );
     let ingress = cluster.nodes[0].http();

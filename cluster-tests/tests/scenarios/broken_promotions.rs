@@ -46,7 +46,10 @@ const LATE_FAULTS: [(&[&str], &[&str]); 3] = [
     ),
     (
         &["FAIL=crash", "FAIL_AFTER_MS=13000"],
-        &["after it had taken over", "exited with status 70"],
+        &[
+            "after the switch to the new release",
+            "exited with status 70",
+        ],
     ),
 ];
 

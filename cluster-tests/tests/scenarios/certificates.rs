@@ -104,7 +104,7 @@ async fn invalid_certificates_are_refused(cluster: &Cluster, files: &Files) -> R
             &issued_by_ca.server.pem,
             root.as_str(),
             &issued_by_ca.server.key,
-            "the chain block does not begin with the one that signed the certificate",
+            "the chain block does not begin with the certificate's issuer",
         ),
         (
             &one.pem,

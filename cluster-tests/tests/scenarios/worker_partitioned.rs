@@ -200,7 +200,7 @@ async fn check_drained(cluster: &Cluster, replaced_count: usize) -> Result<()> {
         let texts = events.iter().filter(|event| event.text.contains(words));
         texts.filter(|event| event.text.starts_with("www-")).count()
     };
-    let unrouted_count = count_events("no longer gets requests (another has taken its slot)");
+    let unrouted_count = count_events("no longer gets requests (its replacement is healthy)");
     let stopped = count_events("is stopping (it has no requests left)");
     ensure!(
         unrouted_count >= replaced_count && stopped >= replaced_count,

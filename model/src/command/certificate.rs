@@ -236,8 +236,8 @@ pub(super) fn check_content(
         Some((
             "certificate",
             match days {
-                1 => "is not valid yet, but within a day".to_owned(),
-                days => format!("is not valid yet, but in {days} days"),
+                1 => "becomes valid within a day".to_owned(),
+                days => format!("becomes valid in {days} days"),
             },
         ))
     } else {
@@ -267,9 +267,9 @@ fn ago(then: Time, now: Time) -> String {
 
 pub(super) fn describe_expiry(days: i64) -> String {
     match days {
-        i64::MIN..=0 => "it has ended".to_owned(),
-        1 => "it ends in a day".to_owned(),
-        days => format!("it ends in {days} days"),
+        i64::MIN..=0 => "it has expired".to_owned(),
+        1 => "it expires in a day".to_owned(),
+        days => format!("it expires in {days} days"),
     }
 }
 

@@ -292,7 +292,7 @@ fn not_ready(name: &str, status: &LoadedStatus, key: &EnvironmentKey) -> Rejecti
         format!("release {name} is {} in {}", status.as_str(), key.name),
     )
     .hint(format!(
-        "promote it when that is over: fleet env describe {} -a {} shows it",
+        "wait, then promote it; see: fleet env describe {} -a {}",
         key.name, key.app
     ))
 }

@@ -223,7 +223,11 @@ fn create_token(
         ));
     }
     let roles: Vec<_> = requested.roles.iter().map(|role| role.as_str()).collect();
-    let message = format!("join token {} made for {}", requested.id, roles.join(", "));
+    let message = format!(
+        "join token {} created for {}",
+        requested.id,
+        roles.join(", ")
+    );
     state.record(Kind::Node, actor, None, &*requested.id, message);
     let token = Token {
         digest: requested.digest,

@@ -431,7 +431,7 @@ fn check_workers(state: &State, images: &[BuildImage]) -> Vec<Rejection> {
 
 fn outside(key: &str, path: &str) -> Rejection {
     invalid(
-        format!("{key} {path:?} leads out of the source"),
+        format!("{key} {path:?} is outside the source"),
         "move the manifest to a directory that contains everything the build needs",
     )
 }

@@ -32,6 +32,9 @@ impl Scale {
             (Some(min), None) => (min, min.max(1)),
             (None, Some(max)) => (max.min(1), max),
         };
+        if min > max {
+            return Err(format!("has min {min}, which is greater than max {max}"));
+        }
         let count = low.unwrap_or(min);
         if !(min..=max).contains(&count) {
             return Err(format!("has count {count} outside of {min} to {max}"));

@@ -79,7 +79,7 @@ fn advance(
     let name = certificate.name.clone();
     let deadline = order.began.plus(ORDER_TIMEOUT);
     if draft.now >= deadline {
-        let problem = format!("{} did not end the order in an hour", managed.directory);
+        let problem = format!("the order at {} timed out after an hour", managed.directory);
         draft.commands.push(command(AcmeChange::Fail(AcmeFailed {
             name,
             order: order.id,

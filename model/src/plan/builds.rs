@@ -42,7 +42,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             Some((lost, None)) if step.attempt >= STEP_ATTEMPTS => {
                 let lost = node_name(state, lost);
                 let why =
-                    format!("{STEP_ATTEMPTS} workers were lost during its step, {lost} the last");
+                    format!("{STEP_ATTEMPTS} workers were lost during the build (last: {lost})");
                 fail(build, why, draft);
             }
             Some((_, None)) | None => match choose_worker(state, build, &running, full_disks) {
@@ -147,10 +147,10 @@ fn building_reason(node: &Node) -> Reason {
 fn timeout_reason(state: &State, step: &BuildStep) -> String {
     match step.node {
         Some(node) => format!(
-            "its step had not ended on {} after {STEP_DEADLINE}",
+            "it timed out on {} after {STEP_DEADLINE}",
             node_name(state, node)
         ),
-        None => format!("no worker could take its step for {STEP_DEADLINE}"),
+        None => format!("no worker could run it for {STEP_DEADLINE}"),
     }
 }
 

@@ -176,7 +176,7 @@ impl fmt::Display for WaitReason {
             Self::Waiting => f.write_str("waits to be placed on another node"),
             Self::Job => f.write_str("is a job and runs until it ends"),
             Self::Data => f.write_str("keeps running, because the only copy of its data is there"),
-            Self::Agent => f.write_str("is an agent and stops last"),
+            Self::Agent => f.write_str("belongs to an agent service and stops last"),
             Self::Stuck {
                 singleton,
                 refusals,

@@ -124,7 +124,7 @@ pub(super) fn rollback_reason(
     if failed.len() > tolerated {
         let (service, slot) = failed.last()?;
         let what = loading::failure(service, slot);
-        return Some(format!("after it had taken over, {what}"));
+        return Some(format!("after the switch to the new release, {what}"));
     }
     sudden_errors(observations, rollout).or_else(|| {
         let (new, old) = responses(observations, rollout)?;

@@ -189,7 +189,7 @@ impl Reconciler<'_> {
         for slot in group.slots_above(desired).rev() {
             for frontend in self.occupants(group, slot).into_iter().rev() {
                 if surplus.allows(frontend, || 0) {
-                    shut_down(frontend, "the count shrank", draft);
+                    shut_down(frontend, "the service was scaled down", draft);
                 } else if self.may_stay(service, frontend) {
                     substitutes += 1;
                 }
@@ -335,7 +335,7 @@ fn reconcile_slot(
             _ if best.is_some_and(|b| b.id != frontend.id && b.healthy() && !being_replaced(b))
                 && surplus.allows(frontend, || stuck(frontend)) =>
             {
-                shut_down(frontend, "another has taken its slot", draft);
+                shut_down(frontend, "its replacement is healthy", draft);
             }
             _ => {}
         }

@@ -128,7 +128,7 @@ impl Monitor {
             found.push(Problem {
                 node: None,
                 kind: ProblemKind::NoLeader,
-                detail: "no control node leads".to_owned(),
+                detail: "the cluster has no leader".to_owned(),
                 age: Millis(0),
             });
         }

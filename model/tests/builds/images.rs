@@ -177,7 +177,7 @@ fn all_problems_are_reported_together() {
         .select(&services, &["web/Dockerfile"]);
     let expected = [
         "service a: the build directory nowhere is not in the source",
-        "service b: build.path \"..\" leads out of the source",
+        "service b: build.path \"..\" is outside the source",
         "service c: the source has no file Dockerfile.typo",
         "service d: image shop:${TAG} needs variables that are not set: TAG",
         "service e: it has no command, and the source has no file Dockerfile",

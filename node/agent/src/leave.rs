@@ -35,7 +35,7 @@ pub(super) async fn leave(
     match request_removal(&node, request_id).await {
         Ok(()) => {}
         Err(error) if force => {
-            tracing::warn!(%error, "leaving without the consent of the cluster");
+            tracing::warn!(%error, "leaving although the cluster has not removed this node");
             progress.report(&format!("{error}; leaving anyway")).await;
         }
         Err(error) => return Err(error),

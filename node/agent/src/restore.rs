@@ -64,7 +64,7 @@ async fn receive(path: &Path, mut parts: Streaming<RestoreRequest>) -> Result<St
         Some(Part::Head(head)) => head.name,
         _ => {
             return Err(Status::invalid_argument(
-                "a restore must begin with its head",
+                "the first message of a restore must be `head`",
             ));
         }
     };
@@ -79,7 +79,11 @@ async fn receive(path: &Path, mut parts: Streaming<RestoreRequest>) -> Result<St
     while let Some(part) = parts.message().await? {
         match part.part {
             Some(Part::Chunk(chunk)) => file.write_all(&chunk).await.map_err(failed)?,
-            _ => return Err(Status::invalid_argument("only chunks may follow the head")),
+            _ => {
+                return Err(Status::invalid_argument(
+                    "only `chunk` messages may follow `head`",
+                ));
+            }
         }
     }
     file.flush().await.map_err(failed)?;

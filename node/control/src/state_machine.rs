@@ -79,7 +79,7 @@ impl ReplicatedState {
 fn unreadable(error: &fleet_wire::Error) -> Rejection {
     Rejection::new(
         Code::InvalidValue,
-        format!("this command cannot be read by the version of fleet in control: {error}"),
+        format!("the version of fleet on the control nodes cannot read this command: {error}"),
     )
     .hint("use a fleet of the same version as the cluster: fleet version")
 }

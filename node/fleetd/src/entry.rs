@@ -53,7 +53,7 @@ pub(crate) fn upgrade() -> anyhow::Result<()> {
         let result = with_runtime(async move { fleet_agent::upgrade(&paths).await });
         print(match result {
             Ok(true) => "OK\n",
-            Ok(false) => "its agent is stopped, and does that when it starts\n",
+            Ok(false) => "skipped: its agent is stopped, and upgrades the node when it starts\n",
             Err(_) => "FAILED\n",
         });
         result.with_context(|| format!("failed upgrading {node}"))?;

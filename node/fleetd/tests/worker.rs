@@ -267,7 +267,7 @@ async fn a_frontend_that_fails_its_liveness_check_is_stopped() {
     session.send_assignments(10, vec![assignment]).await;
     session.wait_for_phase(1, Phase::Healthy).await;
     let failed = session.wait_for_phase(1, Phase::Failed).await;
-    let expected = "is no longer alive: GET /alive failed 2 times in a row: \
+    let expected = "failed its liveness check: GET /alive failed 2 times in a row: \
         answered with status 500 (Host: 127.0.0.1:";
     assert!(failed.reason.starts_with(expected), "{}", failed.reason);
     agent.kill();

@@ -390,7 +390,7 @@ fn errors_name_the_position_and_suggest_a_key() {
         ),
         (
             "services: {www: {command: a, scale: {min: 3, max: 2}}}",
-            "line 1, column 37: scale of service www has count 3 outside of 3 to 2",
+            "line 1, column 37: scale of service www has min 3, which is greater than max 2",
         ),
     ];
     for (text, expected) in cases {

@@ -103,7 +103,7 @@ impl Applier {
             .map_err(io::Error::other)?;
         if responses.len() != proposals.len() {
             return Err(machine_error(format!(
-                "{} answers to {} entries",
+                "returned {} responses for {} entries",
                 responses.len(),
                 proposals.len()
             )));

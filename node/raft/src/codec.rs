@@ -24,7 +24,7 @@ const VERSION: u8 = 1;
 pub(crate) enum DecodeError {
     #[error("empty value")]
     Empty,
-    #[error("value of version {0}, only {VERSION} is known")]
+    #[error("the value has version {0}, but this fleetd reads only version {VERSION}")]
     Version(u8),
     #[error("malformed message: {0}")]
     Malformed(String),

@@ -11,7 +11,7 @@ pub enum OpenError {
     /// The directory holds no store although this node id was in use before. Starting empty under
     /// an old id could elect two leaders.
     #[error(
-        "{dir} holds no log of node {node_id}: the disk was wiped or exchanged; join again as a new node"
+        "{dir} holds no log of node {node_id}: the disk was wiped or replaced; join again as a new node"
     )]
     Wiped { dir: PathBuf, node_id: u64 },
     /// The store belongs to another node or cluster.

@@ -39,7 +39,7 @@ pub enum Error {
     #[error("the {kind} is damaged: {what}")]
     Damaged { kind: &'static str, what: String },
     /// It was written by another version.
-    #[error("the {kind} is of format {found}, only {known} is known")]
+    #[error("the {kind} has format version {found}, but this fleetd reads only version {known}")]
     Version {
         kind: &'static str,
         found: u32,
@@ -267,7 +267,7 @@ impl<R: Read, H: Header> Reader<R, H> {
             return Err(damaged::<H>("blocks are missing or added"));
         }
         if rest[..32] != hash[..] {
-            return Err(damaged::<H>("hash of the file"));
+            return Err(damaged::<H>("its hash does not match"));
         }
         if &rest[32..] != END_MAGIC {
             return Err(damaged::<H>("no end mark"));

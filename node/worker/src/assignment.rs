@@ -42,9 +42,9 @@ pub(crate) enum ValidationError {
     Image(#[from] fleet_images::ConfigError),
     #[error("mount path {0:?} must be absolute and must not contain \"..\"")]
     MountPath(String),
-    #[error("build.path {0:?} leads out of the source")]
+    #[error("build.path {0:?} is outside the source")]
     Directory(String),
-    #[error("build.path {0:?} of {1} leads out of the source")]
+    #[error("build.path {0:?} of {1} is outside the source")]
     BuildPath(String, String),
 }
 

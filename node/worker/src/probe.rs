@@ -85,8 +85,7 @@ async fn open(check: &HealthCheck, address: &str) -> Result<Stream, String> {
 }
 
 async fn get(stream: Stream, host: &str, path: &str) -> Result<(), String> {
-    let invalid =
-        |error: hyper::Error| format!("answered with something that is not HTTP: {error}");
+    let invalid = |error: hyper::Error| format!("sent a response that is not HTTP: {error}");
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
         .await
         .map_err(invalid)?;

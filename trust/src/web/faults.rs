@@ -46,7 +46,7 @@ pub enum Fault {
     Encrypted,
     #[error("contains {0} keys")]
     SeveralKeys(usize),
-    #[error("contains {0} certificates, and there is a chain block")]
+    #[error("contains {0} certificates, but must contain only one if a chain is given separately")]
     SeveralCertificates(usize),
     #[error("contains data that is not an X.509 certificate, in section {0}")]
     NotX509(usize),
@@ -70,7 +70,7 @@ pub enum Fault {
     Repeats,
     #[error("contains a certificate twice")]
     Duplicate,
-    #[error("does not begin with the one that signed the certificate, which is {issuer:?}")]
+    #[error("does not begin with the certificate's issuer, {issuer:?}")]
     NotIssuer { issuer: String },
     #[error(
         "is in the wrong order: its certificate {position} ({name:?}) was not signed by the next one"
@@ -154,7 +154,7 @@ impl InvalidCertificate {
             }
             Fault::NoNames => "make one with names: openssl req … -addext subjectAltName=DNS:HOST",
             Fault::Kind | Fault::WeakKey => {
-                "supported are RSA of 2048, 3072 and 4096 bits, ECDSA on P-256 and P-384, and Ed25519"
+                "supported keys are RSA with 2048, 3072 and 4096 bits, ECDSA on P-256 and P-384, and Ed25519"
             }
         }
     }

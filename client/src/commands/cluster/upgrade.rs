@@ -45,7 +45,7 @@ pub(super) async fn run(session: &mut Session) -> Result {
     });
     let view = json!({"format_level": level, "upgraded": Vec::from_iter(upgraded)});
     session.console.print(&view, |_| {
-        let mut text = "Every node runs the program that is installed on it.\n".to_owned();
+        let mut text = "Every node runs its installed version of fleetd.\n".to_owned();
         if level < status.supported_format_level {
             text += "When you no longer need to go back: fleet cluster upgrade --finish\n";
         }
@@ -81,7 +81,7 @@ async fn wait_for_next(
     session: &mut Session,
     restarted: Option<&NodeUpgrade>,
 ) -> Result<Option<NodeUpgrade>> {
-    const HINT: &str = "solve that, then run this command again; see fleet cluster status";
+    const HINT: &str = "fix the problem, then run this command again; see fleet cluster status";
     let deadline = Instant::now() + session.globals.timeout.unwrap_or(NODE_TIMEOUT);
     let request = NextUpgradeStepRequest {
         restarted_node_id: restarted.map_or(0, |node| node.node_id),
@@ -115,7 +115,7 @@ async fn wait_for_next(
 fn recovery_hint(nodes: &[NodeUpgrade]) -> String {
     let node = |node: &NodeUpgrade| format!("{} on {}", node.running_version, node.name);
     format!(
-        "to continue, solve that and run this command again. To go back, install the previous \
+        "to continue, fix the problem and run this command again. To go back, install the previous \
          version on every node (it was {}); the data format has not changed",
         Vec::from_iter(nodes.iter().map(node)).join(", ")
     )

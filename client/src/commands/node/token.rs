@@ -21,10 +21,10 @@ pub(super) async fn run(session: &mut Session, verb: TokenVerb) -> Result {
             };
             let response = session.write(TrustClient::create_token, request).await?;
             if response.token.is_empty() {
-                return Err(
-                    Failure::failed("the token was created, but its text is lost")
-                        .hint("revoke it and create another: fleet node token list"),
-                );
+                return Err(Failure::failed(
+                    "the token was created, but the response with its secret was lost",
+                )
+                .hint("revoke it and create another: fleet node token list"));
             }
             let view = CreatedTokenView::from(&response);
             session.console.print(&view, CreatedTokenView::text)

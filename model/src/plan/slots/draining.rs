@@ -95,7 +95,7 @@ pub(super) fn stop_singleton(
         } else {
             shut_down(
                 frontend,
-                "its node is drained, and there is never a second one",
+                "its node is drained, and a singleton stops before its replacement starts",
                 draft,
             );
         }

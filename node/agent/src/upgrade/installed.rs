@@ -133,7 +133,7 @@ async fn version_if_usable(exe: &Path) -> Result<String, String> {
             crate::last_error::find(&lines).unwrap_or_else(|| output.status.to_string())
         }
         Ok(Err(error)) => error.to_string(),
-        Err(_) => "its check does not end".to_owned(),
+        Err(_) => "`fleetd check` timed out".to_owned(),
     };
     Err(format!("{} cannot run: {problem}", exe.display()))
 }

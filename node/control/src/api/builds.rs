@@ -189,7 +189,7 @@ impl Api {
                 .await
                 .map_err(|_| Status::internal("fetching the artefact panicked"))?
                 .map_err(|error| {
-                    let hint = "upload it again: fleet release create does both";
+                    let hint = "run fleet release create again to upload it";
 
                     let message = format!("the artefact {digest} is not on this node: {error}");
                     failed_precondition("BLOB_MISSING", message, hint)

@@ -338,6 +338,6 @@ pub(super) fn uncovered_hosts_warning(
     let issued = state.certificates.get(certificate)?.issued.as_deref()?;
     let names = issued.names.join(", ");
     Some(format!(
-        "it is for {names}, and not for {missing} of {key}, which gets the cluster's own certificate"
+        "the certificate covers {names}, but not {missing} of {key}, which gets the cluster's own certificate"
     ))
 }

@@ -114,7 +114,9 @@ impl Processes for Api {
             _ => None,
         };
         // Not UNAVAILABLE, which would tell the client that the command had no effect.
-        let job = job.ok_or_else(|| Status::deadline_exceeded("this node lacks the new job"))?;
+        let job = job.ok_or_else(|| {
+            Status::deadline_exceeded("the new job is not in the state of this node")
+        })?;
         reply(v1::RunProcessResponse {
             receipt: Some(receipt::of_environment(&outcome, &key)),
             process: Some(job::process_with_reason(&state, job)),

@@ -92,7 +92,7 @@ impl Api {
         let whitelist = state.whitelists.get(name);
         let mut rules = whitelist.iter().flat_map(|whitelist| &whitelist.rules);
         let covering = revoked.and_then(|network| rules.find(|rule| rule.covers(&network)));
-        let covering = covering.map(|rule| format!("its rule {rule} still allows that"));
+        let covering = covering.map(|rule| format!("the rule {rule} still allows this network"));
         reply(v1::WhitelistResponse {
             receipt: Some(v1::Receipt {
                 notices: covering.into_iter().collect(),

@@ -126,7 +126,7 @@ fn each_kind_of_damage_has_its_own_error() {
     newer[8] = 2;
     assert_eq!(
         open_error(&dir, &newer),
-        "the backup is of format 2, only 1 is known"
+        "the backup has format version 2, but this fleetd reads only version 1"
     );
     for at in 0..bytes.len() {
         let mut flipped = bytes.clone();

@@ -99,7 +99,7 @@ async fn receive_reports(
                 None => continue,
             },
             Err(status) => {
-                tracing::debug!(%status, %node, "the stream of an ingress broke");
+                tracing::debug!(%status, %node, "ingress stream failed");
                 return None;
             }
         };

@@ -211,7 +211,7 @@ async fn record_facts(context: &Context, node: NodeId, facts: Facts) {
     if known.as_ref() != Some(&facts) {
         let command = Command::RecordFacts { node, facts };
         if let Err(error) = context.propose(&command).await {
-            tracing::warn!(%error, %node, "cannot record the facts of a worker");
+            tracing::warn!(%error, %node, "cannot record the properties of a worker");
         }
     }
 }

@@ -105,7 +105,7 @@ enum SessionEnd {
     Closed,
     #[error("the control plane did not respond in time")]
     TimedOut(#[from] tokio::time::error::Elapsed),
-    #[error("received an order from a deposed leader")]
+    #[error("received an update from a former leader")]
     Superseded,
     #[error("this process has sent its final report")]
     Stopped,

@@ -47,7 +47,7 @@ fn alternative_forms_equal_the_plain_ones() {
 #[test]
 fn invalid_alternative_forms_are_refused() {
     for (form, expected) in [
-        ("scale: {count: {min: 3, max: 2}}", "outside of 3 to 2"),
+        ("scale: {count: {min: 3, max: 2}}", "greater than max 2"),
         ("scale: {count: {mim: 3}}", "unknown key \"mim\" in count"),
         ("scale: {cpu: '010'}", "must be a whole number"),
         ("environment: [[1A]]", "not a valid variable name"),

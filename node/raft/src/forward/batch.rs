@@ -45,7 +45,7 @@ impl Handle {
         }
         match timeout_at(deadline, answer).await {
             Ok(Ok(attempt)) => attempt,
-            Ok(Err(_)) => Attempt::Unknown("the leader gave no answer".to_owned()),
+            Ok(Err(_)) => Attempt::Unknown("the leader did not respond".to_owned()),
             Err(_) => Attempt::Unknown("not committed in time".to_owned()),
         }
     }
@@ -253,10 +253,10 @@ fn decode(response: RaftProposeResponse, leader: u64) -> Attempt {
             Attempt::NotAppended(format!("node {leader} cannot lead now"))
         }
         Some(Outcome::TooLarge(_)) => {
-            Attempt::NotAppended(format!("node {leader} refuses the size"))
+            Attempt::NotAppended(format!("node {leader} refused the proposal as too large"))
         }
         Some(Outcome::Unknown(unknown)) => Attempt::Unknown(unknown.reason),
-        None => Attempt::Unknown("an empty answer".to_owned()),
+        None => Attempt::Unknown("the leader sent an empty response".to_owned()),
     }
 }
 

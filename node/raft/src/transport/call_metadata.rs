@@ -111,7 +111,10 @@ impl CallMetadata {
         }
         let to = number(metadata, TO)?;
         if to != self.node_id {
-            let text = format!("meant for node {to}, this is node {}", self.node_id);
+            let text = format!(
+                "the call is for node {to}, but this is node {}",
+                self.node_id
+            );
             return Err(Status::failed_precondition(text));
         }
         Ok(Caller {

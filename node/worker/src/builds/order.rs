@@ -51,7 +51,7 @@ fn validate(mut order: BuildOrder) -> Result<BuildOrder, ValidationError> {
     Ok(order)
 }
 
-/// Normalises a path, and rejects one that leads out of the source.
+/// Normalises a path, and rejects one that is outside the source.
 fn normalise(path: &mut String, service: &str) -> Result<(), ValidationError> {
     let outside = || ValidationError::BuildPath(path.clone(), service.to_owned());
     *path = source_path(path).ok_or_else(outside)?;
@@ -79,7 +79,7 @@ mod tests {
         }
         for path in ["..", "a/../..", "/etc"] {
             let refusal = order(path, &[]).order.unwrap_err();
-            assert!(refusal.contains("leads out of the source"), "{refusal}");
+            assert!(refusal.contains("is outside the source"), "{refusal}");
         }
     }
 

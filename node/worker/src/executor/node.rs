@@ -150,7 +150,7 @@ impl Executor for NodeExecutor {
             let problem = match tokio::time::timeout(grace, self.run_step(launch)).await {
                 Ok(Ok(exit)) => exit.problem(),
                 Ok(Err(reason)) => Some(reason),
-                Err(_) => Some("took the whole termination grace".to_owned()),
+                Err(_) => Some("did not exit within the termination grace period".to_owned()),
             };
             if let Some(problem) = problem {
                 tracing::warn!(frontend = %id, "{}: {problem}", Step::PreStop);

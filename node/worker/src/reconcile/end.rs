@@ -39,7 +39,7 @@ impl End {
 
     /// Describes a frontend that went down with its node and that the control plane then stopped.
     pub(crate) fn interrupted() -> Self {
-        Self::stopped("ended with its node", None)
+        Self::stopped("ended when its node went down", None)
     }
 
     pub(crate) fn never_started() -> Self {

@@ -85,7 +85,7 @@ impl Frontend {
     /// Handles a frontend whose process exists but is not in the worker's state file. Its port is
     /// unknown, so it cannot be checked or reached, and its id cannot be started again.
     pub(crate) fn found_unrecorded(self, inventory_state: InventoryState, now: Now) -> Self {
-        let reason = "runs, but the ledger of this worker was lost and with it the port".to_owned();
+        let reason = "was stopped because the worker lost its record of the port".to_owned();
         let stage = match inventory_state {
             InventoryState::OnlyStep { .. } => Stage::Accepted,
             InventoryState::Exited(exit) => Stage::Ended(End::failed(exit.to_string(), Some(exit))),
@@ -216,7 +216,7 @@ impl Frontend {
     fn reason(&self) -> String {
         match &self.stage {
             Stage::FetchFailed { reason, .. } => reason.clone(),
-            Stage::Initialising { .. } => "its init step runs".to_owned(),
+            Stage::Initialising { .. } => "running its init step".to_owned(),
             Stage::Interrupted { .. } | Stage::Resetting => "its node was down".to_owned(),
             Stage::Running(running) => running.reason().unwrap_or_default().to_owned(),
             Stage::Stopping {

@@ -180,7 +180,7 @@ impl Running {
             Threshold::Pending => {}
             Threshold::Failed => {
                 let message = startup.streak.message(check);
-                self.failure = Some(format!("did not come up: {message}"));
+                self.failure = Some(format!("failed its startup check: {message}"));
             }
             Threshold::Passed => {
                 self.startup = None;
@@ -203,7 +203,7 @@ impl Running {
         };
         if liveness.observe(result, check, now) == Threshold::Failed {
             let message = liveness.streak.message(check);
-            self.failure = Some(format!("is no longer alive: {message}"));
+            self.failure = Some(format!("failed its liveness check: {message}"));
         }
     }
 
@@ -277,7 +277,7 @@ fn deadline_message(health: &Health, check: &HealthCheck) -> String {
         CheckKind::Grpc => "did not pass the gRPC health check".to_owned(),
         CheckKind::Tcp => "did not accept a connection".to_owned(),
         CheckKind::Command => "did not pass HEALTHCHECK".to_owned(),
-        CheckKind::Uptime => "did not settle".to_owned(),
+        CheckKind::Uptime => "did not stay running".to_owned(),
     };
     match health.last_failure() {
         Some(failure) => format!("{problem} within {seconds} s of its start: {failure}"),

@@ -117,7 +117,7 @@ async fn after_a_power_cut_an_order_overrides_the_restart() {
     let orders = full(20, vec![replaced, run(2)]);
     reconciler.apply(orders).await.unwrap();
     let stopped = wait_for_phase(&reconciler, 1, Phase::Stopped).await;
-    assert_eq!(stopped.reason, "ended with its node");
+    assert_eq!(stopped.reason, "ended when its node went down");
     wait_for_phase(&reconciler, 2, Phase::Healthy).await;
     let starts = node.machine.starts.lock().unwrap().clone();
     let started: Vec<_> = starts.iter().map(|(id, _)| id.0).collect();

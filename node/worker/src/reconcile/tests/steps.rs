@@ -83,7 +83,7 @@ async fn a_running_init_step_is_adopted_and_can_be_stopped() {
     let reconciler = node.start().await;
     let reported = reconciler.view().borrow().statuses[&FrontendId(1)].clone();
     assert_eq!(reported.phase, Phase::Starting);
-    assert_eq!(reported.reason, "its init step runs");
+    assert_eq!(reported.reason, "running its init step");
     // The second frontend is removed.
     reconciler
         .apply(full(11, vec![with_init(1)]))
@@ -142,7 +142,7 @@ async fn a_failed_liveness_check_stops_the_frontend() {
     node.machine.unhealthy.lock().unwrap().insert(FrontendId(1));
     let failed = wait_for_phase(&reconciler, 1, Phase::Failed).await;
     let expected =
-        "is no longer alive: GET /alive failed 3 times in a row: answered with status 500";
+        "failed its liveness check: GET /alive failed 3 times in a row: answered with status 500";
     assert_eq!(failed.reason, expected);
 }
 
@@ -224,7 +224,7 @@ fn a_failed_startup_check_stops_the_frontend() {
     for _ in 0..3 {
         frontend.complete_check(ProbeKind::Startup, false);
     }
-    let expected = "did not come up: GET /started failed 3 times in a row: no";
+    let expected = "failed its startup check: GET /started failed 3 times in a row: no";
     let stop = Action::Stop(StopReason::Failed(expected.to_owned()));
     assert_eq!(frontend.next(), Next::Do(stop));
 }

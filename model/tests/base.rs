@@ -266,7 +266,7 @@ fn the_whole_name_of_a_build_wins_over_a_newer_build_that_starts_with_it() {
         fleet.build("bbbb222", &services);
         fleet.advance(1);
         fleet.build("bbbb222f", &services);
-        let app = app();
+        let app = app("shop");
         let found = reference::build(&fleet.checked.state, &app, "bbbb222").unwrap();
         assert_eq!(found.name, expected);
     }

@@ -26,7 +26,7 @@ use crate::{
 };
 
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
-    // The tally scans all frontends, so it is built only when something must be placed.
+    // The placer scans all frontends, so it is built only when something must be placed.
     let mut placer = None;
     let mut throttle = Throttle::of(state, draft.now);
     draining::enforce_deadlines(state, draft);

@@ -29,7 +29,7 @@ fn unused_accounts_are_evicted_at_the_limit() {
             .change(manage(&format!("shop-{number}"), number))
             .unwrap();
     }
-    let refused = fixture.change(from("one-more", 0)).unwrap_err();
+    let refused = fixture.change(manage("one-more", 0)).unwrap_err();
     assert_eq!(refused.code, Code::LimitReached);
 }
 

@@ -7,7 +7,7 @@ use fleet_model::{
     frontend::Phase,
     ids::{EnvironmentKey, LoadedKey, ResourceName},
     manifest::ResourceSpec,
-    plan::placement::Tally,
+    plan::placement::Placer,
     report::Reason,
     resource::{
         Process, Resource, ResourceKey,
@@ -173,7 +173,7 @@ fn reason(state: &State, resource: &Resource) -> Option<String> {
     let name = &resource.key.name;
     if resource.status(state) == Condition::Pending
         // Try a placement, only to get the reason why each node refuses the resource.
-        && let Err(refusals) = Tally::of(state, state.now).place_resource(resource)
+        && let Err(refusals) = Placer::of(state, state.now).place_resource(resource)
     {
         let resource = name.clone();
         return Some(Reason::NoNodeForResource { resource, refusals }.to_string());

@@ -6,7 +6,7 @@ use fleet_model::{
     ids::{EnvironmentKey, ServiceName},
     job::{self, Job, JobOptions, JobSpec, Origin, Terminal},
     manifest::{Resources, Run},
-    plan::placement::Tally,
+    plan::placement::Placer,
     report::Reason,
     time::Millis,
 };
@@ -77,7 +77,7 @@ pub(super) fn process_with_reason(state: &State, job: &Job) -> v1::Process {
         process.reason = format!("resource {} {why}", resource.key.name);
     } else if job.needs_node(state)
         // Try a placement, only to get the reason why each node refuses the job.
-        && let Err(refusals) = Tally::of(state, state.now).place_job(job)
+        && let Err(refusals) = Placer::of(state, state.now).place_job(job)
     {
         let job = job.name();
         process.reason = Reason::NoNodeForJob { job, refusals }.to_string();

@@ -1,7 +1,7 @@
 //! The settings of an environment that have a single value: `fleet env VERB ENV VALUE`.
 //!
-//! An entry in [`SETTINGS`] is all that the client needs for such a setting. The grammar, the help
-//! pages, completion, the request and `env describe` are derived from it.
+//! An entry in [`SETTINGS`] is all that the client needs for such a setting. The parsing of the
+//! command line, the help pages, completion, the request and `env describe` are derived from it.
 
 use std::sync::Arc;
 
@@ -184,10 +184,10 @@ pub(crate) struct Setting {
     pub(crate) examples: [&'static str; 2],
     pub(crate) parser: Parser,
     /// Returns the value for the JSON of `env describe`. Its key is the verb, with `_` for `-`.
-    /// `None` if the description has no such value, or has it under another key.
+    /// `None` if that JSON omits the value, or already has it under another key.
     pub(crate) json: fn(&EnvironmentDescription) -> Option<serde_json::Value>,
     /// Returns the label and text of an extra row in `env describe`, if the value is not the
-    /// default. Settings that have a fixed row return `None`.
+    /// default. Settings that `env describe` prints elsewhere return `None`.
     pub(crate) row: fn(&EnvironmentDescription) -> Option<(&'static str, String)>,
 }
 

@@ -109,7 +109,7 @@ pub async fn activate(cli: &Cli, release: &str) -> Result<()> {
         .map(drop)
 }
 
-/// Sets the autoscaling limits of `prod`.
+/// Sets the minimum and maximum number of frontends for autoscaling in `prod`.
 pub async fn set_limits(cli: &Cli, min: u32, max: u32) -> Result<()> {
     let (min, max) = (min.to_string(), max.to_string());
     let command = [
@@ -125,8 +125,8 @@ pub async fn set_limits(cli: &Cli, min: u32, max: u32) -> Result<()> {
     cli.ok(&command).await.map(drop)
 }
 
-/// Commits a version, then creates, loads and activates its release. The first call also creates
-/// the app. Returns the name of the release.
+/// Commits a version, then creates, loads and activates its release. If the repository has no
+/// commits yet, it first creates the app. Returns the name of the release.
 pub async fn go_live(cli: &Cli, shop: &mut Shop, label: &str) -> Result<String> {
     let cli = cli.in_dir(&shop.repository.dir);
     if shop.repository.commits == 0 {
@@ -139,7 +139,7 @@ pub async fn go_live(cli: &Cli, shop: &mut Shop, label: &str) -> Result<String> 
     Ok(name)
 }
 
-/// Sets the desired count of the active release.
+/// Sets the desired number of frontends of the active release.
 pub async fn scale(cli: &Cli, count: u32) -> Result<()> {
     let count = count.to_string();
     let command = ["env", "prod", "autoscaling", "desired", "active", &count];
@@ -175,7 +175,8 @@ fn healthy_www(environment: &EnvironmentDescription) -> Option<u32> {
     Some(www.healthy)
 }
 
-/// Returns a load of `rate` requests per second for the [`VERSION_PAGE`] of `www`.
+/// Returns a workload, not yet started, of `rate` requests per second for the [`VERSION_PAGE`] of
+/// `www`.
 pub fn traffic(ingresses: Vec<SocketAddr>, rate: u32) -> Load {
     Load {
         host: host("www"),

@@ -24,7 +24,8 @@ pub async fn kill(node: &Node, role: Role) -> Result<Process> {
     Ok(victim)
 }
 
-/// Simulates a power loss: kills every process of the node, including the frontends.
+/// Kills every process of the node, including the frontends. Unlike with [`cut_power`], writes that
+/// were not synced survive.
 pub async fn power_off(node: &Node) -> Result<()> {
     wait::until(
         &format!("all processes of {} to exit", node.name),
@@ -53,8 +54,9 @@ pub async fn cut_power(node: &Node, disk: &Disk) -> Result<()> {
             .iter()
             .flat_map(|group| process::in_cgroup(group)),
     );
-    // The processes are only stopped before the cut, because the end of a container unmounts its
-    // overlay, which syncs the disk. Some may have exited since they were listed.
+    // Freeze the processes before the cut and kill them only after it, because the end of a
+    // container unmounts its overlay, which syncs the disk. Some may have exited since they were
+    // listed.
     for process in &processes {
         drop(process.signal(Signal::STOP));
     }

@@ -53,7 +53,8 @@ pub fn entries(directory: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).collect()
 }
 
-/// Returns the files in the blob stores of the nodes.
+/// Returns the files in the blob stores of the nodes, which hold archives and image layers by
+/// digest.
 pub fn blobs(nodes: &[Node]) -> Vec<PathBuf> {
     nodes
         .iter()
@@ -67,7 +68,7 @@ pub fn layer_blobs(nodes: &[Node]) -> Result<BTreeMap<String, u64>> {
     for path in blobs(nodes) {
         let mut file = File::open(&path)?;
         let mut magic = [0; 4];
-        // A layer begins with a skippable zstd frame.
+        // A layer as fleet stores it begins with a skippable zstd frame.
         if file.read_exact(&mut magic).is_ok() && matches!(magic, [0x50..=0x5f, 0x2a, 0x4d, 0x18]) {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             layers.insert(name.into_owned(), file.metadata()?.len());

@@ -8,19 +8,21 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
-/// The numbers of frontends of the service in the rolling update.
+/// The cases of the benchmark `plan_cost`: the number of frontends of a service that is in a
+/// rolling update.
 pub const SIZES: [u32; 4] = [10, 100, 1_000, 10_000];
 
-/// The numbers of services whose load measurements changed, out of [`SERVICES`] with ten frontends
-/// each.
+/// The cases of the benchmark `scaling_cost`: the number of services that have new load samples,
+/// out of [`SERVICES`] with ten frontends each.
 pub const CHANGED: [u32; 4] = [0, 100, 1_000, 10_000];
 pub const SERVICES: u32 = 10_000;
 
 /// The number of plans per measurement.
 const ROUNDS: u32 = 20;
 
-/// Returns the instructions of one plan, or `None` if valgrind is not installed. `program` takes
-/// the sizes and the number of rounds as arguments.
+/// Returns the instructions of one plan, or `None` if valgrind is not installed. `program` is one
+/// of the two benchmarks. Its arguments are `sizes` (the frontends, or the services and the changed
+/// services) and the number of plans to run.
 pub fn instructions(program: &Path, sizes: &[u32]) -> Result<Option<u64>> {
     let installed = Command::new("valgrind").arg("--version").output();
     if !installed.is_ok_and(|output| output.status.success()) {

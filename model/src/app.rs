@@ -22,10 +22,11 @@ pub struct App {
     /// Prevents deletion (`apps lock`).
     #[wire(5)]
     pub locked: bool,
-    /// The scripts that run in new clones, by name.
+    /// The scripts that run in the database of each new clone (an environment that starts with a
+    /// copy of another's data), by name.
     #[wire(2350)]
     pub sql_scripts: OrdMap<String, SqlScript>,
-    /// Log index of the last change.
+    /// The Raft log index of the last change.
     #[wire(4)]
     pub revision: u64,
 }

@@ -1,4 +1,5 @@
-//! SQL scripts, which run in the database of a new clone before any service can use it.
+//! SQL scripts, which run in the database of a new clone before any service can use it. A clone is
+//! an environment that starts with a copy of another's data.
 
 mod template;
 
@@ -11,7 +12,7 @@ use crate::{Rejection, ids::ResourceName, rejection::Code};
 
 /// The maximum number of scripts of an app.
 pub const MAX_SCRIPTS: usize = 50;
-/// The maximum size of a script. It fits into one log entry (512 KiB).
+/// The maximum size of a script. A script must fit into one Raft log entry (512 KiB).
 pub const MAX_SCRIPT_BYTES: usize = 256 << 10;
 const MAX_NAME_BYTES: usize = 63;
 
@@ -63,8 +64,8 @@ impl SqlScript {
 
     /// Returns the SQL to run.
     ///
-    /// # Errors
-    /// If the template is invalid, or a value could end a string literal.
+    /// # Errors If the template is invalid, or a value contains a character that could end an SQL
+    /// string literal.
     pub fn render(&self, values: &Values<'_>) -> Result<String, Rejection> {
         template::render(&self.text, values).map_err(|error| {
             let message = format!("script {}, line {}: {}", self.name, error.line, error.what);

@@ -15,7 +15,8 @@ use fleet_model::{
 
 use crate::common::{CheckedState, app, digest, drain, environment, manifest, registration, web};
 
-/// Creates a build with one step that two services share.
+/// Returns the command that creates a build with one step that two services share. `number`
+/// determines the digest of the build's source.
 pub fn build_with_step(name: &str, number: u64) -> Command {
     let service = Service {
         build: Some(manifest::Build {
@@ -42,6 +43,7 @@ pub fn build_with_step(name: &str, number: u64) -> Command {
 struct Shop {
     checked: CheckedState,
     now: Time,
+    /// The nodes that have stopped sending heartbeats.
     silent: Vec<NodeId>,
 }
 
@@ -110,6 +112,7 @@ impl Shop {
     }
 }
 
+/// The result of a successful step: the archive that it has produced.
 fn new_artefact() -> BuildStepResult {
     BuildStepResult::Artefact {
         digest: digest(50),

@@ -29,6 +29,8 @@ fn cluster() -> Fleet {
     fleet
 }
 
+/// Gives the node with this number (from 1) these capabilities, plus those for volumes and jobs
+/// (one-off commands).
 fn set_capabilities(fleet: &mut Fleet, number: usize, capabilities: &[&str]) {
     let capability = |name: &&str| Capability {
         name: (*name).to_owned(),
@@ -70,12 +72,14 @@ fn deploy(fleet: &mut Fleet, name: &str, services: &[(&str, Service)]) {
     assert_eq!(fleet.active(), name);
 }
 
+/// Lets a deploy or a deletion complete, by advancing the time by 90 s.
 fn finish(fleet: &mut Fleet) {
     fleet.settle();
     fleet.advance(90);
     fleet.settle();
 }
 
+/// Builds a release, tries to start it, and returns the expected rejection.
 fn try_load(fleet: &mut Fleet, name: &str, services: &[(&str, Service)]) -> Rejection {
     fleet.build(name, services);
     let load = Command::Load {
@@ -274,7 +278,8 @@ fn destroying_an_environment_requests_the_deletion_of_its_volumes() {
     assert_eq!(
         fleet.checked.state.volumes.len(),
         2,
-        "the final snapshot is missing"
+        // Destroying an environment waits for a last snapshot of its volumes.
+        "the volume must be kept until its last snapshot exists"
     );
     let without_snapshot = SnapshotCommand::DestroyEnvironment(qa);
     fleet.commit(without_snapshot.into());
@@ -288,6 +293,7 @@ fn destroying_an_environment_requests_the_deletion_of_its_volumes() {
     );
 }
 
+/// An agent service runs one frontend on every node, like a DaemonSet.
 #[test]
 fn an_agent_service_has_a_volume_on_each_node_that_allows_its_host_paths() {
     let mut fleet = cluster();
@@ -353,6 +359,7 @@ fn a_shared_volume_is_created_on_the_nfs_server() {
     );
 }
 
+/// The shared directory is the volume that the setting `nfs` adds to every service.
 #[test]
 fn the_shared_directory_needs_an_nfs_server_and_a_new_release() {
     let mut fleet = cluster();
@@ -378,6 +385,7 @@ fn the_shared_directory_needs_an_nfs_server_and_a_new_release() {
     assert_eq!(volume(&fleet, SHARED_DIRECTORY).node_name, "n2");
 }
 
+/// A config is a named file that services can mount.
 #[test]
 fn a_config_that_is_set_overrides_the_manifest() {
     let mut fleet = cluster();

@@ -16,8 +16,8 @@ use rustls::{
 
 use crate::{Fingerprint, H2, provider};
 
-/// Returns a configuration without a client certificate. It accepts nodes whose authority has one
-/// of the fingerprints.
+/// Returns a configuration without a client certificate. It accepts nodes whose certificate
+/// authority has one of the fingerprints.
 pub fn pinned_client_config(authorities: &[Fingerprint]) -> Result<Arc<ClientConfig>, Error> {
     let provider = provider();
     let verifier = PinnedCaVerifier {

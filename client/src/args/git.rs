@@ -1,4 +1,4 @@
-//! Options of push to deploy.
+//! Options of the commands that set up deploys from a Git repository.
 
 use clap::{Args, Subcommand};
 

@@ -1,4 +1,5 @@
-//! `config`: the settings of the cluster.
+//! `fleet config`: the cluster's domain, and an app's default environment, Git repository, SQL
+//! scripts and config files.
 
 use fleet_proto::v1::cluster_client::ClusterClient;
 use fleet_proto::v1::{ClusterConfig, GetConfigRequest, SetConfigRequest};

@@ -1,4 +1,4 @@
-//! `status`, `top` and `why`.
+//! The output of `fleet status`, `fleet top` and `fleet why`.
 
 use fleet_proto::v1::{EnvironmentOverview, ExplainResponse, GetOverviewResponse};
 use serde::Serialize;
@@ -23,7 +23,9 @@ struct EnvironmentRow {
     app: String,
     environment: String,
     release_id: String,
+    /// The name of the active release. It and `release_id` are empty if no release is active.
     release: String,
+    /// The number of ready frontends, of the active release and of a deploy in progress.
     ready: u32,
     desired: u32,
     requests_per_second: Option<f64>,

@@ -5,7 +5,7 @@ use fleet_client::Exit;
 use crate::fake::Fake;
 use crate::run::fleet;
 
-/// Returns a source that is larger than three chunks.
+/// Returns a source directory that is larger than three upload chunks of 256 KiB.
 fn source() -> tempfile::TempDir {
     let work_dir = tempfile::tempdir().unwrap();
     let content: Vec<u8> = (0..900_001_u32).map(|i| (i % 251) as u8).collect();

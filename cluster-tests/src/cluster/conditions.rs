@@ -11,7 +11,7 @@ use crate::wait;
 
 impl Cluster {
     /// Waits until every node is ready and the expected number of nodes vote: one, three or five.
-    /// Returns the index of the leader.
+    /// Returns the leader's index in `nodes`.
     pub async fn wait_until_ready(&self) -> Result<usize> {
         wait::until_within(
             "all nodes to be ready, with enough voters",
@@ -50,8 +50,9 @@ impl Cluster {
                         node.raft_role()
                     );
                 }
-                // Also queries each control process: `Ready` describes only the agent, and the
-                // control process may still be restarting.
+                // Also queries each control process, which runs Raft and the API: `Ready` describes
+                // only the agent (the main fleetd process), and the control process may still be
+                // restarting.
                 for (index, node) in self.nodes.iter().enumerate() {
                     let response = self.api(index)?.status().await;
                     response.with_context(|| format!("getting the status of {}", node.name))?;
@@ -116,7 +117,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until a release is active and no rollout is in progress.
+    /// Waits until a release is active and no rollout (switch between releases) is in progress.
     pub async fn wait_until_active(
         &self,
         app: &str,

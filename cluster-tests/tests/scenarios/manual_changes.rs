@@ -1,5 +1,5 @@
-//! Manual changes to a running release: a restart, scaling, more memory, and a cancelled promotion.
-//! No request fails.
+//! Manual changes to a running release: a restart, scaling, more memory, and a cancelled promotion
+//! (the deploy of a new release). No request fails.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +69,7 @@ async fn cancel(cluster: &Cluster, cli: &Cli) -> Result<()> {
     cli.ok(&["env", "set", "COLOUR=red", "-a", app::APP])
         .await?;
     let promotion = cli.spawn(&["releases", "promote", "-a", app::APP])?;
-    wait::until("the takeover", async || {
+    wait::until("the new release to be active", async || {
         let now = active().await?;
         ensure!(now != before, "{now:?} is active");
         Ok(())

@@ -11,7 +11,8 @@ use crate::{
 
 /// Returns when a certificate is renewed: after two thirds of its lifetime, plus a jitter of up to
 /// 1/24 of the lifetime. A certificate that was already old when it was stored is kept for half of
-/// its remaining time; otherwise it would be ordered again immediately.
+/// its remaining time; otherwise it would be ordered again immediately. `name`, the certificate's
+/// name, seeds the jitter.
 #[must_use]
 pub fn renewal(name: &str, issued: &IssuedCertificate, stored: Time) -> Time {
     let ends = issued.earliest_expiry();
@@ -38,7 +39,9 @@ impl AcmeState {
     /// Returns when the current certificate must be replaced.
     pub(crate) fn replace_at(&self, certificate: &Certificate, issued: &IssuedCertificate) -> Time {
         match (self.needs_reissue, self.renewal_window) {
+            // The earliest possible time, so the replacement is due now.
             (true, _) => Time::default(),
+            // The ACME server has suggested when to renew.
             (false, Some(window)) => window.renewal(certificate, issued),
             (false, None) => renewal(&certificate.name, issued, certificate.uploaded),
         }

@@ -35,7 +35,7 @@ pub struct Registration {
     pub labels: BTreeMap<String, String>,
     #[wire(5)]
     pub architecture: String,
-    /// Set only by the first node, which needs its id before the log exists.
+    /// Set only by the first node, which needs its id before the Raft log exists.
     #[wire(6)]
     pub id: Option<NodeId>,
 }
@@ -72,11 +72,13 @@ pub(super) fn register(
                 existing.name, existing.address
             ),
         )
+        // "It" is the existing node, which cannot return if it has lost its data.
         .hint("remove it first if its disk is gone: fleet node remove NAME"));
     }
     // Only the first node chooses its id, because its Raft identity exists before the log.
     let id = match requested.id {
-        // The id must not be a future log index, which another node could get.
+        // Every other node gets the log index of its registration as its id, so this id must not be
+        // a future index.
         Some(id) if state.nodes.is_empty() && id.0 <= state.index => id,
         Some(_) => return Err(Rejection::stale("the cluster")),
         None => NodeId(state.index),
@@ -133,8 +135,9 @@ fn validate(requested: &Registration) -> Result<(), Rejection> {
 
 /// Changes a worker's lease. The frontends of a lost worker are marked as lost.
 ///
-/// A delayed command is rejected because the node's revision is no longer `expected_revision`: the
-/// worker may have become ready since. It may then have been allowed to keep running its singletons
+/// The command is rejected unless the lease is still `from` and the node's revision (the log index
+/// of its last change) is still `expected_revision`. Otherwise a delayed command could mark a
+/// worker as lost that has become ready since and was allowed to keep running its singletons
 /// (frontends that must never overlap with their replacement).
 pub(super) fn mark(
     state: &mut State,
@@ -182,6 +185,8 @@ pub(super) fn mark(
         (Lease::Lost, _) => format!("node {name} is lost; its frontends are replaced elsewhere"),
     };
     state.record(Kind::Node, &system_actor(), None, name, message);
+    // Record an event if this change starts a mass failure: more than a third of the workers are
+    // lost together.
     if let (None, Some(failure)) = (failure, MassFailure::of(state, now)) {
         state.record(
             Kind::Cluster,
@@ -211,6 +216,7 @@ fn count_flap(node: &mut Node, from: Lease, now: Time) {
     }
 }
 
+/// Stores what a worker has reported about its machine.
 pub(super) fn record_facts(
     state: &mut State,
     id: NodeId,

@@ -1,4 +1,5 @@
-//! Decides for each service of a new build whether it runs an image, and which one.
+//! Decides for each service of a new build whether it runs an image, and which one. A service
+//! without an image runs as a plain process, outside a container.
 
 mod resources;
 
@@ -18,10 +19,11 @@ use crate::{
     rejection::Code,
 };
 
-/// The value of `build.manifest` for a plain process next to a Dockerfile.
+/// The value of `build.manifest` (the path of the Dockerfile) that makes a service a plain process
+/// even if a Dockerfile exists.
 const NO_DOCKERFILE: &str = "none";
 
-/// The maximum number of distinct images of one build. They must fit in one log entry.
+/// The maximum number of distinct images of one build. They must fit in one Raft log entry.
 const MAX_IMAGES: usize = 64;
 
 /// The paths in a source archive, in the form that [`source_path`] returns.
@@ -126,7 +128,8 @@ struct Selector<'a> {
 }
 
 impl Selector<'_> {
-    /// Returns the problems of the service.
+    /// Adds the images of the service and of its `initContainer` to the selection, and returns the
+    /// problems found.
     fn add(&mut self, name: &ServiceName, service: &Service) -> Vec<Rejection> {
         let mut problems = Vec::new();
         if let Some(reference) = &service.runtime.init_image {
@@ -175,6 +178,7 @@ impl Selector<'_> {
         &mut images[position]
     }
 
+    /// Returns the registry image that `template` names once its `${NAME}` variables are filled in.
     fn reference(&self, template: &str) -> Result<ImageSource, Rejection> {
         self.require(variable_names_in(template), &format!("image {template}"))?;
         let reference = self.interpolate(template);
@@ -255,7 +259,8 @@ impl Selector<'_> {
     fn args(&self, build: &Build) -> BTreeMap<String, String> {
         let mut args = BTreeMap::new();
         for (name, value) in &build.args {
-            // As in Docker, a name without a value and without a variable keeps the default of ARG.
+            // An argument that is listed without a value has the value `${NAME}`. If that variable
+            // is not set, the argument is omitted and keeps the default of its ARG, as in Docker.
             if *value != format!("${{{name}}}") || self.variable(name).is_some() {
                 args.insert(name.clone(), self.interpolate(value));
             }
@@ -310,7 +315,8 @@ impl Selector<'_> {
     fn check_privileged(&mut self) {
         let selection = &mut self.selection;
         let mut workers = self.state.nodes_with(Role::Worker);
-        // A worker that has only just joined has not reported yet.
+        // A worker that has only just joined has not reported its capabilities (`facts`) yet, so it
+        // may allow privileged services.
         let is_allowed =
             workers.any(|node| node.facts.is_none() || node.supports(PRIVILEGED_CAPABILITY));
         let services = selection.manifest.services.iter_mut();
@@ -373,7 +379,8 @@ impl Selector<'_> {
 
 fn check_workers(state: &State, images: &[BuildImage]) -> Vec<Rejection> {
     let workers: Vec<&Node> = state.nodes_with(Role::Worker).collect();
-    // A worker that has only just joined has not reported yet. The build waits for it.
+    // A worker that has only just joined has not reported its capabilities yet. The build waits for
+    // it.
     if images.is_empty() || workers.iter().any(|node| node.facts.is_none()) {
         return Vec::new();
     }
@@ -406,6 +413,8 @@ fn check_workers(state: &State, images: &[BuildImage]) -> Vec<Rejection> {
     }
     let only_resources =
         |image: &BuildImage| image.services.is_empty() && image.init_steps.is_empty();
+    // Resources, such as databases, can also run without containers, from the Debian packages that
+    // are installed on a node.
     let packages = match images.iter().all(only_resources) {
         true => "runc catatonit nftables; or run resources from packages: see docs/data.md",
         false => "runc catatonit nftables",

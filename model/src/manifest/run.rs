@@ -1,4 +1,4 @@
-//! Commands.
+//! A command in the manifest, such as the `command` of a service.
 
 use std::fmt;
 

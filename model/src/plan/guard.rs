@@ -1,9 +1,9 @@
-//! Compares a promoted release with the one that it replaces, during the rolling update and for a
-//! set time afterwards (the guard period).
+//! Compares a promoted (newly deployed) release with the one that it replaces, during the rolling
+//! update and for a set time afterwards (the guard period).
 //!
-//! The new release is rolled back if more of its frontends fail than those of the old release did
-//! in the same time, or if its share of failed responses is clearly higher. Only responses that
-//! were reported to the current leader count.
+//! The new release is rolled back if more of its frontends fail than the old release had failures
+//! in one guard period before the deploy, or if its share of failed responses is clearly higher.
+//! Only responses that were reported to the current leader count.
 
 use super::{Observations, loading};
 use crate::{
@@ -38,18 +38,18 @@ pub struct ResponseCounts {
     pub failed: u64,
 }
 
-/// The responses of the frontends of one loaded release.
+/// The responses of the frontends of one loaded release (a release whose frontends were started).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Responses {
     total: ResponseCounts,
-    /// The reports of the last [`WINDOW`] in which the release had traffic. Kept only during a
-    /// promotion.
+    /// The reports within one [`WINDOW`] before the latest report that had responses. Kept only
+    /// while the release is the old or the new one of a deploy.
     recent: Vec<(Time, ResponseCounts)>,
 }
 
 impl Observations {
-    /// Adds what an ingress counted for a release. Returns whether the planner must run now to
-    /// check for a rollback.
+    /// Adds what an ingress counted for a release. Returns whether the planner (the leader's
+    /// scheduler) must run now to check for a rollback.
     pub fn count_responses(
         &mut self,
         state: &State,
@@ -99,9 +99,10 @@ impl Responses {
         })
     }
 
-    /// Returns the counts that a successor is compared with: the recent ones if this release was
-    /// failing when it was replaced, else the total. Failures that began before the deploy are
-    /// probably not caused by the new code, so a rollback would not help.
+    /// Returns the counts that a successor is compared with: the recent ones since `start`, the
+    /// start of the deploy, if they show that this release was failing more than usual, else the
+    /// total. Failures that also affect the old release are probably not caused by the new code, so
+    /// a rollback would not help.
     fn baseline(&self, start: Time) -> ResponseCounts {
         let last = self.since(start);
         match last.failed >= WINDOW_FAILURES && last.exceeds(self.total, 0) {

@@ -13,7 +13,8 @@ use crate::Time;
 const MAX_LENGTH: usize = 512;
 const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 /// The start of the search that checks whether a schedule is ever due. The croner crate searches up
-/// to the year 5000, so a late start quickly detects a date that does not exist.
+/// to the year 5000, so starting shortly before that year quickly detects a date that does not
+/// exist.
 const VALIDATION_SEARCH_START: DateTime = datetime(4900, 1, 1, 0, 0, 0, 0);
 const FIELDS: [&str; 5] = [
     "minute (0-59)",
@@ -56,9 +57,9 @@ impl Schedule {
         let fields: Vec<&str> = text.split_whitespace().collect();
         let cron = match fields[..] {
             [word] if word.starts_with('@') => compile(&fields).ok_or(InvalidSchedule::Shortcut),
-            // A sixth field is accepted only as the year of AWS cron syntax, which requires a `?`
-            // in a day field. Without the `?`, the author probably meant seconds in the first
-            // field.
+            // A sixth field is accepted only as the year `*` of AWS cron syntax, which requires a
+            // `?` as the day or the weekday. Without the `?`, the author probably meant seconds in
+            // the first field.
             [_, _, _, _, _] | [_, _, "?", _, _, "*"] | [_, _, _, _, "?", "*"] => {
                 compile(&fields[..5]).ok_or_else(|| invalid_field(&fields))
             }

@@ -60,6 +60,7 @@ impl Table {
     }
 }
 
+/// The end of a session that is not the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peer {
     Worker(NodeId),
@@ -68,6 +69,7 @@ pub enum Peer {
 
 #[derive(Debug, Default)]
 pub struct Network {
+    /// By arrival time and sequence number. The `u64` of a value is the id of the session.
     in_transit: BTreeMap<(Time, u64), (Peer, u64, Message)>,
     sequence: u64,
 }
@@ -79,7 +81,7 @@ impl Network {
         self.in_transit.insert(at, (peer, session.id, message));
     }
 
-    /// Returns the next message that is due, with its session.
+    /// Returns the next message that is due, with the peer and the id of its session.
     pub fn next(&mut self, now: Time) -> Option<(Peer, u64, Message)> {
         let first = self.in_transit.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())

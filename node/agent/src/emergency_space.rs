@@ -1,5 +1,6 @@
 //! Keeps emergency disk space in the file `run/ballast`. The space is released when another program
-//! fills the disk, so that the node can still restart its processes, commit and report the problem.
+//! fills the disk, so that the node can still restart its processes, commit Raft entries and report
+//! the problem.
 
 use std::{
     fs::{self, File},
@@ -13,7 +14,7 @@ use fleet_images::space;
 use fleet_local::config::Paths;
 use rustix::fs::{FallocateFlags, fallocate};
 
-/// More than the 75 MiB that RocksDB preallocates for a new write-ahead log and manifest.
+/// More than the 75 MiB that RocksDB preallocates for a new write-ahead log and `MANIFEST` file.
 const MAX_BYTES: u64 = 128 << 20;
 
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -28,7 +28,7 @@ pub(super) struct JoinOptions {
     pub(super) request_id: String,
     pub(super) addresses: Vec<String>,
     pub(super) token: String,
-    /// If the name or the roles are empty, those of the settings are used.
+    /// If the name or the roles are empty, those of fleetd's settings are used.
     pub(super) name: String,
     pub(super) roles: Vec<Role>,
     pub(super) labels: BTreeMap<String, String>,
@@ -63,6 +63,7 @@ pub(super) async fn join(
     let request_id =
         stable_request_id(agent, &options.request_id).map_err(MembershipError::FirstStart)?;
     let key = trust::read_or_create_joining_key(&agent.paths)?;
+    // A signature of the request id, which proves that this node has the private key.
     let proof = key
         .prove(&request_id)
         .map_err(fleet_trust::AuthorityError::from)?;
@@ -187,7 +188,7 @@ async fn register(
     }
 }
 
-/// Returns whether the node was unreachable, had no quorum or applied its rate limit.
+/// Returns whether the control node was unreachable, had no quorum or applied its rate limit.
 fn is_transient(code: Code) -> bool {
     matches!(
         code,

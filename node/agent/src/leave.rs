@@ -41,9 +41,11 @@ pub(super) async fn leave(
         Err(error) => return Err(error),
     }
     progress.report("stopping the processes of this node").await;
-    // Clearing the identity ends the worker and the task that would restart the stopped processes.
+    // Clearing `agent.node` ends the task that runs frontends, and the task that would restart the
+    // processes that are stopped next.
     agent.node.send_replace(None);
     agent.processes.stop_all().await?;
+    // Stops sharing volumes over NFS.
     fleet_worker::remove_exports(&node.identity).await;
     stop_frontends(agent).await?;
     delete_data(&agent.paths, node.identity.log_epoch)?;
@@ -58,7 +60,8 @@ pub(super) async fn leave(
     Ok(())
 }
 
-/// After a failed leave, the identity exists only on disk.
+/// Returns this node's identity and settings. After a failed leave, `agent.node` is already
+/// cleared, so they are read from disk.
 fn current_node(agent: &Agent) -> Result<Arc<Node>, MembershipError> {
     if let Some(node) = agent.node.borrow().clone() {
         return Ok(node);
@@ -111,7 +114,7 @@ async fn stop_frontends(agent: &Agent) -> Result<(), MembershipError> {
 }
 
 /// Deletes the identity after the data, so that an interrupted call can be repeated. The
-/// certificates follow it, because the agent cannot start with an identity but without them.
+/// certificates are deleted last, because the agent cannot start with an identity but without them.
 fn delete_data(paths: &Paths, log_epoch: u64) -> Result<(), MembershipError> {
     // Each restore or recovery starts a new Raft log (epoch) and leaves the earlier ones on disk.
     let logs =

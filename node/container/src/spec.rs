@@ -1,5 +1,6 @@
 //! The input of the keeper, the `fleetd keep` process that runs one container. It is passed in the
-//! environment, which only root can read and which the supervisor does not write to disk.
+//! environment, which only root can read and which the supervisor (the process that starts the
+//! keeper) does not write to disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +17,8 @@ use crate::{Error, error::Context as _, network};
 pub const IDS_PER_CONTAINER: u32 = 65_536;
 
 /// The variable that carries the spec. An incompatible change of [`Spec`] needs a new version in
-/// this name, because during an upgrade an old agent can start a new keeper.
+/// this name, because during an upgrade an old agent (the main fleetd process) can write the spec
+/// for a new keeper.
 const SPEC_VARIABLE: &str = "FLEET_KEEPER_SPEC_V1";
 
 /// The prefix for the app's variables, so that those such as `LD_PRELOAD` do not affect the keeper.
@@ -25,10 +27,10 @@ const APP_PREFIX: &str = "FLEET_KEEPER_ENV_";
 /// One container.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Spec {
-    /// The supervisor's name for the keeper and its cgroups.
+    /// The name by which the supervisor identifies the keeper. The cgroups have the same name.
     pub name: String,
-    /// Holds the writable layer, the exec socket and the exit status. The keeper creates it; the
-    /// caller removes it.
+    /// Holds the writable layer, the socket for `fleet exec` and the exit status. The keeper
+    /// creates it; the caller removes it.
     pub directory: PathBuf,
     /// The directory of all unpacked layers.
     pub layer_store: PathBuf,
@@ -81,13 +83,13 @@ pub enum BindKind {
     /// The source is in the data directory. Its file owners are stored as the container sees them,
     /// so they do not depend on `first_id`.
     Disk,
-    /// The source is a tmpfs, which has no idmapped mounts before Linux 6.3.
+    /// The source is a tmpfs, which does not support idmapped mounts before Linux 6.3.
     Memory,
     /// The source belongs to the node, so its owner is never changed.
     Host,
 }
 
-/// A device file in a container, as in a CDI specification.
+/// A device file in a container, as in a CDI (Container Device Interface) specification.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Device {
@@ -113,15 +115,18 @@ pub struct Hook {
 pub struct Network {
     pub settings: network::Settings,
     pub ports: Option<Ports>,
-    /// The path of a [`LinkFile`](crate::proxy::LinkFile), which lists the resources and services
-    /// that the container reaches by host name.
+    /// The path of a [`LinkFile`](crate::proxy::LinkFile), which lists the resources (such as
+    /// databases) and services that the container reaches by host name.
     pub links: Option<PathBuf>,
 }
 
 /// The arguments of the [port proxy](crate::proxy).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Ports {
+    /// The advertised host of the node. The proxy listens on it if it is a local address.
     pub node_host: String,
+    /// The directory of the Unix sockets through which the node's ingress gets direct connections
+    /// to the container.
     pub socket_dir: PathBuf,
     pub all: Vec<Port>,
 }
@@ -131,6 +136,7 @@ pub struct Port {
     #[serde(with = "ProtocolVariants")]
     pub protocol: Protocol,
     pub node_port: u16,
+    /// The port in the container to which `node_port` is forwarded.
     pub inner_port: u16,
     /// Whether this is the `port` of the manifest, and not an extra port.
     pub main: bool,

@@ -1,4 +1,5 @@
-//! Reports faults of this node's Raft replica, and rejects calls while its state has diverged.
+//! Reports faults of this node's Raft replica, and rejects calls while its state has diverged
+//! (differs from that of the other replicas).
 
 use fleet_model::status::ProblemKind;
 use fleet_raft::{Fault, Handle};
@@ -30,7 +31,8 @@ pub(super) fn admit(consensus: &Handle, path: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// Raises and clears alarms. Returns when the process must restart.
+/// Raises and clears the alarms (problems shown in the cluster's status) for the replica's faults.
+/// Returns when the process must restart to load a snapshot that replaces its diverged state.
 pub(super) async fn watch(context: &Context) -> Fault {
     let mut faults = context.consensus.fault();
     loop {
@@ -56,7 +58,8 @@ pub(super) async fn watch(context: &Context) -> Fault {
     }
 }
 
-/// Reports [`VOTER_SERVICE`]. Damage is only found at start, so the status changes at most once.
+/// Reports [`VOTER_SERVICE`]. Log damage is found only when the process starts, so the status
+/// changes at most once.
 pub(super) async fn report_voter_health(consensus: Handle, health: HealthReporter) {
     let intact = |fault: &Option<Fault>| !matches!(fault, Some(Fault::LogDamaged { .. }));
     let mut fault = consensus.fault();

@@ -1,5 +1,6 @@
 //! Extracts the numeric values that contain `${NAME}` from the services, so that the rest can be
-//! validated. They are stored as templates, and the model evaluates them when a release is loaded.
+//! validated. They are stored as templates, and `fleet_model` evaluates them when a release is
+//! started in an environment.
 //!
 //! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
@@ -14,10 +15,12 @@ use super::{
 };
 
 /// Stands for the port until its number is known, because other keys depend on whether a service
-/// has one. No check uses this port, so the port of a check is not mistaken for it.
+/// has one. Health checks are not expected to use port 1. If one named the placeholder, it would be
+/// treated as a check of the service's port.
 const PLACEHOLDER_PORT: u16 = 1;
 
-/// Returns the templates of each service that has a number with variables.
+/// Returns the templates by service, and removes the values with variables from `root`. A service
+/// is listed only if one of its numbers has variables, and then also with its constant numbers.
 pub(super) fn extract(root: &mut Node, dialect: Dialect) -> BTreeMap<String, NumberTemplates> {
     let known = keys::TOP.iter().find(|key| key.name == "services");
     let known = known.map(|key| key.kind.keys()).unwrap_or_default();
@@ -26,7 +29,8 @@ pub(super) fn extract(root: &mut Node, dialect: Dialect) -> BTreeMap<String, Num
     for (name, service) in sections.flat_map(|(_, services)| entries(services)) {
         let mut found = NumberTemplates::new();
         section(service, known, "", &mut found);
-        // In a `convox.yml`, `health.grace` is added to the default start deadline.
+        // In a `convox.yml`, `health.grace` is added to the default time, in seconds, within which
+        // a frontend must become healthy.
         if let (Dialect::Convox, Some(grace)) = (dialect, found.get_mut("health.grace")) {
             grace.offset = (Health::default().start_deadline.0 / 1000) as u32;
         }
@@ -60,7 +64,8 @@ fn section(node: &mut Node, known: &[Key], prefix: &str, found: &mut NumberTempl
     }
 }
 
-/// Returns the template of a value, and removes the value from the manifest if it has variables.
+/// Returns the template of a value, and removes the value from the manifest if it has variables. A
+/// port is replaced with [`PLACEHOLDER_PORT`] instead.
 fn take(node: &mut Node, key: &Key) -> Option<NumberTemplate> {
     let mut text = match &node.value {
         Value::Integer(number) => number.to_string(),

@@ -18,6 +18,8 @@ pub enum Image {
 }
 
 impl Image {
+    /// Interprets `word`, the value of `--image`, as a path relative to `directory` or as a
+    /// reference to a registry.
     pub fn find(word: &str, directory: &Path) -> Result<Self, Error> {
         let path = directory.join(word);
         let is_path = word.starts_with(['.', '/'])
@@ -25,8 +27,8 @@ impl Image {
             || ARCHIVE_EXTENSIONS
                 .iter()
                 .any(|ending| word.ends_with(ending));
-        // A source directory often has the name of its image, so a directory is read as an image
-        // only if it is an OCI layout.
+        // A source directory often has the name of its image, so unless `word` looks like a path, a
+        // directory is read as an image only if it is an OCI layout.
         if !is_path && !path.is_file() && !path.join("oci-layout").is_file() {
             fleet_images::check_reference(word).map_err(|error| {
                 Error::usage(format!("--image: {error}"))
@@ -60,7 +62,7 @@ impl Image {
         }
     }
 
-    /// Returns a hash in hex that names the build. It covers `manifest`, the packed `fleet.yml`,
+    /// Returns a hash in hex that names the build. It covers `manifest` (the packed `fleet.yml`)
     /// and the image, so different images give different names.
     pub fn fingerprint(&self, manifest: &Package) -> String {
         let mut hash = Sha256::new_with_prefix(&manifest.sha256);

@@ -31,14 +31,18 @@ pub(super) struct Core {
     pub(super) clock: Clock,
     pub(super) removal_reason: RemovalReasonLookup,
     pub(super) call_metadata: CallMetadata,
+    /// The connections to the other nodes.
     pub(super) pool: Pool,
     pub(super) proposals: super::proposal_queue::Queue,
     pub(super) snapshots: SnapshotDir,
     pub(super) snapshot_bytes_per_second: u64,
+    /// Recent states, kept so that replicas can be compared at the same index.
     pub(super) checkpoints: Checkpoints,
+    /// The version of the state's encoding.
     pub(super) state_format: u32,
     pub(super) fault: watch::Sender<Option<Fault>>,
-    /// Set if the log was damaged and rebuilt, and still lacked entries when the node started.
+    /// Set if the log was rebuilt after damage, and at the start of this process still lacked
+    /// entries that it had lost.
     pub(super) repair: Option<RaftRepair>,
     pub(super) counter_reader: CounterReader,
     pub(super) applied: watch::Receiver<u64>,
@@ -96,7 +100,8 @@ impl Handle {
                 reason: "consensus has stopped".to_owned(),
             }),
             Err(_) => {
-                let reason = format!("entry {index} is not applied here within {timeout:?}");
+                let reason =
+                    format!("entry {index} was not applied on this node within {timeout:?}");
                 Err(ReadError::Unavailable { reason })
             }
         }
@@ -122,7 +127,7 @@ impl Handle {
         self.0.closing.load(Ordering::SeqCst)
     }
 
-    /// Returns the log counters since the start of the process.
+    /// Returns the statistics of the log store since the start of the process.
     pub fn counters(&self) -> Counters {
         self.0.counter_reader.counters()
     }
@@ -144,7 +149,8 @@ impl Handle {
         self.core().fault.subscribe()
     }
 
-    /// Whether the state in memory is known to be wrong, and must not be served.
+    /// Whether the state in memory is known to differ from that of the cluster, and must not be
+    /// served.
     pub fn has_diverged(&self) -> bool {
         matches!(
             *self.core().fault.borrow(),
@@ -157,6 +163,7 @@ impl Handle {
     pub(super) fn may_lead(&self) -> bool {
         matches!(
             *self.core().fault.borrow(),
+            // If no majority agrees on a state, this replica is not known to be the wrong one.
             None | Some(Fault::DivergedWithoutMajority { .. })
         )
     }

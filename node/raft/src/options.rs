@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tonic::transport::{Channel, Endpoint};
 
-/// The maximum payload of one proposal, in bytes. The log carries commands, not artefacts. One
-/// append has up to 300 entries, so larger payloads would make single messages miss their
-/// deadlines.
+/// The maximum payload of one proposal, in bytes. The log carries commands, not files such as
+/// builds. One append has up to 300 entries, so larger payloads would make single messages miss
+/// their deadlines.
 pub const MAX_PROPOSAL_BYTES: usize = 512 * 1024;
 
 /// A wall clock: milliseconds since 1970-01-01T00:00:00Z.
@@ -22,7 +22,8 @@ pub type FatalHook = Arc<dyn Fn(&str) + Send + Sync>;
 /// nodes.
 pub type RemovalReasonLookup = Arc<dyn Fn(u64) -> Option<String> + Send + Sync>;
 
-/// Opens a lazy channel to a node, given its id and an endpoint with the configured timeouts.
+/// Opens a channel to a node that connects on first use, given its id and an endpoint with the
+/// configured timeouts.
 pub type Connect = Arc<dyn Fn(u64, &Endpoint) -> Channel + Send + Sync>;
 
 /// How to start a consensus node.
@@ -41,7 +42,8 @@ pub struct Options {
     pub advertise: String,
     /// Timers of elections and of replies.
     pub timers: Timers,
-    /// A snapshot is written after this many entries, and the log below it is purged.
+    /// A snapshot is written after this many entries, and the log below it is purged, except for
+    /// `keep_entries`.
     pub snapshot_every: u64,
     /// The number of entries kept below a snapshot, so that a briefly absent follower catches up
     /// from the log.
@@ -49,18 +51,19 @@ pub struct Options {
     /// Cap on the bytes per second of one snapshot being sent, so that it does not starve the
     /// append streams on the same link.
     pub snapshot_bytes_per_second: u64,
-    /// The version of the state's encoding. Replicas compare state hashes only if it is equal.
+    /// The version of the state's encoding. Replicas compare state hashes only if they have the
+    /// same version.
     pub state_format: u32,
     /// The number of threads of Raft's own runtime. With 0, it uses the caller's runtime.
     pub threads: usize,
     /// Connects to other nodes. `None` uses plain TCP, for tests. The server must verify that a
-    /// call comes from the node that it names.
+    /// call comes from the node that the call names as its sender.
     pub connect: Option<Connect>,
     /// The clock for the timestamps that the leader adds to proposals.
     pub clock: Clock,
     /// Calls from removed nodes are refused. By default, no node counts as removed.
     pub removal_reason: RemovalReasonLookup,
-    /// Called after a failed fsync.
+    /// Called after a failed write or fsync of the log.
     pub on_fatal: FatalHook,
 }
 
@@ -107,7 +110,8 @@ pub struct Timers {
     /// quorum has responded within this time.
     pub election_max: Duration,
     /// Proposals and reads are refused after this long without a leader or a quorum. It is slightly
-    /// below the documented two seconds, to leave time for the response.
+    /// below the two seconds within which clients are promised an error, to leave time for the
+    /// response.
     pub unavailable_after: Duration,
     /// Longest wait for a change of the members or of the leader.
     pub membership_change_timeout: Duration,

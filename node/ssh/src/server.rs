@@ -29,7 +29,8 @@ pub trait Backend: Send + Sync + 'static {
     /// Completes when the key is no longer accepted.
     fn revoked(&self, fingerprint: &str) -> impl Future<Output = ()> + Send;
 
-    /// Called before a forwarding channel is opened, because such a channel cannot carry an error.
+    /// Checks whether the user may forward ports. Called before the channel is opened, because an
+    /// open forwarding channel has no standard error for the message.
     fn may_forward(&self, login: &Login) -> Result<(), String>;
 
     /// Returns the exit status. The future is dropped when the channel or the connection closes. As
@@ -46,6 +47,7 @@ pub trait Backend: Send + Sync + 'static {
 #[derive(Clone, Debug)]
 pub struct Login {
     pub user: String,
+    /// The fingerprint of the client's public key.
     pub fingerprint: String,
 }
 
@@ -148,8 +150,9 @@ impl Server {
                 russh::server::start_stream(self.config.clone(), stream, handler).await?;
             session.await
         });
-        // Completes when the server must close the connection: the client did not log in, too many
-        // connections are open, or its key was revoked.
+        // Completes when the server must close the connection: the client did not log in in time or
+        // was evicted by newer login attempts, too many connections are open, or its key was
+        // revoked.
         let access_ended = async {
             let login = tokio::select! {
                 login = timeout(LOGIN_TIMEOUT, login) => login,

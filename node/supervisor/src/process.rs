@@ -1,4 +1,5 @@
-//! The state and the resources of one managed process.
+//! The state and the resources of one managed process. Its tree is the main process with all
+//! descendants.
 
 use std::{
     os::fd::OwnedFd,
@@ -23,13 +24,13 @@ use super::{
 };
 
 /// The first delay before checking again whether a killed tree is gone. It doubles up to
-/// [`MAX_RECHECK`]. SIGCHLD triggers most checks. The timer covers processes that are not children,
-/// and cgroups that stay busy briefly after their last process is reaped.
+/// [`MAX_RECHECK`]. SIGCHLD triggers most checks. The timer covers processes that are not the
+/// supervisor's children, and cgroups that stay busy briefly after their last process is reaped.
 const FIRST_RECHECK: Duration = Duration::from_millis(2);
 const MAX_RECHECK: Duration = Duration::from_millis(200);
 
 /// The supervisor pauses reading a process's output when it exceeds this rate. It then reads the
-/// output of a busy process in large chunks, so that one process cannot occupy it.
+/// output of a busy process in large chunks, so that one process cannot keep the supervisor busy.
 pub(super) const READS_PER_SECOND: u32 = 50;
 const READ_BURST: u32 = 32;
 
@@ -48,28 +49,32 @@ pub(super) struct Process {
     pub(super) stop_requested: bool,
     /// The process is stopping because it was replaced.
     pub(super) retired: bool,
-    /// The process is stopping because the node's lease for singleton processes expired.
+    /// The process is stopping because the node's lease expired: its time-limited permission to run
+    /// singletons (processes that must never overlap with their replacement).
     pub(super) lease_expired: bool,
     pub(super) main: Option<MainProcess>,
     pub(super) cgroup: Option<Cgroup>,
     pub(super) fifos: Fifos,
     pub(super) log: Log,
+    /// The read ends of standard output and standard error.
     pub(super) outputs: [Option<(OwnedFd, Token)>; 2],
     pub(super) read_budget: TokenBucket,
     /// Reading output is paused until this time.
     pub(super) reads_paused_until: Option<Instant>,
+    /// The FIFO to which the process writes `READY=1` when it is ready.
     pub(super) notify: Option<(OwnedFd, Token)>,
     /// The bytes read from the notify FIFO. A line may arrive in pieces.
     pub(super) notify_input: Vec<u8>,
     /// The status of the main process, while the rest of the tree is being killed.
     pub(super) main_exit_status: Option<ExitStatus>,
-    /// The pidfd of an adopted main process, whose status becomes readable when its parent reaps
-    /// it, and the deadline for that.
+    /// The pidfd of an adopted main process that has exited, and the deadline for reading its exit
+    /// status. The status becomes readable only when the process's parent reaps it.
     pub(super) unread_status: Option<(OwnedFd, Instant)>,
     /// The number of OOM kills in the tree.
     pub(super) oom_kills: u64,
     /// Why the latest exec failed.
     pub(super) exec_failure: Option<ExecFailure>,
+    /// When to send SIGKILL.
     pub(super) kill_at: Option<Instant>,
     /// When to check again whether the killed tree is gone, and the current backoff delay.
     pub(super) recheck: Option<(Instant, Duration)>,
@@ -95,7 +100,7 @@ pub(super) struct ExecFailure {
     pub(super) errno: i32,
 }
 
-/// A call whose reply is pending.
+/// A request to the supervisor whose reply is pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Waiter {
     pub(super) caller: Caller,
@@ -112,6 +117,7 @@ pub(super) struct Caller {
 /// The state that the process must reach before the caller gets its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WaitCondition {
+    /// The result of its exec is known.
     Executed,
     Ready,
     Exited,
@@ -168,7 +174,7 @@ impl Process {
         self.retired && self.spec.retire_grace.is_some()
     }
 
-    /// Returns the earliest deadline of the process.
+    /// Returns the earliest of the deadlines of the process, not counting that of `unread_status`.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let replacement = self.replaces.as_ref().map(|(_, deadline)| *deadline);
         let recheck = self.recheck.map(|(at, _)| at);
@@ -208,8 +214,8 @@ impl Process {
         }
     }
 
-    /// Returns the record for the next supervisor. Variables contain secrets, so they are included
-    /// only if the next supervisor needs them for a restart.
+    /// Returns the record from which the next supervisor adopts the process. Variables contain
+    /// secrets, so they are included only if the next supervisor needs them for a restart.
     pub(super) fn record(&self, boot_id: &str) -> Record {
         let mut spec = self.spec.clone();
         if self.spec.restart == Restart::Never {

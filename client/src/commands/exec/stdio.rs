@@ -1,4 +1,5 @@
-//! Connects the standard streams and signals of this process to a session.
+//! Connects the standard streams and signals of this process to a session: a command that runs in
+//! the cluster.
 
 use std::io::{self, Read, Write as _};
 use std::time::Duration;
@@ -27,8 +28,8 @@ const SIGNALS: [Signal; 7] = [
     Signal::WINCH,
 ];
 
-/// Runs the session. A nonzero exit code of the command is returned as a `Failure` without a
-/// message.
+/// Runs the session, for at most `limit`. A nonzero exit code of the command is returned as a
+/// `Failure` without a message.
 pub(super) async fn run(
     console: &mut Console,
     mut client: Client<ExecTransport>,
@@ -42,6 +43,7 @@ pub(super) async fn run(
     let escape = raw_mode.as_ref().map(|_| Escape::LineStart);
 
     let (to_input, input) = mpsc::channel(QUEUE_LENGTH);
+    // Signals and resizes have their own channel, so that they do not wait behind unread input.
     let (to_urgent, urgent) = mpsc::channel(SIGNALS.len());
     let (output, from_output) = mpsc::channel(QUEUE_LENGTH);
     let (stdin, stdout, mut stderr) = console.take_streams();
@@ -114,7 +116,8 @@ async fn forward(
 }
 
 /// Forwards standard input to the remote command. A read error ends the session, so that the
-/// command does not take truncated input as complete.
+/// command does not take truncated input as complete. If `escape` is set, typing `~.` at the start
+/// of a line disconnects, as in OpenSSH.
 pub(super) fn read_input(
     mut stdin: impl Read,
     mut remote: RemoteInput,

@@ -1,4 +1,5 @@
-//! Resources of the fake node. The environment `qa` has a second SQL resource.
+//! The resources (databases and other backing services of an app) that the fake node reports. The
+//! environment `qa` has a second SQL resource.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response, Status};

@@ -1,4 +1,4 @@
-//! Compares the resource requests on a node with its capacity.
+//! Compares the requests for CPU, memory and GPUs on a node with its capacity.
 //!
 //! A request is a reservation, not a limit. A service without requests fits on any node, and a node
 //! that has not reported its capacity accepts any request for CPU and memory.
@@ -38,8 +38,9 @@ impl Fit {
 }
 
 impl Requested {
-    /// Returns the sum for the live frontends, active jobs and resources of a node. A resource
-    /// keeps its reservation while its process is being restarted.
+    /// Returns the sum for a node's frontends that have not ended and are not lost, its active jobs
+    /// (one-off commands) and its resources (such as databases). A resource reserves its limits,
+    /// also while its process is being restarted.
     #[must_use]
     pub fn on(state: &State, node: NodeId) -> Self {
         let mut sum = Self::default();
@@ -86,6 +87,7 @@ impl Requested {
         self.gpus = add(self.gpus, request.gpus.unwrap_or(0).into());
     }
 
+    /// Checks whether `request` fits on `node` in addition to this sum.
     pub(super) fn has_capacity(self, node: &Node, request: Resources) -> Fit {
         let gpus = request.gpus.filter(|gpus| *gpus > 0);
         let gpus = gpus.is_none_or(|gpus| self.gpus + u64::from(gpus) <= node.gpus().into());

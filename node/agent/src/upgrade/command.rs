@@ -1,4 +1,5 @@
-//! `fleetd upgrade`: makes the nodes of this machine run the installed program.
+//! `fleetd upgrade`: makes the nodes of this machine run the installed program, that is, the
+//! `fleetd` binary that is now on disk.
 
 use std::time::Duration;
 
@@ -12,13 +13,14 @@ use tonic::{Code, Status};
 
 use crate::lock::Lock;
 
-/// The time limit for one node. It must cover the 10 s that the control process gets to stop, and
-/// the 30 s that a new ingress gets to become ready.
+/// The time limit for one node. It must cover the 10 s that the control process (Raft and the API)
+/// gets to stop, and the 30 s that a new ingress gets to become ready.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until all processes of a node run the installed program. Returns `false` if the node's
-/// agent is not running. That agent replaces the other processes when it starts.
+/// agent (its main process) is not running; the agent then replaces the other processes at its next
+/// start.
 ///
 /// # Errors
 /// If the program cannot run with the node's settings, or a process was not replaced in time.
@@ -56,7 +58,7 @@ pub async fn upgrade(paths: &Paths) -> anyhow::Result<bool> {
 }
 
 /// Asks the agent to take the next step of the upgrade. `first` is set until the agent has
-/// responded once, and makes it repeat steps that failed in an earlier upgrade.
+/// responded once, and makes the agent repeat steps that failed in an earlier upgrade.
 async fn advance(paths: &Paths, first: bool) -> Result<AgentUpgradeResponse, Status> {
     let address = format!("unix://{}", paths.agent_socket().display());
     let client = AgentUpgradeClient::connect(address).await;

@@ -1,8 +1,8 @@
 //! Packs a directory tree into an archive.
 //!
 //! The output is reproducible: entries are sorted, have no owner, and share one date. Packing does
-//! not check everything that `inspect` does, so the archive of an untrusted tree must be inspected
-//! afterwards.
+//! not check everything that [`inspect`](super::inspect()) does, such as links that leave the tree,
+//! so the archive of an untrusted tree must be inspected afterwards.
 
 use std::{
     fs::{self, File, Metadata},

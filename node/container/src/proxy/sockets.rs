@@ -1,4 +1,5 @@
-//! Creates the sockets of the proxies.
+//! Creates the sockets of the proxies that forward connections into and out of a container's
+//! network namespace.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -11,8 +12,8 @@ use tokio::net::{TcpSocket, UdpSocket};
 /// in the tables of firewalls.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// Binds `host` if it is an address of this machine, and otherwise all addresses: the node may be
-/// behind NAT, and a name may resolve differently on other nodes.
+/// Binds `host` if it is `localhost` or an IP address of this machine, and otherwise all addresses:
+/// the node may be behind NAT, and a name may resolve differently on other nodes.
 pub(super) fn bind_on_node<T>(
     host: &str,
     port: u16,

@@ -11,6 +11,7 @@ use std::{env, thread};
 use fleet_container::network::Settings;
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
+/// Settings that let fleet choose the address range of the containers.
 pub(crate) const AUTOMATIC_RANGE: Settings = Settings { range: None };
 const CASE_VARIABLE: &str = "FLEET_TEST_NETWORK_CASE";
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
@@ -55,7 +56,8 @@ pub(crate) fn stderr() -> String {
     fs::read_to_string("/proc/self/fd/2").unwrap()
 }
 
-/// A network namespace. Its process exits when the test closes its standard input.
+/// A network namespace. A shell keeps it alive until dropping this value closes the shell's
+/// standard input.
 pub(crate) struct Namespace(Child);
 
 impl Namespace {

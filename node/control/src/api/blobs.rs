@@ -17,7 +17,7 @@ use crate::{
     errors::{invalid, with_reason},
 };
 
-/// How often an upload checks whether a concurrent upload of the same artefact has ended.
+/// How often an upload checks whether a concurrent upload of the same blob has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[tonic::async_trait]

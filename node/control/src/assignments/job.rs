@@ -1,5 +1,6 @@
-//! The assignment of a job: the message with everything that a worker needs to run it. It is the
-//! assignment of the job's service without the port, the checks and the hooks.
+//! The assignment of a job (a one-off command from `fleet run` or a timer): the message with
+//! everything that a worker needs to run it. It is the assignment of the job's service without the
+//! ports, the health checks, the init command and the hooks.
 
 use fleet_images::ImageConfig;
 use fleet_model::{
@@ -49,6 +50,7 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
     Some(Assignment {
         id: job.id,
         release_name: job.release_name.clone(),
+        // The name under which its logs are stored.
         log_group: job
             .timer()
             .map_or_else(|| "run".to_owned(), |name| format!("timer-{name}")),
@@ -59,6 +61,7 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
         singleton: spec.options.singleton,
         job: Some(AssignedJob {
             may_start: job.started.is_some(),
+            // If set, `${NAME}` in the command is not replaced.
             literal: !spec.options.expand_variables,
             attached,
             terminal,

@@ -18,6 +18,7 @@ use tokio_util::io::ReaderStream;
 use crate::{context::Context, errors::describe, exec};
 
 /// Returns the exit status. Dropping the future ends the command, like a terminal hangup.
+/// `is_forward` is set if the channel is a port forward.
 pub(super) async fn run(
     context: Arc<Context>,
     request: exec::Request,
@@ -25,6 +26,7 @@ pub(super) async fn run(
     session: Session,
     is_forward: bool,
 ) -> Result<u32, String> {
+    // A tool is a command that is built into fleetd, such as the SFTP server.
     if !command.tool {
         command.env = session.variables;
         command.terminal = session.terminal.map(|size| TerminalSize {
@@ -39,7 +41,8 @@ pub(super) async fn run(
     } = session.stdio;
     let (input, inputs) = mpsc::channel(4);
     let (output, mut outputs) = mpsc::channel(4);
-    // The task outlives this future, to deliver the hang-up.
+    // The task outlives this future, so that it can still hang up the command when the future is
+    // dropped.
     let exit =
         tokio::spawn(async move { exec::run(&context, request, command, inputs, output).await });
     let send_output = async {

@@ -1,4 +1,5 @@
-//! The command's process and the session's ends of its standard streams.
+//! The command's process, and the ends of its standard streams that the session holds. The session
+//! is this process, which relays those streams to a client.
 
 use std::{
     io,
@@ -17,8 +18,8 @@ use rustix::{
 use super::buffers::Input;
 
 /// Background processes may keep the output open after the command has exited. The output is then
-/// read for `DRAIN_TIME`, and afterwards until it is empty or `DRAIN_BYTES` (the capacity of a
-/// pipe) have been read.
+/// read for `DRAIN_TIME`, and afterwards until it is empty or `DRAIN_BYTES` (by default the largest
+/// capacity of a pipe) have been read.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 const DRAIN_BYTES: usize = 1 << 20;
 
@@ -42,7 +43,8 @@ impl Streams {
         let (stdin, stdout, stderr) = (io::pipe()?, io::pipe()?, io::pipe()?);
         let ends: [OwnedFd; 3] = [stdin.0.into(), stdout.1.into(), stderr.1.into()];
         for end in &ends {
-            // Lets the command's user open `/dev/stdout`. The pipes have no other name.
+            // Lets the command's user open `/dev/stdout`. The mode is safe, because the pipes have
+            // no path except through `/proc`.
             rustix::fs::fchmod(end, 0o666.into())?;
         }
         let streams = Self {
@@ -70,6 +72,7 @@ pub struct Command {
     pub(super) pidfd: Option<OwnedFd>,
     pub(super) status: Option<ExitStatus>,
     pid: Pid,
+    /// The time at which the process was reaped, plus [`DRAIN_TIME`].
     pub(super) drain_until: Option<Instant>,
     /// The bytes read from each output after `drain_until`.
     drained: [usize; 2],

@@ -24,7 +24,8 @@ pub(super) fn run(host: &str, port: u16, input: File, output: File) -> io::Resul
         drop(writer.shutdown(Shutdown::Write));
     })?;
     copy(&socket, output)?;
-    // Closes standard output, which passes the half-close on.
+    // Replacing standard output closes it, so its reader sees EOF while the input is still being
+    // sent.
     rustix::stdio::dup2_stdout(io::stderr())?;
     drop(upload.join());
     Ok(())
@@ -49,8 +50,8 @@ fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     Err(first_error.unwrap_or_else(|| io::Error::other("the name has no address")))
 }
 
-/// Replaces `io::copy`, which can use `splice` and would keep the pipe locked while it waits for
-/// the socket.
+/// Replaces `io::copy`, which can use `splice` and would then hold the kernel lock of the input or
+/// output pipe while it waits for the socket, blocking the other end of the pipe.
 fn copy(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
     let mut buffer = vec![0; MAX_CHUNK];
     loop {

@@ -23,7 +23,8 @@ use super::{Totals, cannot, record};
 const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::PATH).union(OFlags::CLOEXEC);
 const NEW_FILE: OFlags = OFlags::CREATE.union(OFlags::EXCL).union(OFlags::CLOEXEC);
 
-/// Creates `destination`, or `name` in it if it is a directory.
+/// Writes the file or tree from `input` to `destination/name` if `destination` is a directory, and
+/// otherwise to `destination`.
 ///
 /// # Errors
 /// If something cannot be written, or the records are invalid or incomplete.

@@ -1,4 +1,5 @@
-//! Starts a supervisor for each test and checks that it leaves nothing behind.
+//! Starts a supervisor (`fleetd hold`, which starts and watches the processes of a node) for each
+//! test and checks that it leaves nothing behind.
 
 use std::{
     fs,
@@ -51,7 +52,7 @@ impl Supervisor {
         eventually("supervisor is gone", || !is_alive(before)).await;
     }
 
-    /// Makes the client start the next supervisor.
+    /// Starts a new supervisor after a crash: the client starts one when a call finds none.
     pub(crate) async fn recover(&mut self) {
         self.pid = self.client.ping().await.unwrap().pid;
     }

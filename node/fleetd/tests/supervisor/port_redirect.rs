@@ -1,4 +1,5 @@
-//! A process that binds a fixed port listens on its assigned port.
+//! The supervisor redirects `bind` with BPF: a process that binds the fixed port `from` listens on
+//! its assigned port `to` instead.
 
 use std::io::read_to_string;
 
@@ -8,7 +9,8 @@ use tokio::net::TcpSocket;
 
 use super::harness::{Supervisor, info, run, sh, skip, wait_for_output};
 
-/// `bind_port` prints the port that it got, or the error, and returns the socket.
+/// Perl code that precedes each script. `bind_port` prints the port that it got, or the error, and
+/// returns the socket.
 const PRELUDE: &str = r#"
     use Socket qw(:all); $| = 1; my ($host, $from, $to) = @ARGV; my @open;
     sub bind_port {
@@ -97,6 +99,8 @@ async fn several_copies_bind_the_same_privileged_port() {
     supervisor.finish().await;
 }
 
+/// These programs do not depend on the redirect: they bind `to` themselves, or another port, or use
+/// UDP.
 #[tokio::test]
 async fn other_programs_get_the_same_results_as_without_a_redirect() {
     let Some(supervisor) = supervisor().await else {

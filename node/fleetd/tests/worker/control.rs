@@ -137,8 +137,9 @@ impl Drop for Control {
 }
 
 impl Session {
-    /// Sends the complete list of assignments, with the log index `index` in its fence, by which
-    /// the worker recognises outdated lists. Ignores the error if the worker was killed.
+    /// Sends the complete list of assignments, as of the Raft log index `index`. The worker uses
+    /// the term and the index (the fence) to recognise outdated lists. Ignores the error if the
+    /// worker was killed.
     pub(crate) async fn send_assignments(&self, index: u64, assignments: Vec<Assignment>) {
         let assignments = assignments.iter().map(|a| a.encode().into()).collect();
         let order = wire::WorkerOrder {

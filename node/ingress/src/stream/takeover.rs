@@ -4,8 +4,8 @@
 //! Both processes then use the same sockets, so no client is refused. With `SO_REUSEPORT`, each
 //! would have its own backlog, and closing the old socket would reset the connections in it.
 //!
-//! The serving process listens on a Unix socket. It sends one message per socket to a process of
-//! the same user that connects, and closes the connection.
+//! The serving process listens on a Unix socket. When a process of the same user connects, the
+//! serving process sends it one message per listening socket and closes the connection.
 
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
@@ -25,7 +25,8 @@ const FILE_NAME: &str = "balancers.sock";
 /// The timeout for passing all sockets, so that a frozen process cannot block the other process.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns the sockets of the process that serves in `directory`, if there is one.
+/// Returns the sockets of the ingress process that listens on the Unix socket in `directory`, if
+/// there is one. After an error, returns those received so far.
 pub(super) async fn request(directory: &Path) -> Vec<OwnedFd> {
     let mut sockets = Vec::new();
     let receive = async {
@@ -78,8 +79,8 @@ fn send_one(stream: &UnixStream, socket: &impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns a path that fits into the 108 bytes of a socket address. It is valid while the returned
-/// descriptor is open.
+/// Returns a path to the Unix socket in `directory` that fits into the 108 bytes of a socket
+/// address. It is valid while the returned descriptor is open.
 fn short_path(directory: &Path) -> io::Result<(OwnedFd, String)> {
     let directory = rustix::fs::open(directory, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let path = format!("/proc/self/fd/{}/{FILE_NAME}", directory.as_raw_fd());

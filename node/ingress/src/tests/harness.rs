@@ -1,7 +1,7 @@
 //! Starts an ingress for a test, and builds route tables for it.
 //!
-//! In the messages, `generation` is the route version, a `Backend` is an upstream, and a pool is
-//! the set of upstreams of one service of one release.
+//! In the protobuf messages (`wire`), `generation` is the table's version, a `Backend` is an
+//! upstream, and a pool is the set of upstreams of one service of one release.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
@@ -44,10 +44,13 @@ pub(super) struct Ingress {
 /// The options that tests can change.
 #[derive(Clone)]
 pub(super) struct Setup {
+    /// The addresses of the control nodes, which send the route tables.
     pub(super) control: Vec<String>,
     pub(super) node_host: &'static str,
     pub(super) authority: TestAuthority,
+    /// The time from the stop command until WebSockets are closed.
     pub(super) drain: Duration,
+    /// How long requests may continue after `drain`, if another process has taken over.
     pub(super) retire_timeout: Duration,
     pub(super) https_port: Option<NonZeroU16>,
     pub(super) timeouts: Timeouts,
@@ -93,7 +96,8 @@ impl Setup {
         }
     }
 
-    /// Returns a directory whose path is too long for a unix socket address.
+    /// Returns the directory of the unix sockets through which the ingress gets direct connections
+    /// to containers. On purpose, its path is too long for a unix socket address.
     pub(super) fn port_sockets(&self) -> PathBuf {
         self.directory.path().join("ports".repeat(30))
     }
@@ -229,6 +233,8 @@ pub(super) fn unbuffered_table(version: u64, upstreams: &[&MockUpstream]) -> wir
     table
 }
 
+/// Returns the routes of an environment. `hosts` are pairs of a host and a release; the first
+/// release is the active one.
 pub(super) fn environment(
     name: &str,
     hosts: &[(&str, &str)],

@@ -50,7 +50,7 @@ fn command(program: impl AsRef<OsStr>) -> Command {
 async fn output(command: &mut Command) -> String {
     let limit = Duration::from_secs(if is_long() { 1_200 } else { 300 });
     let output = tokio::time::timeout(limit, command.output()).await;
-    let output = output.expect("an end").unwrap();
+    let output = output.expect("the command timed out").unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {errors}");
     String::from_utf8(output.stdout).unwrap()

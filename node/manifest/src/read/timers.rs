@@ -1,4 +1,4 @@
-//! The section `timers`.
+//! Reads the manifest's section `timers`: commands that run on a cron schedule.
 
 use std::collections::BTreeMap;
 

@@ -19,7 +19,7 @@ pub enum MetaKey {
     Committed,
     /// The last entry that was purged.
     Purged,
-    /// The last repair of the store.
+    /// The record of the last time that the store was rebuilt after damage.
     Repair,
 }
 
@@ -84,7 +84,8 @@ pub trait LogIo: Send + Sync + 'static {
     /// Returns a metadata value.
     fn meta(&self, key: MetaKey) -> io::Result<Option<Bytes>>;
 
-    /// Returns the last written mark, or an empty mark if no copy is intact.
+    /// Returns the last written mark. The mark is stored redundantly; if no copy is intact, the
+    /// result is an empty mark.
     fn read_mark(&self) -> io::Result<Mark>;
 
     /// Writes the mark durably, separately from the log. After an error, the previous mark is still

@@ -1,5 +1,5 @@
-//! Relays messages between a control node and the socket of a session process, which runs a `fleet
-//! exec` command or a job.
+//! Relays messages between a control node and the socket of a session process, which runs one
+//! `fleet exec` command or one job (a one-off command such as `fleet run`).
 
 use std::{io, sync::Arc};
 
@@ -61,7 +61,8 @@ impl NodeExec for Service {
             .runtime
             .open_session(FrontendId(id), launch.as_ref(), open);
         let (reader, writer) = socket.await.map_err(status)?.into_split();
-        // A separate task, so that a final `close` arrives even if the responses are dropped first.
+        // A separate task, so that the client's final `close` message reaches the session process
+        // even if the response stream is dropped first.
         tokio::spawn(forward(first, requests, writer));
         Ok(Response::new(responses(reader)))
     }

@@ -21,11 +21,13 @@ use crate::{probe::Verdict, runtime::InventoryState};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Frontend {
+    /// The leader's description of what to run.
     pub(crate) assignment: Assignment,
-    /// The desired state. It only changes from `Run` to `Stop` to `Gone`.
+    /// The desired state. It only moves forward: `Run`, `Stop`, `Gone` (no longer assigned to this
+    /// worker).
     desired: DesiredState,
     stage: Stage,
-    /// Chosen at the start and reserved until the frontend has ended.
+    /// Chosen when the frontend starts, and reserved until the frontend has ended.
     pub(crate) ports: ChosenPorts,
     /// When its phase last changed.
     since_unix_ms: u64,
@@ -36,9 +38,11 @@ pub(crate) struct Frontend {
 }
 
 impl Frontend {
+    /// Creates the state for a new assignment. `index` is the Raft log index of its message.
     pub(crate) fn accept(assignment: Assignment, index: u64, now: Now) -> Self {
-        // The leader sets `may_start` only after this worker has reported the job. If such a job is
-        // new here, the worker has lost its record, and the job may already have run.
+        // A job (a one-off command) must start at most once. The leader sets `may_start` only after
+        // this worker has reported the job. If such a job is new here, the worker has lost its
+        // record, and the job may already have run.
         let stage = if assignment.job.is_some_and(|job| job.may_start) {
             let reason = "may have run, but its worker has lost the record of it";
             Stage::Ended(End::failed(reason.to_owned(), None))
@@ -56,8 +60,9 @@ impl Frontend {
         }
     }
 
-    /// Restores the stage that an earlier agent had reached. `previous` is the last recorded phase,
-    /// and `since` the time at which it began.
+    /// Restores the stage that an earlier agent (the process that runs this worker) had reached.
+    /// `previous` is the last recorded phase, `since` the time at which it began, and `started` the
+    /// start time of the process. Both times are in Unix milliseconds.
     pub(crate) fn resumed(
         self,
         stage: Stage,
@@ -87,6 +92,7 @@ impl Frontend {
     pub(crate) fn found_unrecorded(self, inventory_state: InventoryState, now: Now) -> Self {
         let reason = "was stopped because the worker lost its record of the port".to_owned();
         let stage = match inventory_state {
+            // Only an init command or a hook exists, so the main process can still be started.
             InventoryState::OnlyStep { .. } => Stage::Accepted,
             InventoryState::Exited(exit) => Stage::Ended(End::failed(exit.to_string(), Some(exit))),
             InventoryState::Running { pid, .. } => Stage::Stopping {
@@ -125,7 +131,7 @@ impl Frontend {
     }
 
     /// Returns what to do next. `lease` is the time until which this node may run singletons
-    /// (frontends that must never run twice).
+    /// (frontends that must never overlap with their replacement).
     pub(crate) fn next(&self, lease: Option<Instant>, now: Now) -> Next {
         let Self {
             desired,
@@ -139,6 +145,7 @@ impl Frontend {
         }
     }
 
+    /// Records that `action` has been started.
     pub(crate) fn begin(&mut self, action: &Action, now: Now) {
         self.change(now, |stage, _| begin(stage, action));
     }
@@ -160,7 +167,7 @@ impl Frontend {
         }
     }
 
-    /// Returns the status to report.
+    /// Returns the status to report. `host` is the node's advertised host.
     pub(crate) fn status(&self, host: &str) -> FrontendStatus {
         let extra = self.ports.extra.iter();
         FrontendStatus {

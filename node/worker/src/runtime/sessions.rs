@@ -1,4 +1,5 @@
-//! Finds or starts the session process that runs a client's `fleet exec` command or job.
+//! Finds or starts a session process. It runs one `fleet exec` command or one job (a one-off
+//! command such as `fleet run`), and serves the command's streams on a Unix socket.
 
 use fleet_model::ids::FrontendId;
 use fleet_proto::v1::{SessionOpen, session_open::Mode};
@@ -12,9 +13,9 @@ use crate::{
 };
 
 impl Runtime {
-    /// Connects to the session that `open` names, and starts it first if `open` requests that.
-    /// `frontend` is `None` if the frontend is not running. The caller must send `open` on the
-    /// returned socket.
+    /// Connects to the session that `open` names, and starts it first if `open` requests that. `id`
+    /// identifies the frontend or the job. `frontend` is `None` if no frontend with this id is
+    /// running. The caller must send `open` on the returned socket.
     pub async fn open_session(
         &self,
         id: FrontendId,
@@ -29,12 +30,15 @@ impl Runtime {
                 session
             }
             Some(Mode::Resume(_)) => session,
+            // Attaches to a job, whose main process is the session process.
             Some(Mode::Attach(_)) => process_id(id),
             None => return Err(Error::Invalid("open needs one of start, resume and attach")),
         };
         self.sessions.connect(&process).await
     }
 
+    /// Describes where a command runs: in the container of the frontend if it has one, or else with
+    /// the settings of its process.
     fn target(&self, frontend: &Launch) -> Result<Target, Error> {
         let id = frontend.assignment.id;
         let container = frontend

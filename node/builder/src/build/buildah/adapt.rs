@@ -1,4 +1,5 @@
-//! Rewrites the Dockerfile syntax that the installed buildah lacks, or reports its line.
+//! Rewrites the Dockerfile syntax that the installed buildah lacks. Syntax that cannot be rewritten
+//! causes an error with its line number.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -22,9 +23,9 @@ const LINK_FLAG_SINCE: Version = Version(1, 41, 0);
 /// mounts.
 const COMPLETE_MOUNTS_SINCE: Version = Version(1, 44, 0);
 const KEEPS_MOUNT_TARGETS_SINCE: Version = Version(1, 31, 0);
-/// A directory that exists only during `RUN` and contains `root`, a link to `/`. Older versions of
-/// buildah delete each mount target after the step, including the image's files in it. They do not
-/// delete a target whose path goes through this link.
+/// A directory that exists only during `RUN` and contains `root`, a link to `/`. Versions of
+/// buildah before [`KEEPS_MOUNT_TARGETS_SINCE`] delete each mount target after the step, including
+/// the image's files in it. They do not delete a target whose path goes through this link.
 pub(super) const ROOT_LINK_DIR: &str = "/dev/.fleet";
 const KEYWORDS: &str = "ADD ARG CMD COPY ENTRYPOINT ENV EXPOSE FROM HEALTHCHECK LABEL MAINTAINER \
     ONBUILD RUN SHELL STOPSIGNAL USER VOLUME WORKDIR";
@@ -39,7 +40,8 @@ pub(crate) struct AdaptedDockerfile {
     pub text: String,
     /// The stage to build, spelled as in `text`.
     pub target: Option<String>,
-    /// Whether the Dockerfile needs a workaround to build with this version of buildah.
+    /// Whether `text` differs from the original, or a `FROM` may name a stage through a variable,
+    /// which buildah would skip as unused.
     pub needs_workaround: bool,
     pub warnings: Vec<String>,
 }
@@ -47,6 +49,7 @@ pub(crate) struct AdaptedDockerfile {
 struct Adapter<'a> {
     context: &'a Path,
     version: Version,
+    /// The name of the current stage in lower case, or empty if it has none.
     stage: String,
     /// The working directory of each stage. A path is relative if it depends on the base image.
     workdirs: BTreeMap<String, PathBuf>,
@@ -194,6 +197,7 @@ impl Adapter<'_> {
         Ok(format!(r#"eval "$(printf %b '{escaped}')""#))
     }
 
+    /// Returns the `--mount` flag with this value, rewritten for the installed buildah.
     fn mount(&mut self, value: &str) -> Result<String, String> {
         let (mut kind, mut source, mut from_stage) = (None, "", false);
         let mut target = None;
@@ -235,7 +239,8 @@ impl Adapter<'_> {
         if matches!(kind, None | Some("bind")) {
             // buildah would reuse a cached step although the mounted files changed. So their hash
             // is added as `consistency`, an option that buildah ignores but includes in the cache
-            // key.
+            // key. If the files cannot be hashed, the current time is used, so the step always
+            // runs.
             let mut hash = Sha256::new();
             if from_stage || self.hash_source(source, &mut hash).is_err() {
                 hash.update(format!("{:?}", SystemTime::now()));

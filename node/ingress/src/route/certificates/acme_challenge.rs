@@ -1,6 +1,7 @@
 //! Responses to ACME challenges: HTTP-01 (RFC 8555, 8.3) and TLS-ALPN-01 (RFC 8737).
 //!
-//! They are part of the route table, so the certificate authority can contact any ingress.
+//! They are part of the route table, which every ingress receives, so the certificate authority can
+//! contact any ingress.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -9,7 +10,8 @@ use fleet_proto::internal as wire;
 use fleet_trust::Identity;
 use http::{Method, Uri};
 
-/// Unknown tokens below this path are forwarded to the app, which may run its own ACME client.
+/// Requests for unknown tokens below this path are forwarded to the app, which may run its own ACME
+/// client.
 const PATH: &str = "/.well-known/acme-challenge/";
 
 #[derive(Debug, Default)]

@@ -1,8 +1,8 @@
 //! Which builds are deleted.
 //!
 //! Deletion is an ordinary [`Command::DestroyBuild`](crate::Command::DestroyBuild), so nodes with
-//! different versions of fleet apply it in the same way. `apply` refuses it if an environment has
-//! started to run the build in the meantime.
+//! different versions of fleet apply it in the same way, even if their rules for retention differ.
+//! `apply` refuses it if an environment has started to run the build in the meantime.
 
 use std::{
     cmp::Reverse,
@@ -39,8 +39,8 @@ impl Retention {
         for build in state.builds.values() {
             apps.entry(&build.app).or_default().push(build);
         }
-        // A running build skips the upload of layers that the cluster already has. So keep all
-        // builds with layers while any build runs, because it may depend on them.
+        // A running build skips the upload of image layers that the cluster already has. So keep
+        // all builds with layers while any build runs, because it may depend on those layers.
         let step_running = state
             .builds
             .values()

@@ -28,7 +28,7 @@ fn cluster() -> CheckedState {
             name: "shop".to_owned(),
         },
     ];
-    // Register first, because the id of the first node is the index of its log entry.
+    // Register first, so that node 1 has the index of its log entry as its id, like any later node.
     let [init, register, create] = commands;
     checked.commit(Time(100 * DAY), register).unwrap();
     for command in [init, create] {
@@ -225,7 +225,8 @@ fn each_expiry_warning_is_recorded_once() {
         let planned = checked.settle(&Observations::default(), Time(day * DAY));
         let events = checked.state.events.range(first_event..);
         warnings.extend(events.map(|(_, event)| (day, event.message.clone())));
-        // The plan's wake time must not miss a warning.
+        // Skip to the day for which the planner asks to run again. No warning may be missed that
+        // way.
         let wake = planned.next_wake.map_or(200, |at| at.0 / DAY);
         day = wake.max(day + 1);
     }
@@ -278,6 +279,8 @@ fn ticket_keys_rotate_and_the_oldest_is_removed() {
         newest = outcome.index;
     }
     let tickets = &checked.state.tls.tickets;
+    // The kept keys are the previous, the current and the next one, which is distributed before it
+    // is used.
     let bytes: Vec<u8> = tickets.keys.iter().map(|key| key.sealed[0]).collect();
     assert_eq!(
         (bytes.as_slice(), tickets.current().unwrap().sealed[0]),

@@ -1,4 +1,4 @@
-//! `fleet builds`: shows the builds of an app and their logs. Builds are named by id.
+//! `fleet builds`: shows the builds of an app and their logs.
 
 use fleet_proto::v1::builds_client::BuildsClient;
 use fleet_proto::v1::{
@@ -61,7 +61,8 @@ async fn logs(session: &mut Session, build: String) -> Result {
         if session.console.is_json() {
             log.add(&response);
         } else {
-            // Unlike a status line, `write` ends the command when the pipe is closed.
+            // Unlike `Console::status`, `write` fails when the pipe is closed, which ends the
+            // command.
             for line in &response.lines {
                 session.console.write(&(escape(&line.text) + "\n"))?;
             }

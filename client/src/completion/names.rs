@@ -20,6 +20,7 @@ pub(super) enum Kind {
     App,
     Build,
     Certificate,
+    /// A saved connection to a cluster.
     Context,
     Environment,
     Node,
@@ -29,7 +30,7 @@ pub(super) enum Kind {
     Whitelist,
 }
 
-/// Calls `List` of a service with these fields, and returns the rows.
+/// Calls the `List` method of a gRPC service with these fields, and returns the rows.
 macro_rules! rows {
     ($session:ident, $client:ident, $request:ident { $($field:ident),* }, $rows:ident) => {{
         #[allow(clippy::needless_update, reason = "some requests have no other fields")]
@@ -85,6 +86,7 @@ pub(super) async fn list(session: &mut Session, kind: Kind) -> Result<Vec<String
                 ListReleasesRequest { app, environment },
                 releases
             );
+            // `item.build` is the commit name of the release's build.
             let mut names: Vec<_> = items.flat_map(|item| [item.id, item.build]).collect();
             // Also offer the commit names of builds, which `env load` accepts. Build ids, which
             // start with `B`, are left out.
@@ -125,7 +127,7 @@ pub(super) async fn list(session: &mut Session, kind: Kind) -> Result<Vec<String
     })
 }
 
-/// Returns the id and the commit name of each build.
+/// Returns the id and the commit name (such as `8ef9d2f`) of each build.
 async fn builds(session: &mut Session) -> Result<Vec<String>> {
     let app = session.app().await?;
     let builds = rows!(session, BuildsClient, ListBuildsRequest { app }, builds);

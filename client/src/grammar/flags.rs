@@ -1,4 +1,5 @@
-//! Extracts the global flags from any position, so that their values are never read as names.
+//! Extracts the global flags from any position of a command line, so that their values are never
+//! read as positional arguments.
 
 use super::error::SyntaxError;
 use super::positionals::takes_value;
@@ -6,6 +7,7 @@ use super::positionals::takes_value;
 /// The short and long forms of global flags that take a value.
 const VALUE_FLAGS: &[(&str, &str)] = &[
     ("-a", "--app"),
+    // Selects the cluster.
     ("-r", "--rack"),
     ("-e", "--env"),
     ("-o", "--output"),

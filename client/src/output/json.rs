@@ -7,7 +7,8 @@ use serde::Serialize;
 use super::escape::is_reordering;
 
 /// Returns an indented document that ends with a newline. It may be printed to a terminal, so
-/// control characters, which occur only within strings, are written as JSON escapes.
+/// control characters in strings, and invisible characters that can change the direction or layout
+/// of text, are written as JSON escapes.
 pub(crate) fn to_json<T: Serialize>(value: &T) -> String {
     escape_and_terminate(serde_json::to_string_pretty(value))
 }

@@ -27,9 +27,11 @@ pub(crate) struct ClusterView {
     rotation: String,
     /// The number of restores and recoveries, each of which has started a new Raft log.
     generation: u64,
+    /// The id of the cluster whose backup this one was restored from, or empty.
     restored_from: String,
     members: Vec<MemberView>,
     problems: Vec<String>,
+    /// The same problems as `problems`, with their node, kind and start time.
     problem_details: Vec<ProblemView>,
 }
 

@@ -1,4 +1,4 @@
-//! Snapshots of resources and volumes.
+//! Snapshots of resources (servers, such as databases, that fleet runs for an app) and volumes.
 
 use fleet_proto::v1::{Snapshot, SnapshotPart, SnapshotSchedule, SnapshotType};
 use indicatif::HumanBytes;
@@ -18,10 +18,13 @@ pub(crate) struct SnapshotView {
     status: String,
     /// The result of verifying the snapshot. `None` unless the snapshot is available.
     verification: Option<String>,
+    /// Why the snapshot or its verification failed.
     reason: String,
     size_bytes: u64,
+    /// What caused the snapshot: the schedule, a user, or the destruction of its environment.
     #[serde(rename = "type")]
     trigger: String,
+    /// The number of nodes that store the snapshot.
     copies: u32,
     created: Time,
     expires: Time,
@@ -34,6 +37,7 @@ struct PartView {
     name: String,
     #[serde(rename = "type")]
     kind: &'static str,
+    /// The name of the snapshot that contains this part.
     snapshot: String,
     size_bytes: u64,
     taken: Time,
@@ -43,6 +47,7 @@ struct PartView {
 pub(crate) struct ScheduleView {
     enabled: bool,
     time: String,
+    /// The number of scheduled snapshots that are kept.
     keep: u32,
 }
 

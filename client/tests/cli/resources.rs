@@ -1,4 +1,5 @@
-//! `resources` and `database`. The commands that need a running server are tested in
+//! `fleet resources` and `fleet database`. A resource is a server, such as a database, that fleet
+//! runs for an app. The commands that need such a server to be running are tested in
 //! `cluster-tests`.
 
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! `config sql`: the sources and encodings of scripts.
+//! `fleet config sql`: the sources and encodings of an app's SQL scripts.
 
 use fleet_client::Exit;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};

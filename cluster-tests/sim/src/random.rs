@@ -17,9 +17,9 @@ pub enum Stream {
     Requests = 2,
     /// The start-up time of each frontend.
     Starts = 3,
-    /// The two frontends that an ingress compares.
+    /// The two frontends between which an ingress chooses for a request.
     Balancing = 4,
-    /// Which samples are faulty.
+    /// Which usage samples of frontends are faulty.
     Faults = 5,
 }
 

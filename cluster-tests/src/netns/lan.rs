@@ -1,7 +1,8 @@
 //! Creates and removes the network namespaces and the veth pairs between them.
 //!
-//! Each node has a namespace, which is connected to the namespace `lan`, the router. To cut a link,
-//! the router sends its packets to the namespace `sink`, which discards them.
+//! Each node has a namespace, which is connected to the namespace `lan`, the router. To cut the
+//! connection between two nodes, the router sends their packets to the namespace `sink`, which
+//! discards them.
 
 use std::cell::Cell;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -26,6 +27,7 @@ pub struct Lan {
     /// The prefix of the names of its namespaces.
     name: String,
     hosts: Vec<LanHost>,
+    /// The number of cuts made so far, which gives each cut's device a unique name.
     pub(super) cut_count: Cell<u32>,
 }
 
@@ -138,7 +140,7 @@ impl Lan {
     }
 
     /// Creates a veth pair between the router's `port`, which gets `address`, and `device` in the
-    /// namespace `to`.
+    /// namespace `to`. `None` is the namespace of the test.
     fn add_veth_pair(
         &self,
         port: &str,

@@ -1,4 +1,7 @@
 //! Log entries and the commands that they carry.
+//!
+//! The planner is the part of the leader that compares the state with what should run and proposes
+//! commands.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -127,6 +130,7 @@ pub enum Command {
     /// Whitelists and request limits.
     #[wire(500)]
     Access(Box<AccessChange>),
+    /// Adds or removes an SSH key.
     #[wire(1120)]
     Key(KeyChange),
     #[wire(600)]
@@ -147,6 +151,7 @@ pub enum Command {
         #[wire(1)]
         app: AppName,
     },
+    /// A locked app cannot be deleted.
     #[wire(26)]
     SetLocked {
         #[wire(1)]
@@ -161,10 +166,12 @@ pub enum Command {
     },
     #[wire(2351)]
     SqlScript(#[wire(1)] AppName, #[wire(flatten)] SqlScriptChange),
+    /// Changes a public TCP or UDP port that the ingress forwards to a service.
     #[wire(2250)]
     MoveBalancerPort(super::balancer::MoveBalancerPort),
     #[wire(23)]
     CreateBuild(NewBuild),
+    /// Changes an app's Git remote, its branches, or the branch that an environment follows.
     #[wire(1140)]
     Git(#[wire(1)] AppName, #[wire(flatten)] Box<GitChange>),
     /// A control node has stored and verified its copy of a blob.
@@ -216,6 +223,7 @@ pub enum Command {
         #[wire(flatten)]
         options: EnvironmentOptions,
     },
+    /// Creates an environment from another one, or from snapshots.
     #[wire(2350)]
     CloneEnvironment {
         #[wire(1)]
@@ -232,6 +240,7 @@ pub enum Command {
         #[wire(1)]
         environment: EnvironmentKey,
     },
+    /// Sets the minimum and maximum frontend count for autoscaling.
     #[wire(32)]
     SetLimits {
         #[wire(1)]
@@ -246,6 +255,8 @@ pub enum Command {
         #[wire(flatten)]
         change: AutoscalingChange,
     },
+    /// Sets the frontend count of a release (`None`: the active one), for its services that have no
+    /// `scale` in the manifest.
     #[wire(33)]
     SetDesired {
         #[wire(1)]
@@ -274,7 +285,8 @@ pub enum Command {
         #[wire(3)]
         unset: BTreeSet<Arc<str>>,
     },
-    /// Sets the content of a config. `None` unsets it, so that the manifest's value applies again.
+    /// Sets the content of a config, a file from the manifest's `configs` that services mount.
+    /// `None` unsets it, so that the manifest's value applies again.
     #[wire(2102)]
     SetConfig {
         #[wire(1)]
@@ -286,9 +298,10 @@ pub enum Command {
     },
     #[wire(2100)]
     Volume(VolumeCommand),
-    /// Sets the count and resources of a service manually.
+    /// Sets the count, CPU and memory of a service manually.
     #[wire(70)]
     Scale(Scale),
+    /// Records that a user has accessed a frontend or job, for example with `fleet exec`.
     #[wire(1060)]
     RecordSession(NewSession),
     /// Replaces every frontend of the active release, or of one service of it.
@@ -299,6 +312,7 @@ pub enum Command {
         #[wire(2)]
         service: Option<String>,
     },
+    /// Commands that run on a schedule.
     #[wire(1100)]
     Timer(TimerCommand),
     /// Snapshots of resources and volumes, and restores.
@@ -373,14 +387,18 @@ pub enum Command {
         environment: EnvironmentKey,
     },
 
+    /// A job is a one-off command, such as that of `fleet run`.
     #[wire(1080)]
     Job(Box<JobCommand>),
+    /// A resource is a server, such as a database, that fleet runs for an app.
     #[wire(2000)]
     Resource(#[wire(1)] ResourceKey, #[wire(flatten)] ResourceCommand),
 
     // From the planner. An item is ignored if its object has changed since it was planned.
+    /// Creates frontends on the chosen nodes.
     #[wire(50)]
     Place(#[wire(1)] Vec<Placement>),
+    /// Advances the shutdown of frontends.
     #[wire(51)]
     Step(#[wire(1)] Vec<Step>),
     /// Loading or unloading of a release has ended.
@@ -404,6 +422,7 @@ pub enum Command {
         #[wire(flatten)]
         step: Advance,
     },
+    /// Removes an environment after `DestroyEnvironment`, once it is empty.
     #[wire(54)]
     RemoveEnvironment {
         #[wire(1)]
@@ -411,7 +430,7 @@ pub enum Command {
         #[wire(2)]
         expected_revision: u64,
     },
-    /// Moves a frontend to rebalance its service.
+    /// Moves a frontend to another node, to spread its service more evenly.
     #[wire(161)]
     Move {
         #[wire(1)]
@@ -448,6 +467,7 @@ pub enum Command {
     Rescale(#[wire(1)] Vec<Rescale>),
 
     // From workers.
+    /// Records the phases of a node's frontends and jobs.
     #[wire(60)]
     Observe {
         #[wire(1)]

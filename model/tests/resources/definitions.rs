@@ -1,4 +1,5 @@
-//! Which releases change a resource, and which changes are refused.
+//! Which releases change a resource (a server, such as a database, that fleet runs for an app), and
+//! which changes are refused. The resource in these tests is named `main`.
 
 use fleet_model::{resource::engine::Engine, retention::Retention};
 
@@ -154,6 +155,7 @@ fn variables_select_the_version_and_the_sizes() {
     assert_eq!(definition.storage_bytes, 20 << 30);
 }
 
+/// A node can run a resource as a plain process from its Debian packages instead of an image.
 #[test]
 fn packages_replace_the_image_where_an_operator_has_enabled_them() {
     let mut shop = Shop::new(3);

@@ -32,7 +32,7 @@ pub(super) struct RestoredCluster {
 }
 
 /// Receives and verifies a backup, and creates a cluster from it with this node as the only member.
-/// No identity is written before the backup is verified.
+/// The node's identity, which makes it a member, is written only after the backup is verified.
 pub(super) async fn restore(
     agent: &Agent,
     parts: Streaming<RestoreRequest>,
@@ -115,6 +115,7 @@ async fn create_cluster(
         .await
         .map_err(|error| MembershipError::NewLog(error.into()))??;
     let control = vec![agent.settings.advertise.clone()];
+    // The log epoch counts how often a restore or a recovery has replaced the Raft log.
     let log_epoch = identity.log_epoch;
     let first_start = FirstStart::Recovery { log_epoch };
     // The new cluster has its own id and CA, so it trusts no node of the old one. If the operator

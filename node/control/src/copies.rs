@@ -134,7 +134,7 @@ pub(super) async fn fetch(
     Ok(())
 }
 
-/// Returns the layers that a new build does not need to upload.
+/// Returns the image layers that a new build does not need to upload.
 pub(super) fn available_layers<'a>(context: &Context, state: &'a State) -> BTreeSet<&'a Digest> {
     copies::available_layers(state, context.id(), |digest| context.blobs.has(digest))
 }
@@ -172,8 +172,9 @@ pub(super) enum CopyError {
     Fetch(#[from] fleet_blobs::client::Error),
 }
 
-/// Deletes unreferenced objects and returns the lost ones, or `None` without a quorum. It needs a
-/// quorum read, because a partitioned node would delete the objects of newer builds.
+/// Deletes unreferenced objects (only for `Queue::Builds`), and returns the objects of `queue` that
+/// this node has lost, or `None` without a quorum. It needs a quorum read, because a partitioned
+/// node would delete the objects of newer builds.
 async fn compare(context: &Context, queue: Queue) -> Option<Vec<Digest>> {
     let state = context.quorum_read().await.ok()?;
     if queue == Queue::Builds {

@@ -1,4 +1,4 @@
-//! Limits the rate of join attempts per IP address.
+//! Limits the rate of attempts to join the cluster, per IP address.
 
 use std::{
     collections::HashMap,
@@ -7,8 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The attempts per address and window. Tokens are too long to guess at any rate, so the limit only
-/// protects the Raft log.
+/// The attempts per address and window. Join tokens are too long to guess at any rate, so the limit
+/// only protects the Raft log from a flood of entries.
 const MAX_ATTEMPTS: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(1);
 

@@ -1,5 +1,6 @@
-//! Appends records to the store. Nothing is buffered, so a killed writer loses at most the record
-//! that it was writing. A store has one writer at a time.
+//! Appends records to the store. A record holds the lines that one process wrote at one time, and
+//! the store is the directory of a node's logs, one per environment. Nothing is buffered, so a
+//! killed writer loses at most the record that it was writing. A store has one writer at a time.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -112,7 +113,7 @@ impl Writer {
     }
 
     /// Seals the open segment and creates the next. A segment of an earlier writer is never
-    /// continued: after a power loss, cursors can point beyond its end.
+    /// continued: after a power loss, the saved positions of readers can point beyond its end.
     fn rotate(&mut self, name: &LogName, now_us: u64, space: Space) -> io::Result<OpenSegment> {
         let dir = self.store.create(name)?;
         let segments = segment::list(&dir)?;

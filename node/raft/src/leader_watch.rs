@@ -83,6 +83,8 @@ impl Drop for LeaderWatch {
 async fn on_stream_end(handle: Handle, leader: u64) {
     let contact = &handle.core().leader_contact;
     contact.ended_streams.fetch_add(1, Ordering::SeqCst);
+    // All streams of a leader end together, so only one task probes. It probes again if another
+    // stream has ended meanwhile.
     let Ok(_probing) = contact.probing.try_lock() else {
         return;
     };

@@ -5,7 +5,8 @@
 //! (`cgroup.kill` works there too). Without a writable v2 hierarchy, cgroups are not used.
 //!
 //! All cgroups are below `fleet-<hash of the data directory>`, so that several nodes can share a
-//! machine and a new supervisor finds the cgroups of its predecessor.
+//! machine, and the supervisor (the daemon that runs a node's processes) finds them after a
+//! restart.
 
 mod hierarchy;
 mod usage;
@@ -83,7 +84,7 @@ impl Cgroup {
         Ok(cgroup)
     }
 
-    /// Returns the cgroups that a process record lists.
+    /// Parses the output of [`Self::to_record`].
     pub(super) fn from_record(names: &[String]) -> Option<Self> {
         let dirs: Vec<_> = names
             .iter()
@@ -97,6 +98,7 @@ impl Cgroup {
         (!dirs.is_empty()).then_some(Self { dirs })
     }
 
+    /// Returns `kind=path` for each directory, the form in which the supervisor stores a cgroup.
     pub(super) fn to_record(&self) -> Vec<String> {
         self.dirs
             .iter()
@@ -116,7 +118,7 @@ impl Cgroup {
         v1.map(|(_, dir)| open_procs(dir)).collect()
     }
 
-    /// Opens the v2 `cgroup.procs` file, for a process that cannot start in its cgroup.
+    /// Opens the v2 `cgroup.procs` file, for a process that is created without `CLONE_INTO_CGROUP`.
     pub(super) fn open_unified_procs(&self) -> io::Result<OwnedFd> {
         open_procs(self.dir(Kind::Unified).ok_or(io::ErrorKind::NotFound)?)
     }

@@ -59,7 +59,7 @@ pub(crate) struct BuildStep {
 /// The name of the source tree in the directory of a build.
 pub(crate) const SOURCE_TREE_DIR: &str = "tree";
 
-/// The internal command of `fleetd` that runs a job of [`fleet_builder`].
+/// The internal command of `fleetd` that builds or pulls one image with [`fleet_builder`].
 pub const BUILD_IMAGE: &str = "build-image";
 
 /// Runs build steps. All methods are idempotent.
@@ -68,7 +68,7 @@ pub(crate) trait BuildRuntime: Send + Sync + 'static {
     /// earlier agent.
     fn started(&self) -> impl Future<Output = Result<BTreeSet<BuildKey>, RuntimeError>> + Send;
 
-    /// Makes the user of the steps the owner of the [`SOURCE_TREE_DIR`] in `directory`.
+    /// Makes the Unix user that runs the steps the owner of the [`SOURCE_TREE_DIR`] in `directory`.
     fn open(
         &self,
         key: &BuildKey,
@@ -81,7 +81,8 @@ pub(crate) trait BuildRuntime: Send + Sync + 'static {
         step: BuildStep,
     ) -> impl Future<Output = Result<ProcessExit, RuntimeError>> + Send;
 
-    /// Like [`run`](Self::run), for a step that builds or pulls the image described in `job`.
+    /// Like [`run`](Self::run), for a step that builds or pulls the image that the file `job`
+    /// describes.
     fn make_image(
         &self,
         key: &BuildKey,

@@ -110,6 +110,7 @@ impl Config {
             (login.username, login.password) =
                 decode(&login.auth).ok_or("auth is not USER:PASSWORD in base64")?;
         }
+        // A credential helper marks an identity token with the username `<token>`.
         if !login.identitytoken.is_empty() || login.username == "<token>" {
             return Err("identity tokens are not supported".to_owned());
         }

@@ -1,6 +1,7 @@
-//! Creates the temporary instances and volumes of restores, and later discards them or makes them
-//! the environment's data. An item is the data of one resource or volume in a snapshot, and its
-//! stage is its progress.
+//! Creates the temporary resources and volumes of restores, and later discards them or makes them
+//! the environment's data. A resource is a server, such as a database, that fleet runs for an app.
+//! An item is the data of one resource or volume in a snapshot, and its stage is its progress. The
+//! data is either a dump, which is loaded into a temporary resource, or an archive of files.
 
 use super::node;
 use crate::{
@@ -52,7 +53,7 @@ pub(super) fn prepare(state: &mut State, restore: &Restore, item: &Item) -> Resu
     Ok(Stage::LoadingDump(temporary.name))
 }
 
-/// Keeps the volume of an item that has been loaded, and stops its temporary instance.
+/// Keeps the volume of an item that has been loaded, and removes its temporary resource.
 pub(super) fn keep(state: &mut State, key: &EnvironmentKey, item: &Item) -> Stage {
     match &item.stage {
         Stage::LoadingFiles(volume) => Stage::Loaded {
@@ -126,9 +127,9 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
             resource::create(state, target.clone(), definition.clone());
         }
         if let Some(resource) = state.resources.get_mut(&target) {
-            // Restored files need the image that wrote them, so their definition is restored too.
-            // With a dump, the resource keeps its definition, which a later deploy may have
-            // changed.
+            // A resource without an engine (a database type that fleet knows) is restored from
+            // files. They need the image that wrote them, so their definition is restored too. With
+            // a dump, the resource keeps its definition, which a later deploy may have changed.
             if definition.engine().is_none() && resource.definition != *definition {
                 resource.declared_by = definition.build.clone();
                 resource.definition = definition.clone();
@@ -143,8 +144,8 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
     let name = &snapshot.name;
     let message = format!("{} is restored from snapshot {name}", item.source);
     state.record_system(event::Kind::Snapshot, key, name.as_str(), message);
-    // The record below tells the user which writes the restore has lost. A new clone has had no
-    // writes.
+    // The record below tells the user which writes the restore has lost. A clone is a new
+    // environment, which has had no writes.
     if purpose == Purpose::Clone {
         return;
     }

@@ -13,7 +13,8 @@ pub struct Bounds {
     pub maximum: u32,
 }
 
-/// The bounds of a service of `count` frontends.
+/// The bounds of a service of `count` frontends. The limits in `deployment` are percentages of
+/// `count`.
 #[must_use]
 pub fn bounds(deployment: Deployment, count: u32) -> Bounds {
     let percent = |share: u32| u64::from(count) * u64::from(share);
@@ -34,15 +35,17 @@ impl Bounds {
         self.count == 0 || self.maximum > self.count || self.minimum < self.count
     }
 
-    /// Returns how many rounds of old frontends must stop before the last new one can start.
+    /// Returns how many rounds (groups that stop together) of old frontends must stop before the
+    /// last new one can start.
     #[must_use]
     pub fn stop_rounds(self) -> u32 {
         let surge = self.maximum - self.count;
         match (surge, self.count - self.minimum) {
-            // A promotion with these bounds is rejected. A rollback may use one extra frontend.
+            // Only a rollback gets here, because a deploy with these bounds is rejected. The
+            // rollback may use one extra frontend.
             (0, 0) => self.count.saturating_sub(1),
             (0, missing) => self.count.div_ceil(missing),
-            // The first round uses the surge capacity.
+            // The first new frontends start in addition to `count`, without waiting for a stop.
             _ => self.count.div_ceil(surge).saturating_sub(1),
         }
     }

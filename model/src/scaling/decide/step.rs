@@ -22,6 +22,8 @@ pub(super) fn decide(input: &DecisionInput<'_>, step: &Step) -> Decision {
     let share = u64::from(desired) * u64::from(step.add_percent) / 100;
     let increased = desired.saturating_add(u32::try_from(share.max(1)).unwrap_or(u32::MAX));
     let decreased = desired.saturating_sub(step.remove);
+    // `value` and `limit` are in thousandths of a percent. `needed` is the frontend count that the
+    // reading calls for.
     let reading = |window, value, percent: u32, needed| Reading {
         signal: Signal::Cpu,
         window,
@@ -29,6 +31,7 @@ pub(super) fn decide(input: &DecisionInput<'_>, step: &Step) -> Decision {
         limit: u64::from(percent) * 1000,
         desired: needed,
     };
+    // Holds until the first CPU sample is at least `window` old.
     let filling_hold = |window: Millis| {
         let age = input.frontends.age(now);
         let remaining = Millis(window.0.saturating_sub(age.0));
@@ -85,8 +88,8 @@ pub(super) fn decide(input: &DecisionInput<'_>, step: &Step) -> Decision {
     }
 }
 
-/// Returns the mean CPU use in `window`, in thousandths of a percent of the request, with `idle`
-/// additional frontends at zero. `None` without samples.
+/// Returns the mean CPU use in `window`, in thousandths of a percent of the CPU that a frontend
+/// requests, with `idle` additional frontends at zero. `None` without samples.
 fn mean(input: &DecisionInput<'_>, window: Millis, idle: u64) -> Option<u64> {
     let Totals {
         reported_ms,

@@ -47,7 +47,8 @@ impl Bundle {
             .and_then(|()| cgroups::make_read_only())
             .context(format!("use the cgroups in {CGROUPS}"))?;
         if spec.network.is_none() {
-            // A user namespace may mount sysfs only for its own network namespace.
+            // The container shares the node's network, so sysfs is mounted for it here: a user
+            // namespace may mount sysfs only for its own network namespace.
             mount_new("sysfs", SYSFS, MountFlags::empty(), "").context("mount sysfs")?;
         }
         Ok(Self {
@@ -118,7 +119,8 @@ fn create_writable_layer(spec: &Spec) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns a user namespace like the container's, for idmapped mounts.
+/// Returns a user namespace like the container's, for idmapped mounts. Returns `None` for a
+/// privileged container, which has no user namespace.
 pub(super) fn id_mapping(spec: &Spec) -> Result<Option<fs::File>, Error> {
     let idmap = (!spec.privileged).then(|| sys::user_namespace(spec.first_id, IDS_PER_CONTAINER));
     idmap.transpose().map_err(|cause| {
@@ -128,6 +130,7 @@ pub(super) fn id_mapping(spec: &Spec) -> Result<Option<fs::File>, Error> {
     })
 }
 
+/// Mounts the directory of all unpacked image layers read-only at `layers`.
 fn mount_layer_store(spec: &Spec) -> Result<(), Error> {
     let idmap = id_mapping(spec)?;
     let mount = || {

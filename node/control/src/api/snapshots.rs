@@ -1,5 +1,8 @@
 //! `fleet.v1.Snapshots`: snapshots of the databases and volumes of an environment (not Raft's
 //! snapshots). A snapshot has one part for each database or volume.
+//!
+//! A receipt is the result of a committed command. It carries warnings and what the client can wait
+//! for.
 
 pub(super) mod view;
 
@@ -35,6 +38,7 @@ impl Snapshots for Api {
                 && kind.is_none_or(|kind| kinds.any(|other| other == kind))
         };
         let rows = state.snapshots_of_app(&app).filter(matches);
+        // Pages need ascending keys, so the id is inverted to list the newest snapshot first.
         let rows = rows.map(|s| (page::key(u64::MAX - s.id.0), view::snapshot(s)));
         let (snapshots, next_page_token) =
             page::paginate(rows, request.page_size, &request.page_token);
@@ -94,7 +98,8 @@ impl Snapshots for Api {
     ) -> Reply<v1::DestroySnapshotResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        // On a retry, the last snapshot of a deleted app is gone, but the first result is cached.
+        // Do not require the app to exist. A deleted app is unknown once its last snapshot is
+        // destroyed, but a retry of that request must still get the cached result.
         let app = match AppName::parse(&request.app) {
             Ok(app) => app,
             Err(_) => self.target_app(&request.app).await?.1,
@@ -283,6 +288,7 @@ fn selection(request: &v1::RestoreSnapshotRequest) -> Result<Selection, Status> 
     Ok(Selection {
         snapshot: optional_name(&request.name)?,
         filter: Filter { kind, names },
+        // Selects only the databases and volumes whose node is lost or was removed.
         lost: request.lost,
     })
 }

@@ -1,3 +1,6 @@
+//! The stream of records in which `fleet cp` copies files. An `END` record closes the current file
+//! or directory. The name in the first record is ignored.
+
 use std::{
     ffi::OsStr,
     fs::{self, Permissions},

@@ -1,4 +1,5 @@
-//! A node for containers: a real supervisor in its own network namespace, and a busybox image.
+//! A node for containers: a real supervisor (the daemon that runs a node's processes) in its own
+//! network namespace, and a busybox image.
 
 use std::{
     fs::{self, File},
@@ -85,6 +86,7 @@ pub(crate) struct Container {
     pub(crate) layers: Vec<PathBuf>,
     pub(crate) config: ImageConfig,
     pub(crate) command: Option<Run>,
+    /// The container gets an init process as PID 1.
     pub(crate) init: bool,
     pub(crate) host_network: bool,
     pub(crate) security: SecurityContext,
@@ -104,7 +106,8 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Moves the calling thread to the node's network namespace.
+    /// Starts a node and moves the calling thread to its network namespace. Returns `None` if this
+    /// machine cannot run containers.
     pub(crate) async fn start() -> Option<Self> {
         if !rustix::process::geteuid().is_root()
             || program("runc").is_none()
@@ -197,6 +200,7 @@ impl Node {
             }),
             command: container.command,
             init: container.init,
+            // An agent service (one frontend per node) uses the node's network.
             agent: container.host_network,
             security: container.security,
             ..launch.assignment

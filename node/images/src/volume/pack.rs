@@ -63,7 +63,8 @@ struct Spool {
 }
 
 impl Packer {
-    /// The copy is a file without a name in `scratch`, and is as large as the volume.
+    /// Creates the spool as an unnamed file in `scratch`. It grows to at least the size of the
+    /// volume.
     pub fn new(root: &Path, scratch: &Path) -> Result<Self, Error> {
         Ok(Self {
             root: root.to_owned(),
@@ -85,6 +86,7 @@ impl Packer {
 
     fn copy_older_than(&mut self, unix_seconds: i64) -> io::Result<()> {
         // A write through a memory mapping updates the change time only if the page was clean.
+        // Syncing makes all pages clean, so that the second pass notices such writes.
         rustix::fs::syncfs(File::open(&self.root)?)?;
         tree::walk(&self.root, |node| {
             let file = node.metadata;

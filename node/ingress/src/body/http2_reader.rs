@@ -12,8 +12,8 @@ use http_body::{Frame, SizeHint};
 /// small frames would exceed h2's limit on queued frames, which closes the connection.
 const LARGE_FRAME: usize = 1 << 10;
 
-/// Counters for all streams of one connection. `ValidatingStream` resets `responses` and
-/// `body_chunks_sent` when it reads them.
+/// Counters for all streams of one connection. The flood detection (`ValidatingStream`) resets
+/// `responses` and `body_chunks_sent` when it reads them.
 #[derive(Debug, Default)]
 pub(crate) struct Http2Counters {
     /// Response heads sent.

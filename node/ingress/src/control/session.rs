@@ -52,17 +52,19 @@ pub(crate) struct Session {
     pub(crate) node_id: u64,
     pub(crate) trust: Trust,
     pub(crate) addresses: ControlAddresses,
+    /// Provides further addresses of control nodes.
     pub(crate) node: Option<Node>,
     pub(crate) router: Arc<Router<ConnectionPool>>,
     pub(crate) store: TableStore,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    /// The tasks of the client connections, whose number is reported.
     pub(crate) connections: TaskTracker,
     /// The listeners of the TCP and UDP ports. Their errors are part of the status report.
     pub(crate) balancers: Arc<BalancerListeners>,
     pub(crate) control_status: watch::Sender<ControlStatus>,
     pub(crate) started: Instant,
-    /// The highest fencing token (Raft term and log index) of any applied order. It is stored and
-    /// reported as `obeyed`.
+    /// The highest fencing token (Raft term and log index) of any applied order. An order with a
+    /// lower one is rejected. The token is stored and reported as `obeyed`.
     pub(crate) fence: wire::Fence,
     pub(crate) report_state: ReportState,
 }
@@ -238,7 +240,8 @@ impl Session {
 
     /// Stores the current table. A failure is reported, but the table stays in use.
     ///
-    /// A process that has been replaced stores nothing, because its successor now writes the file.
+    /// A process whose listeners a new ingress process has taken over stores nothing, because that
+    /// process now writes the file.
     async fn save(&mut self) {
         if self.lifecycle.is_replaced() {
             return;

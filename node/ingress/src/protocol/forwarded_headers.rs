@@ -1,4 +1,5 @@
-//! The headers that identify the client to upstreams. Clients cannot set them.
+//! The headers that identify the client and the request to upstreams. Clients cannot set them,
+//! except that a valid `X-Request-Id` is passed on.
 //!
 //! Most of them are the same for all requests of a connection, so they are formatted once.
 
@@ -32,7 +33,7 @@ pub(crate) struct Client {
 /// The headers that the ingress adds to a request.
 #[derive(Clone, Debug)]
 pub(crate) struct ForwardedHeaders<'a> {
-    /// The client's `X-Forwarded-*` header lines.
+    /// The `X-Forwarded-*` header lines that describe the client, from `Client::lines`.
     client_lines: &'a str,
     /// As the client sent it, including the port.
     pub(crate) host: &'a HeaderValue,

@@ -19,6 +19,7 @@ use crate::limit::per_ip::PerIpTable;
 use crate::limit::rate_limit::RetryAfter;
 use crate::observe::RequestStats;
 
+/// `C` is the connection pool of an upstream.
 #[derive(Debug)]
 pub(crate) struct Table<C> {
     /// The number of tables that this process has applied. Unlike the route version, which the
@@ -42,6 +43,8 @@ pub(crate) struct Table<C> {
 #[derive(Debug)]
 pub(crate) struct Route<C> {
     pub(crate) environment: Arc<Environment<C>>,
+    /// An index into `environment.pools`, where the pools of balancers follow those of
+    /// `routes.pools`.
     pub(crate) pool: usize,
 }
 

@@ -1,5 +1,6 @@
 //! Allowlists, request limits, and client addresses behind proxies. The route table calls an
-//! allowlist `admitted`.
+//! allowlist `admitted`, its own version `generation`, and the upstreams of one service a pool. An
+//! `in_flight` limit of 0 means unlimited.
 
 use std::num::NonZeroU32;
 

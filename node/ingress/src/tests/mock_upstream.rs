@@ -54,6 +54,7 @@ struct Inner {
 
 #[derive(Clone, Debug)]
 pub(super) struct RecordedRequest {
+    /// The method and the path with its query, such as `GET /a?b`.
     pub(super) line: String,
     pub(super) headers: HeaderMap,
 }

@@ -2,7 +2,8 @@
 //!
 //! A mock upstream responds with its id. At `/count` it responds with the number of body bytes and
 //! the number of trailers. The status reports of the ingress list an upstream as `busy` while it
-//! has requests in flight.
+//! has requests in flight. With `unbuffered_table`, the ingress streams request bodies to the
+//! upstream instead of buffering them.
 
 use std::time::{Duration, Instant};
 

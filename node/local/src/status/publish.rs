@@ -17,7 +17,8 @@ use crate::{
 };
 
 /// At every interval, calls `next` for a report and its recipients, and sends the report. Runs
-/// until dropped. `restart` is notified when a control node asks for an upgrade.
+/// until dropped. `restart` is notified when a control node asks the node's agent to upgrade by
+/// executing the installed program.
 pub async fn publish(
     trust: &Trust,
     source: Source,

@@ -1,5 +1,6 @@
 //! Filters, cursors and tails. A log consists of segments (files), and all but the newest are
-//! sealed (closed and compressed).
+//! sealed (closed and compressed). A group names the origin of lines: a service, or `run` for a job
+//! (a one-off command).
 
 use super::*;
 
@@ -138,7 +139,7 @@ fn a_query_reads_only_the_segments_that_it_needs() {
             .into_iter()
             .eq((seconds - 300) * 50..(seconds + 1) * 50)
     );
-    // At most seven pages, each of which reads one or two segments.
+    // The lines need at most seven calls of `page`, each of which reads one or two segments.
     assert!(reader.bytes_read() < 9 * segment, "{}", reader.bytes_read());
     if let Some((before, after)) = before.zip(kernel_bytes_read()) {
         assert!((after - before).abs_diff(reader.bytes_read()) < 4096);

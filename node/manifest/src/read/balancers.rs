@@ -1,5 +1,6 @@
-//! Reads the section `balancers`. A balancer forwards TCP or UDP ports of the ingress to a service.
-//! The key `nlb` (network load balancer) of a service is another way to write one.
+//! Reads the section `balancers`. A balancer forwards TCP or UDP ports of the ingress to ports of a
+//! service, its targets. The key `nlb` (network load balancer) of a service is another way to write
+//! a balancer.
 //!
 //! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
@@ -71,7 +72,8 @@ fn add_targets(service: &mut Service, balancer: &Balancer) -> Result<(), String>
     let targets = balancer.ports.iter();
     let mut targets = targets.map(|(&port, &number)| TransportPort { number, ..port });
     service.ports.extend(targets.clone());
-    // Without a check, a frontend would get connections before it listens.
+    // Without a health check, a frontend would get connections before it listens. A health check
+    // without a path only opens a TCP connection, despite `Scheme::Http`.
     let health = &mut service.health;
     if service.port.is_none() && health.port.is_none() && health.path.is_none() {
         let tcp = targets.find(|target| target.protocol == Protocol::Tcp);

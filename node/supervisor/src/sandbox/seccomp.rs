@@ -1,7 +1,8 @@
 //! Denies system calls that frontends do not need. Most have been used for sandbox escapes.
 //!
 //! This is a deny-list because frontends are arbitrary programs, and an allow-list would break some
-//! of them with each new kernel and libc. It complements the uid, `no_new_privs` and Landlock.
+//! of them with each new kernel and libc. It complements the other parts of the sandbox: an
+//! unprivileged uid, `no_new_privs` and Landlock.
 
 use std::collections::BTreeMap;
 
@@ -57,6 +58,7 @@ const DENIED: &[libc::c_long] = &[
     libc::SYS_request_key,
     libc::SYS_keyctl,
     libc::SYS_open_by_handle_at,
+    // Hangs up the terminal.
     libc::SYS_vhangup,
 ];
 

@@ -1,4 +1,5 @@
-//! Lists the supervisor's processes, after waiting until each one either runs or has a known exit.
+//! Lists the processes of the supervisor, the daemon that starts and watches this node's processes.
+//! Waits until each one either runs or has a known exit.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Exports, imports and deletes volumes. A process that uses a volume has a claim on it in the
-//! supervisor, which can freeze (pause) all processes with that claim.
+//! Exports, imports and deletes volumes. The supervisor, the daemon that runs this node's
+//! processes, records a claim (a label that names the volume) on each process that uses a volume.
+//! It can freeze (pause) all processes with a given claim.
 
 use std::{io::Read, sync::Arc};
 
@@ -18,8 +19,8 @@ impl Runtime {
         self.mounts.volumes.clone()
     }
 
-    /// Returns the files of a volume as they were at one moment, as a tar archive. Its users are
-    /// frozen while the files that changed during the call are copied.
+    /// Returns the files of a volume as they were at one moment, as a tar archive. The processes
+    /// that use the volume are frozen while the files that changed during the call are copied.
     pub async fn export_volume(&self, id: VolumeId) -> Result<Archive, VolumeError> {
         let (store, is_used) = (self.volumes(), self.user_of(id).await?.is_some());
         let packer = blocking(move || {
@@ -39,7 +40,8 @@ impl Runtime {
         Ok(archive?)
     }
 
-    /// If a frontend may be frozen, waits until it is thawed and returns true.
+    /// If any volume is frozen for an export and the frontend has a claim, so that it may be frozen
+    /// too, waits for the thaw and returns true.
     pub(crate) async fn wait_if_frozen(&self, id: FrontendId) -> bool {
         if self.freezing.try_lock().is_ok() {
             return false;

@@ -1,4 +1,5 @@
-//! Invalid archives and their error messages.
+//! Invalid archives and their error messages. `Tar::new` starts with an entry `fleet.yml`, so an
+//! error in the next header is reported at that entry.
 
 use super::{
     build::{Tar, gzip, header, with_checksum, zstd},

@@ -78,6 +78,7 @@ pub(super) async fn set(
         size: request.size_bytes,
         syslog: collector(context, "syslog", request.syslog).await?,
         otlp: collector(context, "otlp", request.otlp).await?,
+        // Hides the lines that this release has logged so far. The release itself stays.
         delete_release: match request.delete_release.as_str() {
             "" => None,
             release => Some(resolve::loaded(&state, key, release)?.release),
@@ -88,8 +89,8 @@ pub(super) async fn set(
     Ok(v1::SetLogSettingsResponse { receipt })
 }
 
-/// Validates a collector before it is proposed, so that a password in a URL does not reach the Raft
-/// log. Returns `None` for no change, and `Some(None)` to remove the collector.
+/// Validates a collector before it is proposed, so that a URL with a password is rejected before it
+/// reaches the Raft log. Returns `None` for no change, and `Some(None)` to remove the collector.
 async fn collector(
     context: &Context,
     protocol: &'static str,

@@ -1,5 +1,8 @@
 //! Converts the wait target of a request to a `Goal`: the condition that the client waits for, such
 //! as a completed rollout.
+//!
+//! A promotion is a rollout that replaces the frontends of the active release in a rolling update.
+//! The planner is the part of the leader that decides the next changes.
 
 use fleet_model::{
     State,
@@ -64,8 +67,8 @@ impl Target {
         }
     }
 
-    /// For a drain, returns what is still on the node. Returns `None` for other goals, for which
-    /// the planner reports what they are waiting for.
+    /// For the drain of a node, returns what is still on that node. Returns `None` for other goals,
+    /// for which the planner reports what they are waiting for.
     pub(super) fn remaining(&self, state: &State) -> Option<Vec<String>> {
         let Goal::Drained(node) = self.goal else {
             return None;
@@ -88,6 +91,7 @@ impl Target {
         }
     }
 
+    /// `waiting` lists the conditions that the planner is waiting for.
     pub(super) fn progress(&self, state: &State, waiting: &[Waiting]) -> Progress {
         let progress = self.goal.progress(state, waiting);
         match (self.mode, &self.goal, progress) {
@@ -169,6 +173,7 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
     }
     let key = resolve::environment_or_default(state, app.as_str(), &target.environment)?;
     let loaded = || resolve::loaded(state, &key, &target.release);
+    // Id 0 selects the environment's latest rollout, and likewise its latest restore below.
     let rollout = || match (target.rollout, state.rollouts.get(&key)) {
         (0, Some(rollout)) => rollout.id,
         (id, _) => RolloutId(id),

@@ -1,5 +1,5 @@
-//! The output of commands. A view is built from an API message and is printed as JSON or as text,
-//! so both have the same content. Scripts rely on the field names.
+//! The output of commands. A view is built from an API message and is printed as JSON or as text.
+//! Scripts rely on the field names.
 
 mod app;
 mod autoscaling;

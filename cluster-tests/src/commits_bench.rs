@@ -32,7 +32,8 @@ const ETCD_DEFAULTS: etcd::Timers = etcd::Timers {
 
 /// Measures and prints the rows whose name, such as "leader 16", ends with `filter`.
 pub async fn measure(etcd: &Path, filter: &str, mut print: impl FnMut(&str)) -> Result<()> {
-    // The node that receives the calls, with its offset from the index of the leader.
+    // Each row has a name, the index of the node that receives the calls relative to that of the
+    // leader, and the number of calls in flight.
     let rows = [("leader", 0), ("follower", 1)]
         .into_iter()
         .flat_map(|(through, offset)| {

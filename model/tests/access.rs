@@ -1,4 +1,5 @@
-//! Whitelists and request limits. `scripts/whitelists.txt` has a full example.
+//! Whitelists of client networks, and request limits. `model/tests/scripts/whitelists.txt` has a
+//! full example.
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,

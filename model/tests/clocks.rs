@@ -1,5 +1,7 @@
 //! Steps (jumps) of cluster time: which deadlines keep their remaining time, what expires, and what
 //! keeps its order. Format level 1, the stored format of fleet 0.1.0, cannot record a step.
+//!
+//! Cluster time is the leader's clock, with which it stamps log entries.
 
 use fleet_model::{
     Command, Time,
@@ -75,6 +77,7 @@ fn a_step_does_not_change_when_a_failed_frontend_is_replaced() {
     assert_eq!(STEP_SECONDS.map(duration), [duration(0); 6]);
 }
 
+// A worker's lease becomes `Suspect` and then `Lost` while it sends no heartbeats.
 #[test]
 fn a_step_restarts_the_lease_of_a_silent_worker() {
     for seconds in STEP_SECONDS {
@@ -170,6 +173,8 @@ fn the_leader_follows_the_log_first_and_then_its_wall_clock() {
     use Adjustment::{Advance, Step};
     let mut fleet = cluster();
     let (now, early, late) = (fleet.now, fleet.now.minus(HOUR), fleet.now.plus(HOUR));
+    // The leader's cluster time, its wall clock, and the expected adjustment at each format level.
+    // `Step` is recorded in the log, and `Advance` is not.
     for (time, wall, level_1, level_2) in [
         (now, Some(now.plus(TOLERANCE)), None, None),
         (now, None, None, None),

@@ -1,4 +1,8 @@
-//! Jobs: placement, deadlines, failing nodes, and what is kept for them.
+//! Jobs, which run a command once, as `fleet run` does: placement, deadlines, failing nodes, and
+//! what is kept for them.
+//!
+//! `fleet.silence(n)` stops the heartbeats of node `n`, and `fleet.advance` takes seconds. Workers
+//! report every exit that they did not cause as `Phase::Failed`, even with status 0.
 
 use fleet_model::{
     Command, Detail, Rejection,
@@ -128,6 +132,7 @@ fn jobs_wait_for_capacity_and_record_their_exit_status() {
     assert_eq!(fleet.events_with("s3cret"), 0);
 }
 
+// Unlike those of `cluster`, this worker does not report `JOBS_CAPABILITY`.
 #[test]
 fn an_old_worker_gets_no_jobs() {
     let mut fleet = Fleet::at_level_1(1, &[("task", count(0, |_| {}))]);
@@ -145,6 +150,7 @@ fn a_job_moves_only_before_it_may_start() {
     assert_eq!(find_job(&fleet, id).node, Some(fleet.node(1)));
     fleet.advance(5);
     fleet.reconnect(1);
+    // The job has moved to node 2, so this report is ignored.
     fleet.commit(observe(fleet.node(1), id, Phase::Starting, None));
     assert_eq!(status(&fleet, id), Status::Pending);
     report(&mut fleet, id, Phase::Starting, None);
@@ -156,6 +162,7 @@ fn a_job_moves_only_before_it_may_start() {
     assert_eq!(fleet.events_with("was lost with node n2"), 1);
 }
 
+// A singleton job is killed by its worker when that loses contact with the control nodes.
 #[test]
 fn only_a_singleton_ends_when_its_node_is_lost_briefly() {
     let mut fleet = cluster(1);

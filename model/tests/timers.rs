@@ -1,4 +1,5 @@
-//! Schedules, and timers around deploys, outages and clock steps.
+//! Timers, which start a job (one run of a command) on a cron schedule: their schedules, and their
+//! behaviour around deploys, outages and clock steps (jumps of the time).
 
 use std::sync::Arc;
 
@@ -85,6 +86,7 @@ pub fn minute_of(job: &Job) -> Option<u64> {
     }
 }
 
+/// Returns the minute for which each job was scheduled. Manual runs are left out.
 fn minutes(fleet: &Fleet) -> Vec<u64> {
     fleet
         .checked

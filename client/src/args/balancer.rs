@@ -1,4 +1,5 @@
-//! `balancers`.
+//! The arguments of `fleet balancers`. A balancer forwards TCP or UDP ports of the ingress to a
+//! service.
 
 use clap::Subcommand;
 

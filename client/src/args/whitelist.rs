@@ -71,7 +71,7 @@ impl std::str::FromStr for Rate {
     }
 }
 
-/// Parses a size in units of 1024, as nginx does.
+/// Parses a size into bytes. K, M and G are powers of 1024, as in nginx. OFF gives 0.
 pub(super) fn size(text: &str) -> Result<u64, String> {
     if text.eq_ignore_ascii_case("OFF") {
         return Ok(0);

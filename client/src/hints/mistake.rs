@@ -1,4 +1,4 @@
-//! Parses a line and classifies what is wrong with it.
+//! Parses a command line and classifies what is wrong with it.
 
 use clap::error::{ContextKind, ErrorKind};
 
@@ -7,7 +7,7 @@ use crate::grammar::{self, SyntaxError};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Mistake {
-    /// An unknown noun or verb.
+    /// An unknown command or subcommand, such as a misspelled `apps` or `create`.
     Word(String),
     /// An unknown flag.
     Flag {

@@ -56,9 +56,10 @@ pub(crate) struct DescriptionView {
     resources: ResourceList,
     volumes: VolumeList,
     snapshot_schedule: Option<ScheduleView>,
-    /// Why the last automated or final snapshot failed.
+    /// Why the last automatic snapshot failed: a daily one, or the final one before the environment
+    /// is destroyed.
     snapshot_failure: String,
-    /// Why the environment could not be cloned.
+    /// Why the environment could not be created as a copy of existing data.
     failure: String,
     waiting: Vec<WaitingView>,
 }
@@ -106,6 +107,8 @@ struct EndpointView {
     port: Option<u32>,
 }
 
+/// A condition that an operation waits for. `text` describes it, and `reason` is its
+/// machine-readable kind, such as `FRONTEND_NOT_HEALTHY`.
 #[derive(Debug, Serialize)]
 struct WaitingView {
     text: String,
@@ -237,8 +240,8 @@ impl DescriptionView {
     }
 
     fn releases_table(&self, wide: bool) -> String {
-        // A cluster that still writes the data format of version 0.1.0 (format level 1) leaves
-        // services with their own `scale` out of `frontends`.
+        // Sum the services too: a cluster that still writes the data format of version 0.1.0 does
+        // not count services with their own `scale` in `release.frontends`.
         let frontends = |release: &LoadedReleaseView| {
             let healthy = release.services.iter().map(|service| service.healthy);
             release.frontends.max(healthy.sum())

@@ -1,7 +1,8 @@
 //! Scenarios with clusters of real processes, one topic per file.
 //!
 //! `./dev test` runs two at a time. A scenario that needs the whole machine must be listed in
-//! `dev`. Each starts its own cluster and checks at the end that no process remains.
+//! `alone` in the script `dev`. Each scenario starts its own cluster and checks at the end that no
+//! process remains.
 
 mod access;
 mod acme;

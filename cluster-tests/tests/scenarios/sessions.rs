@@ -20,8 +20,8 @@ use tokio::time::timeout;
 async fn exec_cp_and_proxy() -> Result<()> {
     let (cluster, admin) = start(1).await?;
     let cli = &cluster.cli;
-    // Fixes the number of frontends. The CPU use of commands counts as load of their frontend, and
-    // could cause a scale-up.
+    // Keep the number of frontends constant. The CPU use of commands counts as load of their
+    // frontend, and could cause a scale-up.
     app::set_limits(cli, 2, 2).await?;
     commands::arguments_and_events(&cluster, &admin.id).await?;
     commands::errors(cli).await?;

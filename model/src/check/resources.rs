@@ -1,4 +1,4 @@
-//! Invariants of resources.
+//! Invariants of resources, such as databases, that fleet runs for an environment.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +16,7 @@ pub(super) fn are_consistent(state: &State, problems: &mut Vec<String>) {
         require(environment.is_some(), "has no environment");
         let build = state.builds.get(&resource.definition.build);
         require(build.is_some(), "has no build");
+        // A resource has a volume if and only if its type keeps data.
         let keeps_data = resource.definition.keeps_data();
         let data = resource.data(state);
         require(

@@ -1,4 +1,4 @@
-//! Assigns the ports of the ingress to balancers.
+//! Assigns the ports of the ingress to balancers, which forward TCP or UDP ports to a service.
 //!
 //! All environments share the ingresses, so a port that a manifest requests may be taken. The
 //! balancer then gets another one, because an app must be deployable to several environments with
@@ -41,8 +41,8 @@ pub struct MoveBalancerPort {
     pub to: u16,
 }
 
-/// Assigns and frees ports to match the loaded releases of an environment. The caller must start a
-/// new route version.
+/// Assigns and frees ports to match the loaded releases of an environment. The caller must then
+/// call `State::reroute`, so that the ingresses receive the change.
 pub(super) fn assign_ports(state: &mut State, key: &EnvironmentKey) -> Result<(), Rejection> {
     let all = state.loaded_in(key);
     let all = all.flat_map(|(_, loaded)| loaded.manifest.balancer_ports());

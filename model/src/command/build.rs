@@ -1,4 +1,6 @@
-//! Creates and destroys builds, and records their replicas.
+//! Creates and destroys builds, and records their replicas: the nodes that store their blobs, such
+//! as the uploaded archive (the artefact) and the image layers. A release combines a build with
+//! variables, but messages call a build a release too.
 //!
 //! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
 //! Commands must then have exactly the same results as in that version.
@@ -29,8 +31,10 @@ use crate::{
 pub struct NewBuild {
     #[wire(1)]
     pub app: AppName,
+    /// The name by which users refer to the build, such as the commit `8ef9d2f`.
     #[wire(2)]
     pub name: String,
+    /// A description, such as the commit message.
     #[wire(3)]
     pub message: String,
     #[wire(4)]
@@ -182,7 +186,7 @@ pub(super) fn complete_all(state: &mut State) {
     }
 }
 
-/// Marks a build AVAILABLE once no worker has to work on it and enough nodes store it.
+/// Marks a running build as complete once no worker has to work on it and enough nodes store it.
 pub(super) fn complete(state: &mut State, id: &BuildId) {
     let required_replicas = copies::required_replicas(state);
     let (now, index) = (state.now, state.index);
@@ -357,7 +361,8 @@ fn refuse_if_loaded(state: &State, build: &Build) -> Result<(), Rejection> {
     Err(Rejection::new(Code::InUse, message).hint(hint))
 }
 
-/// Checks that the count of each service is within its bounds and the cluster's limit.
+/// Checks that the number of frontends of each service is within its bounds, and that the maximum
+/// is at most [`MAX_FRONTENDS`].
 fn check_counts(manifest: &Manifest) -> Result<(), Rejection> {
     for (name, service) in &manifest.services {
         let Some(Scale { count, min, max }) = service.scale else {

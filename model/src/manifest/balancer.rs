@@ -18,8 +18,9 @@ pub const MAX_BALANCER_PORTS: usize = 100;
 pub struct Balancer {
     #[wire(1)]
     pub service: ServiceName,
-    /// For each requested port of the ingress, the port of the service with the same protocol. The
-    /// ingress may listen on another one; see [`crate::environment::Environment::balancer_ports`].
+    /// Maps each requested port of the ingress to the port of the service, which has the same
+    /// protocol. If the requested port is taken, the ingress listens on another one; see
+    /// [`crate::environment::Environment::balancer_ports`].
     #[wire(2)]
     pub ports: BTreeMap<TransportPort, u16>,
     /// The allowed client networks. If empty, all clients are allowed.
@@ -38,7 +39,7 @@ pub struct BalancerPort<'a> {
 }
 
 impl Manifest {
-    /// Returns the ports of all balancers, ordered by name and number.
+    /// Returns the ports of all balancers, ordered by balancer name and requested port.
     pub fn balancer_ports(&self) -> impl Iterator<Item = BalancerPort<'_>> {
         self.balancers.iter().flat_map(|(name, balancer)| {
             let ports = balancer.ports.iter();

@@ -1,4 +1,6 @@
-//! An entry of `resources`, and the references of services to it.
+//! An entry of the manifest's `resources`, such as a database, and the references of services to
+//! it. fleet runs a built-in instance of a resource unless the user sets the URL of an external
+//! one.
 
 use fleet_wire::Wire;
 
@@ -18,7 +20,8 @@ const DEFAULT_STORAGE: u32 = 10;
 /// is created, because they select its image, and in the sizes when a release is loaded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct ResourceSpec {
-    /// `type`.
+    /// The manifest key `type`. A custom type is one that fleet does not know; it runs its image
+    /// unchanged.
     #[wire(1)]
     pub kind: String,
     #[wire(2)]
@@ -103,7 +106,7 @@ impl Credential {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Binding<'a> {
     pub resource: &'a str,
-    /// The only variable that the service receives.
+    /// If set, the entry sets only this variable, instead of one for each [`Credential`].
     pub variable: Option<&'a str>,
 }
 

@@ -69,8 +69,8 @@ fn node_unless_lost(state: &State, node: NodeId) -> Option<&Node> {
         .filter(|node| node.lease != Lease::Lost)
 }
 
-/// The score of a worker; lower is better. In order of priority: disk space, the layer cache of the
-/// app, fewest frontends, oldest node.
+/// The score of a worker; lower is better. In order of priority, the best worker has no full disk,
+/// has the app's layer cache from the last build, has fewest frontends, and is the oldest node.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
     disk_full: bool,
@@ -79,7 +79,8 @@ struct Score {
     node: NodeId,
 }
 
-/// Returns the best worker for a step, or the reasons why none is eligible.
+/// Returns the best worker for a step, or the reasons why none is eligible. `running` is the number
+/// of steps on each worker.
 fn choose_worker(
     state: &State,
     build: &Build,

@@ -1,4 +1,4 @@
-//! Reports what a rollout is waiting for.
+//! Reports what a rollout (a change of the active release) is waiting for.
 
 use super::{Draft, ingress::Ingresses};
 use crate::{
@@ -6,7 +6,9 @@ use crate::{
     rollout::Rollout,
 };
 
-/// Whether every live ingress has confirmed `route_version`. If not, reports the missing ones.
+/// Whether every ingress that still sends reports has applied version `route_version` of the route
+/// table. If not, adds the missing ones to `draft`, the plan that is being built, and schedules the
+/// next planning for when an ingress times out.
 pub(super) fn confirmed(
     rollout: &Rollout,
     route_version: u64,

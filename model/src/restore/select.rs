@@ -1,4 +1,5 @@
-//! Chooses the parts of snapshots that a restore loads.
+//! Chooses the parts of snapshots that a restore loads. A part holds the data of one source: a
+//! resource (such as a database) or a volume. An [`Item`] tracks the restore of one part.
 
 use fleet_wire::Wire;
 
@@ -14,7 +15,7 @@ use crate::{
 /// What a user wants to restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Selection {
-    /// `None`: the last good snapshot of each resource and volume.
+    /// `None`: the snapshots that [`last_good`] chooses.
     #[wire(1)]
     pub snapshot: Option<SnapshotName>,
     #[wire(2)]
@@ -74,7 +75,7 @@ pub fn replacing(
     Ok(items)
 }
 
-/// Returns a warning if selected data stays lost, because no snapshot has it.
+/// Returns a warning if selected data stays lost, because the chosen snapshots do not contain it.
 #[must_use]
 pub fn unrestorable_data_warning(
     state: &State,
@@ -92,7 +93,8 @@ pub fn unrestorable_data_warning(
     (!names.is_empty()).then(|| format!("lost, and not in the snapshot: {}", names.join(", ")))
 }
 
-/// Returns the last good snapshot of each resource and volume of an environment that has one.
+/// Returns an item for each matching resource and volume that has a restorable snapshot. It uses
+/// the newest one, but one that failed verification only if there is no other.
 #[must_use]
 pub fn last_good(state: &State, key: &EnvironmentKey, filter: &Filter) -> Vec<Item> {
     let names = state.snapshot_sources(key).into_iter().map(|s| s.name);

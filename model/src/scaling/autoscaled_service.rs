@@ -1,4 +1,7 @@
 //! Builds the [`DecisionInput`] of a service from the state and the leader's observations.
+//!
+//! A rollout changes the active release. It is either a promotion, which replaces frontends step by
+//! step, or an activation, which switches all traffic at once. A count is a number of frontends.
 
 use std::{borrow::Cow, fmt};
 
@@ -30,11 +33,14 @@ pub(crate) struct AutoscaledService<'a> {
     pub history: &'a ScalingHistory,
     policy: Policy,
     bounds: Limits,
+    /// The CPU and memory that count as 100 % of a frontend.
     size: Size,
     desired: u32,
     ready: u32,
     signals: Cow<'a, ServiceSignals>,
+    /// How complete the usage reports of the frontends are.
     pub frontends: Coverage,
+    /// How complete the traffic reports of the ingresses are.
     pub ingresses: Coverage,
     blockers: Blockers,
     now: Time,
@@ -200,7 +206,8 @@ fn blockers(
         };
     }
     let blocker = if loaded.status == LoadedStatus::Active {
-        // Before its activation, another release carried some or all of the load.
+        // Before this release became active, another one carried some or all of the load, so the
+        // metrics from that time are too low.
         let until = loaded.since.plus(policy.lookback());
         (until > now).then_some(ScaleDownBlocker::RecentlyActivated { until })
     } else {

@@ -13,7 +13,7 @@ impl State {
         self.repositories.get(app).cloned().unwrap_or_default()
     }
 
-    /// The environments that get a release of each commit of a branch.
+    /// The environments that track a branch, so that a push to it creates a release in them.
     #[must_use]
     pub fn environments_tracking(&self, app: &AppName, branch: &BranchName) -> Vec<EnvironmentKey> {
         let trackers = self.repository(app).trackers;

@@ -1,7 +1,8 @@
 //! Snapshots of a database and a volume: taking, replicating, scheduling and expiring them.
 //!
-//! The leader copies a snapshot one part (resource or volume) at a time. Copying one part is a
-//! task. It then verifies the snapshot by restoring it into temporary instances.
+//! The leader copies a snapshot one part (resource or volume) at a time. It then verifies the
+//! snapshot by restoring it into temporary instances. A transfer is all the copying for one
+//! snapshot or restore, and a task is the copying of one part.
 
 mod clones;
 mod destruction;
@@ -40,7 +41,8 @@ fn shop() -> Shop {
             read_only: false,
         }];
     });
-    // The volume must be on another node than the database.
+    // The volume must be on another node than the database, so drain the database's node during
+    // the deploy.
     let node = shop.process().1;
     shop.fleet.commit(drain(node, true));
     shop.fleet.promote("second", &[("web", web)]);
@@ -112,6 +114,8 @@ impl Shop {
         self.fleet.plan();
     }
 
+    /// Stops the heartbeats of a node until it counts as lost. Returns its position among the
+    /// nodes, from 1.
     fn lose_node_by_id(&mut self, node: NodeId) -> usize {
         let number = self
             .fleet
@@ -158,6 +162,7 @@ impl Shop {
         }
     }
 
+    /// Reports `step` for the transfer `work`, as the leader does.
     fn step(&mut self, work: TransferId, step: TransferStep) -> Result<Detail, Code> {
         let found = self.state().transfers().find(|(other, ..)| *other == work);
         self.request(SnapshotCommand::Transfer {

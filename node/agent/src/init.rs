@@ -20,8 +20,9 @@ use super::{
 /// The id of the first node of every cluster.
 const FIRST_NODE: u64 = 1;
 
-/// Creates a cluster. An empty `name` or `domain` is taken from the settings. A repeated call with
-/// the same arguments returns the same node.
+/// Creates a cluster. `name` is the name of this node, and `domain` is the cluster's domain. An
+/// empty `name` or `domain` is taken from the settings. A repeated call with the same arguments
+/// returns the same node.
 pub(super) async fn init(
     agent: &Agent,
     name: &str,
@@ -75,9 +76,10 @@ pub(super) async fn init(
     )
 }
 
-/// Generates the CA, this node's certificate and the operator token, and stores them with
-/// `cluster_key`. The CA key is written encrypted; the control process later moves it into the
-/// replicated state.
+/// Generates the CA, this node's certificate and the operator token, which authenticates API
+/// clients. Stores the token, the CA and `cluster_key`, the secret that control nodes share. The
+/// node's certificate is only returned. The CA key is written encrypted with `cluster_key`; the
+/// control process later moves it into the replicated state.
 pub(super) fn create_credentials(
     agent: &Agent,
     identity: &Identity,

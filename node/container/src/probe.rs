@@ -20,15 +20,16 @@ use crate::{
 
 pub(crate) const SUBCOMMAND: &str = "keep-probe";
 
-/// Describes how the node runs containers, or why it cannot. Blocks; `scratch` is a directory on
-/// the file system of the layers.
+/// Describes how the node runs containers, or why it cannot. Blocks. `scratch` must be a directory
+/// on the file system that stores the image layers.
 pub fn probe(fleetd: &Path, scratch: &Path) -> Result<String, String> {
     if !rustix::process::geteuid().is_root() {
         return Err("containers need root: run fleetd as root".into());
     }
     let version = OciRuntime::find().and_then(|runtime| runtime.version());
     let version = version.map_err(|error| error.to_string())?;
-    // An agent that was killed may have left a directory here; it is reused.
+    // If the agent (the main process of `fleetd`) was killed during a probe, this directory still
+    // exists and is reused.
     let directory = scratch.join(".probe");
     let created = create_container(fleetd, &directory);
     let _ = fs::remove_dir_all(&directory);
@@ -47,7 +48,8 @@ fn create_container(fleetd: &Path, directory: &Path) -> Result<(), Error> {
         directory: directory.join("container"),
         layer_store: directory.join("layers"),
         layers: vec!["probe".into()],
-        // Any range works, because the container is never started.
+        // The start of the container's range of user and group ids on the host. Any range works,
+        // because the container is never started.
         first_id: 16_384 * IDS_PER_CONTAINER,
         argv: vec!["/program".into()],
         hostname: "probe".into(),

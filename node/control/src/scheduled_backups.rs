@@ -1,5 +1,5 @@
-//! Takes scheduled backups on the leader. `fleet_model` decides when one is due and which files to
-//! delete.
+//! Takes scheduled backups of the replicated state on the leader. `fleet_model` decides when one is
+//! due and which files to delete.
 
 use std::{
     fs::{self, File},

@@ -1,5 +1,7 @@
-//! The client side of a session: a `fleet exec` command or a job that runs on a node. The client
-//! reconnects without losing or repeating input or output.
+//! The client side of a session, which relays the input and output of a command on a node. The
+//! command belongs to `fleet exec` or is a job, as in `fleet run`, which also continues without a
+//! client. The client reconnects without losing or repeating input or output, except that a job can
+//! discard output in the meantime.
 
 #[cfg(test)]
 mod tests;
@@ -21,7 +23,8 @@ use tonic::{Code, Status};
 
 use crate::{MAX_CHUNK, WINDOW};
 
-/// Shorter than the time for which a node keeps a session without a client.
+/// How long the client tries to reconnect. It is shorter than the time for which a node keeps a
+/// session without a client.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(100);
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(25);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -175,7 +178,7 @@ pub struct Client<T> {
     connection: Connection,
     /// The first message of the next connection. Its offset is the end of the delivered output.
     resume: SessionOpen,
-    /// Input that does not fit into the window yet.
+    /// Input that must wait, because at most `WINDOW` bytes may be unacknowledged.
     unsent: Bytes,
     unacknowledged: VecDeque<SessionInput>,
     input_offset: u64,

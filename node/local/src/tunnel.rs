@@ -11,7 +11,7 @@ use tonic::Streaming;
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// How much of one call can be in flight or unread.
+/// The HTTP/2 stream window: how many bytes of one call can be in flight or unread.
 pub const STREAM_WINDOW: u32 = 1 << 20;
 
 /// Calls through one tunnel at a time. Further calls wait.

@@ -1,5 +1,6 @@
-//! Records that wait for the log writer. Each environment has its own buffer and rate limit, and
-//! the buffers are sent round-robin, so one environment cannot displace the lines of another.
+//! Log records that wait to be sent to the log writer, the process that stores them. A record holds
+//! one or more lines. Each environment has its own buffer and rate limit, and the buffers are sent
+//! round-robin, so one environment cannot displace the lines of another.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -100,7 +101,8 @@ impl Queue {
     }
 
     /// Queues notices of dropped lines. They may exceed the limit of a buffer a little, so that
-    /// they appear during a flood and not only after it.
+    /// they appear during a flood and not only after it. `time_us` is their timestamp, in
+    /// microseconds since the Unix epoch.
     pub fn report_drops(&mut self, time_us: u64, now: Instant) {
         let limit = self.buffer_limit() + 2 * MAX_RECORD;
         let mut notices = Vec::new();

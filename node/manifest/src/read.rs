@@ -1,4 +1,5 @@
-//! Converts a validated manifest to the types of the model.
+//! Converts the YAML tree of a manifest to the types of the model, and checks its values and
+//! references.
 
 mod balancers;
 mod checks;
@@ -53,6 +54,7 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
     }
 }
 
+/// Reads the `release` section: a command, and the service in which it runs.
 fn release(
     top: &Fields<'_>,
     services: &BTreeMap<ServiceName, Service>,

@@ -42,7 +42,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // This has no effect on an unlinked file, which is freed with its descriptor.
+        // Needed only if the file kept its name. An unlinked file is freed with its descriptor.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -59,9 +59,9 @@ pub struct Damage {
     pub lost_entries: u64,
 }
 
-/// Creates the store that `options` name. Its log continues after `at` with the state `view`, and
-/// this node is its only voter. The store is durable when this returns. `highest_term` is the
-/// highest term that any old node may have reached.
+/// Creates a store in the directories of `options`. Its log continues after `at` with the state
+/// `view`, and this node is its only voter. The store is durable when this returns. `highest_term`
+/// is the highest term that any old node may have reached.
 ///
 /// # Errors
 /// [`OpenError::NotEmpty`] if a complete store already exists, and I/O errors.
@@ -105,8 +105,11 @@ pub fn create_from_state(
         Op::PutMeta(MetaKey::Purged, id),
     ];
     rocks.write(ops).map_err(failed)?;
-    // Written last, because a store without an identity counts as incomplete.
+    // Written after the data, because a store without an identity (its cluster id and node id)
+    // counts as incomplete.
     identity::write(&rocks, &options.cluster_id, options.node_id).map_err(failed)?;
+    // The mark records the highest synced index and term, so that a later loss of entries is
+    // detected.
     let index = at.index;
     rocks.write_mark(Mark { index, term }).map_err(failed)
 }

@@ -133,7 +133,8 @@ async fn describe(
         app: session.app().await?,
         environment,
         release: release.unwrap_or_default(),
-        // Filtered in the client, which needs all names to suggest one for a typo.
+        // Request all services and filter here, because suggesting a name for a typo needs all
+        // names.
         service: String::new(),
     };
     let mut response = session

@@ -1,4 +1,6 @@
-//! Data through `cat` arrives unchanged, also when the processes of nodes are killed.
+//! Data that is piped through `cat` in `fleet exec` arrives unchanged, also when fleet's own
+//! processes are killed: the control process (the Raft member), the agent (the main process of
+//! `fleetd`) and the supervisor (the parent of the node's long-running processes).
 
 use std::ops::Range;
 use std::process::Stdio;

@@ -1,5 +1,9 @@
-//! Changes ACME certificates. Operators request them, the planner begins ACME orders and allows
-//! their validation, and the leader reports the results.
+//! Changes ACME certificates. Operators request them. The planner, the leader's decision logic,
+//! begins ACME orders, and marks them ready for validation once all ingresses have the challenge
+//! responses. The leader talks to the ACME server and reports the results.
+//!
+//! `bump_route_version` makes the ingresses receive a change of certificates or challenge
+//! responses.
 
 mod account;
 mod change;
@@ -61,6 +65,8 @@ pub(super) fn change(
     }
 }
 
+/// Creates a certificate that is obtained by ACME, or changes an existing one to the settings in
+/// `new`.
 fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail, Rejection> {
     certificate::check_name("certificate", &new.name)?;
     if *new.name == *SELF_SIGNED {
@@ -212,6 +218,7 @@ fn order<'a>(state: &'a mut State, name: &str, id: u64) -> Result<&'a mut Order,
         .ok_or_else(|| stale(name))
 }
 
+/// Records that the ACME server has accepted the order, and publishes its challenge responses.
 fn place(state: &mut State, name: &str, id: u64, new: PlacedOrder) -> Result<Detail, Rejection> {
     let PlacedOrder {
         url,
@@ -226,6 +233,7 @@ fn place(state: &mut State, name: &str, id: u64, new: PlacedOrder) -> Result<Det
     let is_too_long = |challenge: &ChallengeResponse| {
         challenge.token.len() + challenge.key_authorization.len() > MAX_FIELD_BYTES
     };
+    // The message names only one cause; exceeded size limits get it too.
     let malformed = challenges
         .iter()
         .any(|challenge| !order.names.contains(&challenge.host) || is_too_long(challenge));
@@ -332,6 +340,7 @@ fn fail(state: &mut State, failed: FailedOrder) -> Result<Detail, Rejection> {
     let Order { names, placed, .. } = order(state, &name, id)?.clone();
     let managed = managed(state, &name)?;
     managed.order = None;
+    // Replace the failures of the ordered hosts, and keep those of other hosts.
     if !failed_hosts.is_empty() {
         managed.failed_hosts = &(&managed.failed_hosts - &names) | &(&failed_hosts & &names);
     }
@@ -355,6 +364,8 @@ fn fail(state: &mut State, failed: FailedOrder) -> Result<Detail, Rejection> {
     Ok(Detail::Done)
 }
 
+/// Records when the ACME server suggests renewing. `route_version` identifies the certificate that
+/// was queried, which may have been replaced since.
 fn set_renewal_window(
     state: &mut State,
     name: &str,
@@ -397,8 +408,8 @@ fn sanitize(problem: &str) -> String {
     truncated.chars().map(printable).collect()
 }
 
-/// Resets accounts and orders after a restore, because their keys may be encrypted with a lost
-/// cluster key.
+/// Resets accounts and orders after the cluster is restored from a backup. Their keys are encrypted
+/// with the secret key of the old cluster, which may be lost.
 pub(super) fn reset_after_restore(state: &mut State) {
     let directories: Vec<_> = state.acme_accounts.keys().cloned().collect();
     for directory in directories {

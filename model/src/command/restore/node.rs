@@ -28,9 +28,11 @@ pub(super) fn current(state: &State, key: &EnvironmentKey, name: &SourceName) ->
         .then_some(node)
 }
 
-/// Chooses the node for an archive. It prefers the node that the archive came from, and then the
-/// one with most volumes of the environment, because a service with several volumes needs them
-/// together.
+/// Chooses the worker for the restored data of `source`, a resource or volume in a snapshot. In
+/// order of priority, the worker is not draining or leaving, is the one that the data came from,
+/// matches the node selectors of most services, can run the container or NFS server, has most
+/// volumes of the environment (a service with several volumes needs them together), and has fewest
+/// volumes in total.
 pub(super) fn choose(state: &State, key: &EnvironmentKey, source: &Source) -> Option<NodeId> {
     let capability = match source.content {
         Content::VolumeFiles(Kind::Shared) => NFS_SERVER_CAPABILITY,

@@ -12,7 +12,7 @@ use super::{
 /// The file names of a manifest, in order of precedence.
 pub const MANIFESTS: [&str; 2] = ["fleet.yml", "convox.yml"];
 
-/// Files at the root that define timers.
+/// Files at the root that define timers (scheduled commands) in crontab syntax.
 const CRONTABS: [&str; 2] = [".crontab-admin", ".crontab-fe"];
 
 /// A summary of a valid archive.
@@ -25,6 +25,7 @@ pub struct Inspection {
     pub manifest: String,
     /// The content of each crontab by file name; `None` if the entry is not a regular file.
     pub crontabs: BTreeMap<&'static str, Option<Vec<u8>>>,
+    /// The paths in the archive.
     pub listing: Listing,
 }
 
@@ -141,6 +142,7 @@ struct TopDirectory {
     first: Option<Vec<u8>>,
     /// Whether a later entry has another top directory.
     several: bool,
+    /// The path of the first manifest that is directly in a top directory.
     manifest: Option<String>,
 }
 

@@ -1,4 +1,6 @@
 //! Killed builds, full disks and pruning of the cache.
+//!
+//! A job is the process that builds one image. Each test node has its own disk of 100 MiB.
 
 use std::fs;
 use std::path::Path;
@@ -43,6 +45,7 @@ fn a_killed_build_leaves_nothing_and_the_next_one_works() {
             members().is_empty()
         });
         assert_eq!(fleet_builder::result(&node.job.output).unwrap(), None);
+        // Only the node's own disk is still mounted.
         assert_eq!(node.sh("grep -cF \"$PWD\" /proc/self/mounts"), "1");
     }
     wait_for("the removal of the secret", || {

@@ -1,4 +1,5 @@
-//! Jobs as real processes, with buildah, docker-registry and a registry that injects faults.
+//! Runs jobs, each of which builds or pulls one image, as real processes. Uses buildah,
+//! docker-registry and a registry that injects faults.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod builds;

@@ -38,8 +38,8 @@ impl Rootfs {
         Ok(bytes)
     }
 
-    /// Creates the missing directories of `path`. Returns its path outside the container, with
-    /// symlinks resolved.
+    /// Creates the missing directories of `path`, with `owner` as their user and group id on the
+    /// host. Returns the path outside the container, with symlinks resolved.
     pub(super) fn create_directory(&self, path: &Path, owner: u32) -> Result<PathBuf, Error> {
         self.open_or_create(&Path::new("/").join(path), owner)
             .and_then(|directory| fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())))

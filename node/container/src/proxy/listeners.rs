@@ -11,7 +11,7 @@ use fleet_model::port::Protocol;
 use crate::network::netlink::{Socket, attribute, field};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
-/// Also the state of a UDP socket that is not connected.
+/// The mask for the state `TCP_CLOSE`, which an unconnected UDP socket also has.
 const TCPF_CLOSE: u32 = 1 << 7;
 const TCPF_LISTEN: u32 = 1 << 10;
 const INET_DIAG_SKV6ONLY: u16 = 11;
@@ -30,7 +30,8 @@ impl Listeners {
         Socket::open(rustix::net::netlink::SOCK_DIAG).map(Self)
     }
 
-    /// A dual-stack socket is listed with its IPv4 address.
+    /// Returns the local addresses of the sockets. An IPv6 socket on `::` that also accepts IPv4 is
+    /// listed as `0.0.0.0`, and an IPv4-mapped address as IPv4.
     pub(super) fn list(&self, protocol: Protocol) -> io::Result<Vec<SocketAddr>> {
         let (protocol, state) = match protocol {
             Protocol::Tcp => (libc::IPPROTO_TCP, TCPF_LISTEN),

@@ -1,4 +1,5 @@
-//! The errors of ACME orders.
+//! The errors of ACME orders. An order has two steps: placing it with the CA, and finishing it once
+//! the challenge responses are served.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,8 @@ pub(super) enum AcmeError {
     /// An error that is unrelated to the order, such as a failed commit or a bad nonce. The step is
     /// repeated.
     Local(String),
-    /// The order has failed.
+    /// A step has failed. This fails the order, unless the error is `temporary` and a retry
+    /// succeeds.
     Order {
         problem: String,
         /// The `Retry-After` of the CA.
@@ -23,7 +25,8 @@ pub(super) enum AcmeError {
         unknown_account: bool,
         /// The hosts that the CA has refused.
         refused: BTreeSet<String>,
-        /// The step can be repeated.
+        /// A retry may succeed: there was no response, the status was 429 or 5xx, or the CA is
+        /// still processing the order.
         temporary: bool,
     },
 }

@@ -20,7 +20,8 @@ use crate::forward;
 impl Volumes for Api {
     async fn list(&self, call: Request<v1::ListVolumesRequest>) -> Reply<v1::ListVolumesResponse> {
         let request = message(call);
-        // Only the leader has the reports of workers.
+        // Only the leader has the reports of workers. A `stale` request accepts the local state
+        // instead.
         if !request.stale
             && let Some(peer) = forward::leader(&self.0).await?
         {
@@ -61,7 +62,8 @@ impl Volumes for Api {
     }
 }
 
-/// Returns the volumes of the services and resources of an environment, by name.
+/// Returns the volumes of the services and resources of an environment, sorted by name and node.
+/// Temporary volumes are left out.
 pub(super) fn list(state: &State, key: &EnvironmentKey) -> Vec<v1::Volume> {
     let volumes = state.volumes_of(key);
     let mut volumes: Vec<_> = volumes.filter_map(|volume| to_api(state, volume)).collect();

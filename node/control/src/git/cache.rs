@@ -86,9 +86,10 @@ impl Cache {
         Ok(self.repo.set_dirty(false)?)
     }
 
-    /// Removes the history that the commits in `keep` do not need.
+    /// Removes the refs that are not in `keep`, and the history that only they need.
     pub(super) async fn prune(self, keep: BTreeSet<CommitId>) -> Result<()> {
         self.repo.set_dirty(true)?;
+        // Force garbage collection only if a commit has become unreachable.
         let mut mode = "--auto";
         for id in self.commits.difference(&keep) {
             self.repo
@@ -129,7 +130,8 @@ pub(super) async fn remove_unused(context: &Context) {
             .flatten();
         let caches: Vec<_> = entries.map(|entry| entry.path()).collect();
         for cache in caches {
-            // The local state is incomplete while the log is replayed.
+            // Check again with an up-to-date read, because the local state is incomplete while the
+            // Raft log is replayed.
             if unused(&state, &cache)
                 && super::read(context)
                     .await

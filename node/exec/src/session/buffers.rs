@@ -7,7 +7,7 @@ use fleet_proto::v1::{SessionInput, SessionOutput};
 
 use crate::{MAX_CHUNK, WINDOW};
 
-/// Bounds the overhead of short writes that alternate between the two streams.
+/// Bounds the overhead of short writes that alternate between stdout and stderr.
 const MAX_CHUNKS: usize = 16_384;
 
 #[derive(Default)]
@@ -18,7 +18,8 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// Fails if the client leaves a gap or exceeds the window. Data after the end is discarded.
+    /// Appends the bytes that were not received before. Fails if the client leaves a gap, or if
+    /// more than [`WINDOW`] bytes would be pending. Data after the end of input is discarded.
     pub(super) fn push(&mut self, input: &SessionInput) -> io::Result<()> {
         let duplicate_bytes = self.received.checked_sub(input.offset);
         let duplicate_bytes = duplicate_bytes.ok_or(io::ErrorKind::InvalidData)?;
@@ -34,8 +35,9 @@ impl Input {
         Ok(())
     }
 
-    /// Prepares for a new client, and discards pending input. The exception is input for a pipe
-    /// that has already ended, which is still delivered.
+    /// Prepares for a new client, whose offsets start at 0, and discards pending input. If the
+    /// command reads from a pipe instead of a `terminal` and the previous client has sent the end
+    /// of input, the pending input is still delivered.
     pub(super) fn restart(&mut self, terminal: bool) {
         self.received = 0;
         if terminal || !self.ended {

@@ -1,4 +1,6 @@
-//! The event loop with real commands, in a thread.
+//! Runs the event loop of a session in a thread, with real commands. A session relays the input and
+//! output of one command to a client that can reconnect. A job, as in `fleet run`, is a command
+//! that also continues without a client.
 
 use std::{
     io::{PipeWriter, Read as _},
@@ -17,11 +19,13 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Fixture {
     directory: tempfile::TempDir,
+    /// Writing to it makes the session send SIGTERM to the command.
     terminate: PipeWriter,
     thread: JoinHandle<ExitStatus>,
 }
 
-/// Starts `script` in a session. If `attached` is `Some`, the script runs as a job.
+/// Starts `script` in a session. If `attached` is `Some`, the script runs as a job, and the value
+/// is whether a client is about to attach.
 #[allow(clippy::zombie_processes, reason = "the session reaps it")]
 fn start(script: &str, attached: Option<bool>, reconnect_timeout: Duration) -> Fixture {
     let directory = tempfile::tempdir().unwrap();
@@ -52,6 +56,7 @@ fn start(script: &str, attached: Option<bool>, reconnect_timeout: Duration) -> F
 }
 
 impl Fixture {
+    /// Connects as the client `id`, which already has the output before `output_offset`.
     fn connect(&self, id: &str, output_offset: u64) -> Peer {
         let socket = UnixStream::connect(self.directory.path().join("socket")).unwrap();
         socket.set_read_timeout(Some(LONG_TIMEOUT)).unwrap();

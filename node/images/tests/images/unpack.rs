@@ -1,4 +1,4 @@
-//! Valid layers.
+//! Unpacking of valid image layers.
 
 use std::{fs, io::Read as _, process::Stdio};
 

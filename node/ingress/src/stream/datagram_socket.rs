@@ -15,7 +15,7 @@ use tokio::net::UdpSocket;
 /// More than the largest datagram.
 pub(super) const BUFFER_SIZE: usize = 64 << 10;
 
-/// The kernel caps it at `net.core.rmem_max`.
+/// The size of the socket's buffer in the kernel, which caps it at `net.core.rmem_max`.
 const RECEIVE_BUFFER: usize = 4 << 20;
 
 #[derive(Debug)]
@@ -59,6 +59,7 @@ impl DatagramSocket {
             local: meta.dst_ip,
         };
         let datagrams = buffer[..meta.len].chunks(meta.stride.max(1));
+        // `chunks` yields nothing for an empty datagram.
         let empty = (meta.len == 0).then_some(&[][..]);
         Ok((addresses, datagrams.chain(empty)))
     }

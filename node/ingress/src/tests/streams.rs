@@ -2,7 +2,7 @@
 //!
 //! A mock upstream responds with its id. At `/count` it responds with the number of body bytes and
 //! the number of trailers. The status reports of the ingress list an upstream as `busy` while it
-//! has requests in flight.
+//! has requests in flight. The first argument of `table` is the version of the route table.
 
 use std::time::Duration;
 

@@ -27,6 +27,8 @@ struct State {
     synced: Contents,
     // Writes since the last sync, in order: a crash may keep any prefix of them.
     unsynced: Vec<Vec<Op>>,
+    // The highest synced log index and term, which the store records outside the log. Writes of it
+    // always survive a crash.
     mark: Mark,
     syncs: u64,
     // The number of syncs that succeed before one fails.

@@ -5,6 +5,10 @@
 //! frontend cannot start twice; the control plane assigns a new one instead. The exception is
 //! `Interrupted`: the node went down, no process is left, and the frontend starts from the
 //! beginning. Outcomes that arrive late are ignored.
+//!
+//! The agent is the `fleetd` process that runs this code. Frontends outlive it, and the next agent
+//! adopts (takes over) their processes. The runtime starts and stops the processes. An artefact is
+//! the stored files of a build.
 
 use std::time::Duration;
 
@@ -50,8 +54,9 @@ pub(crate) enum Stage {
     },
     /// Its init step has succeeded.
     Initialised,
-    /// The start is in flight. An exit can arrive before the reply. It takes effect only after the
-    /// reply, because a pending start could otherwise create the process again.
+    /// The request to start the main process is in flight. An exit can arrive before the reply. It
+    /// takes effect only after the reply, because the pending request could otherwise create the
+    /// process again.
     Starting {
         exited: Option<ProcessExit>,
     },
@@ -292,6 +297,8 @@ impl Stage {
 
 fn stage_after_init(ended: Result<ProcessExit, String>) -> Stage {
     match ended {
+        // The init step did not fail. It was stopped because its frontend must never run twice, and
+        // the node's permission to run such frontends expired.
         Ok(exit) if exit.lease_expired => Stage::Ended(End::unrequested(exit)),
         Ok(exit) => match exit.problem() {
             None => Stage::Initialised,

@@ -2,13 +2,16 @@
 
 use fleet_model::assignment::Limits;
 
-/// The limit on open files: enough for ten thousand connections and their upstreams.
+/// The limit on open files: enough for ten thousand client connections and an outgoing connection
+/// for each.
 const OPEN_FILES: u32 = 65_536;
 
 /// The default limit on the processes and threads of a frontend, as for a pod in OpenShift. It
 /// keeps a fork bomb from exhausting the machine.
 const PIDS: u32 = 4096;
 
+/// Sets the default for `pids`, and overwrites `open_files` and `cpu_weight`, the share of
+/// contended CPU time.
 pub(super) fn with_defaults(limits: Limits, cpu_weight: Option<u32>) -> Limits {
     Limits {
         cpu_weight,

@@ -142,6 +142,8 @@ fn entries_names_and_records_have_their_limits() {
     assert_eq!(validate(&implied.end(), &limits), too_many);
     let same = (0..400).fold(Tar::new(), |tar, _| tar.directory("d"));
     assert_eq!(validate(&same.end(), &limits), too_many);
+    // Records are tar headers that hold only metadata: `g` is a global PAX header, and `L` a GNU
+    // long name.
     let records = (0..400).fold(Tar::new(), |tar, _| tar.entry(b'g', "", "", b"6 a=b\n"));
     assert_eq!(validate(&records.end(), &limits), too_many);
     let names = (10..30).fold(Tar::new(), |tar, n| tar.file(&n.to_string().repeat(49), ""));

@@ -1,4 +1,8 @@
-//! Streams a backup to a client, and manages the backup schedule.
+//! Streams a backup to a client, and converts the backup schedule and the list of backups for the
+//! API.
+//!
+//! A backup contains the replicated state and, optionally, the artefacts: the stored files (blobs)
+//! of builds and of data snapshots.
 
 use std::{
     io::{self, Write},
@@ -77,7 +81,8 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
     Ok(ReceiverStream::new(stream))
 }
 
-/// Copies every blob that a build or snapshot refers to onto this node, and returns the list.
+/// Copies the blobs of all builds that have not failed and of all usable snapshots onto this node,
+/// and returns the list.
 async fn fetch_artefacts(context: &Context, state: &State) -> Result<Vec<Object>, Status> {
     let usable = |build: &&Build| !matches!(build.status, BuildStatus::Failed { .. });
     let blobs = state.builds.values().filter(usable).flat_map(Build::blobs);

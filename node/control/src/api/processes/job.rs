@@ -1,4 +1,5 @@
-//! Converts between jobs and the messages of the API.
+//! Converts between jobs and the messages of the API. A job runs a command once, for `fleet run` or
+//! on a schedule. The API calls it a process.
 
 use fleet_model::{
     State,
@@ -18,7 +19,8 @@ use crate::{
     errors::{invalid_field, rejected},
 };
 
-/// Keeps a page of jobs below the size limit of a message.
+/// A job's command is truncated to this many bytes, to keep a list of jobs below the size limit of
+/// a message.
 const MAX_SHOWN_COMMAND: usize = 1024;
 
 pub(super) fn command(

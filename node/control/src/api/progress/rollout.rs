@@ -1,5 +1,6 @@
 //! Summarizes the progress of a promotion for each service, for clients that do not print every
-//! event.
+//! event. A promotion is a rollout (a change of the active release) that replaces frontends step by
+//! step.
 
 use fleet_local::config::Settings;
 use fleet_model::{
@@ -73,7 +74,8 @@ pub(super) fn progress(
     })
 }
 
-/// A promotion succeeds without these ingresses, so its URLs may not work on their nodes.
+/// Returns a message for each ingress that does not respond. A promotion succeeds without them, so
+/// the release's URLs may not work on their nodes.
 fn unresponsive_ingresses(context: &Context, state: &State) -> Vec<String> {
     let observations = context.observations.snapshot();
     let nodes = Ingresses::of(state, &observations, context.now()).unresponsive();

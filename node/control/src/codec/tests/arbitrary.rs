@@ -412,6 +412,7 @@ pub(super) fn text() -> impl Strategy<Value = String> {
     ]
 }
 
+/// Generates the ways in which a user can name a release, and some that match none.
 fn reference() -> impl Strategy<Value = String> {
     let words = vec!["037205f", "0372", "8ef9d2f", "active", "previous", "web"];
     prop_oneof![

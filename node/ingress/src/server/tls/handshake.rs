@@ -49,7 +49,8 @@ impl Handshaker {
         }
     }
 
-    /// Performs the handshake. Returns `None` for an ACME challenge, which ends there.
+    /// Performs the handshake. Returns `None` for an ACME `tls-alpn-01` challenge, which needs only
+    /// the handshake.
     ///
     /// `client` is `None` for a trusted proxy, which has no per-address limit.
     pub(crate) async fn accept(

@@ -73,7 +73,7 @@ pub(super) struct Balancer {
     pub(super) control: MockControl,
     pub(super) setup: Setup,
     pub(super) address: SocketAddr,
-    /// Sent by [`Balancer::apply`].
+    /// Changes reach a running ingress with the next [`Balancer::apply`].
     pub(super) routes: wire::EnvironmentRoutes,
     version: u64,
     _reserved: TcpSocket,

@@ -1,4 +1,6 @@
-//! Tests the decision table and the stage transitions.
+//! Tests `next`, which chooses a worker's next action for a frontend, and the transitions between
+//! the frontend's stages. The desired state `Gone` means that the control plane has removed the
+//! frontend.
 
 use std::time::Duration;
 
@@ -210,6 +212,7 @@ fn pauses_between_fetches_grow_to_half_a_minute() {
     assert_eq!(pauses.collect::<Vec<_>>(), [1, 2, 4, 8, 16, 30, 30, 30]);
 }
 
+// The call is a request to start or stop the process.
 #[test]
 fn an_exit_during_a_call_takes_effect_after_the_call() {
     let now = clock::now();

@@ -26,8 +26,8 @@ pub enum Role {
     Control,
     Ingress,
     LogWriter,
-    /// A process that refers to the node's directory and has none of the roles above, so also a
-    /// build process. For a container, this is `fleetd keep`, which runs the container.
+    /// A process that refers to the node's directory and has none of the roles above. This includes
+    /// build processes. For a container, this is `fleetd keep`, which runs the container.
     Frontend,
 }
 
@@ -218,8 +218,9 @@ pub fn in_cgroup(cgroup: &Path) -> Vec<Process> {
         .collect()
 }
 
-/// Returns the processes with this role, without their children. The short-lived processes with
-/// which the agent tests the machine's capabilities do not count as frontends.
+/// Returns the processes with this role, except those whose parent has the same role. The
+/// short-lived processes with which the agent tests the machine's capabilities do not count as
+/// frontends.
 pub fn with_role(all: &[Process], role: Role) -> Vec<Process> {
     let is_helper = |process: &Process| {
         let parent = all.iter().find(|other| other.pid == process.parent);

@@ -59,7 +59,8 @@ pub struct Traffic {
     pub errors: u64,
 }
 
-/// `None` unless the reports of ingresses cover the window: missing reports are not zero requests.
+/// Returns an environment's traffic, or `None` unless the reports of ingresses cover the window:
+/// missing reports are not zero requests.
 #[must_use]
 pub fn traffic(
     state: &State,
@@ -84,7 +85,8 @@ pub fn traffic(
     Some(sum)
 }
 
-/// What needs attention in an environment. The normal steps of a rollout are not problems.
+/// What needs attention in an environment. `waiting` lists what the leader is waiting for in all
+/// environments. The normal steps of a rollout are not problems.
 #[must_use]
 pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -> Vec<String> {
     let key = &environment.key;
@@ -110,6 +112,7 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
             ));
         }
         let frontends = state.frontends_of(key);
+        // `holds_slot` excludes frontends that have ended or must stop.
         let unhealthy =
             frontends.filter(|f| f.holds_slot() && f.observed.phase == Phase::Unhealthy);
         problems.extend(unhealthy.map(|frontend| explain::describe(state, frontend)));
@@ -133,8 +136,8 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
     problems
 }
 
-/// Describes a failed job of the timer's latest run that has an ended job. The jobs of one run have
-/// the same creation time.
+/// Describes a failure in the latest run of a timer (a scheduled command). A run consists of jobs
+/// (one-off processes) with the same creation time. Runs in which no job has ended yet are skipped.
 fn timer_failure(state: &State, key: &EnvironmentKey, name: &str) -> Option<String> {
     let jobs = || {
         let ended = state.jobs.ended();

@@ -1,5 +1,5 @@
-//! `resources` and `database`. Hidden arguments exist for scripts written for Convox, a platform
-//! whose commands fleet accepts.
+//! `resources` and `database`. A resource is a database or cache that fleet runs for an app. Hidden
+//! arguments exist for scripts written for Convox, a platform whose commands fleet accepts.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -77,6 +77,7 @@ pub enum DatabaseVerb {
 pub struct DatabaseArgs {
     #[arg(value_name = "ENV")]
     pub environment: String,
+    // "The only one" is the environment's only SQL resource, and "its URL" is that resource's.
     /// An SQL resource, or a database in the only one; default: the database of its URL
     #[arg(value_name = "DB", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub database: Option<String>,

@@ -1,5 +1,8 @@
 //! `snapshot`. Hidden arguments exist for scripts written for Anchor Fleet, a platform whose
 //! commands fleet accepts.
+//!
+//! A resource is a database or cache that fleet runs for an app. fleet verifies a snapshot by
+//! loading it into a temporary instance or volume; a "good" snapshot has passed that test.
 
 use clap::{Args, Subcommand, ValueEnum};
 

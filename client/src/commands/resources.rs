@@ -132,7 +132,8 @@ async fn proxy(session: &mut Session, options: ResourceProxyArgs) -> Result {
         (ResourceStatus::External, Some(credentials)) => (None, credentials.host, credentials.port),
         _ => {
             server_process(&resource)?;
-            // Unlike the name of the process, this name stays valid after a restart.
+            // Address the server by its service name, which, unlike the name of its process, stays
+            // valid after a restart.
             let service = format!("resource-{}", resource.name);
             (Some(service), "localhost".to_owned(), resource.port)
         }
@@ -141,7 +142,8 @@ async fn proxy(session: &mut Session, options: ResourceProxyArgs) -> Result {
         let message = format!("the URL of resource {} has no port", resource.name);
         return Err(Failure::failed(message).hint("fleet proxy HOST:PORT"));
     };
-    // Without a container, the server listens on its port of the node.
+    // Without a container, the server listens on the port in `resource.address`, not on the
+    // standard port.
     let node_address = resource
         .address
         .rsplit_once(':')

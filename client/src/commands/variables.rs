@@ -1,5 +1,6 @@
 //! `env` and `env get|set|unset|edit|mask`: the variables of an environment. Commands that change
-//! variables never print their values.
+//! variables never print their values. `env mask` selects variables whose values are hidden when
+//! they are listed on a terminal.
 
 mod edit;
 mod mask;
@@ -163,7 +164,7 @@ async fn send(
         .await
 }
 
-/// Prints the release that contains the change, and promotes it with `--promote`.
+/// Prints the release that contains the change, and deploys it if `--promote` was given.
 async fn finish(
     session: &mut Session,
     response: ChangeVariablesResponse,

@@ -1,4 +1,5 @@
-//! Opens the connections of an exec session. Each reconnect uses the next node.
+//! Opens the connections of an exec session, which runs a command in a frontend and survives the
+//! loss of a connection. Each reconnect uses the next node.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ use super::{ATTEMPT_TIMEOUT, Connection};
 pub(crate) struct ExecTransport {
     connection: Arc<Connection>,
     target: ExecTarget,
-    /// The position of the address that the last attempt used.
+    /// The value of the connection's `state.current`, which selects a node's address, at the last
+    /// attempt.
     last_address: Option<usize>,
 }
 
@@ -72,6 +74,8 @@ impl Transport for ExecTransport {
         // Unboxed, the compiler cannot prove that this function is `Send`.
         let call = client.session(self.connection.request(requests)).boxed();
         let mut responses = call.await?.into_inner();
+        // The first response names the process that the cluster chose. A reconnect must reach the
+        // same one.
         match responses.message().await?.and_then(|first| first.kind) {
             Some(Kind::Process(process)) => self.target.process = Some(process),
             _ => return Err(Status::unavailable("the stream ended")),

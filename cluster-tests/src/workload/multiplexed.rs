@@ -28,7 +28,8 @@ type Connection = SendRequest<Empty<Bytes>>;
 type Target<'a> = (SocketAddr, Option<&'a Arc<ClientConfig>>);
 
 impl Http2Client {
-    /// Sends a request. Retries on a new connection only if the old one was closed or closing.
+    /// Sends a GET request, and returns the status and the body. If a reused connection was closed
+    /// or closing, sets `resent` and retries once on a new one.
     pub(super) async fn send(
         &self,
         to: Target<'_>,

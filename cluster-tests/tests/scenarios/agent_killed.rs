@@ -1,5 +1,6 @@
-//! An agent is killed under load. Control, ingress and frontends keep running with the same pids,
-//! the next agent adopts them, and no request fails.
+//! A node's agent (the main process of `fleetd`) is killed under load. The control process, the
+//! ingress, the frontends and their parent, the supervisor, keep running with the same pids. The
+//! next agent adopts them (manages them without a restart), and no request fails.
 
 use anyhow::Result;
 use fleet_cluster_tests::app::{self, Shop};

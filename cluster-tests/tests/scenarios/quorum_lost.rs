@@ -63,7 +63,7 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
         last > Some(applied) || report["state_hash"] == before.state_hash,
         "{report}, before: {before:?}"
     );
-    // `generation` is the log epoch: the number of restores and recoveries that began a new log.
+    // `generation` counts the restores and recoveries, each of which begins a new Raft log.
     ensure!(report["generation"] == 1, "{report}");
     ensure!(
         report["removed"]
@@ -95,7 +95,7 @@ async fn one_command_recovers_the_cluster() -> Result<()> {
     ensure!(status.members.len() == 1, "{status:?}");
     check_separation(&cluster, returned_node, survivor).await?;
 
-    // The lost nodes are removed, and two new nodes join and vote.
+    // The test discards the lost nodes, and two new nodes join and vote.
     let mut lost: Vec<usize> = (0..3).filter(|index| *index != survivor).collect();
     lost.reverse();
     for index in lost {

@@ -1,4 +1,4 @@
-//! Rules for single files: size, name, forbidden constructs and references to the manual.
+//! Rules for single files: size, name, forbidden constructs and references to pages in `docs/`.
 
 use syn::visit::Visit;
 

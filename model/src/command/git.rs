@@ -1,5 +1,8 @@
 //! Changes an app's Git branches, its remote, and its trackers (the environments that follow a
 //! branch).
+//!
+//! The planner is the part of the leader that proposes commands to move the cluster towards its
+//! desired state.
 
 mod start;
 
@@ -36,11 +39,13 @@ pub enum GitChange {
     SetRemote(Remote),
     #[wire(5)]
     UnsetRemote,
-    /// The host key that the first fetch saw.
+    /// Stores the SSH host key of the remote, which the first fetch saw.
     #[wire(6)]
     PinHostKey(Remote),
+    /// Replaces the deploy key, with which fleet fetches from the remote.
     #[wire(7)]
     RotateKey,
+    /// Replaces the secret that authenticates webhook calls.
     #[wire(8)]
     RotateSecret,
     /// Moves a branch if its tip is still `expected`. If `push` is `None`, deletes the branch.
@@ -61,16 +66,18 @@ pub enum GitChange {
     Fetched {
         #[wire(1)]
         branch: BranchName,
-        /// The branch's `fetch_request` when the fetch began.
+        /// The branch's `fetch_request` (the log index of its last `RequestFetch`) when the fetch
+        /// began. If that has changed since, another fetch is needed.
         #[wire(2)]
         request: u64,
         #[wire(flatten, with = fetch_result)]
         result: Result<CommitId, String>,
     },
-    /// From the planner: the builds of a pending push have ended, so update the branch.
+    /// From the planner: the builds of a pending push have ended, so remove it from the branch's
+    /// pending pushes. If they succeeded, queue them for the trackers.
     #[wire(12)]
     UpdateBranch(BranchName),
-    /// From the planner: load or deploy the queued build.
+    /// From the planner: load or deploy the build that is queued in this environment's tracker.
     #[wire(13)]
     Start(EnvironmentName),
 }
@@ -124,6 +131,8 @@ pub(super) fn change(
         GitChange::UnsetRemote => edit.set_remote(None),
         GitChange::PinHostKey(remote) => edit.pin_host_key(remote)?,
         GitChange::RotateKey => {
+            // The key is derived from its version, so a new version is a new key. The same holds
+            // for the secret.
             edit.repository.key_version = index;
             edit.record(format!("deploy key of {app} replaced"));
         }

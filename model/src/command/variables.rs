@@ -1,4 +1,5 @@
-//! Changes the variables of environments. Every change creates a release.
+//! Changes the variables of environments. Every change of their values creates a release; masking
+//! does not.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +28,8 @@ pub struct VariableChange {
     /// Starts from an empty set instead of the existing variables.
     #[wire(4)]
     pub replace: bool,
-    /// The release to start from. The default is the active one with the pending changes.
+    /// The release to start from. The default is the environment's current variables, which include
+    /// changes that are not deployed yet.
     #[wire(5)]
     pub base: Option<String>,
 }
@@ -36,9 +38,9 @@ pub struct VariableChange {
 pub const MAX_VARIABLES: usize = 500;
 /// The maximum size of one value. The kernel's limit is 128 KiB; larger data belongs in a file.
 pub const MAX_VALUE_BYTES: usize = 64 * 1024;
-/// The maximum total size of the names and values of one release. It fits into one log entry (512
-/// KiB), so one call can copy all variables, and is far below the limits of `execve` (2 MiB) and of
-/// gRPC clients (4 MiB).
+/// The maximum total size of the names and values of one release. It fits into one Raft log entry
+/// (512 KiB), so one call can copy all variables, and is far below the limits of `execve` (2 MiB)
+/// and of gRPC clients (4 MiB).
 const MAX_TOTAL_BYTES: usize = 500 * 1024;
 
 /// The maximum number of masked names.
@@ -51,8 +53,8 @@ pub(super) fn set(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let diff = VariableDiff::new(state, key, change)?;
-    // Fleet 0.1.0 (format level 1) has no such limit, and log entries of that level must have the
-    // same result on every version.
+    // Fleet 0.1.0 has no such limit. While the cluster uses the log format of that version (level
+    // 1), an entry must have the same result on old and new nodes.
     if state.has_format_level_2() {
         diff.check_size(key)?;
     }
@@ -84,9 +86,9 @@ pub(super) fn set(
 }
 
 impl VariableChange {
-    /// Checks the size limit before the change is proposed. `apply` does not check it while the
-    /// cluster uses the format of fleet 0.1.0, and never sees a change that is too large for a log
-    /// entry. Other rejections are left to `apply`.
+    /// Checks the size limit before the change is proposed. The Raft state machine (`apply`) does
+    /// not check it while the cluster uses the format of fleet 0.1.0, and never sees a change that
+    /// is too large for a log entry. Other rejections are left to `apply`.
     ///
     /// # Errors
     /// The new release would exceed the limit.
@@ -175,7 +177,8 @@ fn total_bytes(variables: &Variables) -> usize {
         .sum()
 }
 
-/// Masks and unmasks names. A name need not be set: it may be masked before its value is known.
+/// Masks the names in `set` and unmasks those in `unset`. The CLI hides the value of a masked
+/// variable on a terminal. A name may be masked before the variable exists.
 pub(super) fn mask(
     state: &mut State,
     key: &EnvironmentKey,

@@ -6,7 +6,8 @@ use crate::network::{Network, NetworkError};
 /// message.
 pub type Requirement = &'static str;
 
-/// Checks that a path cannot refer to another host or end the request line.
+/// Checks that a path cannot refer to another host or end the request line. It may have at most
+/// 1024 bytes, which the message does not mention.
 ///
 /// # Errors
 /// The violated rule.

@@ -1,4 +1,5 @@
-//! The metrics of one service, in windows of a fixed size.
+//! The metrics of one service for autoscaling, in sliding time windows. "Usage" is the CPU and
+//! memory use that workers report.
 //!
 //! Every metric is stored as an integral over time, such as CPU time or memory multiplied by time.
 //! Reports of different frontends can therefore be added in any order, late reports lose nothing,
@@ -17,13 +18,14 @@ pub struct Totals {
     pub cpu_usec: u64,
     /// Resident memory times time, in KiB x ms.
     pub memory_kib_ms: u64,
-    /// Requests sent.
+    /// Requests that ingresses sent to the frontends.
     pub requests: u64,
     /// Server errors, and attempts without a response.
     pub errors: u64,
     /// Requests in flight times time, in ms.
     pub in_flight_ms: u64,
-    /// The external metric times time, in thousandths x ms.
+    /// The external metric (a value that fleet does not measure itself) times time, in thousandths
+    /// x ms.
     pub external_ms: u64,
 }
 
@@ -81,7 +83,8 @@ pub struct ServiceSignals {
 
 const SECOND: u64 = 1000;
 const TEN_SECONDS: u64 = 10 * SECOND;
-/// All sources should have reported within this time after the first one. Earlier gaps are ignored.
+/// All nodes should have reported within this time after the first report. A gap within this time
+/// only moves the start of the windows.
 pub(super) const CONNECT_TIME: Millis = Millis::seconds(10);
 /// The numbers of 1 s and 10 s buckets: one more than the windows need, because the current bucket
 /// is incomplete and not read.
@@ -142,7 +145,7 @@ impl ServiceSignals {
         self.coarse.put(at, totals);
     }
 
-    /// Starts the windows at `at` if this is the first sample.
+    /// Records `at` as the start of the usage data if this is the first sample.
     pub fn mark_usage_reported(&mut self, at: Time) {
         self.first_usage.get_or_insert(at);
         self.usage_complete_since.get_or_insert(at);
@@ -167,7 +170,8 @@ impl ServiceSignals {
         self.first_usage.zip(self.usage_complete_since)
     }
 
-    /// Adds a latency histogram: numbers of buckets (`fleet.internal.FrontendLoad`) and counts.
+    /// Adds a latency histogram: pairs of a bucket index (see `upper_bound`) and a count of
+    /// requests.
     pub fn add_latency(&mut self, at: Time, histogram: &[(u32, u32)]) {
         self.latency.add(at, histogram);
     }
@@ -190,8 +194,9 @@ impl ServiceSignals {
         }
     }
 
-    /// Returns two maxima of `amount`: over the `slow` windows that ended in the last `within`, in
-    /// steps of 10 s, and over the `fast` windows in the last `slow`, in steps of 1 s.
+    /// Returns two maxima of the sum of `amount` in a sliding window. The first is for a window of
+    /// length `slow` that ended in the last `within`, moved in steps of 10 s. The second is for a
+    /// window of length `fast` inside the last `slow`, moved in steps of 1 s.
     #[must_use]
     pub fn peaks(
         &self,
@@ -246,6 +251,7 @@ fn earliest(a: Option<Time>, b: Option<Time>) -> Option<Time> {
 /// A ring buffer of buckets of one width. The newest bucket is incomplete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Ring {
+    /// The time that one bucket covers, in ms.
     width: u64,
     buckets: Vec<Totals>,
     /// Number of the newest bucket: its time divided by the width.
@@ -334,12 +340,13 @@ impl Ring {
     }
 }
 
-/// Reports can arrive out of order, but not by more than this many buckets.
+/// Reports can arrive out of order, but not by more than this many 1 s buckets.
 const STALE_BUCKETS: u64 = 10;
 
 /// Latencies of this minute and the one before.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Latency {
+    /// The minute of `current`: its time divided by [`MINUTE`].
     minute: u64,
     current: Vec<u32>,
     previous: Vec<u32>,
@@ -369,6 +376,7 @@ impl Latency {
         }
     }
 
+    /// Adds `other.current`, unless it is older than `self.current`. Ignores `other.previous`.
     fn merge(&mut self, other: &Self) {
         let histogram =
             |counts: &[u32]| -> Vec<(u32, u32)> { (0..).zip(counts.iter().copied()).collect() };

@@ -16,8 +16,8 @@ use crate::common::{CheckedState, registration};
 pub(super) const CA: &str = "https://ca.test/dir";
 pub(super) const DAY: u64 = 86_400_000;
 
-/// A cluster of two nodes. `applied_route_versions` has the route versions that their ingresses
-/// confirmed.
+/// A cluster of two nodes. `applied_route_versions` has the versions of the route table that their
+/// ingresses confirmed. The route table also carries the responses to ACME challenges.
 pub(super) struct Fixture {
     pub(super) checked: CheckedState,
     pub(super) now: Time,
@@ -79,7 +79,8 @@ impl Fixture {
         observations
     }
 
-    /// Plans until nothing is left to do, and returns the next wake time.
+    /// Applies the commands that the leader would propose until there are none, and returns the
+    /// time at which it would look for new work.
     pub(super) fn settle(&mut self) -> Option<Time> {
         self.checked
             .settle(&self.observations(), self.now)
@@ -139,13 +140,14 @@ impl Fixture {
         })
     }
 
-    /// Places, validates and issues an order that has begun.
+    /// Takes an existing order through all steps to a certificate that is valid for `days`.
     pub(super) fn complete(&mut self, name: &str, days: u64) {
         self.place(name);
         self.confirm_routes();
         self.issue(name, days).unwrap();
     }
 
+    /// Fails the order. `not_before` is the `Retry-After` time of the ACME server.
     pub(super) fn fail(&mut self, name: &str, not_before: Option<Time>) {
         self.fail_validation(name, &[], not_before);
     }

@@ -1,4 +1,4 @@
-//! Formats the output of script commands.
+//! Formats the output of the commands in the test scripts of this directory.
 
 use fleet_model::{
     Outcome, Rejection, State,
@@ -47,6 +47,7 @@ pub fn describe(state: &State, key: &EnvironmentKey) -> Vec<String> {
             .get(&key)
             .map_or("?".to_owned(), |loaded| loaded.name.clone())
     };
+    // "never": no release was ever active. "none": the active release is the first one.
     let previous = match &environment.previous {
         Previous::Never => "never".to_owned(),
         Previous::None => "none".to_owned(),
@@ -96,6 +97,8 @@ pub fn routes(state: &State, key: &EnvironmentKey) -> Vec<String> {
             .map(|all| format!("allows {}", format_networks(all))),
     );
     for (host, target) in &routes.hosts {
+        // A target without a release prints as "both": the old and the new release of a rollout
+        // share its traffic.
         let backends: Vec<_> = routes.backends[target]
             .keys()
             .map(ToString::to_string)

@@ -1,7 +1,8 @@
 //! Finds the GPUs of the node, and what a container needs to use each.
 //!
 //! The preferred source is the Container Device Interface (CDI), whose specifications also list the
-//! libraries of the driver. Without one, only the device files of NVIDIA and AMD are known.
+//! libraries of the driver. Without a specification, only the device files of NVIDIA and AMD are
+//! known.
 
 use std::{
     fs,
@@ -44,6 +45,7 @@ struct NamedEdits {
     container_edits: Edits,
 }
 
+/// What CDI calls container edits: the things to add to a container so that it can use a device.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Edits {

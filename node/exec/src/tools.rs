@@ -22,8 +22,11 @@ pub use self::{pack::pack, record::Totals, unpack::unpack};
 /// A tool and its arguments, as described in `fleet/v1/exec.proto`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tool {
+    /// Writes the file or directory `path` to standard output.
     Pack { path: String },
+    /// Writes what `Pack` produced to `path`, or to `path/name` if `path` is a directory.
     Unpack { path: String, name: String },
+    /// Connects standard input and output to a TCP connection.
     Connect { host: String, port: u16 },
 }
 
@@ -84,8 +87,8 @@ fn try_run(argv: &[String]) -> io::Result<()> {
     }
 }
 
-/// Expands a leading `~`. A frontend without a container can write to its home directory, but that
-/// path differs for each frontend.
+/// Expands a leading `~`. Users need it to name the home directory of a frontend without a
+/// container: the frontend can write there, but the path differs for each frontend.
 fn expand_home(path: &str) -> PathBuf {
     match (path.strip_prefix('~'), std::env::var("HOME")) {
         (Some(rest), Ok(home)) if rest.is_empty() || rest.starts_with('/') => (home + rest).into(),

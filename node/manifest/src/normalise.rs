@@ -1,5 +1,5 @@
-//! Prepares a manifest for validation: converts quoted integers, and removes extension keys, zeros
-//! that select the default, and the unknown keys of a `convox.yml`.
+//! Prepares a manifest for validation: converts quoted integers, and removes extension keys
+//! (`x-...`), zeros that select the default, and the unknown keys of a `convox.yml`.
 //!
 //! Convox is a platform whose manifest, `convox.yml`, fleet also accepts.
 
@@ -9,7 +9,7 @@ use super::{
     node::{Node, Value},
 };
 
-/// Adds a warning to the report for each unknown key that it removes.
+/// Adds a warning to the report for each unknown key that it removes, except extension keys.
 pub(super) fn normalise(root: &mut Node, dialect: Dialect, report: &mut Report) {
     section(root, "the manifest", keys::TOP, dialect, report);
 }

@@ -1,4 +1,5 @@
-//! Builds the sandbox before the clone, so that the child only has to activate it.
+//! Builds the sandbox of a new process in its parent, before clone(2), so that the child only has
+//! to activate it.
 
 mod landlock;
 mod seccomp;
@@ -29,7 +30,7 @@ pub(super) enum Error {
 
 /// Builds the parts of `sandbox` that the kernel supports. `fifos` are the outputs of the process,
 /// which programs often reopen as `/dev/stderr`. With `scope_signals`, the process can signal only
-/// its own tree.
+/// itself and its descendants.
 pub(super) fn build(
     sandbox: &Sandbox,
     fifos: &[&std::path::Path],

@@ -1,4 +1,6 @@
 //! Serves the log store of this node to the control nodes, and applies retention.
+//!
+//! A group is one named log of a release, such as the output of one service.
 
 mod labels;
 
@@ -17,7 +19,9 @@ pub(crate) use self::labels::{adopt, label};
 
 /// Each read uses a thread and about 10 MiB.
 const CONCURRENT_READS: usize = 8;
+/// How long the search for the start of the last N lines may take.
 const TAIL_TIMEOUT: Duration = Duration::from_secs(20);
+/// The longest time that a request may wait for new lines.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 /// A request that waits for new lines polls less often the longer the log is idle.
 const MIN_POLL: Duration = Duration::from_millis(100);
@@ -41,8 +45,8 @@ impl Logs {
         }
     }
 
-    /// Applies retention to all logs and never returns. It is needed because the log writer prunes
-    /// only the logs that it writes to.
+    /// Applies retention to all logs and never returns. It is needed because the log writer (the
+    /// process that stores the output of frontends) prunes only the logs that it writes to.
     pub(crate) async fn prune_periodically(&self) {
         loop {
             // Sleep first, because the clock may not be set yet after a boot.
@@ -54,6 +58,7 @@ impl Logs {
         }
     }
 
+    /// Returns the next page of lines. At the end of the log, waits up to `wait_ms` for new ones.
     pub(crate) async fn page(
         &self,
         request: wire::ReadLogRequest,

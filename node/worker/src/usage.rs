@@ -19,8 +19,9 @@ use fleet_model::ids::FrontendId;
 /// six seconds (the "panic window" of Knative's autoscaler).
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of frontends per request. The supervisor has one thread and needs 32 µs per frontend,
-/// so a request delays starts and stops by 2 ms at most.
+/// The number of frontends per request to the supervisor, their parent process, which measures
+/// them. It has one thread and needs 32 µs per frontend, so a request delays the starting and
+/// stopping of processes by 2 ms at most.
 const BATCH: usize = 64;
 
 /// Publishes the usage of all running frontends until the receiver is dropped. A slow receiver

@@ -135,7 +135,7 @@ impl WebStream {
         self.0.get_ref().1.alpn_protocol() == Some(ACME_TLS_1)
     }
 
-    /// Returns the SNI name as the client sent it.
+    /// Returns the SNI name that the client sent, in lowercase.
     #[must_use]
     pub fn server_name(&self) -> Option<&str> {
         self.0.get_ref().1.server_name()

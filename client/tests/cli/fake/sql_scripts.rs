@@ -1,4 +1,5 @@
-//! SQL scripts of the fake node.
+//! The `SqlScripts` API of the fake node. `Fake::script` is not an SQL script: it holds the fake's
+//! prepared responses and recorded requests.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response, Status};

@@ -1,4 +1,4 @@
-//! Extra ports, checks of other ports, and links between services.
+//! Extra ports, health checks on a port other than the main one, and links between services.
 //!
 //! A *link* gives a service the URL of another service in a variable, such as `API_URL`.
 
@@ -13,7 +13,9 @@ use fleet_cluster_tests::wait;
 use super::{BUSYBOX, isolated};
 
 /// `web` and `api` have the same port. `api` becomes healthy only through its check's port, and the
-/// two frontends of `plain` bind the same ports on one node.
+/// two frontends of `plain` bind the same ports on one node. `plain` has no Dockerfile (`none` does
+/// not exist), so it runs without a container. `stats` is an agent service: it has one frontend on
+/// each node, and uses the node's ports.
 const MANIFEST: &str = r#"
 services:
   web:
@@ -53,7 +55,7 @@ done
 exec sleep 3600
 "#;
 
-/// Serves HTTP, and TFTP because that is the UDP client of busybox.
+/// Serves HTTP and TFTP. The test uses busybox's `tftp` as its UDP client.
 const PLAIN: &str = r#"
 import http.server, socket, threading
 udp = socket.socket(type=socket.SOCK_DGRAM)
@@ -106,7 +108,7 @@ fn containers_reach_the_ports_of_other_services() -> Result<()> {
         ];
         ensure!(lines == expected, "{}", job.stdout);
 
-        // The running frontend of web follows the replacement of all frontends of api.
+        // After all frontends of api are replaced, web reaches the new ones without a restart.
         let before = wait_for_api(&app, &BTreeSet::new()).await?;
         app.cli.ok(&["restart", "api"]).await?;
         wait_for_api(&app, &before).await?;

@@ -77,7 +77,8 @@ fn a_snapshot_survives_a_change_of_leader_and_is_restored() -> Result<()> {
     })
 }
 
-/// A cluster that is restored from a backup has no volumes, but it has the snapshots.
+/// A cluster that is restored from a backup has lost the data of its databases and volumes, but has
+/// the snapshots if the backup was taken `--with-artefacts`.
 async fn restore_from_backup(cluster: &Cluster, cli: &Cli) -> Result<()> {
     let file = cluster.path().join("backup");
     let path = file.to_string_lossy();
@@ -89,6 +90,7 @@ async fn restore_from_backup(cluster: &Cluster, cli: &Cli) -> Result<()> {
         .await?;
     expect_data(cli).await?;
     cli.ok(&["apps", "delete", "shop", "--no-confirm"]).await?;
+    // Deleting an app takes a last snapshot of its data, which has the type FINAL.
     let last = &cli.json(&["snapshot", "list", "-a", "shop"]).await?[0];
     ensure!(
         last["type"] == "FINAL" && last["verification"] == "PASSED",

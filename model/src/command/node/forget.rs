@@ -1,4 +1,4 @@
-//! Removes nodes from the state, with their frontends and replicas.
+//! Removes nodes from the state, with their frontends and the records of the files that they store.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,8 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
     for environment in &affected_environments {
         state.reroute(environment);
     }
-    // Remove the nodes from all replica sets.
+    // The `replicas` of a blob (a file of a build or of a data snapshot) are the nodes that store a
+    // copy of it.
     let index = state.index;
     let affected: Vec<_> = state
         .builds

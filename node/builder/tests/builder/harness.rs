@@ -1,4 +1,6 @@
 //! A node with its own disk and a network that has only loopback.
+//!
+//! A job is one run of the builder, in its own process. It pulls an image or builds a Dockerfile.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -23,7 +25,8 @@ pub(crate) struct Node {
 pub(crate) struct Process(pub Child);
 
 impl Node {
-    /// Moves the test's thread to new namespaces, so that tests can use the same ports.
+    /// Moves the test's thread to new namespaces, so that tests can use the same ports. Returns
+    /// `None` if the test must be skipped.
     pub(crate) fn new() -> Option<Self> {
         for program in ["buildah", "runc", "busybox", "docker-registry", "skopeo"] {
             if !Path::new("/bin").join(program).exists() {
@@ -88,6 +91,7 @@ impl Node {
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 
+    /// Sets the login and the mirrors that jobs use for the registry `server`.
     pub(crate) fn configure(&mut self, server: &str, password: Option<&str>, mirrors: &[&str]) {
         self.job.registries.retain(|other| other.server != server);
         self.job.registries.push(Registry {
@@ -106,6 +110,8 @@ impl Node {
             .cgroup
             .as_ref()
             .map_or("/dev/null".into(), |path| path.join("cgroup.procs"));
+        // Joins the cgroup, then runs this test program again. Its ignored test `job_process` runs
+        // the job.
         let child = Command::new("sh")
             .args([
                 "-ec",
@@ -157,7 +163,8 @@ impl Node {
         String::from_utf8_lossy(&fs::read(self.path("log")).unwrap()).into_owned()
     }
 
-    /// Unpacks the new layers below `layers` and makes them known to the cluster.
+    /// Unpacks the new layers into the directory `layers`. Later jobs treat them as layers that the
+    /// cluster already has.
     pub(crate) fn store(&mut self, built: &BuiltImage) {
         self.sh("rm -rf layers && mkdir layers");
         for (id, blob) in &built.new_layers {

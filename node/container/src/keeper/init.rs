@@ -32,15 +32,15 @@ pub(super) fn program_status(init: ExitStatus) -> ExitStatus {
         .map_or(init, ExitStatus::from_raw)
 }
 
-/// Whether the kernel discards a signal that would end this child if it were not PID 1. That
-/// applies to a program without a handler on a node without an init, and to an init that is still
-/// starting.
+/// Whether the kernel would discard a fatal signal for `pid`, the container's PID 1, which gets
+/// only the signals that it handles. This happens if the node has no init program and the app has
+/// no handler, or if the init is still starting.
 pub(super) fn kernel_discards_signal(pid: Pid, signal: i32) -> bool {
     if !is_fatal(signal) || handles(pid, signal) {
         return false;
     }
     // A process in sigwait(3) shows the signals it waits for as unblocked, except while it is
-    // stopped.
+    // stopped. So stop it and check again.
     sys::kill(pid, libc::SIGSTOP);
     let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
     let _ = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), options));

@@ -1,4 +1,5 @@
-//! Resolves USER and `securityContext` against the image's `/etc/passwd` and `/etc/group`.
+//! Resolves the Dockerfile's USER and the manifest's `securityContext` against the image's
+//! `/etc/passwd` and `/etc/group`.
 
 use std::{collections::BTreeSet, io};
 
@@ -85,8 +86,8 @@ impl User {
     }
 }
 
-/// Returns the id of a user or group, and its entry in `file`. A numeric name and `root` are valid
-/// even without an entry.
+/// Returns the id of a user or group, and its entry in `file`. A numeric name, `root` and the empty
+/// name (which means root) are valid even without an entry.
 fn find<'a>(name: &str, file: &'a str) -> Option<(u32, Option<Entry<'a>>)> {
     let id = match name {
         "" | "root" => Ok(0),

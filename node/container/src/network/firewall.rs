@@ -1,4 +1,4 @@
-//! Keeps the firewall and forwarding in the state that the machine's containers need.
+//! Keeps the firewall and IP forwarding in the state that the machine's containers need.
 
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
@@ -50,9 +50,12 @@ pub(super) fn reconcile() -> Result<(), Error> {
         forwarding.disable()?;
         nftables::remove_table(&ruleset)?;
     }
+    // Exceptions are rules in the chains of other firewalls that accept the traffic of containers.
     nftables::set_exceptions(&ruleset, needed).and(iptables::set_exceptions(needed))
 }
 
+/// Calls [`reconcile`] if the [`State`] has changed or a recheck is due. Otherwise returns the last
+/// result.
 pub(super) fn reconcile_if_changed() -> Result<(), String> {
     let forwarding = Forwarding::read().map_err(|error| error.to_string())?;
     if !forwarding.has_containers && !forwarding.is_modified() {
@@ -82,6 +85,7 @@ pub(super) fn reconcile_if_changed() -> Result<(), String> {
     result
 }
 
+/// Undoes fleet's changes, unless containers remain after [`TEARDOWN_TIMEOUT`].
 pub(super) fn remove_if_unused() -> Result<(), Error> {
     if !rustix::process::geteuid().is_root() || !Path::new(LOCK).exists() {
         return Ok(());

@@ -8,7 +8,8 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::Error;
 
-/// A fixed search path, because the `PATH` of a service often lacks the `sbin` directories.
+/// A fixed search path, because the `PATH` of a system service such as fleetd often lacks the
+/// `sbin` directories.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 pub(super) const IP: Program = Program::new("ip", "iproute2");

@@ -1,4 +1,5 @@
-//! The port proxy.
+//! The port proxy, which forwards connections from a port of the node (the node port) to the
+//! program in a container.
 
 use std::io::{self, ErrorKind, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
@@ -175,7 +176,7 @@ fn a_program_on_another_port_is_reported_once() {
 }
 
 /// Calls `test` twice with both ends of a connection, as (client, program) and as (program,
-/// client). Then checks for leaks.
+/// client). Then checks that no file descriptors have leaked.
 fn in_both_directions(test: impl Fn(TcpStream, TcpStream, &TcpListener)) {
     isolated(|| {
         let container = Namespace::new();
@@ -192,6 +193,8 @@ fn in_both_directions(test: impl Fn(TcpStream, TcpStream, &TcpListener)) {
     });
 }
 
+/// Calls `test` with connections whose second end is idle, and with connections whose second end
+/// has written until it blocked.
 fn for_idle_and_uploading_peers(test: impl Fn(TcpStream, TcpStream)) {
     in_both_directions(|first, second, listener| {
         assert_connected(&first, &second);
@@ -265,6 +268,8 @@ fn fill(mut stream: &TcpStream) -> String {
     sent
 }
 
+/// Asks the proxy, through its unix socket, for a TCP socket that is connected directly to the
+/// program. Returns `None` if the program does not accept the connection.
 fn request_connection() -> Option<TcpStream> {
     let proxy = UnixStream::connect(NODE_PORT.to_string()).unwrap();
     let mut version = [0];

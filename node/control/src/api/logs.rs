@@ -23,6 +23,7 @@ impl Logs for Api {
         reply(groups::list(&self.0, message(call)).await?)
     }
 
+    /// Returns only the log of autoscaling decisions. `read_logs` returns the output of processes.
     async fn view_log(&self, call: Request<v1::ViewLogRequest>) -> Reply<v1::ViewLogResponse> {
         reply(autoscaling::view(&self.0, message(call)).await?)
     }

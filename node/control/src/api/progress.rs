@@ -1,5 +1,8 @@
 //! `fleet.v1.Progress`: streams progress lines until the goal of a command (the condition that the
 //! client waits for) is reached or has failed.
+//!
+//! A promotion is a rollout that replaces the active release. The planner is the part of the leader
+//! that decides the next steps of the cluster.
 
 mod rollout;
 mod routed;
@@ -65,7 +68,9 @@ impl progress_server::Progress for Api {
     }
 }
 
-/// Sends lines until the goal is reached or has failed, or this node loses leadership.
+/// Sends lines until the goal is reached or has failed, or this node loses leadership. Events and
+/// start steps (a frontend fetches its files, or starts) are sent if they come after the Raft log
+/// index `since`. `log` reads the output of the awaited build, if any.
 async fn send_progress(
     context: Arc<Context>,
     goal: Target,

@@ -17,7 +17,9 @@ use super::{
 };
 use crate::context::Context;
 
-/// Serves `git-receive-pack PATH` for the SSH user `login`, and returns the exit status.
+/// Serves `git-receive-pack PATH` and returns the exit status. `path` names the app; if it is
+/// empty, the SSH user name `login` does. `user` is recorded as the author of the changes, in the
+/// form `KEY_NAME@CLIENT`.
 pub(crate) async fn receive_pack(
     context: &Arc<Context>,
     key: &SshKey,
@@ -103,7 +105,8 @@ impl Session<'_> {
             })
     }
 
-    /// Runs the part of a push that locks the cache.
+    /// Receives the commits, updates the refs and starts their builds. This part of a push locks
+    /// the cache, which is this node's copy of the app's Git history.
     async fn receive(&mut self, app: &App) -> Result<Vec<(String, UpdateResult)>> {
         let cache = Cache::open(self.context, app).await?;
         let repository = read(self.context).await?.repository(&app.name);
@@ -165,8 +168,9 @@ impl Session<'_> {
             return Ok(None);
         };
         // Git checks for a fast-forward in the client, and does not send `--force` to the server.
-        // Repeat the check here if the current tip was not advertised, because the client then
-        // could not compare with it.
+        // Repeat the check here if the client compared with something other than the current tip,
+        // for example because this node's cache lacks the tip. `force` is the push option `-o
+        // force`, which the server does get.
         if let Some(tip) = expected.filter(|tip| !force && update.old.as_ref() != Some(tip)) {
             let is_ancestor = ["merge-base", "--is-ancestor", tip.as_str(), new.as_str()];
             ensure!(

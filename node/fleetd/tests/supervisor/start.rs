@@ -1,4 +1,5 @@
-//! A process starts once, or the start is refused with a reason.
+//! The supervisor, the parent of a node's long-running processes, starts a process once, or refuses
+//! with a reason.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 
@@ -213,6 +214,7 @@ async fn processes_outlive_their_client_and_the_next_client_finds_them() {
         .unwrap();
     let found = agent.list().await.unwrap();
     assert_eq!(found.len(), 1);
+    // `adopted` is set only for a process that an earlier supervisor started.
     assert_eq!((found[0].pid, found[0].adopted), (started.pid, false));
     assert!(is_alive(started.pid.unwrap()));
     drop(agent);

@@ -1,4 +1,5 @@
-//! Connection counters. They are not sharded, because each event already costs system calls.
+//! Connection counters. All threads share them: each counted event already costs system calls, so
+//! contention on a counter does not matter.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,7 +12,8 @@ pub(crate) struct ConnectionStats {
     pub(crate) malformed: Counter,
     /// Calls to `accept` that failed because descriptors or memory had run out.
     pub(crate) accept_errors: Counter,
-    /// Request bodies that were streamed because the buffers were full.
+    /// Request bodies that should have been read completely before forwarding, but were streamed
+    /// for lack of buffer space.
     pub(crate) unbuffered: Counter,
     handshakes: [Counter; HandshakeResult::ALL.len()],
 }

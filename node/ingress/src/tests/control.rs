@@ -2,7 +2,8 @@
 //! orders, which carry route tables, and records the status reports of the ingress.
 //!
 //! An order has a fence: the Raft term and log index of its sender. The ingress rejects a lower
-//! fence than the highest that it has accepted, which it reports as `obeyed`.
+//! fence than the highest that it has accepted, which it reports as `obeyed`. A `generation` is the
+//! version of a route table.
 //!
 //! A mock upstream responds with its id.
 
@@ -163,7 +164,7 @@ impl MockControl {
             .await
     }
 
-    /// Returns all statuses after `sequence`, in order of arrival.
+    /// Returns all statuses whose sequence number is above `sequence`, in order of arrival.
     pub(super) fn statuses_since(&self, sequence: u64) -> Vec<wire::IngressStatus> {
         let state = self.inner.state.lock().unwrap();
         let later = state.statuses.iter();

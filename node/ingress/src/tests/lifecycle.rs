@@ -1,6 +1,7 @@
 //! Startup without the control plane, and graceful shutdown.
 //!
-//! A mock upstream responds with its id. The status reports of the ingress list an upstream as
+//! A table is a route table, and its `generation` is its version. A mock upstream responds with its
+//! id; for `/blocked`, only after `unblock`. The status reports of the ingress list an upstream as
 //! `busy` while it has requests in flight.
 
 use std::sync::atomic::Ordering;
@@ -133,8 +134,10 @@ async fn a_replaced_process_waits_until_a_stop_or_its_timeout() {
         assert_eq!(idle.response().await.status, 200);
         busy.get(HOST, "/blocked").await;
         upstream.wait_for_requests(2).await;
+        // Tells the ingress that another process has taken over. Requests may then continue for
+        // `drain` plus `retire_timeout`, or only for `drain` if a stop follows.
         ingress.retire();
-        // The idle connection is closed before the deadline, and the busy one at the deadline.
+        // The idle connection is closed before that time is up, and the busy one when it is.
         idle.wait_for_close().await;
         if stopped_early {
             ingress.stop();

@@ -4,6 +4,9 @@
 //! Each case uses its own connection, and is followed by a normal request. The ingress must give
 //! one of the case's expected outcomes, and the backend must never receive a smuggled request or
 //! stray bytes.
+//!
+//! A case's level (`must`, `should`, `may` or `none`) states how strictly its outcome is required.
+//! The ingress has to pass all levels. The results of nginx are only printed.
 
 mod case;
 pub(super) mod nginx;

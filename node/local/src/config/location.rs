@@ -40,8 +40,8 @@ pub enum LocationError {
     #[error(
         "{} was copied or moved here: it belongs to node {node} ({name}) of cluster {cluster}, which ran \
          {from}. Two machines with one identity must never run. To make this a new node: use an \
-         empty data directory, then fleet node join. If the other is permanently gone: fleetd moved \
-         --data-dir {}, and start again", root.display(), root.display()
+         empty data directory, then fleet node join. If the original is permanently gone: fleetd \
+         moved --data-dir {}, and start again", root.display(), root.display()
     )]
     Elsewhere {
         root: PathBuf,
@@ -53,8 +53,8 @@ pub enum LocationError {
 }
 
 impl DataDirLocation {
-    /// Checks that the data directory is at its recorded location. An unused directory passes. If
-    /// no location is recorded, this records the current one.
+    /// Checks that the data directory is at its recorded location. A directory without a node's
+    /// identity passes. If no location is recorded, this records the current one.
     ///
     /// # Errors
     /// [`LocationError::Elsewhere`] for a copy.

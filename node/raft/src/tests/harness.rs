@@ -169,6 +169,7 @@ impl NodeFixture {
         options
     }
 
+    /// Starts the node with a new store. It does not belong to a cluster yet.
     pub(super) async fn create(&self) -> Node {
         let journal = Journal::default();
         Node::run(
@@ -189,6 +190,7 @@ impl NodeFixture {
         node
     }
 
+    /// Starts the node with its existing store.
     pub(super) async fn open(&self) -> Node {
         self.try_open().await.unwrap()
     }
@@ -258,8 +260,9 @@ impl Node {
         }
     }
 
-    /// Proposes, and retries refusals, which a loaded machine can cause. An unknown outcome fails
-    /// the test, because no node was killed.
+    /// Proposes, and retries refusals, which a loaded machine can cause. Any other error, such as
+    /// an unknown outcome, fails the test. While nodes are being killed, use
+    /// `propose_until_applied`.
     pub(super) async fn propose(&self, text: &str) -> u64 {
         wait_until(|| async {
             let payload = Bytes::copy_from_slice(text.as_bytes());
@@ -277,7 +280,8 @@ impl Node {
         wait_until(|| async { self.handle.read_barrier().await.ok() }).await
     }
 
-    /// Proposes until the proposal is applied, also across elections.
+    /// Proposes until the proposal is applied, also across elections. It may be applied more than
+    /// once.
     pub(super) async fn propose_until_applied(&self, text: &str) -> u64 {
         let propose = || async {
             let payload = Bytes::copy_from_slice(text.as_bytes());

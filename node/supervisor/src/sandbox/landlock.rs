@@ -16,7 +16,9 @@ use super::super::spec::Landlock;
 /// The newest supported ABI. Older kernels enforce the rights that they know.
 const NEWEST: ABI = ABI::V6;
 
-/// Builds the ruleset. Returns `None` on a kernel without Landlock.
+/// Builds the ruleset. Returns `None` on a kernel without Landlock. `fifos` are the outputs of the
+/// process, which it may reopen. With `scope_signals`, it can signal only itself and its
+/// descendants.
 pub(super) fn ruleset(
     rules: &Landlock,
     fifos: &[&Path],

@@ -1,5 +1,5 @@
-//! Chooses the node ports of a frontend. A fixed port is a node port that a resource keeps when its
-//! frontend is replaced.
+//! Chooses the node ports of a frontend: the ports of this machine at which it is reached. A fixed
+//! port is a node port that a resource (a database or cache) keeps when its frontend is replaced.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,6 +20,7 @@ const FIXED_RANGE_DIVISOR: u32 = 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ChosenPorts {
+    /// The node port for the `port` of the manifest.
     pub(crate) main: Option<u16>,
     /// The node port for each of [`Assignment::ports`].
     pub(crate) extra: BTreeMap<TransportPort, u16>,
@@ -82,7 +83,8 @@ impl ChosenPorts {
                 Some(take(&mut once(number), Protocol::Tcp).ok_or(in_use)?)
             }
             Some(FixedPort::Choose) | None => {
-                // A container in the node's network listens on its manifest port there.
+                // The container of an agent service uses the node's network, so prefer the port of
+                // its manifest, on which it listens.
                 let preferred = assignment
                     .manifest_port
                     .filter(|_| assignment.agent && assignment.image.is_some());

@@ -36,7 +36,8 @@ impl Directories {
         }
     }
 
-    /// Creates the directories of a frontend for `user`, and lets that user reach them and `code`.
+    /// Creates the directories of a frontend for `user`, and lets that user reach them and the
+    /// directory `code`. With `None`, the frontend runs as fleetd's user.
     pub(super) fn make(
         &self,
         id: FrontendId,
@@ -51,8 +52,8 @@ impl Directories {
     }
 
     /// Like [`make`](Self::make), in `parent`. fleetd remains the owner of `parent`. Otherwise the
-    /// user could replace a directory with a link, and the next call would change the owner of the
-    /// link's target.
+    /// user could replace a directory with a symlink, and the next call would change the owner of
+    /// the link's target.
     pub(super) fn make_in(
         &self,
         parent: &Path,
@@ -81,7 +82,8 @@ impl Directories {
         Ok(private)
     }
 
-    /// Returns the directory in which the supervisor writes the log of a process.
+    /// Returns the directory in which the supervisor (the parent of the node's processes) writes
+    /// the log of a process.
     pub(super) fn log(&self, process: &ProcessId) -> PathBuf {
         self.data_dir.join("logs").join(process.as_str())
     }
@@ -97,8 +99,8 @@ impl Directories {
         remove_tree(&self.frontends.join(id.to_string())).await
     }
 
-    /// Checks that `user` can enter every directory down to `path`. Adds the permission to
-    /// directories inside the data directory, and fails for one above it.
+    /// Checks that `user` can enter every directory down to `path`. Where the permission is
+    /// missing, adds it to the data directory and those inside it, and fails for any other.
     pub(super) fn allow_traversal(&self, path: &Path, user: User) -> Result<(), RuntimeError> {
         let mut dirs: Vec<&Path> = path.ancestors().collect();
         dirs.reverse();

@@ -38,8 +38,9 @@ pub(super) fn check(
     }
     let report = fleet_manifest::report(&request.manifest_path, &request.manifest);
     let mut problems = manifest_problems(&request.manifest_path, &report);
-    // Skip services whose source is invalid or depends on variables, because they would get
-    // misleading errors.
+    // Skip services whose `command`, `image` or `build` failed to parse, or whose build path
+    // contains variables, because they would get misleading errors. That cannot happen if
+    // `options.source` supplies an image in place of their builds.
     let mut manifest = report.manifest.clone();
     manifest.services.retain(|name, service| {
         let is_dropped = |key| report.is_key_dropped(name, key);
@@ -124,8 +125,9 @@ fn promotion_problems(
     problems
 }
 
-/// Returns whether a build path contains variables. The client cannot resolve such a path, so
-/// `Builds.Create` checks it later, in the archive.
+/// Returns whether the path of a build's directory or Dockerfile (`build.manifest`) contains
+/// variables. The client cannot resolve such a path, so `Builds.Create` checks it later, in the
+/// archive.
 fn has_variable_paths(service: &Service) -> bool {
     let builds = service.build.iter();
     let mut names = builds
@@ -137,7 +139,8 @@ fn to_api(problem: Rejection, code: &str) -> v1::BuildProblem {
     v1::BuildProblem {
         message: problem.message,
         hint: problem.hint.unwrap_or_default(),
-        // If set, the input is valid, but a promotion would be refused for this reason.
+        // If not empty, the build is possible, but deploying its release would be refused with this
+        // code.
         refusal: code.to_owned(),
     }
 }

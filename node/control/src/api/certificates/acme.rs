@@ -66,7 +66,8 @@ fn roots(pem: &[u8]) -> Result<Option<Vec<Arc<[u8]>>>, Status> {
 pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acme> {
     let managed = certificate.managed.as_deref()?;
     let account = state.acme_accounts.get(&managed.directory);
-    // The variants of `Progress` explain the API's names, which must stay for compatibility.
+    // The API's names, such as `Telling`, are unclear but must stay for compatibility. Each means
+    // the same as the variant of `Progress` beside it.
     let (progress, next_order) = match state.acme_progress(certificate)? {
         Progress::NoDomains => (v1::AcmeState::Unasked, None),
         Progress::Due(at) => (v1::AcmeState::Due, Some(instant(at.max(state.now)))),

@@ -72,7 +72,8 @@ pub(super) async fn list(
     })
 }
 
-/// Returns one row for each release name and group, sorted.
+/// Returns one row for each release name and group, sorted, including the autoscaling logs. If
+/// `release` is not empty, returns only the rows of that release.
 fn combine(
     state: &State,
     environment: &Environment,
@@ -111,8 +112,9 @@ fn combine(
     Ok(rows.collect())
 }
 
-/// The releases that `name` refers to. For a build without a release, such as a failed one, this is
-/// the id of the build. That id selects the build's log, and no line that a worker stores.
+/// Returns the ids of the releases that `name` refers to. For a build without a release, such as a
+/// failed one, this is the id of the build. That id selects the build's log, and no line that a
+/// worker stores.
 pub(super) fn release_ids(
     state: &State,
     environment: &Environment,
@@ -129,7 +131,7 @@ pub(super) fn release_ids(
     if ids.is_empty() {
         ids.insert(match reference::release(state, environment, name) {
             Ok(release) => release.to_string(),
-            // The name is ambiguous, so the filter matches every candidate release.
+            // The name is ambiguous, so return every release that it may mean.
             Err(ambiguous)
                 if ambiguous
                     .candidates

@@ -12,6 +12,8 @@ fn map(lines: Lines<'_>) -> HeaderMap {
     headers
 }
 
+/// Returns the headers that an upstream gets for a request with these headers. A request without a
+/// valid id gets the id 0xabc.
 fn forwarded(lines: &[(&str, &str)]) -> HeaderMap {
     let mut headers = map(lines);
     let address = "[::ffff:192.0.2.7]:999".parse().expect("an address");

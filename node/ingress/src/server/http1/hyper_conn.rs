@@ -1,5 +1,5 @@
-//! Uses hyper to serve an HTTP/1.1 connection after a request that the ingress's own parser
-//! (`fast_path`) does not handle.
+//! Uses hyper to serve an HTTP/1.1 connection from the first request that the ingress's own parser
+//! (`fast_path`) does not handle. hyper serves that request and all later ones.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -70,7 +70,7 @@ fn service(
             let mut request = request.map(RequestBody::new);
             let upload = request.body().progress();
             let mut response = context.handle(&mut request, &interim).await;
-            // Wait until the interim responses are sent. hyper cannot send them, so
+            // Wait until the interim (1xx) responses are sent. hyper cannot send them, so
             // `ValidatingStream` does at the next flush, and then wakes this task.
             poll_fn(|_| match interim.is_empty() {
                 true => Poll::Ready(()),

@@ -1,5 +1,9 @@
 //! For any sequence of messages from the leader and outcomes of actions, a frontend has at most one
 //! process and one call in flight, and eventually reaches its desired state.
+//!
+//! A call is an action that fetches the frontend's code, starts or stops its process, or removes
+//! its files. A step is a command that runs before the process starts (init) or right afterwards
+//! (the post-start hook).
 
 use std::time::Duration;
 
@@ -30,13 +34,15 @@ enum Event {
     Complete(u8),
     /// The pending checks complete, and pass if the value is true.
     Check(bool),
-    /// The running step (the init command or a hook) exits with this status.
+    /// The running step exits with this status.
     Step(u8),
     /// The process exits.
     Dies(u8),
     Stop,
+    /// The leader assigns the frontend again with the desired state `Run`.
     Rerun,
     Remove,
+    /// This many milliseconds pass.
     Wait(u16),
     Nothing,
 }
@@ -119,7 +125,8 @@ impl Simulation {
                         assert_eq!(action == Action::PostStart, self.alive);
                         self.step = Some(action.clone());
                     }
-                    // The fetch is abandoned, and its outcome arrives late.
+                    // `End` ends a frontend that has no process. A fetch may still be pending; it
+                    // is abandoned, and its outcome arrives late.
                     Action::End(_) => {
                         assert!(self.starts == 0 && (self.call.is_none() || late_fetch))
                     }

@@ -1,7 +1,8 @@
 //! Clones: new environments with the settings and data of another one (docs/data.md).
 //!
-//! The data is loaded by a [`crate::restore::Restore`], which also runs the SQL scripts and gives
-//! the data to the environment only if all succeed. Until then, the environment can start nothing.
+//! The data is loaded by a [`crate::restore::Restore`], which also runs the app's saved SQL scripts
+//! on it and gives the data to the environment only if all succeed. Until then, the environment can
+//! start nothing.
 
 mod inheritance;
 
@@ -29,8 +30,8 @@ pub struct NewClone {
     /// The names of the SQL scripts to run. `None`: all.
     #[wire(4, with = with::wrapped)]
     pub scripts: Option<Vec<String>>,
-    /// The value of `{{base_url}}`. The caller provides it, because the state does not contain the
-    /// ports of the ingress.
+    /// The value of `{{base_url}}` in the scripts: the URL of the clone. The caller provides it,
+    /// because the state does not contain the ports of the ingress.
     #[wire(5)]
     pub base_url: String,
 }
@@ -46,12 +47,13 @@ pub struct Origin {
     pub no_settings: bool,
     #[wire(3)]
     pub snapshot: Option<String>,
-    /// Takes no new snapshot of `environment`.
+    /// Takes no new snapshot of `environment`, so the only data is that of named snapshots.
     #[wire(4)]
     pub no_snapshot: bool,
     /// A separate snapshot that provides the volumes.
     #[wire(5)]
     pub volume_snapshot: Option<String>,
+    /// Copies no volumes, except those of `volume_snapshot`.
     #[wire(6)]
     pub no_volumes: bool,
 }
@@ -84,6 +86,7 @@ impl Origin {
         };
         let snapshot = state.snapshot_named(app, name)?;
         let environment = state.environments.get(&snapshot.environment);
+        // An orphaned snapshot belongs to a removed environment, not to a later one of that name.
         Ok(environment.filter(|_| snapshot.orphaned.is_none()))
     }
 

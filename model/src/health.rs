@@ -3,7 +3,8 @@
 use crate::time::Millis;
 
 /// The number of consecutive failed starts of one frontend and its replacements after which a
-/// LOADING release is FAILED. It is above 1 because a single failure may be caused by the machine.
+/// release that is being started (status LOADING) becomes FAILED. It is above 1 because a single
+/// failure may be caused by the machine.
 pub const START_ATTEMPTS: u32 = 3;
 
 /// A release that is still LOADING after this time is FAILED.

@@ -1,4 +1,4 @@
-//! Pushes and the environments that track their branches.
+//! Git pushes. An environment that tracks a branch builds, loads or deploys each push to it.
 
 use fleet_model::{
     Command, Outcome, Rejection,
@@ -21,6 +21,7 @@ fn id(number: u64) -> CommitId {
 struct Shop(Fleet);
 
 impl Shop {
+    /// Returns a cluster of two nodes in which `prod` runs release `aaaa111` and tracks `main`.
     fn tracking(action: Action) -> Self {
         let mut shop = Self(Fleet::at_level_1(2, &[("web", web())]));
         shop.change(GitChange::Track(prod().name, branch("main"), action))
@@ -42,6 +43,7 @@ impl Shop {
         self.repository().branches[&branch("main")].clone()
     }
 
+    /// Pushes commit `number` to the branch `name`. All lower numbers are its ancestors.
     fn push(&mut self, name: &str, number: u64) {
         self.0.commit(build_of(&format!("c{number}"), 100 + number));
         let push = Some(Push {
@@ -62,7 +64,7 @@ impl Shop {
         .unwrap();
     }
 
-    /// Completes a build by recording its second copy.
+    /// Completes a build by recording that a second node stores its archive.
     fn complete_build(&mut self, number: u64) {
         let (digest, node) = (digest(100 + number), self.0.node(2));
         self.0.commit(Command::RecordCopy { digest, node });
@@ -195,6 +197,7 @@ fn a_webhook_during_a_fetch_causes_another_and_only_new_commits_are_built() {
         assert_eq!(shop.main().fetch_request, pending_request);
     }
     shop.push("main", 2);
+    // Commit 1 is an ancestor of the tip, 2 is the tip, and 9 has already been fetched.
     let needed = [1, 2, 3, 9].map(|number| shop.main().needs(&id(number)));
     assert_eq!(needed, [false, false, true, false]);
 }

@@ -30,7 +30,7 @@ fn add_recursively(command: Command, path: &str, entries: &[(&str, Vec<&str>)]) 
     let examples = own_entry
         .map(|(_, examples)| examples.clone())
         .unwrap_or_else(|| {
-            // A group without an entry shows examples of its first verbs.
+            // A command without an entry shows examples of its first two subcommands.
             let prefix = format!("{path} ");
             let verbs = entries.iter().filter(|(name, _)| name.starts_with(&prefix));
             let mut examples: Vec<_> = verbs.map(|(_, examples)| examples).collect();
@@ -48,6 +48,7 @@ fn add_recursively(command: Command, path: &str, entries: &[(&str, Vec<&str>)]) 
         examples.join("\n")
     );
     command.after_help(text).mut_subcommands(|verb| {
+        // `fleet env` stands for both `envs` (environments) and `vars` (variables).
         let name = match verb.get_name() {
             "envs" | "vars" => "env",
             name => name,

@@ -1,4 +1,5 @@
-//! `fleet ps`: lists, shows and stops frontends and jobs.
+//! `fleet ps`: lists, shows and stops frontends and jobs (processes that run once, for `fleet run`
+//! or a timer).
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Shows the progress of a task (a slow step, such as a build) in one line.
 //!
-//! On a terminal it is a spinner with details below it, replaced by the line when the step ends. In
-//! a pipe the line is written at once and grows by a dot every few seconds, so that output never
-//! stops for long.
+//! On a terminal, a spinner with details below it is shown, and replaced by `TEXT... RESULT` when
+//! the task ends. In a pipe, `TEXT...` is written at once and grows by a dot every few seconds, so
+//! that output never stops for long.
 
 use std::io::{self, LineWriter, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

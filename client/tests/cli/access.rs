@@ -1,4 +1,5 @@
-//! Whitelists and request limits.
+//! Whitelists (named lists of the client networks that may reach an environment) and request
+//! limits.
 
 use fleet_client::Exit;
 use fleet_proto::v1::{RequestLimit, RequestRate};

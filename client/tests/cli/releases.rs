@@ -121,7 +121,7 @@ async fn a_directory_and_an_archive_become_releases() {
 }
 
 #[tokio::test]
-async fn waits_until_available() {
+async fn create_waits_for_the_build_and_reports_its_failure() {
     let repository = Repository::new("Sell things\n\nMore.");
     let fake = Fake::default();
     fake.script
@@ -194,6 +194,7 @@ async fn missing_and_ambiguous_sources_are_errors() {
     assert_eq!(missing.exit, Exit::NotFound);
     assert!(missing.errors.contains("git fetch"), "{}", missing.errors);
     assert_eq!(create("notes.txt").await.exit, Exit::Usage);
+    // `one` is both a Git object of the repository and a directory.
     let ambiguous = create("one").await;
     assert_eq!(ambiguous.exit, Exit::Usage);
     assert!(ambiguous.errors.contains("./one"), "{}", ambiguous.errors);

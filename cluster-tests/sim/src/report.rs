@@ -1,4 +1,6 @@
-//! Formats the results of a campaign (all simulation runs) as Markdown.
+//! Formats the results of a campaign (all simulation runs) as Markdown. A trace is a pattern of
+//! load over time, a contender is an autoscaler, and the oracle is an autoscaler that knows the
+//! future load.
 
 pub mod goals;
 pub mod plot;
@@ -12,7 +14,7 @@ use crate::load;
 use crate::score::Score;
 use goals::{Ratio, geometric_mean};
 
-/// Returns a table for each trace, their sum, and the status of the goals.
+/// Returns a table for each trace, their sum, and whether fleet's autoscaler meets its [`goals`].
 pub fn full(campaign: &Campaign) -> String {
     let mut text = String::new();
     let minutes: usize = load::traces(0).iter().map(|t| t.rate.len() / 60).sum();
@@ -102,7 +104,8 @@ fn list(seeds: &[u64]) -> String {
     seeds.join(", ")
 }
 
-/// Returns the ratio between the results of two autoscalers over all traces.
+/// Returns the missed minutes and the instance-hours of `one` divided by those of `other`, each as
+/// the geometric mean over all traces.
 pub fn ratio(campaign: &Campaign, one: Contender, other: Contender) -> Ratio {
     let names: Vec<&str> = load::traces(0).iter().map(|trace| trace.name).collect();
     let pairs: Vec<(Score, Score)> = names

@@ -1,5 +1,6 @@
 //! The autoscalers. Fleet's autoscaler runs the same code as the leader of a real cluster. The
-//! others are reimplemented from their published descriptions.
+//! Kubernetes (`hpa`) and Knative (`kpa`) ones are reimplemented from their published descriptions.
+//! `fixed` and `oracle` are baselines that know the load in advance.
 
 pub mod fixed;
 pub mod fleet;
@@ -18,13 +19,13 @@ pub trait Autoscaler {
 /// The input of an autoscaler.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
-    /// Seconds from the start of the trace.
+    /// Seconds since the start of the simulation.
     pub now: u32,
     /// The current desired count.
     pub desired: u32,
     /// The starting and ready frontends, without those that are stopping.
     pub frontends: &'a [FrontendState],
-    /// The samples that arrived in this second.
+    /// The samples of frontends' usage counters that arrived in this second.
     pub samples: &'a [Sample],
     /// The reports of ingresses that arrived in this second.
     pub reports: &'a [Report],

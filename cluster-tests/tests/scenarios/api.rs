@@ -30,6 +30,7 @@ async fn start() -> Result<(Cluster, PathBuf)> {
     Ok((cluster, ca))
 }
 
+/// Passes the cluster's address, CA file and token to a client program.
 fn connect<'a>(command: &'a mut Command, cluster: &Cluster, ca: &Path) -> &'a mut Command {
     command
         .arg(cluster.nodes[0].api().to_string())

@@ -41,7 +41,8 @@ async fn members_that_do_not_replicate_the_log_are_reported() -> Result<()> {
     })
     .await?;
 
-    // Node 0 created the cluster and usually leads, so this leaves one follower without a quorum.
+    // Node 0 created the cluster and usually leads. The control process of node 2 cannot start, so
+    // freezing that of node 0 leaves node 1 without a quorum.
     let frozen = faults::freeze(&cluster.nodes[0], Role::Control)?;
     wait_for_problem(&cluster, 1, 1, "NO_QUORUM", "quorum reads fail").await?;
     for node in [0, 2] {

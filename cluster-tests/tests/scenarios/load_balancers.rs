@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 const ENVIRONMENTS: [&str; 2] = ["prod", "staging"];
+/// Deploys are repeated until this many requests have been sent in total.
 const REQUESTS: usize = 10_000;
 const SETTINGS: &str = "trusted_proxies = ['127.0.0.1']\ningress_stop_delay = 0\n";
 

@@ -1,4 +1,5 @@
-//! What a clone copies from its source, apart from data.
+//! What a clone (a new environment that is created from another one) copies from its source, apart
+//! from data.
 
 use std::sync::Arc;
 
@@ -21,7 +22,8 @@ const DATA_SCHEMES: [&str; 9] = [
 #[derive(Debug)]
 pub struct Inheritance<'a> {
     pub source: &'a Environment,
-    /// The build of its active release, or else of its newest release.
+    /// The build of its active release, or else of its newest release. `None` if that build has
+    /// failed.
     pub build: Option<&'a Build>,
 }
 
@@ -78,7 +80,9 @@ impl<'a> Inheritance<'a> {
         })
     }
 
-    /// Returns the copied variables through which the clone would use a database of the source.
+    /// Returns the copied variables through which the clone could use a database of the source:
+    /// those that contain a database or queue URL, or override the URL of a database in the
+    /// manifest.
     pub fn database_variables(&self) -> impl Iterator<Item = &Arc<str>> {
         let is_data_url = |value: &str| {
             value.contains("://") && DATA_SCHEMES.iter().any(|scheme| value.starts_with(scheme))

@@ -9,8 +9,8 @@ use crate::{
 
 /// Rejects a manifest whose domains are not available in this environment.
 ///
-/// A domain belongs to an environment if its active release or a release in its rollout has it. A
-/// name below another environment's wildcard is no conflict: the more specific name wins.
+/// A domain belongs to an environment if its active release or a release in its unfinished rollout
+/// has it. A name below another environment's wildcard is no conflict: the more specific name wins.
 pub(super) fn refuse_if_taken(
     state: &State,
     key: &EnvironmentKey,

@@ -1,4 +1,5 @@
-//! Creates, places, restarts and removes resources, and applies the reports of their processes.
+//! Creates, places, restarts and removes resources (the databases and caches of an environment),
+//! and applies the reports of their processes.
 
 mod declare;
 mod process;
@@ -30,7 +31,8 @@ pub enum ResourceCommand {
     /// From the leader: the password of a new resource.
     #[wire(2)]
     SetPassword(Password),
-    /// From the planner: starts a process.
+    /// From the planner (the leader's scheduling loop): starts the resource's process on `node`,
+    /// unless the resource has changed since `expected_revision`.
     #[wire(3)]
     Place {
         #[wire(1)]
@@ -44,7 +46,8 @@ pub enum ResourceCommand {
     Evict { expected_revision: u64 },
     #[wire(5)]
     Restart,
-    /// Deletes the data. With `force`, a resource that is in use is replaced by an empty one.
+    /// Removes the resource and its data. A resource that is in use is refused, or with `force`
+    /// replaced by an empty one.
     #[wire(6)]
     Destroy { force: bool },
 }

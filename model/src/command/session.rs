@@ -11,7 +11,7 @@ const MAX_ACTION_CHARS: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewSession {
-    /// A frontend or job.
+    /// A frontend or a job (a process of `fleet run` or a timer). Both have this type of id.
     #[wire(1)]
     pub process: FrontendId,
     /// What the session does, such as `exec bash`.
@@ -19,14 +19,15 @@ pub struct NewSession {
     pub action: String,
 }
 
-/// Records the event. The result names the process, so that a retry uses the same one even if its
-/// service has changed.
+/// Records the event. The result names the process, so that a retried request uses the same one,
+/// even if the service has other frontends by then.
 pub(super) fn record(
     state: &mut State,
     session: &NewSession,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let process = Process::by_id(state, session.process)?;
+    // Rejects a process that has not started or has ended.
     process.node()?;
     let (name, environment) = (process.name(), process.environment().clone());
     let action = session.action.chars().take(MAX_ACTION_CHARS);

@@ -1,4 +1,4 @@
-//! Changes the settings of environments. All changes take effect immediately.
+//! Changes the settings and frontend counts of environments. No change needs a new release.
 
 use std::sync::Arc;
 
@@ -24,16 +24,21 @@ use crate::{
 /// with [`super::Command`], into which this enum is flattened.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Setting {
+    /// Prevents destroying or deactivating the environment.
     #[wire(34)]
     Protected(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
+    /// Replaces unhealthy frontends, instead of only removing them from routing.
     #[wire(35)]
     Recycling(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
     #[wire(36)]
     Maintenance(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
+    /// The time after a rolling update in which a failure causes a rollback.
     #[wire(38)]
     Guard(#[wire(1)] EnvironmentKey, #[wire(2)] Millis),
+    /// How long requests in flight may delay the stop of a frontend.
     #[wire(72)]
     Drain(#[wire(1)] EnvironmentKey, #[wire(2)] Millis),
+    /// Releases that are loaded from now on mount `/nfs/shared`.
     #[wire(2101)]
     Nfs(#[wire(1)] EnvironmentKey, #[wire(2)] bool),
 }
@@ -78,6 +83,7 @@ pub(super) fn set(
     }
 }
 
+/// Sets the minimum and maximum number of frontends of services without `scale` in the manifest.
 pub(super) fn limits(
     state: &mut State,
     key: &EnvironmentKey,
@@ -117,7 +123,8 @@ pub(super) fn limits(
     Ok(Detail::Done)
 }
 
-/// Moves the counts of a release into the new bounds. Counts within the bounds do not change.
+/// Moves the counts of a release into the new bounds. Counts within the bounds do not change. A
+/// release in a promotion is skipped; see `clamp_promotion_counts`.
 fn clamp_desired(state: &mut State, key: &LoadedKey) {
     let index = state.index;
     let rollout = state.rollouts.get(&key.environment);
@@ -205,6 +212,8 @@ fn clamped(
         .collect()
 }
 
+/// Sets the count of all services without `scale` in the manifest, in the release `requested` (by
+/// default the active one).
 pub(super) fn desired(
     state: &mut State,
     key: &EnvironmentKey,

@@ -1,4 +1,5 @@
-//! Changes authorities, join tokens and node certificates.
+//! Changes certificate authorities, join tokens and node certificates. An authority is identified
+//! by the log index at which it was added.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -48,6 +49,7 @@ pub enum Change {
         /// key.
         #[wire(4)]
         key: Digest,
+        /// When the node's certificate expires.
         #[wire(5)]
         expires: Time,
     },
@@ -56,6 +58,7 @@ pub enum Change {
     Issue {
         #[wire(1)]
         node: NodeId,
+        /// The digest of the certificate's public key.
         #[wire(2)]
         key: Digest,
         #[wire(3)]
@@ -77,7 +80,9 @@ pub enum Change {
         #[wire(1)]
         authority: NewAuthority,
     },
-    /// From the planner: every live node has confirmed stage `from` of the authority's rotation.
+    /// Ends stage `from` of the authority's rotation. The leader proposes this once every live node
+    /// has confirmed the stage. In `Dual`, nodes learn to trust the new authority too; in
+    /// `Reissue`, they get certificates from it.
     #[wire(8)]
     Advance { from: Stage },
 }
@@ -87,6 +92,7 @@ pub enum Change {
 pub struct NewAuthority {
     #[wire(1)]
     pub certificate: Arc<[u8]>,
+    /// The private key, encrypted with the cluster key.
     #[wire(2)]
     pub sealed_key: Arc<[u8]>,
 }
@@ -96,6 +102,7 @@ pub struct NewAuthority {
 pub struct NewToken {
     #[wire(1)]
     pub id: Arc<str>,
+    /// The digest of the token's secret.
     #[wire(2)]
     pub digest: Digest,
     #[wire(3)]
@@ -205,6 +212,7 @@ fn create_token(
     if !(1..=MAX_TOKEN_USES).contains(&requested.uses) {
         return invalid(format!("a join token has 1 to {MAX_TOKEN_USES} uses"));
     }
+    // Zero gets the same message, which is stored and so cannot change.
     if requested.ttl.0 == 0 || requested.ttl > MAX_TOKEN_TTL {
         return invalid("a join token is valid for at most 168h".to_owned());
     }

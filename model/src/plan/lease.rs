@@ -27,6 +27,8 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
                 expected_revision: node.revision,
             });
         }
+        // A node that keeps losing contact gets no new frontends for a while. Plan again after
+        // that.
         if let Some(until) = node.quarantined_until().filter(|until| *until > draft.now) {
             draft.wake(until);
         }
@@ -65,7 +67,8 @@ fn next_state(lease: Lease, has_heartbeat: bool, silence: Millis) -> Option<Leas
         // Only a fresh heartbeat changes a lost lease.
         (Lease::Lost, Lease::Suspect) => false,
         // Never skip Suspect, however late the plan runs. While a worker is Ready in the log, it
-        // may be allowed to keep its singletons running, so it must not become Lost directly.
+        // may be allowed to keep its singletons (frontends that must never run twice) running, so
+        // it must not become Lost directly.
         (Lease::Ready, Lease::Lost) => return Some(Lease::Suspect),
         (from, to) => from != to,
     };

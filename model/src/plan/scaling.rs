@@ -1,6 +1,7 @@
-//! Plans autoscaling.
+//! Decides on the leader how many frontends each autoscaled service needs, and adds the commands to
+//! `draft`, the plan that is being built.
 //!
-//! Only the services with new samples and those of a periodic sweep are evaluated
+//! A service is evaluated when it has new usage samples, and also periodically
 //! ([`crate::scaling::Signals::snapshot`]). A decision without a change is committed only if its
 //! reason is new ([`ScalingHistory::should_record`]).
 
@@ -61,8 +62,8 @@ fn to_commit(autoscaled: AutoscaledService<'_>, service: &ServiceName) -> Option
         })
 }
 
-/// Returns the release to scale for the load of `loaded`. If a promotion is scaling `loaded` down,
-/// this is the other release.
+/// Returns the release whose count follows the traffic and usage measured for the release `loaded`.
+/// That is `loaded` itself, unless a promotion is scaling it down in favour of another release.
 fn release_to_scale(state: &State, loaded: &LoadedKey) -> LoadedKey {
     let promotion = state
         .rollouts

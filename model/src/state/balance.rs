@@ -1,4 +1,4 @@
-//! Queries about rebalancing.
+//! Rebalancing, which moves frontends to nodes that have joined or returned.
 
 use crate::{
     State,

@@ -1,5 +1,6 @@
 //! Rolling updates with random counts, `deployment` bounds, orders of reports and failures. The
-//! bounds must hold ([`CheckedState`]), and every promotion and rollback must end.
+//! bounds must hold ([`CheckedState`]), and every promotion and rollback must end. The bounds are
+//! the minimum of healthy frontends and the maximum of all frontends, in percent of the count.
 
 use fleet_model::{
     Command, Time,
@@ -64,6 +65,7 @@ struct Scenario {
     count: u32,
     new_count: u32,
     deployment: Deployment,
+    /// The service must never have two frontends at once.
     singleton: bool,
 }
 
@@ -115,6 +117,7 @@ impl World {
             let node = registration(number, (number == 1).then_some(1));
             world.commit(Command::RegisterNode(node));
         }
+        // A quarter of the cases keep the stored format, and so the behaviour, of fleet 0.1.0.
         if !seed.is_multiple_of(4) {
             world.checked.raise_format_level(world.now);
         }
@@ -138,6 +141,7 @@ impl World {
                 .copied()
                 .collect::<Vec<_>>()
             {
+                // A build can be used only once enough nodes store its archive.
                 world.commit(Command::RecordCopy {
                     digest: digest(number),
                     node,

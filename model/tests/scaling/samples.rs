@@ -1,4 +1,4 @@
-//! Misleading samples that the simulator found.
+//! Usage samples that could mislead the autoscaler. The autoscaling simulator found these cases.
 
 use fleet_model::{
     State, Time,
@@ -46,6 +46,7 @@ impl Fixture {
         fixture
     }
 
+    /// Puts the frontend into `phase`, as of second `since`.
     fn phase(&mut self, phase: Phase, since: u64) {
         self.state.put_frontend(Frontend {
             id: ID,
@@ -78,6 +79,7 @@ impl Fixture {
             .record_usage(&self.state, NODE, second(at), &[usage]);
     }
 
+    /// Returns the CPU time that counts as load in the `window` seconds before second `now`.
     fn cpu_usec(&self, window: u64, now: u64) -> u64 {
         let signals = self.signals.of(&self.key, &service("web")).unwrap();
         signals.over(Millis::seconds(window), second(now)).cpu_usec
@@ -124,7 +126,8 @@ fn a_counter_that_falls_and_comes_back_is_not_load() {
     fixture.receive(2, 2, 0);
     fixture.receive(3, 3, 3_003 * CORE_SECOND);
     assert_eq!(fixture.cpu_usec(10, 4), 3 * CORE_SECOND);
-    // The wrong sample still counts as missing data, which prevents scaling down.
+    // The wrong sample still counts as missing data, which prevents scaling down. `.1` is the time
+    // since which no sample is missing.
     let signals = fixture.signals.of(&fixture.key, &service("web")).unwrap();
     assert_eq!(signals.usage_since().unwrap().1, second(2));
 }

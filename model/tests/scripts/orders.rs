@@ -1,4 +1,4 @@
-//! The script commands for ACME orders.
+//! Translates the lines of test scripts that concern ACME certificate orders into commands.
 
 use std::collections::BTreeSet;
 

@@ -39,7 +39,9 @@ pub(super) enum MembershipError {
     Roles(#[from] RolesError),
     #[error("the first node of a cluster needs the control role")]
     NeedsControl,
-    #[error("{0:?} is not a node name: lowercase letters, digits and dashes, at most 63")]
+    #[error(
+        "{0:?} is not a node name: use at most 63 lowercase letters, digits and dashes, and no leading dash"
+    )]
     Name(String),
     #[error(
         "{0:?} is not a valid domain: use labels of letters, digits and dashes, as in fleet.example.org"
@@ -51,6 +53,7 @@ pub(super) enum MembershipError {
     NewLog(#[source] anyhow::Error),
     #[error("this node has no control role and no copy of the cluster state")]
     NoControl,
+    /// `cluster recover` was refused, because the cluster still has a quorum.
     #[error("{}", quorum_message(responding, *voters))]
     Quorum {
         responding: Vec<String>,
@@ -94,7 +97,8 @@ pub(super) fn check_name(name: &str) -> Result<(), MembershipError> {
 }
 
 /// Writes the identity last. Until then the node is not a member and the command can be repeated;
-/// once the identity exists, all other files do too.
+/// once the identity exists, all other files do too. `control` has the addresses of the control
+/// nodes. `first_start` selects whether the control process creates, joins or recovers a cluster.
 pub(super) fn become_member(
     agent: &Agent,
     identity: Identity,
@@ -112,6 +116,7 @@ pub(super) fn become_member(
     first_start
         .write(paths)
         .map_err(MembershipError::FirstStart)?;
+    // Record the machine id and the inode, so that a copy of the data directory does not start.
     DataDirLocation::record(paths)?;
     identity.write(paths)?;
     let node = Arc::new(Node::load(agent.settings.clone())?);

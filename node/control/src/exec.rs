@@ -1,5 +1,5 @@
-//! Opens sessions (commands, shells, file copies and port forwards) in frontends and jobs, for the
-//! API and for SSH.
+//! Opens sessions (commands, shells, file copies and port forwards) in frontends and jobs
+//! (processes of `fleet run` or a timer), for the API and for SSH.
 
 use std::{sync::Arc, time::Duration};
 
@@ -41,7 +41,7 @@ pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Request {
     pub(super) user: Arc<str>,
     pub(super) environment: EnvironmentKey,
-    /// A service, frontend or job. Empty selects a service.
+    /// The name of a service, frontend or job. If empty, a service is chosen automatically.
     pub(super) target: String,
     /// The protocol (`ssh`) to name in the event that records the session. Empty for the API.
     pub(super) protocol: &'static str,
@@ -168,7 +168,8 @@ pub(super) async fn admit(
     locate(&context.local_state(), recorded).map_err(rejected)
 }
 
-/// Resolves the target. For a forwarded port it also replaces the address in `open`.
+/// Returns the frontend or job that `request.target` names. If a port forward goes to a service or
+/// process, selects that one instead and replaces the host in `open` with `localhost`.
 pub(super) fn select(
     state: &State,
     request: &Request,
@@ -254,7 +255,8 @@ fn action(open: &SessionOpen) -> Result<String, Status> {
     })
 }
 
-/// Opens one connection of a session through the tunnel of the worker.
+/// Opens one connection of a session through the tunnel that the worker keeps open to this control
+/// node.
 pub(super) async fn connect(
     context: &Context,
     process: &ExecProcess,

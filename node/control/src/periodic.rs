@@ -10,8 +10,8 @@ use crate::context::Context;
 /// The delay after a failed attempt.
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The longest sleep. It is limited because the clock can be changed, and the machine can be
-/// suspended.
+/// The longest sleep while waiting for the next run. It is limited because the clock can be
+/// changed, and the machine can be suspended.
 const MAX_SLEEP: Duration = Duration::from_secs(20);
 
 /// Runs `task` on a schedule while this node is the leader. `next_run_at` returns the time of the
@@ -46,6 +46,7 @@ pub(super) async fn run_when_due(
             Some(at) => Duration::from_millis(at.since(now).0).min(MAX_SLEEP),
             None => MAX_SLEEP,
         };
+        // A state change can move the next run, so it ends a long pause, but not a retry delay.
         tokio::select! {
             _ = stopped.changed() => return,
             changed = state.changed(), if pause > RETRY_DELAY => if changed.is_err() { return },

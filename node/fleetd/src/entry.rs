@@ -1,4 +1,4 @@
-//! Synchronous entry points of the processes.
+//! Synchronous entry points of the subcommands of `fleetd`.
 
 use std::{io::Write as _, os::unix::process::CommandExt as _, process::Command};
 
@@ -9,7 +9,7 @@ use fleet_local::{
     version,
 };
 
-/// Runs the agent.
+/// Runs the agent: the process that plain `fleetd` starts, and that manages the node.
 pub(crate) fn agent(settings: Settings) -> anyhow::Result<()> {
     match with_runtime(fleet_agent::run(settings))? {
         ExitReason::Stopped => Ok(()),
@@ -21,7 +21,7 @@ pub(crate) fn agent(settings: Settings) -> anyhow::Result<()> {
     }
 }
 
-/// Runs the control process.
+/// Runs the control process, which runs Raft and serves the API.
 pub(crate) fn control(settings: Settings) -> anyhow::Result<()> {
     with_runtime(fleet_control::run(Node::load(settings)?))
 }
@@ -34,7 +34,8 @@ pub(crate) fn ingress(settings: Settings) -> anyhow::Result<()> {
     ))
 }
 
-/// Stops all processes of the node, or of every node that runs this program.
+/// Stops all processes of the node. With `all`, stops every node on this machine that was started
+/// from this executable.
 pub(crate) fn stop(settings: &Settings, all: bool) -> anyhow::Result<()> {
     let nodes = match all {
         true => running_nodes()?,
@@ -44,7 +45,7 @@ pub(crate) fn stop(settings: &Settings, all: bool) -> anyhow::Result<()> {
     nodes.try_for_each(|paths| with_runtime(async move { fleet_agent::stop(&paths).await }))
 }
 
-/// Upgrades the nodes that run this program, one by one.
+/// Upgrades the nodes on this machine that were started from this executable, one by one.
 pub(crate) fn upgrade() -> anyhow::Result<()> {
     let version = version::get();
     for paths in running_nodes()? {

@@ -32,13 +32,13 @@ pub const AUTHORITY_KEY_PURPOSE: &str = "authority key";
 pub const TLS_KEY_PURPOSE: &str = "web certificate key";
 /// The purpose under which ACME accounts are sealed.
 pub const ACME_ACCOUNT_PURPOSE: &str = "acme account";
-/// The purpose under which session ticket keys are sealed.
+/// The purpose under which TLS session ticket keys are sealed.
 pub const TICKET_KEY_PURPOSE: &str = "ticket key";
 
 /// How often the files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// This node's TLS identity. Clones share renewals.
+/// This node's TLS identity. All clones of this value see a reloaded certificate.
 #[derive(Clone)]
 pub struct Trust(Arc<ArcSwap<LoadedCredentials>>);
 
@@ -79,6 +79,7 @@ impl Trust {
     #[must_use]
     pub fn is_valid(&self, now: SystemTime) -> bool {
         let loaded = self.0.load();
+        // `begins` only schedules the renewal. The certificate itself is valid earlier too.
         (loaded.begins..loaded.expires).contains(&now)
             || loaded.credentials.accepts(&loaded.certificate, now)
     }

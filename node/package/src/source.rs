@@ -1,4 +1,4 @@
-//! Resolves the argument OBJECT|DIR|FILE to a source.
+//! Resolves the argument of `fleet release create` to a Git commit, a directory or an archive.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use crate::error::Error;
 /// The file extensions of archives.
 pub(super) const ARCHIVE_EXTENSIONS: &[&str] = &[".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst"];
 
-/// Where an artefact comes from.
+/// Where the files of an app come from.
 #[derive(Debug)]
 pub enum Source {
     Commit(Commit),
@@ -17,7 +17,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// Returns a warning if the name of the commit is ambiguous.
+    /// Returns a warning if the commit was given by a name that is both a tag and a branch.
     pub fn ambiguity(&self) -> Option<String> {
         match self {
             Self::Commit(commit) => commit.ambiguity(),
@@ -25,9 +25,9 @@ impl Source {
         }
     }
 
-    /// An argument that starts with `.` or `/`, or ends with `/`, is a path. Any other argument is
-    /// a Git object or a path, whichever exists. It is refused if it names both a Git object and a
-    /// directory.
+    /// Resolves the argument `word` relative to `directory`. An argument that starts with `.` or
+    /// `/`, or ends with `/`, is a path. Any other argument is a Git object or a path, whichever
+    /// exists. It is refused if it names both a Git object and a directory.
     pub fn find(word: &str, directory: &Path) -> Result<Self, Error> {
         let path = directory.join(word);
         let is_path = word.starts_with(['.', '/']) || word.ends_with('/');

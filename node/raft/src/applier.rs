@@ -27,6 +27,7 @@ pub(super) type RaftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConf
 pub(crate) struct Applier {
     machine: Box<dyn StateMachine>,
     snapshots: SnapshotDir,
+    /// Recent states, kept so that replicas can be compared at the same log index.
     checkpoints: Checkpoints,
     last_applied: Option<LogId>,
     membership: StoredMembership,
@@ -136,6 +137,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         while let Some(entry) = entries.try_next().await? {
             let index = entry.0.index();
             batch.push(entry);
+            // End the batch here, so that every replica records the state at this index.
             if checkpoints::is_checkpoint_index(index) {
                 self.apply_batch(&mut batch)?;
             }
@@ -162,13 +164,14 @@ impl RaftStateMachine<TypeConfig> for Applier {
         snapshot: SnapshotFile,
     ) -> Result<()> {
         // The file was verified when it arrived or when the directory was opened. Restore it before
-        // it becomes the current snapshot: the next start must not depend on a file that the state
-        // machine cannot read.
+        // it becomes the current snapshot: the next start of the process must not depend on a file
+        // that the state machine cannot read.
         let machine = &mut self.machine;
         let mut body = snapshot.body()?;
         machine
             .restore(&mut body)
             .map_err(|error| machine_error(format!("cannot restore: {error}")))?;
+        // Read to the end, because the reader verifies the file as it reads.
         io::copy(&mut body, &mut io::sink())?;
         self.snapshots.make_current(meta, &snapshot)?;
         self.last_applied = meta.last_log_id;

@@ -22,8 +22,8 @@ pub(super) struct Listeners {
     path: PathBuf,
     sockets: BTreeMap<String, Socket>,
     /// Sockets that were replaced, with their names and the time of replacement. They stay open
-    /// until a process that started after that time is ready. If a client requests such an address
-    /// again, the socket is reused, because an address cannot be bound twice.
+    /// until a process that started after that time is ready. If `listen` is called for such an
+    /// address again, the socket is reused, because an address cannot be bound twice.
     replaced: Vec<(String, Socket, Instant)>,
     /// Sockets of the previous supervisor that have not been recovered yet.
     unrecovered: Vec<ListenerRecord>,
@@ -160,7 +160,8 @@ impl Listeners {
         self.sockets.get(name).map(|socket| &socket.fd)
     }
 
-    /// Recovers sockets from an adopted process that still has them open.
+    /// Recovers sockets from a process that the previous supervisor started and that still has them
+    /// open.
     pub(super) fn recover(&mut self, pid: u32, pidfd: &OwnedFd) {
         let mut missing: Vec<_> = self
             .unrecovered

@@ -20,11 +20,13 @@ pub(super) enum Source {
     Output(ProcessId, Stream),
     /// The readiness notification of a process.
     Notify(ProcessId),
-    /// The outcome of an exec.
+    /// Whether the `execve` of a new process succeeded.
     Exec(ProcessId),
-    /// The exit of an adopted main process.
+    /// The exit of a process that an earlier supervisor started, and that is therefore not a child
+    /// of this one.
     Exit(ProcessId),
-    /// The timer of the lease under which singleton processes may run.
+    /// The time is up for which the leader allows this node to run singletons (processes that must
+    /// never run twice in the cluster).
     Lease,
     /// The socket to the log writer has space again.
     LogWriter,

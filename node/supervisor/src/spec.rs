@@ -23,7 +23,7 @@ pub enum SpecError {
     NoProgram(ProcessId),
     #[error("an argument or variable of process {0} contains a NUL byte")]
     Nul(ProcessId),
-    #[error("process {0} has a variable named {1:?}")]
+    #[error("variable name {1:?} of process {0} is empty or contains '=' or a NUL byte")]
     VariableName(ProcessId, String),
     #[error("working directory {1:?} of process {0} is not absolute")]
     RelativeDirectory(ProcessId, PathBuf),
@@ -57,8 +57,8 @@ impl fmt::Display for ProcessId {
 
 /// Everything needed to run one process.
 ///
-/// The hash of its encoding identifies a repeated start, also across versions. A new field must
-/// therefore add no bytes while it has its default value.
+/// The supervisor recognises a repeated start request by the hash of this encoding, also across
+/// versions. A new field must therefore add no bytes while it has its default value.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct ProcessSpec {
     #[wire(1)]
@@ -84,8 +84,8 @@ pub struct ProcessSpec {
     pub listeners: Vec<String>,
     #[wire(9, with = with::or_default)]
     pub sandbox: Sandbox,
-    /// The process writes `READY=1\n` to the descriptor in `NOTIFY_FD` when it is ready. Otherwise it
-    /// is ready after its exec.
+    /// If set, the process writes `READY=1\n` to the descriptor in `NOTIFY_FD` when it is ready.
+    /// Otherwise it is ready after its exec.
     #[wire(10)]
     pub notify: bool,
     /// The time between SIGTERM and SIGKILL when the process is replaced or the node shuts down.
@@ -167,7 +167,8 @@ pub struct PortRedirect {
     pub protocol: Protocol,
 }
 
-/// Something that a process uses until its whole tree is gone, such as a volume or a GPU.
+/// Something that a process uses until it and all its descendants have exited, such as a volume or
+/// a GPU.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Claim {
     /// The name appears in error messages, for example `volume 7`.
@@ -179,7 +180,7 @@ pub struct Claim {
 }
 
 /// A file system in memory. It is mounted before the first process that lists it starts, and
-/// unmounted when the last one is forgotten.
+/// unmounted when the last one is removed with [`forget`](super::Client::forget).
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Tmpfs {
     /// An existing directory.

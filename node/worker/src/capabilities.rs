@@ -25,7 +25,9 @@ use super::{error::blocking, nfs, packages, runtime::ContainerSettings};
 /// another program has removed them.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Detects the capabilities now, and then regularly until all receivers are dropped.
+/// Detects the capabilities now, and then regularly until all receivers are dropped. `packages`
+/// lists the database engines that may run from installed system packages. `scratch` is a directory
+/// for the container check.
 pub(super) async fn watch(
     supervisor: &fleet_supervisor::Capabilities,
     packages: &[Engine],
@@ -68,6 +70,7 @@ fn static_capabilities(
     supervisor: &fleet_supervisor::Capabilities,
     settings: &ContainerSettings,
 ) -> Vec<wire::Capability> {
+    // Volumes need a supervisor that records which processes use them (claims).
     let volumes = match supervisor.claims {
         true => Ok("volumes, empty directories and files".into()),
         false => Err(
@@ -171,6 +174,8 @@ impl CachedCheck {
     }
 }
 
+/// `Ok` describes an available capability, which is reported as `Enforced`. `Err` explains why it
+/// is absent.
 fn capability_from_result(name: &'static str, result: Result<String, String>) -> wire::Capability {
     let (verdict, detail) = match result {
         Ok(detail) => (fleet_supervisor::Verdict::Enforced, detail),

@@ -1,4 +1,6 @@
-//! Serves the worker's gRPC services through a tunnel to each control node.
+//! Serves the worker's gRPC services through a tunnel to each control node. Workers have no
+//! listening port, so each opens a gRPC stream (the tunnel) that carries an HTTP/2 connection in
+//! the opposite direction.
 
 use std::{io, time::Duration};
 
@@ -19,6 +21,7 @@ use tonic::{
 /// How often the list of control nodes is read.
 const REFRESH: Duration = Duration::from_secs(1);
 
+/// The delay before a tunnel that has ended is opened again.
 const RETRY: Duration = Duration::from_millis(500);
 
 type Connections = mpsc::Sender<io::Result<DuplexStream>>;

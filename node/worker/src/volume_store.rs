@@ -7,8 +7,9 @@
 //!
 //! The file `worker/volumes/<id>` records that the volume was created. If the directory is lost,
 //! for example because its disk is not mounted, that is an error instead of a new, empty volume.
-//! For the same reason, deleting a volume permanently replaces that file with the tombstone
-//! `<id>.deleted`: after `cluster recover`, the cluster's state can be older than the deletion.
+//! Deleting a volume replaces that file with a permanent tombstone, `<id>.deleted`. It prevents a
+//! new, empty volume when the cluster's state still has the deleted one, which can happen after
+//! `cluster recover`.
 
 use std::{
     collections::BTreeSet,
@@ -31,6 +32,7 @@ const DATA: &str = "data";
 /// All methods block.
 pub(crate) struct Store {
     root: PathBuf,
+    /// The directory `worker/volumes`.
     records: PathBuf,
     /// The names of this agent's temporary directories begin with this prefix.
     staging_prefix: String,
@@ -104,6 +106,7 @@ impl Store {
         self.publish(id, &staging)
     }
 
+    /// Returns a packer, which writes the files of a volume as an archive.
     pub(crate) fn packer(&self, id: VolumeId) -> Result<Packer, VolumeError> {
         Ok(Packer::new(&self.open(id)?, &self.root)?)
     }
@@ -155,7 +158,8 @@ impl Store {
         fs::read_to_string(self.record(id)).unwrap_or_default()
     }
 
-    /// Stores a text that identifies the owner of an existing volume in `worker/volumes/<id>`.
+    /// Stores a text that identifies the owner of an existing volume (a uid, and possibly its
+    /// environment) in `worker/volumes/<id>`.
     pub(crate) fn set_owner_label(
         &self,
         id: VolumeId,
@@ -223,7 +227,7 @@ impl Store {
     }
 }
 
-/// Creates a directory of the form `<data directory>/A/B`.
+/// Creates `directory`, which must be two levels below the data directory, and syncs both parents.
 fn create_durably(directory: &Path) -> io::Result<()> {
     fs::DirBuilder::new()
         .recursive(true)

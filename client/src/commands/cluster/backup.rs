@@ -33,6 +33,7 @@ pub(super) async fn run(session: &mut Session, options: BackupArgs) -> Result {
     }
 }
 
+/// With `with_artefacts`, the backup includes the archives of all builds.
 async fn create_backup(session: &mut Session, file: &Path, with_artefacts: bool) -> Result {
     let connection = session.connection().await?;
     let path = session.invocation.directory.join(file);

@@ -1,4 +1,4 @@
-//! One line of a frontend, job or build.
+//! One log line of a frontend, a build, or a job (a process of `fleet run` or a timer).
 
 use std::sync::LazyLock;
 
@@ -14,10 +14,14 @@ static COLOUR_CODES: LazyLock<Regex> =
 #[derive(Debug, Serialize)]
 pub(crate) struct OutputLine<'a> {
     at: String,
+    /// Group and frontend, such as `web/web-12`.
     source: &'a str,
     service: &'a str,
+    /// The name of the frontend or job, or the id of the build.
     frontend: &'a str,
+    /// `init`, `post-start` or `pre-stop`; empty for the main process.
     step: &'a str,
+    /// The name under which the log is stored, such as that of the service, `run` or `build`.
     group: &'a str,
     release: &'a str,
     release_id: &'a str,

@@ -140,6 +140,7 @@ pub(super) async fn restore(mut parts: Streaming<RestoreRequest>) -> RpcResult<R
         taken_ms: 1_433_814_925_000,
         state_hash: "abc123".to_owned(),
         artefacts: 0,
+        // The builds whose archives are lost.
         lost: vec!["shop/8ef9d2f".to_owned()],
     }))
 }
@@ -157,6 +158,7 @@ pub(super) fn recover() -> RpcResult<RecoverResponse> {
         // The number of restores and recoveries so far.
         generation: 1,
         removed: vec!["1 at a:7400".to_owned(), "2 at b:7400".to_owned()],
+        // The directories that keep the old Raft log.
         set_aside: vec!["/var/lib/fleet/raft".to_owned()],
     }))
 }

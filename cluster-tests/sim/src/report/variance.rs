@@ -14,9 +14,9 @@ const GROUP_SIZE: usize = 3;
 /// utilisation.
 pub const ALL: [Contender; 3] = [Contender::TARGET, Contender::HPA, Contender::KPA];
 
-/// Returns the sums over all seeds, the number of groups in which `target` has both more minutes
-/// over the latency goal and more instance-hours than another autoscaler, and the range of its
-/// ratios to the HPA.
+/// Returns a Markdown table with a row per load pattern: the missed minutes (those over the latency
+/// goal) and instance-hours summed over all seeds, and the number of groups in which `target` is
+/// worse in both than the HPA or the KPA. The range of its ratios to the HPA follows the table.
 pub fn variance(campaign: &Campaign) -> String {
     let groups: Vec<Campaign> = campaign
         .seeds

@@ -1,4 +1,4 @@
-//! A constant count that is enough for the peak of the trace.
+//! A constant number of frontends that is enough for the peak of the simulated load (the trace).
 
 use super::{Autoscaler, View};
 use crate::load::Trace;

@@ -13,7 +13,8 @@ use rcgen::{
 pub(super) struct KeyedCertificate {
     pub(super) pem: String,
     pub(super) key: String,
-    /// The raw private key from the DER encoding. It must not be stored unencrypted.
+    /// The raw private key from the DER encoding, to check that the cluster never stores it
+    /// unencrypted.
     pub(super) secret: Vec<u8>,
 }
 

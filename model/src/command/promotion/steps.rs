@@ -1,5 +1,6 @@
-//! Applies the planner's steps of a promotion: replacing frontends (`roll`), making the new release
-//! active (`settle`), completing the promotion, and rolling it back (`revert`).
+//! Applies the steps of a promotion (a rolling update from the outgoing to the incoming release)
+//! that the leader's planner proposes: replacing frontends (`roll`), making the new release active
+//! (`settle`), completing the promotion, and rolling it back (`revert`).
 //!
 //! The guard period is the time after a rolling update in which a failure still causes a rollback.
 //! Standby frontends are those of the old release that keep running without traffic, for a fast
@@ -52,6 +53,8 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
     if changes.is_empty() {
         return Err(Rejection::stale(format_args!("the promotion in {key}")));
     }
+    // The id and the revision are log indexes. They are equal until the first change of the
+    // rollout.
     if rollout.phase == Phase::Rolling && rollout.revision == rollout.id.0 {
         record_app_status(state, key, "Pending", "Updating");
     }
@@ -156,6 +159,7 @@ pub(super) fn revert(
         if let Some(outgoing) = rollout.outgoing_key() {
             change_status(state, &outgoing, LoadedStatus::Active)?;
             crate::command::timer::activate(state, &outgoing);
+            // `base` tracks the build and the variables from which the next release is created.
             base::restore(state, &outgoing.release);
         }
         if let Some(incoming) = &rollout.incoming {
@@ -225,8 +229,8 @@ fn rollback_stop_time(state: &State, rollout: &Rollout) -> Millis {
     stop_time(Some(incoming)).max(stop_time(loaded(rollout.outgoing_key())))
 }
 
-/// Raises the counts of the outgoing release to keep the frontends that have not been withdrawn
-/// yet.
+/// Raises the counts of the outgoing release, at most to their values before the promotion, to keep
+/// the frontends that have not been selected for stopping yet.
 fn keep_remaining_frontends(state: &mut State, rollout: &Rollout) {
     let (Some(roll), Some(outgoing)) = (rollout.rolling_update(), rollout.outgoing_key()) else {
         return;

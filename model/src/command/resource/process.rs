@@ -1,4 +1,5 @@
-//! Starts and stops the process of a resource, and applies its worker's reports.
+//! Starts and stops the process of a resource (a database or cache), and applies its worker's
+//! reports.
 
 use super::{put, record};
 use crate::{
@@ -13,7 +14,8 @@ use crate::{
     resource::{Process, Resource, ResourceKey},
 };
 
-/// Returns `None` if the placement is stale.
+/// Assigns a new process to `node`. If a changed definition has failed to start too often, restores
+/// the last one that worked. Returns `None` if a process exists or the node is no longer suitable.
 pub(super) fn place(state: &mut State, mut resource: Resource, node: NodeId) -> Option<()> {
     if resource.process.is_some() || !placement::resources::admits(state, &resource, node) {
         return None;
@@ -46,7 +48,8 @@ pub(super) fn place(state: &mut State, mut resource: Resource, node: NodeId) -> 
     Some(())
 }
 
-/// Returns `None` if the eviction is stale.
+/// Takes the process off a lost or draining node, so that it starts elsewhere. Returns `None` if
+/// there is no such process, or the resource's data is on that node.
 pub(super) fn evict(state: &mut State, resource: &Resource) -> Option<()> {
     let node = state.nodes.get(&resource.process.as_ref()?.node)?;
     if resource.data_node(state) == Some(node.id) {
@@ -79,7 +82,8 @@ pub(in crate::command) fn stop(state: &mut State, key: &ResourceKey, reason: &st
     put(state, resource);
 }
 
-/// Volumes stay bound to the removed node, so a resource with data does not start elsewhere.
+/// Removes the processes of a node that was removed from the cluster. Volumes stay bound to that
+/// node, so a resource with data does not start elsewhere.
 pub(in crate::command) fn forget_node(state: &mut State, node: NodeId) {
     for mut resource in state.resources.clone().values().cloned() {
         if resource.node == Some(node) {
@@ -166,8 +170,8 @@ fn became_ready(state: &mut State, resource: &mut Resource, process: &Process) {
     }
 }
 
-/// Replaces the frontends that have the old address in their variables. Containers need no restart,
-/// because their links follow the address.
+/// Replaces the frontends that have the old address in their variables. Containers with a network
+/// of their own need no restart, because their links follow the address.
 fn restart_frontends_with_old_address(state: &mut State, key: &ResourceKey) {
     let before = state.clone();
     for (loaded_key, service) in before.services_using(key) {

@@ -1,4 +1,5 @@
-//! Chooses the node for a job, with the filters of its service. In addition, the node must support
+//! Chooses the node for a job (a process that runs once, for `fleet run` or a timer). The node must
+//! pass the same filters as for a frontend of the job's service. In addition, the node must support
 //! jobs, and must be the node that the job names, if it names one.
 
 use std::{borrow::Cow, cmp::Reverse, collections::BTreeMap};
@@ -58,6 +59,7 @@ impl<'a> Requirements<'a> {
             service: self.service.as_ref(),
             images: self.image.as_slice(),
             fits,
+            // The limit of one frontend per node for `agent` services does not apply to jobs.
             has_same_agent: false,
         };
         match FILTERS.iter().find(|(admits, _)| !admits(&candidate)) {
@@ -78,7 +80,9 @@ pub(crate) fn admits(state: &State, job: &Job, node: NodeId) -> bool {
 }
 
 impl Placer<'_> {
-    /// Chooses a node for a job and counts it there.
+    /// Chooses a node for a job, and adds the job to that node's process count and requested
+    /// resources. Prefers nodes with disk space, then those with the service's affinity labels,
+    /// then those with the fewest processes.
     ///
     /// # Errors
     /// How many nodes each filter rejected, if none is left.

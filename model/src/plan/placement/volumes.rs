@@ -1,4 +1,6 @@
-//! Restricts the placement of a service to the nodes that can mount its volumes.
+//! Restricts the placement of a service to the nodes that can mount its volumes. A user of a volume
+//! is a frontend or job that mounts it. The general filters are the placement rules that apply to
+//! every service (`super::FILTERS`).
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -55,9 +57,9 @@ impl<'a> VolumeNeeds<'a> {
         needs
     }
 
-    /// Returns why a worker cannot run the service, in the words of a [`crate::report::Refusal`].
-    /// Returns `None` for a node that is not a worker or has never connected, because the general
-    /// filters reject it.
+    /// Returns why a worker cannot run the service, as a phrase that follows a number of nodes: "3
+    /// do not allow its host paths". Returns `None` for a node that is not a worker or has never
+    /// connected, because the general filters reject it.
     pub(super) fn refusal(&self, node: &Node) -> Option<Cow<'static, str>> {
         if !self.has_mounts || !node.has(Role::Worker) || node.lease == Lease::New {
             return None;
@@ -115,6 +117,8 @@ pub(crate) fn ties_to_node(state: &State, key: &EnvironmentKey, name: &str, kind
         (_, Some(volume)) => {
             volume.nfs_directory.is_none() && state.export_directory(volume).is_none()
         }
+        // The volume that `fleet env nfs` adds always needs NFS. Other shared volumes stay on one
+        // node if there is no NFS server.
         (Kind::Shared, None) => name != SHARED_DIRECTORY && nfs_server(state).is_none(),
         (_, None) => true,
     }

@@ -14,7 +14,7 @@ pub struct Limits {
     pub ratio_floor: u64,
     /// Bytes of all entry names together. This bounds the memory for detecting duplicates.
     pub max_total_name_bytes: u64,
-    /// Bytes of the manifest.
+    /// Bytes of the app's manifest, such as `fleet.yml`.
     pub max_manifest_bytes: u64,
 }
 

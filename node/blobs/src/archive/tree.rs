@@ -1,5 +1,5 @@
-//! Tracks the entries seen so far, so that no entry replaces another or is placed below a
-//! non-directory.
+//! Tracks the entries of a tar archive seen so far, so that no entry replaces another or is placed
+//! below a non-directory.
 
 use std::collections::HashMap;
 

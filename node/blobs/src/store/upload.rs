@@ -1,4 +1,4 @@
-//! Writes one object into the store.
+//! Writes one object (a file that is named after its digest) into the store.
 
 use std::{
     fs::{self, File},
@@ -18,7 +18,7 @@ pub struct Upload {
     written: u64,
     /// The exclusive right to write to the file. Set only for a resumable upload.
     claim: Option<Claim>,
-    /// The size limit in bytes, if it is above that of the store.
+    /// The size limit in bytes. The store's limit applies instead if it is higher.
     raised_limit: u64,
     /// Set after any error except [`Error::TakenOver`]. The partial file must then be removed.
     failed: bool,
@@ -82,8 +82,8 @@ impl Upload {
     /// Appends `bytes`. After an error, the upload is unusable.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] above the store's limit, [`Error::ReservedSpace`] on a full disk, and
-    /// [`Error::TakenOver`].
+    /// [`Error::TooLarge`] above the size limit, [`Error::ReservedSpace`] on a full disk, and
+    /// [`Error::TakenOver`] if another writer has resumed this upload.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let _claim = self
             .claim
@@ -152,8 +152,8 @@ impl Upload {
     }
 
     /// Renames the file to its final name, even if the object already exists. This repairs a
-    /// damaged copy and resets the object's age, so that it is not collected before anything refers
-    /// to it.
+    /// damaged copy and resets the object's age, so that it is not garbage-collected before
+    /// anything refers to it. Returns whether the object already existed.
     fn publish(&self, digest: &Digest) -> Result<bool, Error> {
         let _objects_guard = self.store.lock_objects();
         let already_stored = self.store.has(digest);

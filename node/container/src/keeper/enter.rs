@@ -50,8 +50,8 @@ struct User {
 }
 
 impl RunningContainer {
-    /// Moves the calling process, which must have one thread, to the namespace of the keeper with
-    /// this [directory](Spec::directory).
+    /// Moves the calling process, which must have one thread, to the mount namespace of the keeper
+    /// with this [directory](Spec::directory).
     pub fn open(directory: &Path) -> Result<Self, Error> {
         let keeper = exec::wait_for_keeper(directory)
             .map_err(|_| Error::Runtime("the container is not running".into()))?;
@@ -110,7 +110,8 @@ impl RunningContainer {
 
     /// Gives the calling process the files, network, user and capabilities of the container's
     /// program. It stays outside the pid namespace, so the container cannot see or trace it, or
-    /// open `fleetd` through `/proc`. The caller must not load code afterwards.
+    /// open `fleetd` through `/proc`. The caller must not execute a program or load a library
+    /// afterwards, because the container controls those files.
     pub fn enter(&self) -> Result<(), Error> {
         let mut state = self.runtime.command("state", None);
         let state = state.arg(ID).output().context("run the OCI runtime")?;

@@ -74,6 +74,8 @@ impl Whitelists for Api {
 }
 
 impl Api {
+    /// Commits `change` to the whitelist `name`, under the request id `id`. The receipt lets the
+    /// client wait until every live ingress has applied the change.
     async fn change_whitelist(&self, id: &str, name: &str, change: AccessChange) -> WhitelistReply {
         let id = request_id(id)?;
         let rule = match &change {

@@ -24,7 +24,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Commits the result that `node` reports.
 ///
 /// # Errors
-/// The status that ends the worker's session, which makes the worker send everything again.
+/// The status that ends the worker's stream to this node, so that the worker sends the result and
+/// its uploads again.
 pub(crate) async fn commit_result(
     context: &Context,
     node: NodeId,
@@ -35,7 +36,6 @@ pub(crate) async fn commit_result(
         .map(within_limit)
         .ok_or_else(|| Status::invalid_argument("the result of a build step is invalid"))?;
     while is_awaited(context, &report) {
-        // `BuildStepResult` is the result of the step.
         let artefact = match &report.end {
             BuildStepResult::Artefact { digest, .. } => Some(digest),
             BuildStepResult::Images | BuildStepResult::Failed { .. } => None,
@@ -105,7 +105,8 @@ fn is_awaited(context: &Context, report: &BuildReport) -> bool {
     pending_step.is_some_and(|step| attempt_of(step) == (Some(report.node), report.attempt))
 }
 
-/// Checks that an object exists, and restarts its grace period before garbage collection.
+/// Returns whether this node stores the file with `digest`, and resets its age so that it is not
+/// garbage-collected before the result is committed.
 async fn confirm_object(context: &Context, digest: &Digest) -> Result<bool, Status> {
     let (blobs, digest) = (context.blobs.clone(), digest.clone());
     let present = blocking(move || blobs.touch_if_present(&digest)).await;

@@ -7,7 +7,7 @@ use fleet_model::{Entry, command::NewCertificate};
 
 use super::*;
 
-/// A state and its cluster key.
+/// A replicated state, and the key that encrypts the private keys in it.
 struct Cluster {
     state: State,
     cluster_key: ClusterKey,
@@ -45,15 +45,16 @@ impl Cluster {
         key
     }
 
+    /// Adds a key for TLS session tickets, whose bytes all equal `secret`.
     fn ticket(&mut self, secret: u8) {
         let keys = &self.state.tls.tickets.keys;
-        let expected_version = keys.last().map_or(0, |key| key.id);
+        let expected_newest_key_id = keys.last().map_or(0, |key| key.id);
         self.change(CertificateChange::Ticket {
             sealed: self
                 .cluster_key
                 .seal(TICKET_KEY_PURPOSE, &[secret; 32])
                 .into(),
-            expected_newest_key_id: expected_version,
+            expected_newest_key_id,
         });
     }
 }
@@ -108,6 +109,7 @@ fn applying_deltas_gives_the_full_configuration() {
     let tickets = applied.tickets.unwrap();
     let secrets: Vec<u8> = tickets.keys.iter().map(|key| key.secret[0]).collect();
     assert_eq!(secrets, [1, 2, 3]);
+    // The keys are the previous, the current and the next one. `present` encrypts new tickets.
     assert_eq!(tickets.present, tickets.keys[1].id);
 }
 

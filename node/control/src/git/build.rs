@@ -20,6 +20,7 @@ use crate::{api, context::Context, errors::with_hint, user};
 
 /// A commit's subject is truncated to this many characters.
 const MAX_SUBJECT: usize = 200;
+/// The maximum number of problems in the error for a commit that cannot be packed.
 const MAX_PROBLEMS: usize = 10;
 
 /// The branch that a commit goes to.
@@ -31,7 +32,8 @@ pub(super) struct Target {
     /// Each environment gets its own build, because build arguments and secrets come from its
     /// variables.
     pub(super) environments: Vec<EnvironmentKey>,
-    /// Whether any environment tracks the branch. If not, the default environment is used.
+    /// Whether any environment tracks the branch (is set up to receive its pushes). If not, the
+    /// default environment is used.
     tracked: bool,
 }
 

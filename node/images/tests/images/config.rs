@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 
 use crate::harness::digest;
 
+/// Parses a minimal configuration with `key` set to `value`. It adds a byte order mark and CRLF,
+/// which the parser must accept.
 fn parse_with(key: &str, value: Value) -> Result<ImageConfig, ConfigError> {
     let mut image = json!({"architecture": "aarch64", "os": "linux", "rootfs": {}});
     image[key] = value;

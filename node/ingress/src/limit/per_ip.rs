@@ -1,10 +1,11 @@
 //! Per-address counters for concurrency and rate limits, in a fixed amount of memory.
 //!
 //! The table has buckets of eight entries. A keyed hash selects the bucket, so an attacker cannot
-//! choose addresses that collide. When a bucket is full, the entry that has nothing in flight and
-//! expires first is evicted. If all entries have something in flight, the new client is admitted
-//! without being counted. A flood of addresses can therefore evict entries, but cannot grow the
-//! table or get other clients rejected. The environment-wide limits protect against such floods.
+//! choose addresses that collide. When a bucket is full, the entry with the earliest `next_due_ns`
+//! among those with nothing in flight is evicted. If all entries have something in flight, the new
+//! client is admitted without being counted. A flood of addresses can therefore evict entries, but
+//! cannot grow the table or get other clients rejected. The environment-wide limits protect against
+//! such floods.
 //!
 //! An IPv6 /64 counts as one address, because that is the smallest prefix that a subscriber gets
 //! (RFC 6177).
@@ -50,7 +51,7 @@ impl PerIpTable {
     /// one environment, and each scope has separate counters.
     ///
     /// # Errors
-    /// If `max` or `rate` is exceeded. Nothing is counted then.
+    /// If the address already has `max` in flight, or exceeds `rate`. Nothing is counted then.
     pub(crate) fn acquire(
         self: &Arc<Self>,
         scope: u64,

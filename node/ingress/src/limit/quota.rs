@@ -1,4 +1,4 @@
-//! A number of bytes that all connections of the process share.
+//! A limit on the total number of bytes that the connections of the process may hold at once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -121,6 +121,7 @@ struct Flow {
     forwarder: Arc<Forwarder>,
     listener: Arc<DatagramSocket>,
     addresses: FlowAddresses,
+    /// The selected upstream, which counts the flow as in flight until this is dropped.
     guard: RequestGuard,
     idle: Arc<IdleTimer>,
 }
@@ -167,14 +168,16 @@ impl Flow {
         let result = tokio::select! {
             result = self.send_requests(&upstream, queued) => result,
             Err(error) = self.send_replies(&upstream) => Err(error),
-            // An upstream that keeps sending would otherwise keep the flow open.
+            // Ends the flow once its upstream has been out of routing for the drain timeout, or the
+            // ingress stops. An upstream that keeps sending would otherwise keep the flow open.
             () = forwarder.expired(client, guard, guard.drain_timeout(), Phase::ClosingIdle) => Ok(()),
         };
         // The upstream's machine has reported that nothing listens or that it is unreachable.
         result.inspect_err(|_| forwarder.record(guard, Outcome::Failed))
     }
 
-    /// Forwards datagrams until the flow is idle, or is no longer routed and gets no more replies.
+    /// Forwards datagrams until the flow is idle or no longer routed, or the ingress is stopping.
+    /// Then waits until no more replies arrive.
     async fn send_requests(
         &self,
         upstream: &UdpSocket,

@@ -36,7 +36,8 @@ pub struct Service {
     handle: Handle,
     // Only one snapshot is received at a time, because two would compete for the disk.
     receiving: Arc<Semaphore>,
-    // Locked while a vote is decided, so that the next caller sees the result.
+    // Records which process got the vote, because a cloned machine has the same node id as its
+    // original. Locked while a vote is decided, so that the next caller sees the result.
     last_vote: Arc<tokio::sync::Mutex<LastGrantedVote>>,
 }
 
@@ -114,6 +115,8 @@ impl RaftRpc for Service {
         request: Request<RaftVoteRequest>,
     ) -> Result<Response<RaftVoteResponse>, Status> {
         let (caller, request) = self.check_and_identify_caller(request)?;
+        // A node whose damaged log was rebuilt may lack entries that it has acknowledged. Until it
+        // has them again (the repair), stricter election rules apply.
         if !repair::may_vote(&self.handle, &request).await {
             return Err(Status::unavailable("this node's log is being repaired"));
         }
@@ -195,6 +198,7 @@ impl RaftRpc for Service {
 
     type FetchSnapshotStream = Pin<Box<dyn Stream<Item = Result<RaftSnapshotPart, Status>> + Send>>;
 
+    /// Sends the state at a log index to a replica whose own state differs from the majority.
     async fn fetch_snapshot(
         &self,
         request: Request<RaftFetchSnapshotRequest>,
@@ -243,6 +247,7 @@ impl RaftRpc for Service {
 struct AppendSender {
     service: Service,
     caller: Caller,
+    /// Starts an election early if the stream ends because the leader's process has died.
     watch: LeaderWatch,
 }
 

@@ -37,7 +37,8 @@ impl End {
         }
     }
 
-    /// Describes a frontend that went down with its node and that the control plane then stopped.
+    /// Describes a frontend that ended when its node went down, and for which the control plane has
+    /// since requested a stop.
     pub(crate) fn interrupted() -> Self {
         Self::stopped("ended when its node went down", None)
     }

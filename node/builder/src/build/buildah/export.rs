@@ -1,4 +1,5 @@
-//! Copies the configuration and the new layers of an image out of buildah's storage.
+//! Copies the configuration and the new layers of an image out of buildah's storage. A layer is new
+//! unless it is in `known_layers`, the layers that the cluster already has.
 
 use std::fs::{self, File};
 use std::io;

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::server::context::Activity;
 
-/// The buffer is flushed at this size, which is a few full frames.
+/// A write first flushes the buffer if it has reached this size, which is a few full frames.
 const MAX_BUFFERED: usize = 32 << 10;
 /// The buffer capacity that an idle connection keeps.
 const IDLE_CAPACITY: usize = 8 << 10;
@@ -42,7 +42,7 @@ pub(crate) struct CoalescingConnection<'a, C: Future, S> {
 struct Shared<S> {
     stream: S,
     buffer: Vec<u8>,
-    /// The bytes of `buffer` that have been written.
+    /// The number of bytes at the start of `buffer` that have been written to `stream`.
     written: usize,
     /// `stream` may hold written bytes in a buffer of its own.
     unflushed: bool,

@@ -28,7 +28,8 @@ pub(crate) enum Transport {
 #[derive(Debug, PartialEq, Eq)]
 enum Decision {
     Proceed,
-    /// The connection's certificate does not belong to the requested environment.
+    /// The handshake selected the certificate for another environment, or a self-signed one that
+    /// the requested environment does not use.
     Misdirected,
     /// Contains the HTTPS URL.
     Redirect(HeaderValue),

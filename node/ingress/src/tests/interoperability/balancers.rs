@@ -1,7 +1,7 @@
 //! haproxy and nginx as load balancers in front of one ingress. The scenario `load_balancers` in
 //! cluster-tests runs them in front of a whole cluster.
 //!
-//! A mock upstream responds with its id.
+//! The body of a response from `MockUpstream::start(id)` is that id.
 
 use fleet_proto::internal::backend::Protocol;
 
@@ -39,6 +39,7 @@ async fn haproxy_reports_the_tls_that_it_terminates() {
             ingress.address
         );
         std::fs::write(directory.join("haproxy.cfg"), configuration).unwrap();
+        // `serve` passes the listening socket as standard input. The shell moves it to fd 3.
         let line = "exec haproxy -db -f haproxy.cfg 3<&0 </dev/null";
         let (_haproxy, address) = serve(command("sh").args(["-c", line]).current_dir(directory));
         let mut curl = command("curl");

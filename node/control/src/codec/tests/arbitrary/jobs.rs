@@ -1,4 +1,5 @@
-//! Generates commands for jobs.
+//! Generates commands for jobs: processes that run once, for `fleet run` or a timer. Jobs have the
+//! same type of id as frontends.
 
 use fleet_model::{
     Command, Time,

@@ -15,6 +15,7 @@ const SIZE_RANGE: RangeInclusive<u64> = 1 << 20..=64 << 30;
 /// Limit on the URL, certificates and headers of a collector together.
 const MAX_COLLECTOR_BYTES: usize = 16 * 1024;
 
+/// The maximum number of entries in [`LogSettings::deleted_until`].
 pub const MAX_DELETED_RELEASES: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -46,8 +47,9 @@ pub struct Collector {
     /// Encrypted with the cluster key; empty without headers.
     #[wire(3)]
     pub sealed_headers: Arc<[u8]>,
-    /// When forwarding was turned on; set by `apply`. Workers use it as the key of their forwarding
-    /// position, so it is not shifted when the cluster's clock is corrected.
+    /// When forwarding was turned on; set when the command is applied. Workers use it as the key
+    /// under which they store how far they have forwarded, so unlike other times in the state it is
+    /// not shifted when the cluster's clock is corrected.
     #[wire(4)]
     pub since: Time,
 }

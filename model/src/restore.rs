@@ -1,8 +1,9 @@
-//! Restores: loading the parts of snapshots into new volumes (docs/data.md).
+//! Restores: loading snapshots into new volumes (docs/data.md). A snapshot has one part for each
+//! resource (a database or cache) and volume.
 //!
-//! Each part is loaded into a temporary instance or volume that no service sees. A verification
-//! then discards it. Any other restore replaces the environment's resources and volumes in one
-//! command at its end, so a failure changes nothing.
+//! Each part is loaded into a temporary instance of the resource, or a temporary volume, that no
+//! service sees. A restore with [`Purpose::Verify`] then discards it. Any other restore replaces
+//! the environment's resources and volumes in one command at its end, so a failure changes nothing.
 
 pub mod select;
 
@@ -38,6 +39,7 @@ pub struct Restore {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Purpose {
+    /// Only checks that the snapshot can be loaded.
     #[wire(1)]
     Verify,
     /// Replaces the data of an environment.
@@ -67,8 +69,8 @@ pub struct Item {
     pub source: SourceName,
     #[wire(3)]
     pub stage: Stage,
-    /// It may replace only data that is lost or does not exist. This is checked again after
-    /// loading, because a node can return in the meantime.
+    /// The item may replace only data that does not exist or whose node is lost. This is checked
+    /// again after loading, because the node can return in the meantime.
     #[wire(4)]
     pub only_if_lost: bool,
 }
@@ -127,7 +129,7 @@ impl Restore {
         self.items.iter().find(|item| item.is_pending())
     }
 
-    /// Whether it is running and needs a snapshot.
+    /// Whether the restore is running and has an item from `snapshot`.
     #[must_use]
     pub fn reads(&self, snapshot: SnapshotId) -> bool {
         self.is_running() && self.items.iter().any(|item| item.snapshot == snapshot)

@@ -1,4 +1,8 @@
 //! Restores and recoveries: their effect on nodes, frontends and builds. Also the backup schedule.
+//!
+//! A restore creates a new cluster from a backup. A recovery continues the cluster from one
+//! surviving control node after the majority is lost. Both start a new Raft log, which `log_epoch`
+//! counts. An artefact is the archive of a build, and a replica is a copy of it on a node.
 
 use fleet_model::{
     Command, Time,
@@ -170,8 +174,9 @@ fn a_recovery_keeps_the_frontends_of_the_survivor_and_of_worker_only_nodes() {
         (state.cluster.id.as_str(), state.cluster.log_epoch),
         ("c1", 1)
     );
-    // Frontend ids and route versions jump ahead, because the lost nodes may have assigned higher
-    // ones than the survivor knows.
+    // Frontend ids, route versions and incarnations (the number of frontends ever placed in a slot,
+    // one position of a service) jump ahead, because the lost nodes may have assigned higher ones
+    // than the survivor knows.
     assert!(state.next_id > RECOVERY_ID_GAP && state.route_version > RECOVERY_ID_GAP);
     let slots = state
         .loaded

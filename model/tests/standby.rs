@@ -57,7 +57,8 @@ fn guarding() -> (Fleet, Vec<FrontendId>) {
     (fleet, old)
 }
 
-/// Reports one second of responses for a release, and returns whether the guard period has ended.
+/// Reports one second of responses for a release, `failed` of `all` being server errors. Returns
+/// whether the guard period has ended, as it does on a rollback.
 fn report_second(fleet: &mut Fleet, release: &ReleaseId, failed: u64, all: u64) -> bool {
     fleet.advance(1);
     let key = LoadedKey {
@@ -65,10 +66,10 @@ fn report_second(fleet: &mut Fleet, release: &ReleaseId, failed: u64, all: u64) 
         release: release.clone(),
     };
     let (state, counts) = (&fleet.checked.state, ResponseCounts { all, failed });
-    let wakes = fleet
+    let wakes_planner = fleet
         .observations
         .count_responses(state, key, counts, fleet.now);
-    assert_eq!(wakes, failed > 0);
+    assert_eq!(wakes_planner, failed > 0);
     fleet.plan();
     !matches!(fleet.phase(), Phase::Guarding { .. })
 }
@@ -83,7 +84,7 @@ fn old_frontends_run_without_traffic_until_the_guard_ends() {
     assert_eq!(
         ids(&fleet, "worker").len(),
         1,
-        "old code must not take jobs"
+        "a service without a port has no standby frontend"
     );
     assert!(routed(&fleet).len() == 2 && routed(&fleet).iter().all(|id| !old.contains(id)));
     assert_eq!(fleet.events_with("standby"), 0);
@@ -147,6 +148,7 @@ fn a_later_rollback_is_complete_when_traffic_has_switched() {
     assert_eq!(fleet.active(), "bbbb222");
 }
 
+/// `deployment.maximum` limits the frontends of both releases together, in percent of the count.
 #[test]
 fn the_maximum_limits_the_standby() {
     let services = [("web", count(4, |web| web.deployment.maximum = 150))];
@@ -184,6 +186,7 @@ fn too_few_old_frontends_do_not_get_all_traffic() {
     fleet.commit(Command::CancelRollout {
         environment: prod(),
     });
+    // The one standby frontend shares the traffic with the 10 new ones.
     assert_eq!(routed(&fleet).len(), 11);
 }
 

@@ -48,8 +48,8 @@ fn token(id: &str, roles: &[Role], uses: u32, ttl: u64) -> TrustChange {
     })
 }
 
-/// A join request of node `number` with all roles and the key `number`. `secret` is the digest of
-/// its token.
+/// A join request of node `number` with all roles and the key `number`. It presents the token `id`
+/// with `digest(secret)`. The correct `secret` for every [`token`] is 7.
 fn join(number: u64, id: &str, secret: u64) -> TrustChange {
     TrustChange::Join {
         registration: registration(number, None),
@@ -216,6 +216,8 @@ fn three_nodes() -> (CheckedState, Vec<NodeId>) {
     (checked, nodes)
 }
 
+/// Reports which authority has signed the certificate of `node`, and which authorities it trusts.
+/// Authorities are identified by the log index that added them.
 fn confirm(checked: &mut CheckedState, node: NodeId, issuer: u64, trusted: &[u64]) {
     let confirm = TrustChange::Confirm {
         node,
@@ -225,7 +227,8 @@ fn confirm(checked: &mut CheckedState, node: NodeId, issuer: u64, trusted: &[u64
     change(checked, 1000, confirm).unwrap();
 }
 
-/// Plans with heartbeats from all workers, and returns the stage of the rotation.
+/// Runs the planner and commits its commands until there are none, with heartbeats from all
+/// workers. Returns the stage of the rotation.
 fn settle(checked: &mut CheckedState) -> Option<Stage> {
     let nodes = checked.state.nodes.keys();
     let observations = Observations {
@@ -276,6 +279,7 @@ fn an_authority_is_dropped_only_when_no_live_node_needs_it() {
     assert_eq!(remaining, [new].into());
 }
 
+/// `Lease` is the liveness status of a node. Without heartbeats it becomes suspect, and later lost.
 #[test]
 fn a_rotation_waits_for_suspect_nodes_but_not_for_lost_ones() {
     let (mut checked, nodes) = three_nodes();

@@ -17,6 +17,7 @@ pub struct ScaleArgs {
     /// A service, or services with their new counts: web=3 worker=2
     #[arg(value_name = "SERVICE[=N]", value_parser = parse_target)]
     pub service: Option<ScaleTarget>,
+    // The `SERVICE=N` arguments after the first. The help of `service` describes them.
     #[arg(hide = true, value_name = "SERVICE=N", value_parser = parse_pair, conflicts_with_all = ["count", "min", "max", "cpu", "memory"])]
     pub others: Vec<ScaleTarget>,
     /// Number of frontends
@@ -105,6 +106,7 @@ pub struct ProcessArgs {
     pub service: Option<String>,
 }
 
+// A job is a one-off process, such as that of `fleet run`.
 #[derive(Debug, Subcommand)]
 pub enum ProcessVerb {
     /// Show one frontend or job

@@ -65,8 +65,8 @@ pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result {
         let step = session.write_step(&text, ServicesClient::scale, request);
         receipts.extend(step.await?.receipt);
     }
-    // Merge the responses. `--wait` needs only one of their wait targets, because each target
-    // covers the whole environment.
+    // Merge the receipts (the results of the calls). Their `wait` field names what `--wait` waits
+    // for. One is enough, because each covers the whole environment.
     let receipt = receipts.into_iter().reduce(|earlier, later| Receipt {
         unchanged: earlier.unchanged && later.unchanged,
         notices: [earlier.notices, later.notices].concat(),

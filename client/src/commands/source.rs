@@ -31,7 +31,8 @@ pub(super) struct BuildSource {
 }
 
 pub(super) struct UploadedSource {
-    /// The request, with the default name and message and without a description.
+    /// The request. Its name and message are derived from the image, the commit or the digest of
+    /// the source, and its description is empty.
     pub(super) request: CreateBuildRequest,
     /// With `-o json`, the warnings and notes for the result. Otherwise they are printed already.
     pub(super) notices: Vec<String>,
@@ -123,6 +124,8 @@ async fn pack_and_check(
 }
 
 fn failure(problem: BuildProblem) -> Failure {
+    // `refusal` is a reason code. It is set if the source is valid but the cluster would refuse to
+    // promote its release.
     let failure = match problem.refusal.as_str() {
         "" => Failure::invalid(problem.message),
         reason => Failure::new(Exit::Refused, reason, problem.message),
@@ -133,7 +136,8 @@ fn failure(problem: BuildProblem) -> Failure {
     }
 }
 
-/// Sets the app of the request and calls `Builds.Check`.
+/// Sets the app of the request and calls `Builds.Check`. `inputs` is `None` if no manifest could be
+/// read, and the call is then skipped.
 async fn check(
     session: &mut Session,
     request: &mut CreateBuildRequest,

@@ -26,7 +26,8 @@ pub(crate) struct Console {
     pub(crate) stdout_is_terminal: bool,
     pub(crate) stdout_has_colour: bool,
     pub(crate) stderr_is_terminal: bool,
-    /// Set by `--id`: standard output gets only the id, and status lines go to standard error.
+    /// Set by `--id` and by [`Console::take_stdout`]: standard output is reserved for the id or the
+    /// data, and status lines go to standard error.
     pub(crate) id_only: bool,
     stderr_has_colour: bool,
     /// Whether the terminal supports cursor movement.
@@ -98,7 +99,8 @@ impl Console {
         self.tasks.iter().for_each(|tasks| tasks.end(result));
     }
 
-    /// Prints a result as JSON, or as the text that `text` returns. That text must be escaped.
+    /// Prints a result as JSON, or as the text that `text` returns. The caller must [`escape`] the
+    /// control characters in that text.
     pub(crate) fn print<T: Serialize>(
         &mut self,
         value: &T,
@@ -209,6 +211,8 @@ impl Console {
 
     /// Prints the error of a command.
     pub(crate) fn failure(&mut self, failure: &Failure) {
+        // After a timeout the operation continues in the cluster; the client only stops following
+        // it.
         self.end_task(match failure.exit {
             Exit::TimedOut => "detached",
             _ => "failed",

@@ -104,6 +104,7 @@ async fn kill_agents_during_build(cluster: &mut Cluster, sources: &std::path::Pa
         Ok(id.to_owned())
     };
     let build = wait::until("the build to run", running).await?;
+    // The log file of the build command: attempt 1 of the build, step 0.
     let step = format!("logs/b-{}-1.0/current", build.to_lowercase());
     wait::until("the step to begin", async || {
         let logs = cluster.dirs().into_iter().map(|dir| dir.join(&step));

@@ -84,6 +84,7 @@ pub(super) fn prepare(
     reference::check_available(build)?;
     let label = state.stored_label(id, id);
     let mut manifest = manifest_of(build, release, &label, state.format_level())?;
+    // `fleet env nfs` mounts one shared directory into the environment's services.
     if environment.settings.nfs {
         manifest.mount_shared_directory();
     }
@@ -134,6 +135,8 @@ fn manifest_of(
             );
         }
     }
+    // fleet 0.1.0 did not store enough about these features to run them, so such a build must be
+    // made again.
     let mut services = build.manifest.services.values();
     let refused_by_v1 = [
         ("timers", !build.manifest.v1_timers.is_empty()),
@@ -176,7 +179,8 @@ fn manifest_of(
     }
     let manifest = build.manifest.interpolate(&release.variables);
     let manifest = manifest.map_err(|message| Rejection::new(Code::InvalidValue, message))?;
-    // A variable may have set the minimum count to 0.
+    // Check again, because a variable may have set a minimum count to 0, which can make the
+    // manifest unsupported.
     match manifest.unsupported() {
         Some(message) => Err(Rejection::new(Code::Unsupported, message)),
         None => Ok(manifest),

@@ -1,6 +1,6 @@
 //! Reconciles frontends with the desired counts. A slot is one numbered position of a service, like
-//! the ordinal of a StatefulSet pod. Each slot from 1 to the count has a healthy or starting
-//! frontend, and higher slots are empty.
+//! the ordinal of a StatefulSet pod. The goal is that each slot from 1 to the count has a healthy
+//! or starting frontend, and that higher slots are empty.
 
 mod draining;
 mod restart;
@@ -25,9 +25,12 @@ use crate::{
     state::Group,
 };
 
+/// Adds the necessary starts and stops to `draft`, the plan that is being built. Placement avoids
+/// the nodes in `full_disks`.
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
     // The placer scans all frontends, so it is built only when something must be placed.
     let mut placer = None;
+    // Limits the new frontends while many workers are lost at once.
     let mut throttle = Throttle::of(state, draft.now);
     draining::enforce_deadlines(state, draft);
     for (key, loaded) in &state.loaded {
@@ -59,6 +62,8 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             } else {
                 reconciler.reconcile(service, draft)
             };
+            // New frontends wait until the manifest's release command has succeeded, and for the
+            // resources (databases and caches) of their service.
             let is_delayed = || {
                 loaded.release_step.is_some()
                     || resources::delays_frontends(state, key, loaded, service)
@@ -118,7 +123,8 @@ impl Reconciler<'_> {
         self.loaded.desired.get(service).copied().unwrap_or(0)
     }
 
-    /// Returns the frontends of a slot whose desired state is `Run`.
+    /// Returns the frontends in a slot that have the desired state `Run`. `group` indexes the
+    /// frontends of one service of one release by slot.
     fn occupants(&self, group: &Group, slot: u32) -> Vec<&Frontend> {
         self.state.frontends_in(group, slot).collect()
     }
@@ -174,6 +180,7 @@ impl Reconciler<'_> {
                 restart_slot.stop_outdated(&occupants, draft);
                 continue;
             }
+            // A singleton must never run twice, so its replacement waits until it has stopped.
             let must_wait =
                 singleton && draining::stop_singleton(self, service, slot, &occupants, draft);
             if reconcile_slot(self, &occupants, restarting, &mut surplus, draft)
@@ -303,7 +310,8 @@ fn reconcile_slot(
             || reconciler.state.is_moving(f)
             || restarting.is_some_and(|restart_slot| restart_slot.outdated(f))
     };
-    // A frontend that has been replaced does not wait for slots that are stuck.
+    // A frontend whose replacement is healthy may stop even if the service is short of healthy
+    // frontends, as long as only stuck slots (see `stuck_slots`) cause the shortage.
     let now = draft.now;
     let stuck = |f: &Frontend| {
         if being_replaced(f) {
@@ -313,7 +321,7 @@ fn reconcile_slot(
         }
     };
     // Keep the best frontend. In order of priority: healthy, not being replaced, not unhealthy,
-    // newest.
+    // placed last (highest `incarnation`).
     let best = occupants
         .iter()
         .filter(|f| f.holds_slot())
@@ -420,7 +428,7 @@ fn place(
 }
 
 /// Withdraws a frontend from the route table if it may have requests in flight. Otherwise stops it
-/// immediately.
+/// immediately, or removes it from the state if it has already ended.
 fn shut_down(frontend: &Frontend, why: &str, draft: &mut Draft) {
     let never_served = frontend.observed.phase < Phase::Healthy && !frontend.observed.served;
     let why = why.to_owned();

@@ -19,8 +19,8 @@ impl State {
         let next = self.next_release(environment).map(|next| &next.id) == id;
         match release.outcome {
             _ if environment.active.as_ref() == id => Status::Active,
-            // Format level 1 (that of fleet 0.1.0) does not record failures, so a failed release
-            // would look pending.
+            // The format level is the version of the replicated state. Level 1 (that of fleet
+            // 0.1.0) does not record failures, so a failed release would look pending.
             _ if !self.has_format_level_2() => Status::Inactive,
             _ if incoming => Status::Pending,
             Some(outcome) => Status::Ended(outcome),
@@ -29,7 +29,8 @@ impl State {
         }
     }
 
-    /// The release that has the active release's content plus all pending changes, if one exists.
+    /// The release that is promoted if the user names none: the environment's newest release,
+    /// provided that it has the environment's current variables. It may already be active.
     #[must_use]
     pub fn next_release(&self, environment: &Environment) -> Option<&Release> {
         let newest = self.releases.get(environment.newest_release.as_ref()?)?;
@@ -60,8 +61,8 @@ impl State {
         }
     }
 
-    /// Returns [`State::release_label`] for text that `apply` stores. At format level 1 it returns
-    /// the argument `v1` instead, the name that fleet 0.1.0 stores.
+    /// Returns [`State::release_label`] for text that is stored in the replicated state. At format
+    /// level 1 it returns the argument `v1` instead, the name that fleet 0.1.0 stores.
     pub(crate) fn stored_label(&self, id: &ReleaseId, v1: impl ToString) -> String {
         match self.has_format_level_2() {
             true => self.release_label(id),

@@ -1,4 +1,5 @@
-//! Queries about rollouts.
+//! Queries about rollouts. A rollout changes the active release of an environment. A promotion is a
+//! rollout that replaces the frontends gradually, in a rolling update.
 
 use crate::{State, ids::EnvironmentKey, rollout::Rollout, time::Millis};
 

@@ -1,4 +1,8 @@
-//! Manual counts, limits and policy settings.
+//! Manual counts, limits and the settings of the autoscaling policies. The policy `step` adds or
+//! removes frontends when the load crosses a threshold; `target` keeps the load near a target.
+//!
+//! `cluster.target(50)` sets a target of 50 % CPU. `cluster.demand` is the total load in
+//! millicores, of which each frontend can use 1000. `advance` and `run_until` take seconds.
 
 use fleet_model::{
     Command,
@@ -129,6 +133,7 @@ fn invalid_settings_are_rejected() {
         AutoscalingChange::GracePeriod(Millis::seconds(59)),
         AutoscalingChange::Cooldown(Millis::seconds(7200)),
         targets(Some(Some(0)), None),
+        // `Some(None)` removes a target, here the only one.
         targets(Some(None), None),
     ];
     for change in invalid_changes {

@@ -61,8 +61,8 @@ struct Inner {
     /// Locked while an object is added, touched or removed, so that [`Store::collect_garbage`]
     /// never removes an object that was just reported as present.
     objects_mutex: Mutex<()>,
-    /// Each guard from [`Store::pause_collection`] is a clone. Collection is paused while one
-    /// exists.
+    /// Garbage collection is paused while this `Arc` has other references.
+    /// [`Store::pause_collection`] returns one.
     pauses: Arc<()>,
     /// Keeps the lock on the directory.
     _lock: File,
@@ -77,7 +77,7 @@ pub struct Object {
 
 impl Store {
     /// Opens or creates the store in `dir`, and removes the files of interrupted uploads that are
-    /// not resumable. Objects larger than `largest` bytes are refused.
+    /// not resumable. `largest` is the size limit in bytes for objects other than image layers.
     ///
     /// # Errors
     /// [`Error::InUse`] while another process has it open.
@@ -251,7 +251,7 @@ impl Store {
     }
 }
 
-/// The size of one read or message, the same as in the upload API.
+/// The number of bytes that are read from a file, or sent in one gRPC message, at a time.
 pub(super) const CHUNK: usize = 256 << 10;
 
 fn lock(dir: &Path) -> Result<File, Error> {

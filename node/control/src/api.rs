@@ -2,7 +2,8 @@
 //!
 //! Handlers validate only the form of a request; the Raft state machine (`fleet_model`) decides
 //! whether a command is allowed. Every control node serves the API: Raft forwards commands to the
-//! leader, and reads wait until the node has applied the leader's commit index.
+//! leader, and reads wait until the node has applied the leader's commit index, unless the request
+//! sets `stale`.
 
 mod apps;
 mod autoscaling;

@@ -55,8 +55,8 @@ async fn distribute(context: &Context) {
     }
 }
 
-/// Sends the settings to the connected workers that are not in `up_to_date`. Returns all workers
-/// that have the settings now.
+/// Sends the settings to the connected workers that are not in `up_to_date` or have reconnected
+/// since. Returns all workers that have the settings now.
 async fn update(connected: &Connected, up_to_date: &Connected, settings: &Settings) -> Connected {
     let calls = connected
         .clone()
@@ -146,7 +146,7 @@ pub(super) fn encrypt_headers(context: &Context, headers: &[String]) -> anyhow::
         .into())
 }
 
-/// Fails after a restore without the cluster key.
+/// Fails if the cluster was restored from a backup without the key that encrypted the headers.
 pub(super) fn decrypt_headers(
     context: &Context,
     collector: &Collector,

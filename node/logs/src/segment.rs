@@ -2,8 +2,9 @@
 //!
 //! `NUMBER.log` is the open segment: plain records. It is sealed (closed and compressed) before the
 //! next one is created. `NUMBER-FIRST-LAST-SIZE.zst` is a sealed segment: a summary in a skippable
-//! zstd frame, and the same records compressed. FIRST and LAST are the times of its records, so the
-//! directory listing serves as a time index.
+//! zstd frame, and the same records compressed. SIZE is the size of that file in bytes. FIRST and
+//! LAST are the earliest and latest time of its records, so the directory listing serves as a time
+//! index.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -32,7 +33,7 @@ pub(crate) struct Sealed {
     pub(crate) size: u64,
 }
 
-/// The earliest and the latest time of some records.
+/// The earliest and the latest time of some records, in microseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span {
     pub(crate) first: u64,
@@ -92,7 +93,8 @@ impl Segment {
         if_exists(fs::remove_file(self.path(dir))).map(drop)
     }
 
-    /// The records from `offset` on. Fails with `InvalidData` if a sealed segment is damaged.
+    /// Returns the uncompressed records from byte `offset` on, and adds the number of bytes read
+    /// from disk to `bytes_read`. Fails with `InvalidData` if a sealed segment is damaged.
     pub(crate) fn read(
         &self,
         dir: &Path,
@@ -165,7 +167,8 @@ pub(crate) fn list_consistently(dir: &Path) -> io::Result<Vec<Segment>> {
     Ok(segments)
 }
 
-/// Writes a sealed segment and returns its size.
+/// Writes a sealed segment and returns its size. Without a valid record, writes nothing and returns
+/// 0.
 pub(crate) fn write_sealed(dir: &Path, number: u64, records: &[u8]) -> io::Result<u64> {
     let summary = summarise(records);
     let Some(span) = summary.iter().map(|entry| entry.1).reduce(Span::union) else {

@@ -1,4 +1,5 @@
-//! One function per type of value, which validates and reads it.
+//! One function per type of manifest value, which validates and reads it. `node` is a YAML node,
+//! and `name` is its key as error messages show it.
 
 use std::collections::BTreeMap;
 
@@ -117,7 +118,7 @@ fn word(node: &Node, name: &str) -> Result<String, ManifestError> {
     }
 }
 
-/// `3000`, `https:3000`, or a mapping of both.
+/// `3000`, `https:3000`, or a mapping with the keys `port` and `scheme`.
 pub(super) fn port(node: &Node, name: &str) -> Result<Port, ManifestError> {
     let malformed = || {
         let kind = node.kind();
@@ -183,6 +184,7 @@ pub(super) fn count(node: &Node, name: &str) -> Result<(u32, u32), ManifestError
     }
 }
 
+/// Reads the URL path of a health check.
 pub(super) fn path(node: &Node, name: &str) -> Result<String, ManifestError> {
     let Value::Text(path) = &node.value else {
         return Err(node.error(format!("{name} must be a string, not {}", node.kind())));
@@ -253,8 +255,8 @@ pub(super) fn labels(node: &Node, name: &str) -> Result<Vec<(String, String)>, M
         .collect()
 }
 
-/// A list of `NAME`, `NAME=default` or `*`. It may contain further lists, because an alias cannot
-/// be spliced into a list.
+/// A list of `NAME`, `NAME=default` or `*` (all variables). It may contain further lists, because
+/// YAML cannot splice the list that an alias refers to into another list.
 pub(super) fn environment(node: &Node, name: &str) -> Result<DeclaredVariables, ManifestError> {
     let Value::List(nodes) = &node.value else {
         return Err(node.error(format!(

@@ -12,6 +12,7 @@ use super::tree::{Entries, Entry};
 use super::{Location, Package, Scratch};
 use crate::error::Error;
 
+/// `modified` is the modification time of all entries, in seconds since the Unix epoch.
 pub(super) fn write(entries: &Entries, modified: u64) -> Result<Package, Error> {
     let (scratch, file) = Scratch::create()?;
     let mut tar = Builder::new(BufWriter::new(&file));

@@ -71,7 +71,8 @@ impl Consensus {
         Self::start(options, io, machine).await
     }
 
-    /// Starts a node on a disk that already has an identity. Tests pass an in-memory disk.
+    /// Starts a node on a store that already has an identity (its cluster id and node id). Tests
+    /// pass an in-memory store.
     pub async fn start(
         options: Options,
         io: Arc<dyn LogIo>,
@@ -154,7 +155,8 @@ async fn open_log_and_start(
     match start_raft(options, store, summary, repair, machine).await {
         Ok(handle) => Ok((handle, closed)),
         Err(error) => {
-            // The caller may retry at once, so wait until the flusher has released the disk.
+            // The caller may retry at once, so wait until the log's background writer has released
+            // the store.
             closed.wait().await;
             Err(error)
         }

@@ -63,7 +63,8 @@ impl Lease {
         Ok(lease)
     }
 
-    /// Returns a descriptor that becomes readable when the state of the lease changes.
+    /// Returns a descriptor that becomes readable when the lease expires, and again when SIGKILL is
+    /// due.
     pub(super) fn timer(&self) -> &OwnedFd {
         &self.timer
     }
@@ -90,7 +91,7 @@ impl Lease {
         state(self.until, now)
     }
 
-    /// Sets the timer for the next change of state.
+    /// Sets the timer to the expiry or, if that has passed, to the time of SIGKILL.
     pub(super) fn arm_timer(&mut self, now: BootTime) -> io::Result<()> {
         let next = [self.until, self.until.plus(GRACE)].map(|at| at.0);
         // Zero disarms the timer.

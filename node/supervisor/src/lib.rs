@@ -1,22 +1,24 @@
 //! The supervisor: the parent of every process on a node.
 //!
-//! `fleetd hold` runs the supervisor. It starts, reaps and adopts the control process, the ingress
-//! and the frontends. It owns their output, their exit status and the public listening sockets, so
-//! that the agent, the control process and the ingress can each crash or be replaced without
-//! affecting the others.
+//! `fleetd hold` runs the supervisor. It starts and reaps the control process (Raft and the API),
+//! the ingress and the frontends. It owns their output, their exit status and the public listening
+//! sockets, so that the agent (the node's main daemon), the control process and the ingress can
+//! each crash or be replaced without affecting the others.
 //!
 //! Invariants:
 //! - A data directory has one supervisor (a file lock), and the supervisor has one thread. The code
 //!   between clone and exec is safe only without other threads, and cloning a small process takes
 //!   1 ms where cloning a large agent takes 28 ms.
 //! - The event loop never waits for a child: not for its exec, its output, its exit or its tree.
-//! - A `Start` request starts an id at most once. An exit is reported after the whole tree is gone.
-//! - If the supervisor is killed, its processes keep running. The next supervisor adopts those whose
-//!   pid, start time and boot id match their record.
+//! - A `Start` request starts an id at most once. An exit is reported after the whole process tree
+//!   is gone.
+//! - If the supervisor is killed, its processes keep running. The next supervisor takes over those
+//!   whose pid, start time and boot id match the record that was saved on disk.
 //!
 //! The supervisor has no policy. The agent decides which processes run and with which privileges.
 //! On its own, the supervisor only restarts the control process and the ingress, and stops
-//! singletons (frontends that must never run twice) when their lease expires.
+//! singletons (frontends that must never run twice) when the agent no longer renews their lease,
+//! the time until which they may run.
 //!
 //! All `unsafe` code of fleet is in two modules of this crate: `sys` (system calls without a safe
 //! wrapper) and `spawn` (the clone, and the code between clone and exec).

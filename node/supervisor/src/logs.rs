@@ -1,8 +1,9 @@
 //! Splits the output of a process into lines.
 //!
-//! Frontends and jobs have [`labels`] (their app, environment and release), and their lines go to
-//! the log store through the [`writer`] process. Lines of control, ingress and build steps go to
-//! text [`files`]. Both keep the bytes unchanged, so lines must be escaped for display.
+//! Frontends and jobs (one-off processes) have [`labels`] (their app, environment and release), and
+//! their lines go to the log store (`fleet_logs`) through the [`writer`] process. Lines of the
+//! control process, the ingress and build steps go to text [`files`]. Both keep the bytes
+//! unchanged, so lines must be escaped for display.
 
 mod files;
 mod labels;
@@ -44,13 +45,15 @@ pub(super) struct Log {
     last: VecDeque<Vec<u8>>,
 }
 
+/// Where the lines go. `source` is the labels of the process, which each record carries.
 enum Target {
     Store { source: String },
     Files(Files),
 }
 
 impl Log {
-    /// Opens the log in `dir` for appending, and loads the last lines from its text files.
+    /// Opens the log in `dir` for appending, and loads the last lines from its text files. `limit`
+    /// is the size in bytes at which a text file is rotated.
     pub(super) fn open(dir: &Path, limit: u64) -> io::Result<Self> {
         let target = match read_labels(dir) {
             Some(source) => Target::Store { source },
@@ -68,7 +71,7 @@ impl Log {
         matches!(self.target, Target::Store { .. })
     }
 
-    /// Appends output of the process.
+    /// Appends output of the process. Lines for the log store are put into `queue`.
     pub(super) fn append(&mut self, stream: Stream, bytes: &[u8], now: Now, queue: &mut Queue) {
         if let Target::Files(files) = &self.target
             && let Some(source) = read_labels(&files.dir)

@@ -1,4 +1,5 @@
-//! What the supervisor reports about a process.
+//! What the supervisor reports about a process. The tree of a process is its main process and all
+//! descendants.
 
 use std::{fmt, time::Duration};
 
@@ -9,7 +10,7 @@ use super::spec::{Claim, ProcessId, User};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Phase {
-    /// Cloned; the result of the exec is not known yet.
+    /// The child has been created with clone(2); the result of its exec is not known yet.
     #[wire(1)]
     Starting,
     #[wire(2)]
@@ -34,6 +35,7 @@ pub struct ProcessInfo {
     pub id: ProcessId,
     #[wire(2)]
     pub phase: Phase,
+    /// It has reported `READY=1`. If its spec does not set `notify`, a successful exec is enough.
     #[wire(3)]
     pub ready: bool,
     /// The main process, while it exists.
@@ -56,7 +58,8 @@ pub struct ProcessInfo {
     /// An earlier supervisor started it, so kernels before 6.15 do not report its exit status.
     #[wire(10)]
     pub adopted: bool,
-    /// What the process uses until its whole tree is gone, such as volumes and GPUs.
+    /// The named things, such as volumes and GPUs, that the process uses until its whole tree is
+    /// gone.
     #[wire(2150)]
     pub claims: Vec<Claim>,
 }
@@ -210,6 +213,8 @@ pub struct Usage {
     /// Excludes reclaimable file cache.
     #[wire(3)]
     pub memory_bytes: u64,
+    /// The current number of processes. Threads count too if the pids cgroup controller is
+    /// available.
     #[wire(4)]
     pub pids: u32,
     #[wire(5)]

@@ -17,8 +17,8 @@ use crate::failure::{Failure, Result};
 use crate::output::escape;
 use crate::session::Session;
 
-/// How long one node may take, unless `--timeout` is set. Control gets 10 s to stop, a new ingress
-/// 30 s to become ready, and a control node may have to read a large state.
+/// How long one node may take, unless `--timeout` is set. It covers 10 s for the control process to
+/// stop, 30 s for a new ingress to become ready, and the time to read a large Raft state.
 const NODE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Raises the format level: the version of the stored and replicated data that the cluster writes.

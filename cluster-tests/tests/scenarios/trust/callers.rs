@@ -108,7 +108,7 @@ async fn callers_without_a_certificate_are_refused(
     Ok(())
 }
 
-/// Calls as a node of a cluster with the same name and another CA.
+/// Connects as a node of another cluster, which has its own CA.
 async fn other_authorities_are_refused(address: SocketAddr) -> Result<()> {
     let authority = Authority::generate("c1", SystemTime::now())?;
     let key = NodeKey::generate()?;

@@ -1,4 +1,6 @@
-//! Generates random actions.
+//! Generates random moves. A move is one step of a property test, such as a command, a report of a
+//! worker, a run of the planner or a change of the clock. An `Index` selects its subject among
+//! those that exist.
 
 use super::*;
 use crate::properties::{access, certificates, recovery};
@@ -39,6 +41,7 @@ pub fn any_move() -> impl Strategy<Value = Move> {
         6 => (any::<Index>(), requested).prop_map(|(which, requested)| Move::OnLoaded(which, requested)),
         12 => (any::<Index>(), select(phases), 0..4_u8)
             .prop_map(|(which, phase, port)| Move::Report(which, phase, port)),
+        // The end of a build step. `ago` is how many attempts ago it began.
         3 => (any::<Index>(), 0..2_u32, any::<bool>())
             .prop_map(|(which, ago, succeeded)| Move::EndStep(which, ago, succeeded)),
         2 => (any::<Index>(), planned).prop_map(|(which, planned)| Move::Decide(which, planned)),
@@ -55,6 +58,7 @@ pub fn any_move() -> impl Strategy<Value = Move> {
     ]
 }
 
+/// Generates the liveness status of a node.
 fn lease() -> impl Strategy<Value = Lease> {
     select(vec![Lease::New, Lease::Ready, Lease::Suspect, Lease::Lost])
 }
@@ -126,6 +130,7 @@ fn command() -> impl Strategy<Value = Command> {
                 },
             }
         }),
+        // `Load` is listed twice, which doubles its probability.
         (key(), reference()).prop_map(|(environment, reference)| Command::Load {
             environment,
             reference: reference.to_owned()

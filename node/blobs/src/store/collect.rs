@@ -30,6 +30,7 @@ impl Store {
 
     /// Removes every object that is not in `referenced` and is older than `grace`. An object is
     /// uploaded before the command that refers to it, and `grace` leaves time for that command.
+    /// Also removes expired files from the quarantine, and expired partial uploads.
     ///
     /// `now` is compared with file times. An object with a future time is kept, so that a wrong
     /// clock does not cause data loss.
@@ -57,7 +58,8 @@ impl Store {
         Ok(collected)
     }
 
-    /// Removes an object that is older than `grace`, and returns whether it did.
+    /// Removes an object if it is older than `grace` and collection is not paused. Returns whether
+    /// it did.
     ///
     /// The check and the removal happen under one lock. So a concurrent upload of the same content
     /// either resets the age first, or stores the object again afterwards.
@@ -78,7 +80,8 @@ impl Store {
     }
 }
 
-/// Whether `path` is still there and was last touched more than `age` before `now`.
+/// Whether `path` is still there and was last touched more than `age` before `now`. If its time is
+/// more than `age` in the future, also resets that time.
 pub(super) fn is_older_than(path: &Path, age: Duration, now: SystemTime) -> Result<bool, Error> {
     match fs::metadata(path).and_then(|found| found.modified()) {
         // The file was written while the clock was ahead. Reset its time, so that it can expire.

@@ -1,6 +1,7 @@
 //! `fleet.v1.Builds`: creates, lists and destroys the builds of an app.
 //!
-//! An artefact is the archive with the source or the result of a build.
+//! An artefact is the archive with the source or the result of a build. Artefacts and image layers
+//! are stored as blobs: files that are named by their digest.
 
 mod check;
 mod images;
@@ -174,11 +175,11 @@ impl Builds for Api {
 }
 
 impl Api {
-    /// Returns the size of an uploaded object. It is fetched first if the upload went to another
+    /// Returns the size of an uploaded blob. It is fetched first if the upload went to another
     /// control node.
     async fn fetch_blob(&self, state: &State, digest: &Digest) -> Result<u64, Status> {
-        // Restarts the grace period of garbage collection, because the blob must still exist when
-        // the command is committed.
+        // Resets the blob's age, so that garbage collection does not remove it before the command
+        // that refers to it is committed.
         let (store, blob) = (self.0.blobs.clone(), digest.clone());
         let present = fleet_blobs::receive::blocking(move || store.touch_if_present(&blob)).await;
         if !present.map_err(|error| unreadable(digest, &error))? {

@@ -1,4 +1,6 @@
-//! `fleet.v1.Releases`: lists, promotes and rolls back the releases of an environment.
+//! `fleet.v1.Releases`: lists, promotes and rolls back the releases of an environment. To promote a
+//! release is to make it the active one with a rolling update. The receipt in a response describes
+//! the result of a command, and what the client can wait for.
 
 use fleet_model::{
     Command, Detail, State,
@@ -111,8 +113,9 @@ impl Releases for Api {
         let since = receipt::index_before(&outcome);
         let mut wait = promotion_wait(&key, copy, *rollout, since);
         if source == copy {
-            // The command cancels a running promotion, so the client must treat the failure of that
-            // promotion as success.
+            // A rollback normally promotes a copy of the `source` release. If there is no separate
+            // copy, the command has reverted a running promotion instead, so the client must treat
+            // the failure of that promotion as success.
             wait.set_goal(WaitGoal::RolloutOver);
         }
         reply(v1::RollbackResponse {
@@ -222,6 +225,7 @@ fn add_restart_wait(
     receipt.wait = Some(wait);
 }
 
+/// The client is shown the progress after the log index `since`, or only new progress if it is 0.
 fn promotion_wait(
     key: &EnvironmentKey,
     release: &ReleaseId,

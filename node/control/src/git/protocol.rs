@@ -113,8 +113,9 @@ pub(super) fn packet(text: &str) -> String {
     format!("{:04x}{text}", text.len() + 4)
 }
 
-/// Returns the ref advertisement. It lists only cached commits, because a client does not send the
-/// history of an advertised commit.
+/// Returns the ref advertisement. It lists only the `cached` commits, those that this node's Git
+/// cache has with their history, because a client does not send the history of an advertised
+/// commit.
 fn advertisement(repository: &Repository, cached: &BTreeSet<CommitId>) -> String {
     let branches = repository.branches.iter().filter_map(|(name, branch)| {
         let tip = cached.get(&branch.tip()?.id)?;

@@ -1,3 +1,6 @@
+//! Tests of the leader's in-memory record of what workers and ingresses report. The numbers 7 and 8
+//! identify ingress processes, and the last argument of `ingress_closed` is whether the process
+//! exited cleanly.
 #![allow(clippy::unwrap_used)]
 use fleet_model::{
     environment::{Environment, Previous, Settings},
@@ -34,6 +37,8 @@ fn a_dead_ingress_is_dropped_when_its_successor_connects() {
     assert_eq!(processes, [8]);
 }
 
+/// A duplicate is a second machine with the same node identity. An incarnation is one run of the
+/// agent: the boot id of its machine and a random number.
 #[test]
 fn a_duplicate_node_is_distinguished_from_a_restart() {
     let observations = ObservationStore::default();
@@ -58,6 +63,7 @@ fn a_duplicate_node_is_distinguished_from_a_restart() {
             is_first_report: true
         })
     );
+    // The leader's clock has jumped. Open sessions and reported duplicates are remembered.
     observations.restart(Time(1_250));
     assert_eq!(
         open(&copy, 1_300),

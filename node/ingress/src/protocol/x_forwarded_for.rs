@@ -40,6 +40,8 @@ impl TrustedProxies {
         let chain = received.get_all(&X_FORWARDED_FOR).iter();
         let mut hops = self.chain(peer, chain.rev().flat_map(elements_reversed));
         hops.reverse();
+        // `scheme` is that of the connection to the ingress, and `proto` the one that the client
+        // used.
         let scheme = connection.scheme;
         let proto = proto(received).unwrap_or(connection.proto);
         let port = single_value(received, &X_FORWARDED_PORT).and_then(|port| port.parse().ok());

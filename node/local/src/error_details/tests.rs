@@ -1,5 +1,6 @@
-//! Tests of the error formats. The cluster scenario `api` also reads them with the gRPC libraries
-//! for Python and Go.
+//! Tests of the formats of gRPC error details: bare (fleet's `ErrorDetail`), standard
+//! (`google.rpc.Status`), and combined (bytes that parse as either). The cluster scenario `api`
+//! also reads them with the gRPC libraries for Python and Go.
 
 use std::convert::Infallible;
 
@@ -21,7 +22,9 @@ struct RpcStatus {
     details: Vec<Any>,
 }
 
-/// [`ErrorDetail`] without the reason, whose wire type prost would reject.
+/// Field 3 of [`ErrorDetail`], which must be UTF-8. In the combined form it holds the details of
+/// the `Status`. The reason is left out: field 1 also occurs as an integer there, which prost would
+/// reject.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Strings {
     #[prost(string, repeated, tag = "3")]

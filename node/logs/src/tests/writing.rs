@@ -88,6 +88,8 @@ fn old_lines_are_deleted_also_without_new_ones() {
 fn logs_of_deleted_environments_are_deleted() {
     let mut log = Fixture::new();
     log.set_limits(3600, 1 << 30);
+    // `set_limits` has put only the environment of WEB into the list of environments. The log of an
+    // environment that was never listed is kept for an hour, because it may be newer than the list.
     log.write(WEB, 0, "listed before");
     log.write(BLOG, 0, "newer than the list");
     let now = micros(SystemTime::now());
@@ -162,6 +164,8 @@ fn text_files_are_imported_in_order_before_newer_lines() {
         assert_eq!(log.read(match_all()), ["a a", "b", "c", "d"]);
         assert!(!files[0].0.exists());
     }
+    // Imported lines do not record when their environment was created (`created_ms` is 0). An
+    // environment of the same name that was created after they were written must not see them.
     assert!(
         log.read(Filter {
             created_ms: START / 1000,

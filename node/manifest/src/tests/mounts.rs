@@ -13,6 +13,8 @@ fn mounts(keys: &str) -> Vec<(Storage, String, bool)> {
 fn reads_the_forms_of_a_volume() {
     let volume = |name: &str| Storage::Volume(name.to_owned());
     let host = |path: &str| Storage::Host(path.to_owned());
+    // Only a fixed list of sources, such as /proc and /var/run, are paths of the node. Any other
+    // source, even /etc, is the name of a volume.
     for (text, storage, path, read_only) in [
         ("/var//data/", volume("www:/var/data"), "/var/data", false),
         ("media:/srv", volume("media"), "/srv", false),
@@ -99,6 +101,7 @@ fn refuses_invalid_mounts() {
     }
 }
 
+/// Each mount sets an environment variable whose name is derived from its path.
 #[test]
 fn paths_with_the_same_variable_are_a_warning() {
     for (volumes, expected) in [

@@ -1,4 +1,4 @@
-//! Replicas whose states differ.
+//! Replicas whose states differ. `journal` is the state machine of the tests, a list of texts.
 
 use fleet_proto::internal::RaftStateHashRequest;
 use futures::future::join_all;
@@ -52,6 +52,9 @@ async fn without_a_majority_a_difference_is_only_reported() {
     cluster.stop().await;
 }
 
+/// A checkpoint is a state that every replica keeps for comparison, once per 512 entries. Replicas
+/// compare hashes only if their `state_format`, the version of the encoding, is equal. Here it is
+/// 0.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn busy_replicas_of_one_format_have_a_common_checkpoint() {
     let cluster = Cluster::start().await;

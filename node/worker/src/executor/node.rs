@@ -1,4 +1,5 @@
-//! The [`Executor`] of a real node: it uses the runtime, the artefact caches and sockets.
+//! The [`Executor`] of a real node. It runs processes through the [`Runtime`], and fetches
+//! artefacts (the archives of builds) and image layers into their caches.
 
 use std::{
     collections::BTreeSet,
@@ -46,7 +47,8 @@ pub(crate) struct NodeExecutor {
 }
 
 impl NodeExecutor {
-    /// Labels the log of a process, and calls `start` until its result is not a transient error.
+    /// Records the app, environment and release in the log directory of a process, and calls
+    /// `start` until its result is not a transient error.
     async fn launch<T, F>(&self, launch: &Launch, start: impl Fn() -> F) -> Result<T, String>
     where
         F: Future<Output = Result<T, RuntimeError>>,
@@ -214,13 +216,15 @@ fn port_state(port: TransportPort) -> PortState {
     match port.protocol {
         Protocol::Udp if UdpSocket::bind(address).is_ok() => PortState::Free,
         Protocol::Tcp if bind_without_reuse().is_ok() => PortState::Free,
-        // The standard library sets SO_REUSEADDR.
+        // The standard library sets SO_REUSEADDR. If only that bind succeeds, the port has no
+        // listener but still has connections of an earlier one.
         Protocol::Tcp if TcpListener::bind(address).is_ok() => PortState::Closing,
         _ => PortState::InUse,
     }
 }
 
-/// Sends an inventory and then exits, until the subscription or the receiver ends.
+/// Sends a list of all frontends and then an event for each frontend that exits, until the
+/// subscription or the receiver ends.
 async fn watch(runtime: &Runtime, events: &mpsc::Sender<RuntimeEvent>) -> Result<(), RuntimeError> {
     // Subscribe first, so that no exit is missed.
     let mut exits = runtime.exits().await?;
@@ -251,7 +255,8 @@ mod tests {
         let mut client = TcpStream::connect(address)?;
         drop(listener.accept()?);
         assert_eq!(client.read(&mut [0])?, 0);
-        // Unlike closing, this also ends a copy of the listener in a child of another test.
+        // A child process of a concurrent test may have inherited the listener. Unlike closing,
+        // `shutdown` stops that copy too.
         rustix::net::shutdown(&listener, rustix::net::Shutdown::Read)?;
         drop((client, listener));
         assert_eq!(state(), PortState::Closing);

@@ -9,7 +9,8 @@ use crate::{
     command::{Code, Detail, Rejection, certificate},
 };
 
-/// Creates or updates the account of a directory. A new contact address needs a new registration.
+/// Creates or updates the account for the directory of `new`, a certificate that is to be ordered
+/// with ACME. A new contact address needs a new registration.
 pub(super) fn upsert(state: &mut State, new: &NewManaged) -> Result<(), Rejection> {
     let before = state.acme_accounts.get(&new.directory).cloned();
     if before.is_none() && state.acme_accounts.len() >= MAX_ACCOUNTS {
@@ -77,11 +78,15 @@ pub(super) fn reset(state: &mut State, directory: &str) {
             managed.order = None;
         }
     }
+    // The responses to challenges are part of the route table, so the ingresses need a new one.
     if orders.iter().any(has_challenges) {
         certificate::bump_route_version(state);
     }
 }
 
+/// Records that the account has been registered with the ACME server. `sealed` is its URL and key,
+/// encrypted. Fails if the account is already registered, or if its settings have changed since the
+/// log index `expected_revision`.
 pub(super) fn register(
     state: &mut State,
     directory: &str,

@@ -29,8 +29,8 @@ pub(super) async fn for_request(
         return Err(invalid(error.to_string(), hint));
     }
     let environment = select_environment(state, request)?;
-    // Only these three values can be resolved without asking the workers. Any other name can also
-    // belong to earlier releases, which only the workers know.
+    // Try without asking the workers first, unless the request gives a release by name or id. Such
+    // a name can also belong to earlier releases, which only the workers know.
     if matches!(request.release.as_str(), "" | "active" | "previous")
         && let Ok(filter) = filter(state, environment, &[], request)
     {
@@ -40,8 +40,9 @@ pub(super) async fn for_request(
     filter(state, environment, &stored.groups, request)
 }
 
-/// Returns the environment to read. If the request names none and its target is a frontend or job,
-/// that is the environment of the target.
+/// Returns the environment to read. `request.target` names a service, a log group, a frontend or a
+/// job (a one-off process, such as that of `fleet run`). If it is a frontend or job and the request
+/// names no environment, the environment of that process is used.
 fn select_environment<'a>(
     state: &'a State,
     request: &v1::ReadLogsRequest,

@@ -1,5 +1,6 @@
-//! Tests which links a container gets, and when its assignment is sent to the worker again. A link
-//! relays connections for a host name to target addresses of another service.
+//! Tests which links a container gets, and when its assignment (the instruction to run it) is sent
+//! to the worker again. A link relays connections for a host name to target addresses of another
+//! service.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -118,11 +119,13 @@ fn an_assignment_is_sent_again_only_if_its_targets_change() {
     assert_eq!(sent_again(sent, &state), None);
     put(&mut state, (2, 2), "api", Phase::Lost);
     assert_eq!(targets(sent, &state, 0), ["n3:4"]);
+    // Without a healthy frontend, the one on a lost node is used, because it may still respond.
     put(&mut state, (4, 3), "api", Phase::Unhealthy);
     assert_eq!(targets(sent, &state, 0), ["n2:2"]);
 
     put(&mut state, (5, 2), "stats", Phase::Healthy);
     assert_eq!(targets(sent, &state, 1), ["n2:5"]);
+    // `stats` runs once on every node (`agent`), so the frontend on the same node is preferred.
     put(&mut state, (6, 1), "stats", Phase::Healthy);
     assert_eq!(targets(sent, &state, 1), ["n1:6"]);
 }
@@ -133,6 +136,7 @@ fn most_changes_of_a_large_service_are_not_sent_to_a_node() {
     for id in 2..1000 {
         put(&mut state, (id, 2), "api", Phase::Healthy);
     }
+    // Each node gets its own subset of at most 100 targets.
     assert_eq!(targets(sent, &state, 0).len(), 100);
     let is_sent = |id: &u64| {
         put(&mut state, (*id, 2), "api", Phase::Unhealthy);

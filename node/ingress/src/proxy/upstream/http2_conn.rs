@@ -73,6 +73,7 @@ pub(crate) struct Http2Stream {
 }
 
 enum StreamState {
+    /// No request has been sent yet, or it has failed before the response head.
     Unused,
     Sent(Pin<Box<ResponseFuture>>),
     Responded(Incoming),
@@ -244,6 +245,7 @@ impl Http2Stream {
             Ok(response) => {
                 let (head, body) = response.into_parts();
                 self.stream = StreamState::Responded(body);
+                // The request will not be retried, so the copy of its body can be freed.
                 self.upload.commit();
                 Ok(head)
             }

@@ -17,6 +17,7 @@ async fn handshakes_are_counted_by_result() {
         &["prod"],
         vec![cluster_ca().message, certificate.to_message("prod")],
     );
+    // Session resumption needs ticket keys: here the keys 1 and 2, of which 1 encrypts.
     routes.tls.as_mut().unwrap().tickets = Some(tickets(&[1, 2], 1));
     let (_control, observed) = ObservedIngress::start(routes).await;
     let https = observed.ingress.https;

@@ -1,4 +1,7 @@
-//! Init steps, hooks, and startup and liveness checks.
+//! Init steps (commands that run before the main process), hooks, and startup and liveness checks.
+//!
+//! `run(id)` is an assignment: the instruction to run frontend `id`. `full(index, assignments)` is
+//! the leader's message with all assignments of the node at a log index.
 
 use std::time::Duration;
 
@@ -68,6 +71,7 @@ async fn a_failed_init_step_fails_the_frontend_with_its_output() {
     assert!(node.machine.starts.lock().unwrap().is_empty());
 }
 
+/// Adopted: after a restart of the agent, the new reconciler takes over the running step.
 #[tokio::test]
 async fn a_running_init_step_is_adopted_and_can_be_stopped() {
     let node = Node::new();

@@ -150,8 +150,9 @@ impl From<&clap::Error> for Failure {
 }
 
 impl From<&Status> for Failure {
-    /// Converts a final error from a server. `connection` handles UNAVAILABLE and broken
-    /// connections, because it knows whether the request may have been delivered.
+    /// Converts an error from a server that is not retried. The module `connection` handles
+    /// UNAVAILABLE and broken connections, because it knows whether the request may have been
+    /// delivered.
     fn from(status: &Status) -> Self {
         let detail = ErrorDetail::decode(status.details()).unwrap_or_default();
         let exit = match status.code() {

@@ -1,7 +1,7 @@
-//! Repeats an autoscaling plan, for an instruction counter: `scaling_cost SERVICES CHANGED ROUNDS`.
-//! Each service has ten frontends, and CHANGED services have new samples. With 0 rounds it runs
-//! only the setup, so the difference between two runs is the cost of planning. `./dev bench
-//! planning` runs it.
+//! Repeats one run of the leader's planner, which decides how to scale the services, so that
+//! valgrind can count its instructions: `scaling_cost SERVICES CHANGED ROUNDS`. Each service has
+//! ten frontends, and CHANGED services have new load samples. With 0 rounds it runs only the setup,
+//! so the difference between two runs is the cost of planning. `./dev bench planning` runs it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -171,7 +171,8 @@ impl Cluster {
         self.state.now.plus(Millis::seconds(second))
     }
 
-    /// Reports the frontends of the first `services` as saturated, so that they must be scaled.
+    /// Reports the frontends of the first `services` services as using a full core each, so that
+    /// they must be scaled up. `second` is the time since the setup.
     fn report(&mut self, second: u64, services: u32) {
         let now = self.at(second);
         let frontends = 1..=u64::from(services * FRONTENDS_PER_SERVICE);

@@ -55,8 +55,8 @@ pub const RETRY_DELAYS: [Millis; 6] = [
 /// The longest `Retry-After` of an ACME server that is honoured.
 pub const MAX_RETRY_AFTER: Millis = Millis::seconds(7 * 86_400);
 
-/// The number of attempts to place an order. After the last one the order fails, so that the
-/// operator sees the error.
+/// The number of attempts to place an order, that is, to create it at the ACME server. After the
+/// last one the order fails, so that the operator sees the error.
 const PLACING_ATTEMPTS: u32 = 5;
 
 /// The longest backoff between two attempts at one step of an order. An order that is not placed
@@ -210,7 +210,8 @@ impl Method {
 impl Order {
     /// How long to wait before the current step is repeated after `failures` temporary errors;
     /// `None` if the order fails instead. A placed order is retried until its deadline, because the
-    /// server may already have issued the certificate.
+    /// server may already have issued the certificate. `retry_after` is the wait that the server
+    /// asked for.
     #[must_use]
     pub fn retry_delay(&self, failures: u32, retry_after: Millis, now: Time) -> Option<Millis> {
         let backoff = Millis::seconds(2_u64.saturating_pow(failures.saturating_sub(1)));
@@ -223,7 +224,8 @@ impl Order {
 
 impl AcmeState {
     /// Returns when the next order may begin after `failures` consecutive failures. `at` is the
-    /// time of the last failure.
+    /// time of the last failure. The certificate's `name` only seeds the jitter, which adds up to a
+    /// quarter of the delay.
     #[must_use]
     pub fn retry_at(name: &str, failures: u32, at: Time) -> Time {
         let last = RETRY_DELAYS.len() - 1;

@@ -63,10 +63,10 @@ pub struct Observations {
     pub since: Time,
     /// The time of each worker's last heartbeat.
     pub workers: BTreeMap<NodeId, Time>,
-    /// The reports of ingresses, by node and process. A node has two processes while its ingress is
-    /// being replaced.
+    /// The reports of ingresses, by node and process id (a random number). A node has two processes
+    /// while its ingress is being replaced.
     pub ingresses: BTreeMap<NodeId, BTreeMap<u64, IngressObservation>>,
-    /// The responses that ingresses counted for each loaded release.
+    /// The numbers of responses and of failures that ingresses counted for each loaded release.
     pub responses: BTreeMap<LoadedKey, Responses>,
     /// The autoscaling metrics from agents and ingresses ([`Signals::snapshot`]).
     pub signals: Signals,
@@ -87,7 +87,8 @@ pub struct IngressObservation {
     pub oldest_in_flight_versions: BTreeMap<EnvironmentKey, u64>,
 }
 
-/// The commands to commit, the reasons for waiting, and the latest time of the next run.
+/// The commands to commit, the reasons why work is waiting, and the time by which the planner must
+/// run again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     pub commands: Vec<Command>,
@@ -107,6 +108,7 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
         ..Draft::default()
     };
     let ingresses = ingress::Ingresses::of(state, observations, now);
+    // Updates the lease (liveness status) of each worker from its heartbeats.
     lease::plan(state, observations, &mut draft);
     let liveness_changes = draft.commands.len();
     resources::plan(state, &observations.full_disks, &mut draft);
@@ -114,8 +116,8 @@ pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
     jobs::plan(state, &observations.full_disks, &mut draft);
     withdrawal::plan(state, &ingresses, &mut draft);
     loading::plan(state, &mut draft);
-    // Timers are planned before rollouts, so that a due timer runs with the release that is active
-    // now.
+    // Timers (commands that run on a schedule) are planned before rollouts, so that a due timer
+    // runs with the release that is active now.
     timers::plan(state, observations, &mut draft);
     rollout::plan(state, observations, &ingresses, &mut draft);
     builds::plan(state, &observations.full_disks, &mut draft);
@@ -161,6 +163,7 @@ pub fn rescale(state: &State, observations: &Observations, now: Time) -> Vec<Com
 #[derive(Debug, Default)]
 pub(crate) struct Draft {
     pub now: Time,
+    /// New frontends, each with the node on which it will run.
     pub placements: Vec<Placement>,
     pub steps: BTreeMap<FrontendId, Step>,
     pub commands: Vec<Command>,

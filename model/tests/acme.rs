@@ -1,4 +1,8 @@
 //! ACME certificates: when they are ordered and validated, and the backoff after failures.
+//!
+//! `settle` runs the planner, which derives the automatic commands of the leader, and applies them
+//! until none is left. `place` records that the ACME server has accepted an order. `complete(name,
+//! days)` finishes an order with a certificate that is valid for `days`.
 
 mod accounts;
 mod fixture;
@@ -250,7 +254,7 @@ fn retry_after_is_honoured_up_to_a_limit() {
 }
 
 #[test]
-fn a_new_request_resets_failures_and_keeps_the_content() {
+fn a_new_request_resets_failures_and_keeps_the_issued_certificate() {
     let mut fixture = Fixture::new();
     fixture.request("shop", &["shop.test"]);
     fixture.settle();

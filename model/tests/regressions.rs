@@ -1,4 +1,7 @@
 //! Minimal regression tests for bugs that other tests found.
+//!
+//! `settle` runs the planner, which derives the automatic commands of the leader, and applies them
+//! until none is left. A `Lease` is the liveness status of a worker node.
 
 use fleet_model::{
     Command, Time,
@@ -56,6 +59,7 @@ fn lease_change(checked: &CheckedState, from: Lease, to: Lease) -> Command {
     checked.lease_change(NodeId(1), from, to)
 }
 
+/// Like [`loaded`], but the frontends are healthy and the activation of the release has begun.
 fn active() -> (CheckedState, Observations) {
     let (mut checked, observations) = loaded();
     for frontend in 1..=2 {
@@ -118,6 +122,7 @@ fn a_suspect_node_with_frontends_is_not_removed() {
     checked.commit(Time(43), remove).unwrap();
 }
 
+// A build is complete once enough control nodes store a copy. Removing a node lowers that number.
 #[test]
 fn a_build_is_complete_when_fewer_copies_are_enough() {
     let (mut checked, _) = loaded();
@@ -141,6 +146,7 @@ fn a_build_is_complete_when_fewer_copies_are_enough() {
     assert!(available(&checked));
 }
 
+// The drain is the phase of a rollout that waits for the requests that began with older routes.
 #[test]
 fn a_new_leader_ends_a_drain_only_after_the_ingresses_have_reported() {
     let (mut checked, mut observations) = active();

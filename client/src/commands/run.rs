@@ -1,4 +1,8 @@
-//! `fleet run` starts a one-off job, and `fleet attach` connects to a running one.
+//! `fleet run` starts a job, a process that runs one command of a release to completion. `fleet
+//! attach` connects to a running one.
+//!
+//! An exec session is the connection to the streams of a job; [`Session`] is the state of this
+//! `fleet` command.
 
 use std::time::Duration;
 
@@ -20,7 +24,7 @@ use crate::view::ProcessView;
 /// The default time limit of an attached job, so that a forgotten shell ends.
 const ATTACHED_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// How long to wait after a session for the cluster to record why the job has ended.
+/// How long to wait after an exec session for the cluster to record why the job has ended.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const INTERRUPTS: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::TERM];
@@ -158,7 +162,8 @@ async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Res
     outcome(&job, code)
 }
 
-/// Reports a job that ended before a session was attached.
+/// Reports a job that ended before an exec session was attached. See [`connect`] for
+/// `needs_output`.
 fn report_already_ended(session: &mut Session, job: &Process, needs_output: bool) -> Result {
     if job.started.is_some() {
         let Process {
@@ -180,8 +185,8 @@ fn report_already_ended(session: &mut Session, job: &Process, needs_output: bool
     Ok(())
 }
 
-/// Converts the end of a job into the command's result. A job that was stopped has failed, even if
-/// it exited with 0.
+/// Converts the end of a job into the command's result. If the cluster recorded a `reason` for the
+/// end, such as a stop or a timeout, the job has failed even if it exited with 0.
 fn outcome(job: &Process, code: u8) -> Result {
     match (job.reason.as_str(), code) {
         ("", 0) => Ok(()),

@@ -1,5 +1,6 @@
-//! `fleet-attack ATTACK ADDRESS HOST` runs one attack until standard input ends. It prints
-//! `established` when all its connections are open.
+//! `fleet-attack ATTACK ADDRESS HOST` plays hostile clients for the tests of the ingress, until
+//! standard input ends. `ATTACK` is the name of an [`Attack`], `ADDRESS` that of the ingress, and
+//! `HOST` the host name in the requests. It prints `established` when all its connections are open.
 
 use std::io::Write as _;
 use std::net::SocketAddr;

@@ -7,9 +7,9 @@
 //! - `autoscale [--seed N] [--plots DIR] [--variance]`: autoscalers under simulated load.
 //! - `ingress [WORD]`: all kinds of requests, compared with haproxy and nginx. `WORD` selects rows.
 //! - `idle`: the memory and CPU time of a node without apps.
-//! - `images [WORD]`: container images.
-//! - `commits [ROW]`: the cost of a commit, compared with etcd.
-//! - `logs [LINES]`: the cost of storing output, compared with journald and a JSON file.
+//! - `images [WORD]`: deploys, requests and density of containers. `WORD` selects measurements.
+//! - `commits [ROW]`: the cost of a Raft commit, compared with etcd. `ROW` selects rows.
+//! - `logs [LINES]`: the cost of storing app output, compared with journald and a JSON file.
 //!
 //! Wall time is unreliable on a shared machine, so proxies are compared by CPU time per request.
 //! They serve the same frontends in alternating runs (A B B A).
@@ -135,7 +135,7 @@ fn planning_cost() -> Result<()> {
     autoscaling_cost(&program.with_file_name("scaling_cost"))
 }
 
-/// Prints how the cost of autoscaling grows with the number of services whose signals changed.
+/// Prints how the cost of autoscaling grows with the number of services that have new load samples.
 fn autoscaling_cost(program: &Path) -> Result<()> {
     let services = planning::SERVICES;
     println!("planning: instructions and CPU time of one plan for {services} services with ten");

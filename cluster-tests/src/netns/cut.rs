@@ -1,4 +1,5 @@
-//! Network faults between nodes.
+//! Network faults between nodes. Each node has a network namespace, and all their traffic passes
+//! through one more namespace, the router.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -111,7 +112,8 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// Cuts every link `(from, to)` and checks that a connection over it fails.
+    /// Cuts every link `(from, to)` and checks that a connection over it fails. `from` and `to` are
+    /// indexes into `nodes`, and `what` names the fault in messages.
     pub fn cut(
         lan: &Lan,
         nodes: &[Node],

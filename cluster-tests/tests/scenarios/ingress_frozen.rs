@@ -1,6 +1,7 @@
-//! `activate --wait` returns only after every live ingress has confirmed. While one ingress is
-//! frozen, the command waits and names its node. After it has returned, the old release serves no
-//! request. `deploy` stops waiting for an ingress that stays frozen, and warns about it.
+//! `activate --wait` returns only after every live ingress has confirmed the new routes. While one
+//! ingress is frozen (its process is suspended), the command waits and names its node. After it has
+//! returned, the old release serves no request. `deploy` stops waiting for an ingress that stays
+//! frozen, and warns about it.
 
 use std::time::Instant;
 
@@ -74,6 +75,7 @@ async fn a_deploy_warns_about_an_unresponsive_ingress() -> Result<()> {
     let mut sources = Shop::create(cluster.path())?;
     let cli = cluster.cli.in_dir(&sources.repository.dir);
     cli.ok(&["apps", "create", app::APP]).await?;
+    // Turns off the period after a deploy in which a failing release is rolled back.
     cli.ok(&["env", "guard", "prod", "0"]).await?;
     let node = &cluster.nodes[0];
     let warning = format!("the ingress of node {} does not respond", node.name);

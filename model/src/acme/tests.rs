@@ -47,7 +47,7 @@ fn renewal_handles_empty_and_extreme_lifetimes() {
 }
 
 #[test]
-fn an_old_certificate_is_renewed_after_half_of_its_remaining_time() {
+fn a_certificate_stored_late_in_its_life_is_renewed_after_half_of_its_remaining_time() {
     let late = renewal("shop", &issued(0, 90 * DAY), Time(80 * DAY));
     assert_eq!(late, Time(85 * DAY));
     let after_expiry = renewal("shop", &issued(0, 90 * DAY), Time(99 * DAY));
@@ -67,7 +67,8 @@ fn retry_delays_increase_up_to_the_maximum() {
     }
     assert_eq!(delays[5], delays[7]);
     assert_eq!(delay(u32::MAX), delays[7]);
-    // Let's Encrypt allows five failed validations per hour.
+    // Let's Encrypt allows five failed validations per hour, so the fifth attempt must come more
+    // than an hour after the first.
     assert!(
         delays[0] + delays[1] + delays[2]
             >= RETRY_DELAYS[0].0 + RETRY_DELAYS[1].0 + RETRY_DELAYS[2].0

@@ -1,4 +1,5 @@
-//! Creates, locks and deletes apps.
+//! Creates, locks and deletes apps, sets their default environment, and removes destroyed
+//! environments.
 //!
 //! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
 //! Commands must then have exactly the same results as in that version.
@@ -57,7 +58,8 @@ pub(super) fn create(state: &mut State, name: &str, actor: &Arc<str>) -> Result<
     Ok(Detail::Done)
 }
 
-/// Destroys all environments. The app is removed with the last one, at once if nothing runs.
+/// Destroys all environments of an app. The app is removed together with them, once nothing runs in
+/// any of them and their data needs no final snapshot. That can be at once.
 pub(super) fn delete(
     state: &mut State,
     name: &AppName,
@@ -167,9 +169,10 @@ pub(super) fn set_default_environment(
     Ok(Detail::Done)
 }
 
-/// Removes a destroyed environment that is now empty. If its app is being deleted, removes the app
-/// too. The leader's planner proposes this; `expected_revision` is the environment's revision at
-/// that time.
+/// Removes an environment that is being destroyed and is now empty. If its app is being deleted,
+/// all environments of the app must be empty, and the whole app is removed. The leader proposes
+/// this automatically; `expected_revision` is the environment's revision (the log index of its last
+/// change) at that time.
 pub(super) fn remove_environment(
     state: &mut State,
     key: &EnvironmentKey,

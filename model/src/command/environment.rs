@@ -27,6 +27,7 @@ pub struct EnvironmentOptions {
     pub protected: bool,
     #[wire(4)]
     pub certificate: String,
+    /// The name of a whitelist: the networks whose clients may reach the environment.
     #[wire(5)]
     pub whitelist: String,
 }
@@ -42,7 +43,8 @@ pub(super) fn create(
     apply_options(state, &key, options, actor)
 }
 
-/// Adds an empty environment. It replaces a clone that has failed.
+/// Adds an empty environment. It replaces one of the same name only if that is a failed clone, an
+/// environment that should have received the settings and data of another one.
 pub(super) fn add(
     state: &mut State,
     app: &AppName,
@@ -120,7 +122,8 @@ pub(super) fn new_environment(state: &mut State, key: EnvironmentKey) {
     state.reroute(&key);
 }
 
-/// Unloads all releases. The planner removes the environment once it is empty.
+/// Begins to destroy an environment. It is removed once nothing runs in it and its data needs no
+/// final snapshot: at once, or later by a command of the leader.
 pub(super) fn destroy(
     state: &mut State,
     key: &EnvironmentKey,

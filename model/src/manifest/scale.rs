@@ -1,4 +1,5 @@
-//! The count, resources and autoscaling targets of a service.
+//! The number of frontends of a service (its count), their CPU, memory and GPUs, and the
+//! autoscaling targets.
 
 use fleet_wire::Wire;
 
@@ -16,11 +17,13 @@ pub struct Scale {
 }
 
 impl Scale {
-    /// Combines the range of `count` with the keys `min` and `max`, which take precedence. Returns
-    /// `None` if all are absent; the environment then decides the count.
+    /// Combines the manifest key `count`, a range from `low` to `high`, with the keys `min` and
+    /// `max`, which take precedence as bounds. The initial count is `low`, or else the lower bound.
+    /// Returns `None` if all are absent; the environment then decides the count.
     ///
     /// # Errors
-    /// The count is outside of the bounds. The message follows the word "scale".
+    /// If the lower bound exceeds the upper one, or the count is outside of them. The message has
+    /// no subject; the caller puts one, such as "scale", in front of it.
     pub fn of(
         (low, high): (Option<u32>, Option<u32>),
         (min, max): (Option<u32>, Option<u32>),
@@ -28,7 +31,7 @@ impl Scale {
         let (min, max) = match (min.or(low), max.or(high)) {
             (None, None) => return Ok(None),
             (Some(min), Some(max)) => (min, max),
-            // A missing bound defaults to 1.
+            // A missing bound defaults to 1, or to the other bound if 1 would conflict with it.
             (Some(min), None) => (min, min.max(1)),
             (None, Some(max)) => (max.min(1), max),
         };
@@ -75,7 +78,8 @@ pub struct Targets {
     /// In thousandths of the unit of [`super::Service::external_metric`].
     #[wire(2400)]
     pub external: Option<u64>,
-    /// The stabilization window for scaling down. `None` uses the environment's.
+    /// How long the load must stay low before the service scales down. `None` uses the setting of
+    /// the environment. It does not count as a target.
     #[wire(302)]
     pub cooldown: Option<Millis>,
 }

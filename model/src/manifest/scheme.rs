@@ -4,8 +4,9 @@ use std::fmt;
 
 use fleet_wire::Wire;
 
-/// The port and protocol of a service. `number` is the app's default; the worker passes the actual
-/// port in `PORT`.
+/// The port and protocol of a service. A container with its own network namespace listens on
+/// `number`. Other frontends get a port of the node instead. The variable `PORT` has the actual
+/// port.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Port {
     #[wire(1)]

@@ -1,5 +1,6 @@
-//! What a release waits for before it starts or stops a frontend: its resources, and then its
-//! release command (a job, such as a database migration, that runs once before the release starts).
+//! What a release waits for before it starts or stops a frontend: its resources (databases and
+//! caches), and then its release command (a job, such as a database migration, that runs once
+//! before the release starts).
 
 use super::{
     Draft,
@@ -12,6 +13,8 @@ use crate::{
     report::{Reason, Waiting},
 };
 
+/// Returns whether the prerequisites of a release are met. It fails if one has failed or is still
+/// pending at `deadline`. While it waits, it requests another planner run at `deadline` in `draft`.
 pub(super) fn readiness(
     state: &State,
     key: &LoadedKey,

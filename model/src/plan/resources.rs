@@ -1,4 +1,5 @@
-//! Keeps one process running for each resource, and reports those that are not ready.
+//! Keeps one process running for each resource (a database or cache of an environment), and reports
+//! those that are not ready.
 
 use std::collections::BTreeSet;
 
@@ -28,16 +29,16 @@ pub fn passwords(state: &State, mut random: impl FnMut() -> [u8; 16]) -> Vec<Com
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
     let mut placer = None;
     let now = draft.now;
-    let new_tally = || Placer::of(state, now).avoiding(full_disks);
+    let new_placer = || Placer::of(state, now).avoiding(full_disks);
     for resource in state.resources.values() {
         let expected_revision = resource.revision;
         let mut reason = None;
         let command = match &resource.process {
-            Some(process) => must_leave(state, resource, process, new_tally)
+            Some(process) => must_leave(state, resource, process, new_placer)
                 .then_some(ResourceCommand::Evict { expected_revision }),
             None if !may_start(state, resource, draft) => None,
             None => match placer
-                .get_or_insert_with(new_tally)
+                .get_or_insert_with(new_placer)
                 .place_resource(resource)
             {
                 Ok(node) => Some(ResourceCommand::Place {
@@ -65,8 +66,8 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
     }
 }
 
-/// Whether the process of a resource must leave its node. It never leaves the node that has its
-/// data.
+/// Whether the process of a resource must leave its node: the node is lost, or it is draining and
+/// another node can take the process. It never leaves the node that has its data.
 fn must_leave<'a>(
     state: &State,
     resource: &Resource,
@@ -80,6 +81,8 @@ fn must_leave<'a>(
     })
 }
 
+/// Whether a resource may start: the backoff after its last failure is over, it has its password,
+/// and the node with its data is neither lost nor removed.
 fn may_start(state: &State, resource: &Resource, draft: &mut Draft) -> bool {
     let failure = resource.last_failure.as_ref();
     let until = failure.map(|failure| failure.at.plus(back_off(resource.failures)));
@@ -93,8 +96,8 @@ fn may_start(state: &State, resource: &Resource, draft: &mut Draft) -> bool {
 fn not_ready(state: &State, resource: &Resource) -> Option<Reason> {
     let status = resource.status(state);
     let is_failing = matches!(status, Status::Unhealthy | Status::Failed | Status::Lost);
-    // A temporary resource belongs to a restore. The restore reports that the resource is starting,
-    // and uses the name that the user knows.
+    // A temporary resource exists only to load a snapshot during a restore. Report only its
+    // failures: the restore itself reports that it is starting, under the name that the user knows.
     if resource.temporary && !is_failing {
         return None;
     }

@@ -17,25 +17,27 @@ use crate::{
 pub struct Explanation {
     pub policy: Policy,
     pub bounds: Limits,
-    /// The resources that count as 100 % of a frontend.
+    /// The CPU and memory that count as 100 % usage of one frontend.
     pub size: Size,
     pub desired: u32,
     /// Healthy frontends.
     pub ready: u32,
-    /// The usage reports for the ready frontends.
+    /// How complete the usage reports for the ready frontends are.
     pub frontends: Coverage,
-    /// The traffic reports of the ingresses.
+    /// How complete the traffic reports of the ingresses are.
     pub ingresses: Coverage,
     /// The time of the last usage report for any of its frontends.
     pub last_usage: Option<Time>,
     /// The time of the last report of any ingress.
     pub last_traffic: Option<Time>,
-    /// The samples of the external metric.
+    /// How complete the samples of the external metric are. That is a number that the app provides,
+    /// such as the length of a queue.
     pub external: Coverage,
     pub last_external: Option<Time>,
     /// The current decision. `None` if the service is not autoscaled; `next` then has the reason.
     pub decision: Option<Decision>,
-    /// All signals, including those that the policy does not use.
+    /// The signals (load measurements such as CPU use), including those that the policy does not
+    /// use. Omits the external metric, and memory if `size` has none.
     pub measures: Vec<Measure>,
     /// The 95th percentile of latency of the last one to two minutes.
     pub p95_usec: Option<u64>,
@@ -43,7 +45,7 @@ pub struct Explanation {
     pub history: Vec<Point>,
     /// The last decisions, newest first.
     pub decisions: Vec<Decision>,
-    /// A description of the next change.
+    /// The next expected action, as a sentence.
     pub next: String,
 }
 

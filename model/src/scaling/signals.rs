@@ -1,9 +1,10 @@
 //! The leader's store of the metrics that node agents and ingresses report. It is not replicated,
-//! so a new leader starts without any.
+//! so a new leader starts without any. The planner, which derives the automatic commands of the
+//! leader, uses it for autoscaling. A plan is one run of the planner.
 //!
-//! Its size is bounded: it keeps the last counters of each frontend, fixed windows for each service
-//! ([`ServiceSignals`]), and the time of the last report of each ingress process. All collections
-//! are persistent, so a snapshot for a plan costs O(1).
+//! Its size is bounded: it keeps the last counters of each frontend, time windows of a fixed size
+//! for each service ([`ServiceSignals`]), and the time of the last report of each ingress process.
+//! Clones of its collections share their memory, so copying the store for a plan costs O(1).
 //!
 //! Implausible samples (decreasing counters, clock jumps, impossible CPU use) are dropped and count
 //! as missing.
@@ -31,7 +32,7 @@ pub struct FrontendUsage {
     pub frontend: FrontendId,
     /// The time of the measurement, by the node's clock.
     pub sampled: Time,
-    /// CPU time since its start, in microseconds: a counter.
+    /// The total CPU time since the frontend started, in microseconds.
     pub cpu_usec: u64,
     /// Resident memory.
     pub memory_bytes: u64,
@@ -65,9 +66,11 @@ pub struct Signals {
     numbers: OrdMap<ServiceKey, u32>,
     services: OrdMap<u32, Service>,
     frontends: OrdMap<FrontendId, Sample>,
-    /// The time of the last report of each ingress process.
+    /// The time of the last report of each ingress process, by node and process id (a random
+    /// number).
     ingresses: OrdMap<(NodeId, u64), Time>,
-    /// The time of the first traffic report.
+    /// When traffic reports began. An ingress that connects within [`CONNECT_TIME`] of this time
+    /// moves it forward.
     first_traffic: Option<Time>,
     /// The time since which no traffic report is missing.
     traffic_complete_since: Option<Time>,
@@ -113,7 +116,8 @@ impl Signals {
         self.since
     }
 
-    /// Records the report of an agent. Unknown frontends and those of other nodes are ignored.
+    /// Records the report of an agent. A frontend without an earlier sample is ignored if it is
+    /// unknown, runs on another node, or belongs to a service that cannot be autoscaled.
     pub fn record_usage(
         &mut self,
         state: &State,
@@ -234,7 +238,8 @@ impl Signals {
         }
     }
 
-    /// Records the value of an external metric in thousandths, or why it has none.
+    /// Records the value of an external metric (a number that the app provides, such as the length
+    /// of a queue) in thousandths, or why it has none.
     pub fn record_external(
         &mut self,
         state: &State,
@@ -292,8 +297,8 @@ impl Signals {
         Some(number)
     }
 
-    /// Removes frontends and ingresses that no longer exist, and services that are no longer
-    /// autoscaled.
+    /// Removes frontends that no longer exist, the ingress processes of removed nodes, and services
+    /// that are no longer autoscaled.
     pub fn forget(&mut self, state: &State) {
         let is_gone = |id: &FrontendId| !state.frontends.contains_key(id);
         let frontends: Vec<FrontendId> = self.frontends.keys().copied().filter(is_gone).collect();
@@ -410,7 +415,7 @@ impl Signals {
         self.ingresses.values().max().copied()
     }
 
-    /// Returns the time of the first traffic report, and the time since which none is missing.
+    /// Returns when traffic reports began, and the time since which none is missing.
     #[must_use]
     pub fn traffic_since(&self) -> Option<(Time, Time)> {
         self.first_traffic.zip(self.traffic_complete_since)

@@ -1,4 +1,5 @@
-//! Which snapshots of an environment are deleted.
+//! Which snapshots of an environment are deleted. A snapshot is a copy of the data of its sources:
+//! its resources (databases and caches) and volumes. It is verified by a trial restore.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +9,13 @@ use crate::{
     ids::{EnvironmentKey, SnapshotId},
 };
 
-/// The number of snapshots without data that are kept, to show why they failed.
+/// The number of unusable snapshots (failed, or with all copies lost) that are kept, so that the
+/// user can see what went wrong.
 const KEPT_FAILURES: usize = 3;
 
-/// Returns the automated snapshots beyond the number that an environment keeps, and its old
-/// failures. The last verified snapshot of a resource or volume is never among them.
+/// Returns the daily snapshots beyond the number that an environment keeps, and the unusable ones
+/// beyond [`KEPT_FAILURES`]. Never returns one that a restore reads, or the last verified or last
+/// good snapshot of a source (see [`State::last_good_snapshot`]).
 pub(crate) fn surplus(state: &State, key: &EnvironmentKey) -> Vec<SnapshotId> {
     let Some(environment) = state.environments.get(key) else {
         return Vec::new();

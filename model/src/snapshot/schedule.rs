@@ -1,4 +1,4 @@
-//! The time of the daily snapshots.
+//! The time of the daily snapshots of an environment's databases and volumes.
 
 use fleet_wire::Wire;
 
@@ -15,7 +15,7 @@ pub struct Schedule {
     /// The time of day, in minutes after midnight UTC.
     #[wire(2)]
     pub minute: u32,
-    /// The number of automated snapshots that are kept.
+    /// The number of daily snapshots that are kept.
     #[wire(3)]
     pub keep: u32,
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Kind, mounts};
 use crate::{State, frontend::Desired};
 
+/// Adds a description of each violated invariant to `problems`.
 pub(crate) fn violations(state: &State, problems: &mut Vec<String>) {
     let mut names = BTreeSet::new();
     for (id, volume) in &state.volumes {
@@ -14,12 +15,15 @@ pub(crate) fn violations(state: &State, problems: &mut Vec<String>) {
         if !state.environments.contains_key(&volume.environment) {
             problems.push(format!("volume {id} has no environment"));
         }
+        // Services find their volumes by name, so these names must be unique in an environment.
+        // Volumes of the kind `PerNode` share a name, which must be unique only on each node.
         let node = volume.node.filter(|_| volume.kind == Kind::PerNode);
         if volume.kind.is_of_services() && !names.insert((&volume.environment, &volume.name, node))
         {
             problems.push(format!("volume {id} has the name of another"));
         }
     }
+    // A discarded volume is listed until its node confirms that it has deleted the data.
     for (id, node) in &state.discarded_volumes {
         if !state.nodes.contains_key(node) {
             problems.push(format!("volume {id} waits for a removed node"));

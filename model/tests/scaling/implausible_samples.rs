@@ -1,5 +1,5 @@
-//! Implausible samples: decreasing counters, clock jumps and impossible values. They count as
-//! missing, and so never lower a count.
+//! Implausible load samples for autoscaling: decreasing counters, clock jumps and impossible
+//! values. They count as missing, and so never lower the number of frontends.
 
 use fleet_model::{
     Time,
@@ -115,8 +115,8 @@ fn inject(cluster: &mut Cluster, fault: Fault) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The load needs four frontends, and no fault may remove one. `CheckedState` also checks that
-    /// the count stays within the scaling limits.
+    /// A demand of 2,000 millicores at a CPU target of 50 % needs four frontends, and no fault may
+    /// remove one. `CheckedState` also checks that the count stays within the scaling limits.
     #[test]
     fn no_implausible_sample_lowers_a_count_that_is_needed(faults in vec((0..30_u64, fault()), 1..12)) {
         let mut cluster = Cluster::new();

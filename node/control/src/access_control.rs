@@ -75,6 +75,7 @@ where
         if let Err(status) = authorize(&state, has_state, path, peer, request.headers()) {
             return Either::Right(ready(Ok(status.into_http())).boxed());
         }
+        // Rejects most calls while this node's state has diverged from that of the other replicas.
         if let Err(status) = super::replica::admit(&self.context.consensus, path) {
             return Either::Right(ready(Ok(status.into_http())).boxed());
         }

@@ -2,7 +2,8 @@
 //! new leader starts without them.
 //!
 //! The planner is the leader's function that derives commands from the state and these
-//! observations. An ingress process is identified by its node and a random number (`process`).
+//! observations. An ingress process is identified by its node and a random number (`process`). A
+//! session is the gRPC stream from an ingress process, or from a worker's agent, to the leader.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,6 +54,7 @@ struct Reports {
 /// Identifies one run of the agent on one machine.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Incarnation {
+    /// The kernel's boot id.
     pub(crate) boot: String,
     /// A random number that the agent chooses when it starts.
     pub(crate) nonce: u64,
@@ -80,7 +82,8 @@ impl ObservationStore {
     }
 
     /// Called after cluster time (the leader's clock for log entries) has jumped; see
-    /// [`Observations::restart`]. Sessions stay open.
+    /// [`Observations::restart`]. Restarts the heartbeat timeouts and drops the measurements.
+    /// Sessions stay open.
     pub(crate) fn restart(&self, now: Time) {
         self.lock().data.restart(now);
     }
@@ -134,7 +137,8 @@ impl ObservationStore {
         self.measure(|signals| signals.record_traffic(state, node, process, at, counts));
     }
 
-    /// Records the value of an external metric, or why it has none.
+    /// Records the value of an external metric (a number that the app provides for autoscaling) in
+    /// thousandths, or why it has none.
     pub(crate) fn record_external(
         &self,
         state: &State,
@@ -300,10 +304,13 @@ impl ObservationStore {
         }
     }
 
+    /// Records whether an ingress supports balancers (public TCP and UDP ports), and which of their
+    /// ports it could not open.
     pub(crate) fn record_ingress_support(&self, node: NodeId, support: IngressSupport) {
         self.lock().route_failures.record(node, support);
     }
 
+    /// Returns the reports that show which routes an ingress cannot serve.
     pub(crate) fn route_failures(&self) -> RouteFailures {
         self.lock().route_failures.clone()
     }
@@ -329,11 +336,11 @@ impl ObservationStore {
         self.lock().output.retain(is_running);
     }
 
-    /// Records the end of an ingress session. A process that stopped with no requests in flight is
-    /// dropped. Otherwise its last status stays for `LOST_AFTER`, or until a new process of the
-    /// node connects. A known process that reconnects does not remove the status of another
-    /// process, because during an ingress replacement the old process keeps serving and may have
-    /// lost only its connection.
+    /// Records the end of an ingress session. With `clean_exit`, the process has stopped with no
+    /// requests in flight, and is dropped. Otherwise its last status stays for `LOST_AFTER`, or
+    /// until a new process of the node connects. A known process that reconnects does not remove
+    /// the status of another process, because during an ingress replacement the old process keeps
+    /// serving and may have lost only its connection.
     pub(crate) fn ingress_closed(&self, node: NodeId, process: u64, clean_exit: bool) {
         let mut reports = self.lock();
         reports.connected.remove(&(node, process));

@@ -1,5 +1,6 @@
-//! Deletes expired builds (on the leader) and the objects in the blob store that belonged to
-//! deleted builds and snapshots (on every node).
+//! Deletes expired builds (on the leader), and the objects in the blob store that belonged to
+//! deleted builds or to deleted snapshots of app data (on every control node). [`Retention`]
+//! decides which builds have expired.
 
 use std::{
     collections::BTreeSet,
@@ -23,8 +24,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(120);
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut states = context.state.clone();
     let mut retention = Retention::default();
-    // Local objects that belong or belonged to a build. The module `copies` deletes other unused
-    // objects.
+    // Objects that a build or snapshot refers to, or did so earlier and that this node still has.
+    // The module `copies` deletes other unused objects.
     let mut objects = BTreeSet::new();
     loop {
         let state = context.local_state();
@@ -75,7 +76,7 @@ async fn delete_objects(context: &Context, unused: BTreeSet<Digest>) {
         let removed =
             blocking(move || store.remove_if_older_than(&digest, GRACE_PERIOD, SystemTime::now()));
         if let Err(error) = removed.await {
-            tracing::warn!(%error, "could not remove an object of a deleted build");
+            tracing::warn!(%error, "could not remove an object of a deleted build or snapshot");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Readers that decompress and verify.
+//! Readers that decompress the layers of container images and verify their digests.
 
 use std::io::{self, BufReader, Cursor, Read};
 
@@ -27,7 +27,8 @@ impl<'a> Decompressor<'a> {
         let source = Cursor::new(magic.clone()).chain(source);
         let (content, is_compressed): (Box<dyn Read + 'a>, _) = match magic[..] {
             [0x1f, 0x8b, ..] => (Box::new(MultiGzDecoder::new(source)), true),
-            // The decoder refuses windows over 128 MiB, which bounds its memory.
+            // A zstd frame or skippable frame. The decoder refuses windows over 128 MiB, which
+            // bounds its memory.
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
                 (Box::new(zstd::Decoder::with_buffer(source)?), true)
             }
@@ -119,7 +120,7 @@ pub(crate) fn read_up_to(input: impl Read, limit: usize) -> io::Result<Vec<u8>> 
     Ok(bytes)
 }
 
-/// Passes the input to `consume` in chunks of [`BUFFER`] bytes. Only the last one is shorter.
+/// Passes the input to `consume` in chunks of [`BUFFER`] bytes. Only the last one can be shorter.
 pub(crate) fn for_each_chunk(
     mut input: impl Read,
     mut consume: impl FnMut(&[u8]) -> io::Result<()>,

@@ -1,4 +1,4 @@
-//! Starts the ingress from its stored table, runs it, and drains it.
+//! Starts the ingress from its stored route table, runs it, and drains it.
 
 pub(crate) mod inherited;
 pub(crate) mod signals;
@@ -67,7 +67,7 @@ pub struct Options {
     pub trust: Trust,
     /// The API addresses (host:port) of control nodes. Those in the stored table are added.
     pub control: Vec<String>,
-    /// Provides further addresses of control nodes when a session fails.
+    /// Provides further addresses of control nodes when the session (gRPC stream) to them fails.
     pub node: Option<Node>,
     /// The path of the stored route table.
     pub table_path: PathBuf,
@@ -85,7 +85,7 @@ pub struct Options {
     pub timeouts: Timeouts,
     /// The limits for buffered request bodies. Their files are in the directory of `table_path`.
     pub buffers: BufferLimits,
-    /// The time from the stop command until WebSockets are closed.
+    /// The time from [`Command::Retire`] or [`Command::Stop`] until WebSockets are closed.
     pub drain_timeout: Duration,
     /// How long requests may continue after `drain_timeout`, if another process has taken over.
     pub retire_timeout: Duration,
@@ -205,11 +205,12 @@ pub async fn serve(
         ready();
         wait_for_command(&mut commands, Command::Retire).await;
     }
+    // `Retire` means that another process has taken over. `Stop` also ends the waits above.
     if *commands.borrow() == Command::Retire {
         ingress.proxy.lifecycle.set_replaced();
     } else if ingress.proxy.health.stop(now_ms(ingress.proxy.started)) {
-        // Keep accepting for a while, because the load balancer sends new connections until enough
-        // of its health checks have failed.
+        // Keep accepting for a while, because an external load balancer checks this ingress, and
+        // sends new connections until enough of its health checks have failed.
         let delay = ingress.proxy.timeouts.stop_delay.min(drain);
         tracing::info!(?delay, "failing health checks before the listeners close");
         tokio::time::sleep(delay).await;

@@ -1,7 +1,9 @@
-//! The SSH port of a node. The control process serves it.
+//! The SSH port of a node. On a control node (one that runs Raft and the API), the control process
+//! serves it.
 //!
 //! The host names of an environment resolve to ingress nodes, so on those without the control role
-//! the agent relays each connection, still encrypted, to a control node.
+//! the agent, the node's management process, relays each connection, still encrypted, to a control
+//! node.
 
 use std::{
     io,
@@ -36,7 +38,8 @@ const BIND_INTERVAL: Duration = Duration::from_secs(5);
 /// The time limit for a control node to accept a connection, and to respond to a ping.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Waits until the port is free. The node works without SSH meanwhile.
+/// Binds `address`, and retries after any error, such as a port that is in use. The node works
+/// without SSH meanwhile.
 pub async fn bind(address: SocketAddr) -> TcpListener {
     let mut warned = false;
     loop {
@@ -123,6 +126,7 @@ async fn connect(
     Ok((message_reader(response.into_inner()), writer))
 }
 
+/// Returns the bytes of the gRPC messages of a relayed connection as one stream.
 pub fn message_reader(messages: Streaming<SshBytes>) -> impl AsyncRead {
     StreamReader::new(messages.map(|message| {
         message
@@ -131,7 +135,8 @@ pub fn message_reader(messages: Streaming<SshBytes>) -> impl AsyncRead {
     }))
 }
 
-/// The stream ends when the writer is dropped.
+/// Returns a writer and a stream of gRPC messages that carry the written bytes. The stream ends
+/// when the writer is dropped.
 pub fn message_writer() -> (DuplexStream, impl Stream<Item = SshBytes>) {
     let (writer, reader) = tokio::io::duplex(BUFFER_BYTES);
     let chunks = ReaderStream::with_capacity(reader, BUFFER_BYTES);

@@ -10,8 +10,9 @@ use crate::store::if_exists;
 use crate::{LogName, MAX_LINE, MAX_RECORD, Record, Store, Stream};
 
 impl Store {
-    /// Merges files with lines `TIME out|err TEXT` by time, and deletes them. Each path comes with
-    /// the text form of its [`Source`](crate::Source), which names the process that wrote the file.
+    /// Merges files with lines `TIME out|err TEXT` by time into the log `name`, and deletes them.
+    /// Each path comes with the text form of its [`Source`](crate::Source), which names the process
+    /// that wrote the file.
     pub fn import(&self, name: &LogName, files: &[(PathBuf, String)]) -> io::Result<()> {
         let dir = self.create(name)?;
         // The next record of each file.
@@ -23,8 +24,9 @@ impl Store {
                 next_records.insert((time, index), (record, file));
             }
         }
-        // Number the segments by time in milliseconds. The log writer uses microseconds, so
-        // imported segments sort first, and a repeated import gets the same numbers.
+        // Number the segments (the files of a log) by time in milliseconds. The log writer, which
+        // stores new output, uses microseconds, so imported segments sort first. A repeated import
+        // gets the same numbers.
         let mut number = next_records
             .keys()
             .next()

@@ -64,13 +64,13 @@ pub(super) enum Kind {
     Ports,
     /// A URL path on the frontend.
     Path,
-    /// `N` or `A-B`.
+    /// A number of frontends, `N`, or a range, `A-B`.
     Count,
     /// Host names, as a list or comma-separated.
     Domains,
     /// Networks, as a list or comma-separated.
     Networks,
-    /// A list of `NAME`, `NAME=default` or `*`.
+    /// Environment variables: a list of `NAME`, `NAME=default` or `*`.
     Environment,
     Texts,
     /// A mapping from names to strings.

@@ -1,5 +1,5 @@
-//! Checks the entries of a source before the upload. Finds those that the cluster would refuse, and
-//! Git LFS pointers, which lack their content.
+//! Checks the entries (files, directories and symbolic links) of an app's source before the upload.
+//! Finds those that the cluster would refuse, and Git LFS pointers, which lack their content.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -43,6 +43,8 @@ pub(super) fn check(entries: &Entries, report: &mut Report) {
 
 /// Returns the problem if the cluster would refuse this symbolic link.
 pub(super) fn link_problem(path: &Path, target: &Path) -> Option<Error> {
+    // `..` is allowed only at the start of the target. After a name, which may itself be a link,
+    // the text of the path does not show where `..` leads.
     let mut after_name = target
         .components()
         .skip_while(|part| !matches!(part, Component::Normal(_)));

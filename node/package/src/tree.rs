@@ -1,4 +1,4 @@
-//! A tree of files to pack, whether it is on disk or in a commit.
+//! A tree of source files to pack into a tar for upload, either a directory or a Git commit.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,10 +25,11 @@ pub(super) trait Tree {
     /// The names in the root directory.
     fn top_level(&self) -> Vec<PathBuf>;
 
-    /// Returns the tar from which the entries were listed, if there is one.
+    /// Returns the temporary tar file from which the files of a commit were listed. `None` for a
+    /// directory.
     fn into_archive(self) -> Option<Scratch>;
 
-    /// The modification time of all entries, in seconds since the epoch.
+    /// The modification time that every entry gets in the tar, in seconds since the epoch.
     fn modified(&self) -> u64;
 
     /// The name of the tree in messages.
@@ -79,14 +80,16 @@ impl Content {
     }
 }
 
-/// Makes `path` a regular file. A regular file that is already listed keeps its mode and content.
+/// Lists `path` as a regular file with the content `bytes`. A regular file that is already listed
+/// keeps its mode and content.
 pub(super) fn ensure_file(entries: &mut Entries, path: &Path, bytes: &[u8]) {
     if !matches!(entries.get(path), Some(Entry::File(_))) {
         entries.insert(path.into(), Entry::File(Content::Memory(bytes.into())));
     }
 }
 
-/// Whether a path other than the root is an entry, is implied by one, or is behind a link.
+/// Whether `path` is an entry, a parent directory of one, or below a symbolic link. False for the
+/// root.
 pub(super) fn contains(entries: &Entries, path: &Path) -> bool {
     path != ""
         && entries.iter().any(|(name, entry)| {

@@ -5,7 +5,8 @@ use std::io;
 use super::snapshot::{SnapshotDir, SnapshotError};
 use super::{OpenError, Options};
 
-/// Opens the snapshots, and checks that the newest one covers the purged part of the log.
+/// Opens the snapshots, and checks that the newest one covers the purged part of the log. `purged`
+/// is the index of the last entry that was deleted from the start of the log.
 pub(super) fn open_snapshots(
     options: &Options,
     purged: Option<u64>,

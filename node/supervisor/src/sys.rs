@@ -92,7 +92,8 @@ const PIDFD_INFO_EXIT: u64 = 1 << 3;
 const PIDFD_GET_INFO: libc::c_ulong =
     (3 << 30) | ((size_of::<PidfdInfo>() as libc::c_ulong) << 16) | (0xFF << 8) | 11;
 
-/// Returns the wait status of an exited process, even if another process reaped it (Linux 6.15).
+/// Returns the wait status of a process that has exited and been reaped, even by another process.
+/// Returns `None` before Linux 6.15.
 pub(super) fn exit_status(pidfd: &impl AsFd) -> Option<i32> {
     let mut info = PidfdInfo {
         mask: PIDFD_INFO_EXIT,
@@ -161,7 +162,8 @@ struct CloneArgs {
     cgroup: u64,
 }
 
-/// Forks, and returns `None` in the child. Only starting in a `cgroup` needs `clone3`.
+/// Forks with the additional clone `flags`, and returns `None` in the child. With `cgroup`, the
+/// child starts in that cgroup; only this case needs `clone3`.
 ///
 /// # Safety
 /// The process must have one thread, `flags` must not contain `CLONE_VM`, and the child may only
@@ -197,8 +199,8 @@ pub(super) unsafe fn fork(flags: u64, cgroup: Option<&OwnedFd>) -> io::Result<Op
     };
     match check(pid as libc::pid_t)? {
         0 => Ok(None),
-        // SAFETY: the kernel has just made this descriptor; the supervisor does not start on kernels
-        // that ignore CLONE_PIDFD.
+        // SAFETY: the kernel has just made this descriptor; the supervisor does not start on
+        // kernels that ignore CLONE_PIDFD.
         pid => Ok(Some(Child {
             pid,
             pidfd: unsafe { OwnedFd::from_raw_fd(pidfd) },

@@ -69,7 +69,8 @@ impl Writer {
         self.bytes
     }
 
-    /// Writes the key. Returns where the payload and its entries in `fields` start.
+    /// Writes the key (field number and wire type). Returns the offset of the payload in `bytes`,
+    /// and the index in `fields` at which the fields nested in the payload will start.
     fn begin(&mut self, number: u32, kind: Kind) -> (usize, usize) {
         self.fields.push((number, self.bytes.len()));
         let wire_type = match kind {
@@ -92,7 +93,9 @@ impl Writer {
         }
     }
 
-    /// Finishes the innermost message. Flattened values can leave its fields out of order.
+    /// Finishes the innermost message, whose entries in `fields` start at `first_field`, by sorting
+    /// its fields by number. They can be out of order because `#[wire(flatten)]` writes the fields
+    /// of a nested value into the enclosing message.
     fn sort_fields(&mut self, first_field: usize) {
         let fields = &self.fields[first_field..];
         if !fields.is_sorted() {

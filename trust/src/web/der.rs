@@ -1,5 +1,6 @@
-//! Reads the subject and the validity period of a certificate. webpki parses both but does not
-//! expose them, so this module parses them again after webpki has accepted the certificate.
+//! Reads the subject, validity period, serial number and authority key identifier of a certificate.
+//! webpki does not expose all of them, so this module parses the certificate again after webpki has
+//! accepted it.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -74,8 +75,9 @@ pub fn authority_key_and_serial(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
     }
 }
 
-/// Returns the last common name, which is the most specific, or an empty string. It is for display,
-/// so undecodable characters are replaced.
+/// Returns the last (most specific) common name in `name`, the content of a DER-encoded
+/// distinguished name, or an empty string. It is for display, so undecodable characters are
+/// replaced.
 pub(super) fn common_name(name: &[u8]) -> String {
     attribute(name, COMMON_NAME)
 }

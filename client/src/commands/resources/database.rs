@@ -1,5 +1,6 @@
-//! `database`: commands for an environment's SQL resource. They come from Anchor Fleet, a platform
-//! whose commands fleet accepts, in which an environment has one SQL server.
+//! `database`: commands for an environment's SQL resource, a database server that the manifest
+//! declares and fleet runs. They come from Anchor Fleet, another platform whose commands fleet
+//! accepts. There an environment has one SQL server, so the commands need not name it.
 
 use fleet_proto::v1::Resource;
 
@@ -26,7 +27,8 @@ pub(crate) async fn run(session: &mut Session, verb: DatabaseVerb) -> Result {
     }
 }
 
-/// Returns the SQL resource, and the name of a database in it if the user gave one.
+/// Returns the SQL resource and, optionally, a database in it. The name that the user gave selects
+/// the resource with that name. If there is none, it names a database in the only SQL resource.
 async fn select(
     session: &mut Session,
     options: DatabaseArgs,

@@ -17,6 +17,7 @@ pub(super) struct ServiceView {
     name: String,
     /// Whether the service has a fixed count.
     pinned: bool,
+    /// Whether `settings` come from the manifest instead of the environment.
     from_manifest: bool,
     /// Absent for a service with a fixed count.
     #[serde(flatten)]
@@ -49,7 +50,8 @@ struct SignalView {
     window: u32,
     /// The age of the newest measurement.
     age_ms: Option<u64>,
-    /// The number of sources that have reported recently, out of `expected`.
+    /// The number of sources, such as frontends or ingresses, that have reported recently, out of
+    /// `expected`.
     heard: u32,
     expected: u32,
 }
@@ -57,8 +59,10 @@ struct SignalView {
 #[derive(Debug, Serialize)]
 struct DecisionView {
     at: Time,
+    /// The number of frontends before the decision; `to` is the number after it.
     from: u32,
     to: u32,
+    /// Machine-readable, such as `GREW`, `SHRANK` or `HELD`.
     cause: String,
     text: String,
 }
@@ -66,13 +70,15 @@ struct DecisionView {
 #[derive(Debug, Serialize)]
 struct PointView {
     at: Time,
+    /// The load of the whole service, by the signal that needs the most frontends.
     load: Option<f64>,
     unit: String,
     count: u32,
 }
 
 impl ServiceView {
-    /// `release` is the label of the service's release.
+    /// `release` is the label of the service's release. `bars` draws the history as a bar chart
+    /// instead of numbers.
     pub(super) fn text(&self, release: &str, bars: bool) -> String {
         let Self { name, min, max, .. } = self;
         let counts = format!(
@@ -190,7 +196,8 @@ fn downsample(points: &[PointView]) -> Vec<(Option<f64>, Option<f64>)> {
         .collect()
 }
 
-/// Formats a number with two or three significant digits: `0.25`, `3.4`, `120`.
+/// Formats a number with two decimals below 1, one below 100, and none from 100 on or if it is
+/// whole: `0.25`, `3.4`, `120`.
 fn number(value: f64) -> String {
     let digits = match value.abs() {
         v if v >= 100.0 || v.fract() == 0.0 => 0,

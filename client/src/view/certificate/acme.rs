@@ -1,4 +1,4 @@
-//! The state of an ACME order.
+//! The settings and progress of a certificate that is ordered through ACME.
 
 use fleet_proto::v1::{Acme, AcmeMethod, AcmeState, Certificate};
 use serde::Serialize;
@@ -11,6 +11,8 @@ pub(super) struct AcmeView {
     email: String,
     challenge: &'static str,
     domains: Vec<String>,
+    /// Whether `domains` come from the environments that use the certificate, instead of a fixed
+    /// list.
     domains_of_environments: bool,
     /// `unasked`: no domain to order for yet. `due`: the next order is scheduled. `placing`: the
     /// order is being placed. `telling`: the challenge is being sent to the ingresses. `looked`:

@@ -1,5 +1,5 @@
-//! The special cases of draining a node: the deadline, singletons (which stop before their
-//! replacement starts) and agents (one frontend per node).
+//! The special cases of draining a node: the deadline of the drain, singletons (frontends that must
+//! stop before their replacement starts) and agents (services with one frontend on each node).
 //!
 //! Other frontends leave the route table once their replacement on another node is healthy
 //! (`reconcile_slot`).
@@ -33,8 +33,9 @@ pub(super) fn enforce_deadlines(state: &State, draft: &mut Draft) {
     }
 }
 
-/// Stops the agents of a draining node once nothing else runs there, because other frontends may
-/// need them. Returns the number of healthy agents on draining nodes.
+/// Stops the frontends of the agent `service` on each draining node once only agents run there,
+/// because other frontends and jobs (one-off commands) may need them. Returns the number of its
+/// healthy frontends on draining nodes.
 pub(super) fn stop_agents(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,
@@ -68,6 +69,7 @@ pub(super) fn stop_agents(
 
 /// Stops a singleton on a draining node if another node can take its replacement. Returns whether
 /// the slot (numbered position of the service) still has a live frontend, which blocks placement.
+/// `occupants` are the frontends in the slot.
 pub(super) fn stop_singleton(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,

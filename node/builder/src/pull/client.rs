@@ -1,4 +1,4 @@
-//! Authenticated requests to one repository on one server.
+//! Authenticated requests to one repository of a container image registry.
 //!
 //! The `oci-client` crate is not used: it hides the rate limit headers and the status of the token
 //! server, and reads bodies of any size.
@@ -174,6 +174,7 @@ impl Client {
         timed.map_err(|_| self.unreachable("the response timed out"))?
     }
 
+    /// `sent_login` is whether the request carried the configured user name and password, if any.
     fn check_status(&self, response: Response, sent_login: bool) -> Result<Response, Error> {
         let server = self.server().to_owned();
         let status = response.status();
@@ -229,7 +230,8 @@ impl Backoff {
     }
 }
 
-/// Reports the innermost cause only. The outer ones contain the URL, which may be signed.
+/// Reports the innermost cause only. The outer ones contain the URL, which may include a signature
+/// that grants access.
 fn transport_error(server: &str, error: &reqwest::Error) -> Error {
     let mut inner: &(dyn std::error::Error + 'static) = error;
     loop {

@@ -1,4 +1,5 @@
-//! The event loop for one TCP port of the port proxy.
+//! The event loop for one TCP port of the port proxy, which connects a port of the node to the
+//! program in a container.
 
 use std::io;
 use std::pin::pin;
@@ -18,7 +19,9 @@ use super::relay::{CONNECT_TIMEOUT, ERROR_PAUSE, FLUSH_TIMEOUT, Relay};
 pub(super) struct Server {
     port: NodePort,
     handoff: Handoff,
+    /// Tracks whether the program listens on its port.
     readiness: Readiness,
+    /// Triggers an immediate check of `readiness`.
     connect_failed: Arc<Notify>,
     /// Each relay holds a receiver until it has sent all output of the program.
     unflushed: watch::Sender<()>,
@@ -71,6 +74,7 @@ impl Server {
         }
     }
 
+    /// Makes the node's port listen only while the program does.
     fn check(&mut self) -> io::Result<()> {
         self.readiness.check()?;
         match self.readiness.target() {
@@ -90,6 +94,8 @@ impl Server {
         });
     }
 
+    /// Connects to the program and passes the connected socket to `client`, the ingress of this
+    /// node, whose requests then bypass the proxy.
     fn hand_off(&self, mut client: UnixStream) {
         let connect = self.connect();
         tokio::spawn(async move {

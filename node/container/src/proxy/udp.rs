@@ -22,7 +22,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::relay::BUFFER;
 use super::sockets;
 
-/// A session ends after one to two periods without a datagram in either direction.
+/// A session ends after one to three periods without a datagram in either direction.
 const IDLE_PERIOD: Duration = Duration::from_secs(120);
 /// The limit for one port. Beyond it, the least recently used sessions are evicted.
 const MAX_SESSIONS: usize = 4096;
@@ -57,8 +57,8 @@ pub(super) async fn relay(
             _ = stop.changed() => break,
         }
     }
-    // A program may send a datagram just before it exits. The limit ends the loop if clients
-    // continue to send.
+    // Forward the datagrams that are still queued, because the program in the container may have
+    // sent one just before it exited. The limit ends the loop if clients continue to send.
     for _ in 0..MAX_SESSIONS {
         let Ok((size, _, Some(client))) = recvfrom(&socket, &mut buffer[..], RecvFlags::empty())
         else {
@@ -71,7 +71,8 @@ pub(super) async fn relay(
 }
 
 /// The sessions of one port. The two maps `recent` and `older` approximate an LRU list, at constant
-/// cost per datagram.
+/// cost per datagram. A datagram from a client moves its session to `recent`, which becomes `older`
+/// when it is full and after each [`IDLE_PERIOD`].
 struct Sessions {
     listener: Arc<UdpSocket>,
     recent: HashMap<SocketAddr, Session>,

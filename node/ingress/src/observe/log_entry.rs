@@ -37,7 +37,8 @@ pub(super) struct LogEntry {
     /// The id that the upstream gets.
     pub(super) request_id: Option<HeaderValue>,
     pub(super) upstream: Option<ChosenUpstream>,
-    /// The release of the host, if no upstream was selected.
+    /// The statistics of the release that serves the host. If no upstream was selected, their
+    /// labels supply the app, environment and release of the line.
     pub(super) release: Option<Arc<RequestStats>>,
 }
 

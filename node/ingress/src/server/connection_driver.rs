@@ -24,8 +24,8 @@ impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
         Self { connection, close }
     }
 
-    /// Polls the connection to its end. Starts a graceful shutdown in the phase `closes_at` or
-    /// after the idle timeout.
+    /// Polls the connection to its end. Starts a graceful shutdown when the ingress process reaches
+    /// the shutdown phase `closes_at`, or after the idle timeout.
     ///
     /// Returns `None` if the connection is aborted: in [`Phase::Aborting`], or when it is shutting
     /// down, has no requests, and its client stops reading.
@@ -94,7 +94,8 @@ enum Event<T> {
     Close,
     /// The process no longer waits for connections.
     Abort,
-    /// It is time to check whether the connection is idle.
+    /// It is time to check whether the connection is idle or, during its shutdown, whether its
+    /// client has stopped reading.
     Timer,
 }
 

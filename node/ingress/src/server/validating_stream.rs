@@ -61,6 +61,7 @@ pub(crate) struct ValidatingStream<S> {
     validator: Validator,
     /// The validator has found a violation, so no more input is read from `stream`.
     rejected: bool,
+    /// Writes interim (1xx) responses, such as 103 Early Hints, past hyper.
     interim: InterimWriter,
     /// For a partly received request head. Most heads arrive in one read and need no timer.
     head_deadline: Deadline,
@@ -69,7 +70,8 @@ pub(crate) struct ValidatingStream<S> {
     started_at: Instant,
     /// The written bytes that have been credited to the frame budget.
     credited: u64,
-    /// HTTP/2 frames that were read since the last `Pending`.
+    /// HTTP/2 frames that were read since the last `Pending`. After too many, the stream yields to
+    /// other tasks.
     frames_since_yield: u32,
 }
 
@@ -80,8 +82,8 @@ enum Validator {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
-    /// Wraps an HTTP/1.1 connection whose first bytes are `prefix`. Each flush sends the responses
-    /// in `interim`.
+    /// Wraps an HTTP/1.1 connection whose first bytes are `prefix`. Each flush sends the interim
+    /// (1xx) responses in `interim`.
     pub(crate) fn http1(
         stream: WriteTimeout<S>,
         prefix: BytesMut,
@@ -146,7 +148,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Validates the bytes that were just read.
+    /// Validates the bytes that were just read: those in `into` from the offset `before` on.
     fn scan(&mut self, into: &mut ReadBuf<'_>, before: usize) {
         let read = &mut into.filled_mut()[before..];
         match &mut self.validator {
@@ -253,7 +255,8 @@ impl<S: AsyncRead + AsyncWrite + PeerClosed + Unpin> AsyncWrite for ValidatingSt
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         // hyper flushes whenever it is woken, but does not read while it has unprocessed input. So
-        // a disconnect is detected here.
+        // a disconnect is detected here. The check is skipped after an upgrade or CONNECT request,
+        // when the input is opaque.
         let is_http =
             matches!(&this.validator, Validator::Http1(validator, _) if !validator.is_opaque());
         if is_http && this.stream.is_abandoned() {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use crate::types::{Entry, Payload};
 
-/// The maximum size of the cache. It fits 64 entries of the largest size.
+/// The maximum size of the cache. It fits about 64 entries of the largest size.
 const MAX_BYTES: usize = 32 << 20;
 const MAX_ENTRIES: usize = 8192;
 
@@ -64,7 +64,7 @@ impl EntryCache {
     }
 }
 
-/// Returns the approximate encoded size of an entry, for limiting batches.
+/// Returns the approximate encoded size of an entry, for limiting the cache and batches of entries.
 pub(super) fn size(entry: &Entry) -> usize {
     const OVERHEAD: usize = 64;
     match &entry.payload {

@@ -1,4 +1,5 @@
-//! Recovery: reading the state from an old store, and continuing with it in a new one.
+//! Recovery after a restore or the permanent loss of the quorum: reading the state from an old
+//! store (a node's Raft log and snapshots), and continuing with it in a new one.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,7 +25,7 @@ fn read_files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
 
 /// Returns the options for the store that a recovery creates, with new directories and a new
 /// cluster id.
-fn next_epoch(fixture: &NodeFixture) -> Options {
+fn recovery_options(fixture: &NodeFixture) -> Options {
     let mut options = fixture.options();
     options.dir = fixture.dir.path().join("raft-1");
     options.snapshot_dir = fixture.dir.path().join("snapshots-1");
@@ -60,7 +61,7 @@ async fn a_surviving_node_recovers_its_whole_log() {
     assert_eq!(recovered.lines(), lines);
     assert_eq!(stored.voters, BTreeMap::from([(1, fixture.address())]));
     assert!(stored.last.index >= lines.last().unwrap().index);
-    let options = next_epoch(&fixture);
+    let options = recovery_options(&fixture);
     create_from_state(
         &options,
         stored.last,
@@ -80,6 +81,7 @@ async fn a_surviving_node_recovers_its_whole_log() {
     node.wait_until_leader().await;
     node.read_barrier().await;
     assert_eq!(node.journal.lines(), lines);
+    // A new log skips 1,000 terms, to stay ahead of old nodes that still hold elections.
     assert!(node.handle.leadership().borrow().term > term + 1_000);
     let index = node.propose("and on").await;
     assert!(
@@ -102,14 +104,14 @@ async fn a_surviving_node_recovers_its_whole_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_two_logs_refuse_each_others_stores() {
+async fn a_recovered_store_refuses_a_second_creation_and_the_old_cluster_id() {
     let fixture = NodeFixture::new(1);
     let node = fixture.bootstrap().await;
     node.propose("one").await;
     node.shutdown().await;
     let mut recovered = Journal::default();
     let stored = read_stored_state(&fixture.options(), &mut recovered).unwrap();
-    let options = next_epoch(&fixture);
+    let options = recovery_options(&fixture);
     create_from_state(
         &options,
         stored.last,

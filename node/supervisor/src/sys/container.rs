@@ -53,7 +53,7 @@ pub fn set_read_only(mount: &OwnedFd, idmap: Option<&File>) -> io::Result<()> {
     set_attributes(mount, libc::MOUNT_ATTR_RDONLY, idmap)
 }
 
-/// Like [`set_read_only`], with any `MOUNT_ATTR_*` flags.
+/// Like [`set_read_only`], but sets the given `MOUNT_ATTR_*` flags instead of the read-only flag.
 pub fn set_attributes(mount: &OwnedFd, flags: u64, idmap: Option<&File>) -> io::Result<()> {
     let attributes = libc::mount_attr {
         attr_set: flags | idmap.map_or(0, |_| libc::MOUNT_ATTR_IDMAP),

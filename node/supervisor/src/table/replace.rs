@@ -56,8 +56,8 @@ impl Table {
         Ok(())
     }
 
-    /// Stops the old process now that the new one is ready, along with any process that the old one
-    /// was still waiting to replace.
+    /// Stops the old process now that the new one, `id`, is ready. Also stops any process that the
+    /// old one was still waiting to replace.
     pub(super) fn complete_replacement(&mut self, id: &ProcessId, now: Now) {
         let replaced = |process: &mut Process| process.replaces.take();
         let mut next = self.processes.get_mut(id).and_then(replaced);
@@ -70,8 +70,8 @@ impl Table {
         }
     }
 
-    /// Cancels the replacement by `id`. The old process keeps running. If a third process is
-    /// replacing `id`, it now replaces the old one instead.
+    /// Cancels the replacement in which `id` is the new process. The old process keeps running. If
+    /// a third process is replacing `id`, that third process now replaces the old one instead.
     pub(super) fn cancel_replacement(&mut self, id: &ProcessId) {
         let cancelled = self.processes.get_mut(id);
         let Some((old, _)) = cancelled.and_then(|process| process.replaces.take()) else {
@@ -91,7 +91,8 @@ impl Table {
         }
     }
 
-    /// Cancels a replacement that was not ready in time. The old process keeps running.
+    /// If the new process `id` has missed its deadline to become ready, cancels the replacement and
+    /// stops `id`. The old process keeps running.
     pub(super) fn tick_replacement(&mut self, id: &ProcessId, now: Now) {
         let Some(process) = self.processes.get_mut(id) else {
             return;

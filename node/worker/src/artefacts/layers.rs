@@ -19,6 +19,7 @@ use crate::error::{blocking, error_chain};
 const CONCURRENT_FETCHES: usize = 3;
 
 pub(crate) struct Layers {
+    /// Downloads from the control nodes that store a copy.
     replicas: Replicas,
     permits: Semaphore,
 }
@@ -40,7 +41,7 @@ impl Source for Layers {
     /// Directory names are shortened, because the names of an image's layers (up to 127) must fit
     /// into the mount options of overlayfs, which are limited to one memory page.
     const NAME_LENGTH: usize = 26;
-    /// Layers are kept for a day, so that a rollback on the same day downloads nothing.
+    /// Unused layers are kept for a day, so that a rollback on the same day downloads nothing.
     const UNUSED_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
     async fn unpack(&self, artefact: &Artefact, directory: &Path) -> Result<(), FetchError> {

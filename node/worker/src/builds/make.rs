@@ -1,5 +1,6 @@
 //! Runs one build: unpacks its source, builds its images, runs its commands (the steps) and packs
-//! the result into an archive, the artefact. A build order is the leader's request to run a build.
+//! the resulting tree into an archive, the artefact. A build with only images has no artefact. A
+//! build order is the leader's request to run a build.
 
 mod images;
 
@@ -144,6 +145,7 @@ async fn prepare<R: BuildRuntime, S: Source>(
     if order.commands.is_empty() {
         return Ok(());
     }
+    // Makes the user that runs the steps the owner of the tree.
     let opened = shared.runtime.open(key, directory).await;
     opened.map_err(|error| AttemptError::Transient(error_chain(&error)))
 }
@@ -179,7 +181,8 @@ async fn run_command<R: BuildRuntime, S: Source>(
     }
 }
 
-/// Waits for one process of a build, and copies its output to the log meanwhile.
+/// Waits for one process of a build, and copies its output to the log meanwhile. `number` is its
+/// position among the processes of the build: first the images, then the commands.
 async fn run<R: BuildRuntime, S: Source>(
     shared: &Shared<R, S>,
     key: &BuildKey,
@@ -213,8 +216,9 @@ fn log_failed(error: io::Error) -> AttemptError {
     AttemptError::Transient(format!("cannot write the build log: {error}"))
 }
 
-/// Returns the manifest's arguments, overridden by the system variables. Release variables are
-/// excluded, because all environments share an artefact.
+/// Returns the environment variables of a step: the build arguments from the manifest, overridden
+/// by `APP` and `BUILD`. The variables of a release are excluded, because all environments of the
+/// app share an artefact.
 fn environment(
     order: &BuildOrder,
     key: &BuildKey,
@@ -226,7 +230,8 @@ fn environment(
     environment
 }
 
-/// Packs the build tree and validates the archive like an uploaded one. `created` is in seconds.
+/// Packs the build tree and validates the archive like an uploaded one. `created` is the build's
+/// creation time, in seconds since the epoch.
 fn pack(directory: &Path, created: u64) -> Result<BlobFile, AttemptError> {
     let file = directory.join("artefact.tar");
     let transient =

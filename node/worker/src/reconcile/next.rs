@@ -56,12 +56,16 @@ pub(crate) fn next(
         Stage::Interrupted { restart_at } => do_when_due(*restart_at, now, Action::Reset),
         Stage::Accepted => Next::Do(Action::Fetch),
         Stage::FetchFailed { retry_at, .. } => do_when_due(*retry_at, now, Action::Fetch),
+        // A job (a one-off command) waits until the leader has committed that it starts on this
+        // node.
         Stage::Fetched if assignment.job.is_some_and(|job| !job.may_start) => Next::Idle,
+        // The init step is a command that precedes the main process.
         Stage::Fetched if assignment.init_step.is_some() => Next::Do(Action::Init),
         Stage::Fetched | Stage::Initialised => Next::Do(Action::Start),
         Stage::Running(_) | Stage::Initialising { .. } if !should_run => {
             Next::Do(Action::Stop(StopReason::Requested))
         }
+        // The step was started before this worker restarted, so nothing waits for its result yet.
         Stage::Initialising { in_flight: false } => Next::Do(Action::Init),
         Stage::Running(running) => running.next(assignment, now),
         Stage::Stopping {

@@ -1,4 +1,5 @@
-//! `#[derive(Wire)]`. The crate `fleet-wire` documents it.
+//! `#[derive(Wire)]`, which implements protobuf encoding and decoding for a type. The crate
+//! `fleet-wire` documents it.
 
 mod attributes;
 mod fields;
@@ -19,6 +20,7 @@ pub fn derive(input: proc_macro::TokenStream) -> proc_macro::TokenStream {
 
 fn expand(input: &DeriveInput) -> Result<TokenStream> {
     let name = &input.ident;
+    // `#[wire(finish = f)]` names a function that validates or completes the decoded value.
     let finish = match Attributes::parse(&input.attrs)?.finish {
         Some(finish) => quote!(#finish),
         None => quote!(Ok),

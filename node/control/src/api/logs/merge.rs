@@ -13,7 +13,9 @@ const MAX_ROUNDS_WAITED: u32 = 5;
 #[derive(Default)]
 pub(super) struct Queue {
     page: VecDeque<StoredLogLine>,
+    /// The value of `cursor` once all lines of `page` are sent.
     page_end: Option<LogCursor>,
+    /// The number of rounds that have started since `page` was fetched.
     rounds_waited: u32,
     /// All lines before this position were sent or did not match the filter.
     pub(super) cursor: Option<LogCursor>,
@@ -81,6 +83,8 @@ pub(super) fn next<'a>(queues: impl Iterator<Item = &'a Queue> + Clone, follow: 
 pub(super) struct Tail {
     /// The time of each line and the position after it.
     lines: VecDeque<(u64, Option<LogCursor>)>,
+    /// The position from which the source must be read: its end, until [`rewind`] moves it back.
+    /// `None` is its beginning.
     pub(super) start: Option<LogCursor>,
 }
 

@@ -1,4 +1,4 @@
-//! Periodically counts the frontends of a service through the API.
+//! Periodically counts the frontends of a service in the environment `prod` through the API.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub const INTERVAL: Duration = Duration::from_millis(100);
 pub struct Sample {
     /// Frontends that are healthy and receive requests.
     pub healthy: usize,
-    /// All frontends, including those that are starting or stopping.
+    /// All frontends that have not ended and are not lost, including those that start or stop.
     pub total: usize,
 }
 

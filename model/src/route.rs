@@ -1,4 +1,7 @@
 //! The route table, derived from the state.
+//!
+//! A promotion is a rolling update from the active release to an incoming one. A whitelist is a
+//! list of allowed client networks.
 
 mod balancer;
 
@@ -22,6 +25,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnvironmentRoutes {
     pub environment: EnvironmentKey,
+    /// Whether the ingress returns 503 with a maintenance page.
     pub maintenance: bool,
     /// The allowed client networks; `None` allows all.
     pub allowed_networks: Option<Vec<Network>>,
@@ -36,7 +40,8 @@ pub struct EnvironmentRoutes {
     pub backends: BTreeMap<Target, BTreeMap<FrontendId, Backend>>,
     /// The proxy options of each target.
     pub options: BTreeMap<Target, TargetOptions>,
-    /// By the port on which the ingress listens.
+    /// The TCP and UDP ports that are forwarded to services, by the port on which the ingress
+    /// listens.
     pub balancers: BTreeMap<TransportPort, BalancerRoute>,
 }
 
@@ -140,8 +145,9 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                 let host = endpoint(state, environment, name);
                 let custom_domains = service.domains.iter().cloned();
                 for host in custom_domains.chain([format!("*.{host}"), host]) {
-                    // A host that the incoming release gives to another service moves with the
-                    // switch.
+                    // If both releases have a host, the active one keeps it. So a host that the
+                    // incoming release gives to another service moves only when that release
+                    // becomes active.
                     if active || !routes.hosts.contains_key(&host) {
                         routes.hosts.insert(host, environment_target.clone());
                     }
@@ -226,7 +232,7 @@ pub fn endpoint(state: &State, environment: &Environment, service: &ServiceName)
 }
 
 /// The host that clients of a service most likely use: its first domain that is no wildcard, else
-/// its endpoint.
+/// [`endpoint`].
 #[must_use]
 pub fn public_host(
     state: &State,

@@ -1,5 +1,8 @@
 //! The base of a new release (the build and variables that it starts from), the status of releases,
 //! and how they are named.
+//!
+//! A change of variables creates a release that is pending until it is promoted (deployed). Level 1
+//! is the stored format, and so the behaviour, of fleet 0.1.0.
 
 use fleet_model::{
     Command, Detail, Rejection,
@@ -25,7 +28,8 @@ impl Shop {
         Ok(outcome.detail)
     }
 
-    /// Changes one variable: `NAME=VALUE` sets it, and `NAME` unsets it.
+    /// Changes one variable: `NAME=VALUE` sets it, and `NAME` unsets it. `base` names the release
+    /// to start from instead of the default one.
     fn change(&mut self, change: &str, base: Option<&str>) -> Result<ReleaseId, Rejection> {
         let mut variables = VariableChange {
             base: base.map(str::to_owned),
@@ -66,6 +70,7 @@ impl Shop {
         self.start_promotion(Some(build))
     }
 
+    /// Lets the frontends start, and the 30 s check of the new release pass.
     fn finish_rollout(&mut self) {
         self.0.settle();
         self.0.advance(40);

@@ -20,6 +20,8 @@ fn two_nodes() -> CheckedState {
     cluster
 }
 
+/// Returns the command that raises the level to 2, given the highest level that node 1, 2, …
+/// reports. Version 0.1.0 reports 0, which means level 1.
 fn raise(cluster: &CheckedState, reported: &[u32]) -> Result<Command, Rejection> {
     let levels = reported.iter().copied().map(FormatLevel::reported);
     let supported = (1..).map(NodeId).zip(levels).collect();
@@ -59,6 +61,7 @@ fn the_level_never_decreases_and_excludes_older_nodes() {
         let command = Command::RaiseFormatLevel { level, confirmed };
         cluster.commit(NOW, command).unwrap();
         assert_eq!(cluster.state.format_level(), FormatLevel::V2);
+        // The log index of the first of these commands.
         assert_eq!(cluster.state.format_since, 3);
     }
     assert!(format::check_join(&cluster.state, FormatLevel::V1).is_err());

@@ -11,6 +11,7 @@ use crate::{
     common::{CheckedState, app, environment},
 };
 
+/// Returns a key with shell and push access. `only` restricts it to one `APP/ENV`.
 fn key(name: &str, fingerprint: &str, only: Option<&str>) -> SshKey {
     SshKey {
         name: name.into(),
@@ -27,6 +28,8 @@ fn add(checked: &mut CheckedState, key: SshKey) -> Result<(), Code> {
     outcome.map(drop).map_err(|rejection| rejection.code)
 }
 
+/// Logs in with the key whose fingerprint is "a". `user` is the SSH user name, which selects the
+/// destination: `ENV.APP` or `SERVICE.ENV.APP`.
 fn log_in(checked: &CheckedState, user: &str) -> Result<Destination, Denied> {
     checked
         .state

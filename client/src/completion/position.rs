@@ -7,26 +7,30 @@ use crate::args::{Format, Globals, tree};
 use crate::grammar;
 
 pub(super) struct Position {
-    /// App, environment and context that the line names.
+    /// App, environment and context that the typed command line names. `rack` is the context, the
+    /// user's name for a cluster.
     pub(super) globals: Globals,
-    /// Verbs, flags or fixed values.
+    /// Subcommands, flags or fixed values.
     pub(super) words: Vec<String>,
     /// The kind of names to look up, such as apps or nodes.
     pub(super) names: Option<Kind>,
     /// Whether a file name is valid here.
     pub(super) files: bool,
-    /// The word under the cursor is `flag`, such as `--app=` or nothing, followed by `prefix`.
+    /// The `--name=` part of the word under the cursor, or empty if it has none.
     pub(super) flag: String,
+    /// The rest of that word, which is to be completed.
     pub(super) prefix: String,
 }
 
 /// The parser's state after it has read the words before the cursor.
 struct Cursor<'a> {
     command: &'a Command,
+    /// The subcommands that lead to `command`, such as `["env", "load"]`.
     path: Vec<&'a str>,
     /// The number of positionals of `command` so far.
     positional_count: usize,
-    /// Whether a positional has named the environment, before or after the verb.
+    /// Whether a positional has named the environment, before or after the subcommand: `env prod
+    /// load` or `env load prod`.
     has_environment: bool,
     /// The option whose value is next.
     option: Option<&'a Arg>,
@@ -121,7 +125,7 @@ impl<'a> Cursor<'a> {
                 env: None,
                 output: Format::Text,
                 wait: false,
-                // Any node can serve the lists, even without a leader.
+                // Allow stale reads, so that any node can list the names, even without a leader.
                 stale: true,
                 timeout: None,
             },

@@ -1,4 +1,5 @@
-//! Timers and their runs.
+//! Timers (the cron jobs of a manifest) and their runs. A run starts one or more jobs, each of
+//! which executes the command once.
 
 use fleet_proto::v1::{Timer, TimerRun};
 use serde::Serialize;
@@ -15,7 +16,9 @@ pub(crate) struct TimerView {
     schedule: String,
     service: String,
     command: String,
+    /// Whether runs may overlap: `Allow`, `Forbid` or `Replace`.
     concurrency: String,
+    /// The number of jobs per run. `None`: one on each node of the service.
     parallel_count: Option<u32>,
     next: Time,
     last: Option<RunView>,
@@ -27,6 +30,7 @@ pub(crate) type TimerRunList = List<RunView>;
 #[derive(Debug, Serialize)]
 pub(crate) struct RunView {
     timer: String,
+    /// The scheduled time, or when a manual run was requested.
     time: Time,
     manual: bool,
     user: String,

@@ -7,15 +7,16 @@ use super::{Masking, PromotionView};
 use crate::dotenv;
 use crate::output::escape;
 
-/// The output of `fleet env` without a verb.
+/// The output of `fleet env` without a subcommand.
 #[derive(Debug, Serialize)]
 pub(crate) struct VariablesView {
     app: String,
     environment: String,
     release_id: String,
     variables: BTreeMap<String, String>,
+    /// Names whose values a terminal shows as `****`.
     masked: Vec<String>,
-    /// Names whose values differ from those of the active release.
+    /// Names whose values in `variables` differ from those of the active release.
     pending: Vec<String>,
     /// The values of the `pending` variables in the active release.
     running: BTreeMap<String, String>,
@@ -66,6 +67,7 @@ pub(crate) struct VariableChangeView {
     pub(crate) release_id: String,
     description: String,
     changed: bool,
+    /// The index of the change in the Raft log.
     log_index: u64,
     notices: Vec<String>,
     pub(crate) promotion: Option<PromotionView>,

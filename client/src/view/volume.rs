@@ -18,6 +18,7 @@ pub(crate) struct VolumeView {
     kind: String,
     node: String,
     status: String,
+    /// Why the data is unavailable, or empty. The text continues the volume's name as a sentence.
     reason: String,
     services: Vec<String>,
     used_bytes: Option<u64>,
@@ -92,6 +93,7 @@ pub(crate) type ConfigFileList = List<ConfigFileView>;
 #[derive(Debug, Serialize)]
 pub(crate) struct ConfigFileView {
     id: String,
+    /// `manifest`, or `set` if a user has overridden the content that the manifest gives.
     source: &'static str,
     size_bytes: u64,
     services: Vec<String>,

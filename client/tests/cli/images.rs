@@ -1,4 +1,7 @@
 //! `--image`, build options, and the images of `builds info`.
+//!
+//! The server is a fake; `script()` holds its responses and records the requests. Before an upload,
+//! the client sends a check request, whose response lists the layers that the cluster lacks.
 
 use fleet_client::Exit;
 use fleet_proto::v1::build_options::Image;

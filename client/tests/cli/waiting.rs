@@ -77,6 +77,8 @@ async fn resumes_where_a_stream_broke() {
         .await;
     assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     let script = script.lock().unwrap();
+    // The first request waits from the Raft log index of the command, which the fake reports as 41.
+    // Later ones resume from the last line received.
     let since = |wait: &fleet_proto::v1::WaitRequest| wait.target.clone().unwrap().since_index;
     assert_eq!(
         script.wait_requests.iter().map(since).collect::<Vec<_>>(),

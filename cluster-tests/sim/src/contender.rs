@@ -1,9 +1,9 @@
 //! The compared autoscalers and their set points, the values at which they try to keep their
 //! metric. HPA is the Horizontal Pod Autoscaler of Kubernetes, and KPA the Knative Pod Autoscaler.
 //!
-//! All of them target the same CPU utilisation, [`SAFE_PERCENT`], so that none wins because of its
-//! set point. The KPA counts requests in flight, so it targets the concurrency at that utilisation.
-//! [`Contender::set_points`] lists other set points.
+//! Those that have a set point target the same CPU utilisation, [`SAFE_PERCENT`], so that none wins
+//! because of its set point. The KPA counts requests in flight, so it targets the concurrency at
+//! that utilisation. [`Contender::set_points`] lists other set points.
 
 use fleet_model::scaling::{Policy, Step, Target};
 
@@ -30,9 +30,11 @@ pub enum Contender {
     Hpa(u32),
     /// The target in hundredths of a request in flight per pod.
     Kpa(u32),
-    /// Fleet's `step` policy with its default thresholds.
+    /// Fleet's `step` policy, which adds frontends above one CPU threshold and removes some below
+    /// another, with its defaults.
     Step,
-    /// Fleet's `target` policy with this percentage of the CPU request, and defaults otherwise.
+    /// Fleet's `target` policy, which keeps each frontend at this percentage of its CPU request,
+    /// with defaults otherwise.
     Target(u32),
 }
 
@@ -80,7 +82,7 @@ impl Contender {
         }
     }
 
-    /// Creates the autoscaler for one run of a trace.
+    /// Creates the autoscaler for one run of a trace, a load that varies over time.
     pub fn scaler(self, trace: &Trace) -> Box<dyn Autoscaler> {
         match self {
             Contender::Peak => Box::new(Fixed::at_peak_of(trace)),

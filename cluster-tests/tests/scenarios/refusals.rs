@@ -37,7 +37,7 @@ async fn every_refusal_gives_advice() -> Result<()> {
     )
     .await?;
 
-    // Destroying the active release: the error does not suggest taking the app offline.
+    // Destroying the active release: the error advises activating another one first.
     cli.expect_failure(
         REFUSED,
         &[&active, "activate another release first"],
@@ -80,7 +80,8 @@ async fn every_refusal_gives_advice() -> Result<()> {
     cluster.end()
 }
 
-/// Commits until two hashes start with the same two digits. Returns both and their common prefix.
+/// Commits until two hashes start with the same two hex digits. Returns both and their longest
+/// common prefix.
 fn commits_with_common_prefix(sources: &mut Shop) -> Result<(String, String, String)> {
     let mut hashes: Vec<String> = Vec::new();
     loop {

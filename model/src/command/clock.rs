@@ -13,6 +13,7 @@ use crate::{
     State, Time, environment::Loaded, event::Kind, restore, rollout::Phase, snapshot, time::Millis,
 };
 
+/// Sets the cluster's time to `to`.
 pub(super) fn set(state: &mut State, to: Time) -> Detail {
     let from = std::mem::replace(&mut state.now, to);
     let shift = Shift { from, to };
@@ -49,8 +50,8 @@ impl Shift {
     }
 }
 
-/// Shifts the times that measure a duration, such as deadlines and delays. They move with a step in
-/// either direction.
+/// Shifts deadlines and the times from which a delay counts, so that the remaining durations are
+/// unchanged. This applies to a step in either direction.
 fn shift_timeouts(state: &mut State, shift: Shift) {
     shift.apply([&mut state.balance.not_before]);
     update(&mut state.nodes, |node| {
@@ -84,8 +85,8 @@ fn shift_timeouts(state: &mut State, shift: Shift) {
         shift.apply(build.step.as_mut().map(|step| &mut step.since));
     });
     update(&mut state.snapshots, |snapshot| {
-        // The snapshots of a destroyed environment expire a fixed time after `orphaned`. A clock
-        // that is wrongly set forward must not delete them.
+        // The snapshots of a destroyed environment expire a fixed time after `orphaned`, the time
+        // of its removal. A clock that is wrongly set forward must not delete them.
         shift.apply(&mut snapshot.orphaned);
         if let snapshot::Status::Creating(transfer) = &mut snapshot.status {
             shift.apply([&mut transfer.since]);
@@ -169,8 +170,8 @@ fn shift_schedules(state: &mut State, shift: Shift) {
     update(&mut state.certificates, |certificate| {
         // Renewal is never scheduled before `uploaded`, so a future value would delay it.
         certificate.uploaded = certificate.uploaded.min(shift.to);
-        // Clear an expiry warning that the wrong clock caused, so that it does not suppress the
-        // real one.
+        // Each expiry warning is given only once. Forget those that only the wrong clock made due,
+        // so that they are given again at the right time.
         if let Some(warned) = certificate.last_warning_days.take() {
             certificate.last_warning_days =
                 certificate.warning(shift.to).map(|due| due.max(warned));
@@ -178,8 +179,9 @@ fn shift_schedules(state: &mut State, shift: Shift) {
     });
 }
 
-/// Rollbacks and the deletion of old releases sort builds and releases by time. So this moves the
-/// times that are now in the future to just before the present, and keeps their order.
+/// Rollbacks and the deletion of old releases sort builds and releases by time, and new ones must
+/// sort last. So this moves the times that are now in the future to just before the present, and
+/// keeps their order.
 fn move_future_builds_and_releases_back(state: &mut State) {
     let mut times = BTreeSet::new();
     times.extend(state.builds.values().map(|build| build.created));

@@ -1,7 +1,9 @@
 //! The commands of snapshots and restores.
 //!
-//! A snapshot has one part for each resource or volume. A final snapshot is taken before an
-//! environment is destroyed. A transfer is the copying of one part.
+//! A snapshot copies the data of an environment, with one part for each resource (such as a
+//! database) or volume. A final snapshot is taken before an environment is destroyed. A transfer is
+//! the copying of one part. A verification is a trial restore. The planner is the leader's code
+//! that proposes commands when they are due.
 
 pub(super) mod lifecycle;
 mod transfer;
@@ -68,7 +70,7 @@ pub enum SnapshotCommand {
     /// From the planner: begins an automated or final snapshot.
     #[wire(8)]
     BeginDue(#[wire(1)] EnvironmentKey, #[wire(2)] Trigger),
-    /// From the planner: a snapshot has enough replicas.
+    /// From the planner: a snapshot has enough replicas, so it becomes available.
     #[wire(9)]
     Publish(SnapshotId),
     /// From the planner: a snapshot of a destroyed environment has expired.
@@ -86,13 +88,15 @@ pub enum SnapshotCommand {
     },
 }
 
-/// New values of a [`crate::snapshot::Schedule`].
+/// New values of a [`crate::snapshot::Schedule`]. `None` keeps the current value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct ScheduleChange {
     #[wire(1)]
     pub enabled: Option<bool>,
+    /// The time of day, in minutes after midnight UTC.
     #[wire(2)]
     pub minute: Option<u32>,
+    /// The number of automated snapshots to keep.
     #[wire(3)]
     pub keep: Option<u32>,
 }
@@ -275,6 +279,8 @@ fn publish(state: &mut State, id: SnapshotId) -> Result<(), Rejection> {
     snapshot.status = Status::Available(Verification::Pending);
     let (snapshot, actor) = (snapshot.clone(), system_actor());
     lifecycle::record(state, &snapshot, "is available", &actor);
+    // A clone (a new environment that copies another) restores the snapshot anyway, which replaces
+    // the verification.
     if state.is_taken_for_clone(id) {
         return Ok(());
     }

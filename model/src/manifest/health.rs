@@ -28,7 +28,7 @@ pub struct Health {
 
 impl Health {
     /// Returns one second less than the interval, so that a slow response does not overlap the next
-    /// check.
+    /// check, but at least one second.
     #[must_use]
     pub fn default_timeout(interval: Millis) -> Millis {
         Millis(interval.0.saturating_sub(1000).max(1000))
@@ -70,7 +70,7 @@ pub struct Startup {
     /// `None`: the port of the service.
     #[wire(2200)]
     pub port: Option<Port>,
-    /// The frontend fails after `failure` consecutive failures.
+    /// The frontend fails after `failure_threshold` consecutive failures.
     #[wire(2)]
     pub timings: Timings,
 }

@@ -3,6 +3,9 @@
 //! As in Convox, whose manifest format fleet accepts, a service receives only the variables
 //! declared at the top of the manifest or in its own entry; `"*"` declares all. Unlike in Convox,
 //! if the manifest declares none at all, every service receives every variable.
+//!
+//! System variables, such as `PORT`, are those that fleet sets for every frontend. A service's
+//! `links` name other services, each of which has a variable such as `MY_API_URL`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +14,8 @@ use crate::{builtin::SYSTEM_VARIABLES, ids::ServiceName, release::Variables};
 
 impl Manifest {
     /// Returns the required variables that are not set, sorted. A release cannot run without them.
+    /// A variable is required if it is declared without a default, is no system variable, and does
+    /// not come from the service's `resources` or `links`.
     #[must_use]
     pub fn missing_variables<'a>(&'a self, variables: &Variables) -> Vec<&'a str> {
         let required = self.services.iter().flat_map(|(name, service)| {
@@ -63,7 +68,8 @@ impl Manifest {
         result
     }
 
-    /// Returns the declared names with their defaults. The service's override the top-level ones.
+    /// Returns the declared names with their defaults. The service's declarations override the
+    /// top-level ones.
     fn declared_for<'a>(&'a self, service: &'a Service) -> BTreeMap<&'a str, Option<&'a str>> {
         self.environment
             .variables

@@ -16,8 +16,9 @@ use crate::{
 };
 
 /// Returns [`RollingUpdate::standby`] for a new promotion: the services whose old frontends stay on
-/// standby. Services without a public port or a balancer are left out: a queue worker cannot be cut
-/// off from its work, and would keep running the old code.
+/// standby, each with its count of new frontends in `targets`. Services without a public port or a
+/// balancer (a forwarded TCP or UDP port) are left out: a queue worker cannot be cut off from its
+/// work, and would keep running the old code.
 pub(crate) fn services(
     outgoing: &Loaded,
     targets: &OrdMap<ServiceName, u32>,
@@ -29,7 +30,8 @@ pub(crate) fn services(
         .collect()
 }
 
-/// The counts that the outgoing release keeps if the bounds allow it.
+/// The frontend counts that the outgoing release keeps on standby, if `deployment.maximum` and the
+/// cluster's capacity allow it.
 pub(super) fn counts(update: &RollingUpdate) -> OrdMap<ServiceName, u32> {
     let count = |name: &ServiceName| Some((name.clone(), *update.outgoing.get(name)?));
     update.standby.keys().filter_map(count).collect()
@@ -49,12 +51,12 @@ pub(super) fn displaced(state: &State, rollout: &Rollout) -> u32 {
     loaded.desired.iter().filter_map(missing).sum()
 }
 
-/// Whether the route table omits a service of the release that a promotion is scaling down, so that
-/// it gets no requests for the environment's hosts.
+/// Whether the route table omits a service of the release that a promotion is scaling down (the old
+/// one, or the new one during a rollback), so that it gets no requests for the environment's hosts.
 ///
 /// The result depends only on the phase and on which frontends are routable, and a change of either
-/// makes a new route table. So the log entry that reports the crash of a new frontend also routes
-/// to the old ones again.
+/// makes a new route table. So the Raft log entry that reports the crash of a new frontend also
+/// routes to the old ones again.
 #[must_use]
 pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
     let rollout = state.rollouts.get(&key.environment);
@@ -77,6 +79,7 @@ pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> boo
         // If the new release does not run the service, the old frontends get its requests until the
         // rolling update is complete.
         Phase::Rolling => target > 0 && new >= target,
+        // The rolling update is complete, and the new release is being checked.
         Phase::Guarding { .. } => target == 0 || new > 0,
         _ => {
             // During a rollback, bypass the new frontends only when enough old ones are routable to

@@ -1,5 +1,6 @@
-//! Moves the rotation of the certificate authority to its next stage once all live nodes have
-//! confirmed the current one.
+//! Advances the rotation (replacement) of the cluster's certificate authority once all live nodes
+//! have completed its current stage: first they trust the new authority, then they get a
+//! certificate from it.
 
 use super::Draft;
 use crate::{State, command::Command, command::TrustChange};

@@ -1,4 +1,5 @@
-//! When automated and final snapshots begin, and when snapshots expire. A final snapshot is taken
+//! When automated and final snapshots begin, and when snapshots expire. A snapshot copies the data
+//! of an environment's databases and volumes. An automated one is taken daily. A final one is taken
 //! before an environment is destroyed.
 
 use super::{Snapshot, Trigger};
@@ -23,7 +24,7 @@ pub(crate) fn trigger(state: &State, environment: &Environment, now: Time) -> Op
         return None;
     }
     // A volume that was created after the scheduled time does not trigger a snapshot until the next
-    // one.
+    // scheduled time. Nor does a volume whose node is lost or removed.
     let mut sources = state.snapshot_sources(key).into_iter();
     let has_data = sources.any(|source| {
         let volume = state.volumes.get(&source.volume);
@@ -32,6 +33,7 @@ pub(crate) fn trigger(state: &State, environment: &Environment, now: Time) -> Op
     has_data.then_some(Trigger::Automated)
 }
 
+/// Whether the snapshot's expiry time has passed and no running restore reads it.
 pub(crate) fn has_expired(state: &State, snapshot: &Snapshot, now: Time) -> bool {
     snapshot.expires().is_some_and(|at| at <= now)
         && !state.restores.values().any(|r| r.reads(snapshot.id))

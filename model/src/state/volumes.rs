@@ -1,4 +1,7 @@
 //! Creates, binds, finds and discards volumes.
+//!
+//! A volume is a persistent directory of a service or of a resource (a database or other server in
+//! the manifest). It is bound when the node that stores its data has been chosen.
 
 use super::State;
 use crate::{
@@ -26,7 +29,8 @@ impl State {
         })
     }
 
-    /// Returns the [`Kind::PerNode`] volume with this name on a node.
+    /// Returns the [`Kind::PerNode`] volume with this name on a node. Such volumes belong to agent
+    /// services, which run one frontend on each node.
     pub(crate) fn agent_volume(
         &self,
         environment: &EnvironmentKey,
@@ -69,6 +73,7 @@ impl State {
     pub(crate) fn export_directory(&self, volume: &Volume) -> Option<&String> {
         let node = self.nodes.get(&volume.node?)?;
         let server = node.capability(NFS_SERVER_CAPABILITY)?;
+        // `enforced` means that the node has the capability, and `detail` is the directory.
         (volume.kind == Kind::Shared && server.enforced).then_some(&server.detail)
     }
 
@@ -79,8 +84,9 @@ impl State {
         name: &str,
         kind: Kind,
     ) -> VolumeId {
-        // Volumes share the id counter of frontends. A recovery of the cluster advances that
-        // counter, so a new volume never gets the id of an old directory on a worker.
+        // Volumes share the id counter of frontends. A recovery of the cluster, which can lose
+        // recent changes, advances that counter, so a new volume never gets the id of an old
+        // directory on a worker.
         let id = VolumeId(self.next_id);
         self.next_id += 1;
         let volume = Volume {

@@ -1,6 +1,8 @@
 //! Images: which services get one, which workers make and run it, and how layers are shared.
 //!
-//! Images need format level 2. Level 1 is the stored format of fleet 0.1.0, which has none.
+//! Images need format level 2. Level 1 is the stored format of fleet 0.1.0, which has none. An
+//! "old" build or worker is one of that version. A service with `agent` runs one frontend on each
+//! node.
 
 use fleet_model::{
     command::{RegistryChange, VariableChange},
@@ -31,6 +33,7 @@ impl SourceTree for Files<'_> {
 }
 
 impl Shop {
+    /// Returns a cluster at format level 2 in which nodes 1 to 3 have these capabilities.
     fn with_capabilities(capabilities: [&[&str]; 3]) -> Self {
         let mut shop = Self::new();
         shop.commit(Command::RaiseFormatLevel {
@@ -43,6 +46,7 @@ impl Shop {
         shop
     }
 
+    /// Records that a node has the capabilities in `names` and lacks the others.
     fn set_capabilities(&mut self, node: u64, names: &[&str]) {
         let capability = |name: &&str| Capability {
             name: (*name).to_owned(),
@@ -84,6 +88,7 @@ impl Shop {
         self.settle();
     }
 
+    /// Reports an image with `layers`, of which the worker has uploaded those in `uploaded`.
     fn finish_build(&mut self, name: &str, layers: &[u64], uploaded: &[u64]) {
         let image = Image {
             id: digest(99),
@@ -100,6 +105,8 @@ impl Shop {
         }));
     }
 
+    /// Records that node 2 also stores the source archive or layer `digest(object)`. A build waits
+    /// until these have two copies.
     fn record_second_copy(&mut self, object: u64) {
         self.commit(Command::RecordCopy {
             digest: digest(object),

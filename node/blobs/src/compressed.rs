@@ -1,4 +1,5 @@
-//! Compresses a stream into an object with zstd, and reads it back. One chunk at a time is in memory.
+//! Compresses a stream with zstd into an object (a file of the blob store, named by its digest),
+//! and reads it back. One chunk at a time is in memory.
 
 use std::{
     fs::File,
@@ -22,7 +23,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Begins an object that may have `limit` bytes after compression.
+    /// Begins an object that may have `limit` bytes after compression, or the store's size limit if
+    /// that is higher.
     pub async fn begin(store: &Store, limit: u64) -> Result<Self, Error> {
         let store = store.clone();
         let mut upload = blocking(move || store.begin_upload()).await?;
@@ -55,7 +57,7 @@ fn compression(source: io::Error) -> Error {
     Error::Source { source }
 }
 
-/// Returns the chunks that were written to an object. A truncated file ends with an error.
+/// Returns the decompressed content of an object, in chunks. A truncated file ends with an error.
 pub fn read(file: File) -> io::Result<impl Stream<Item = io::Result<Bytes>> + Send> {
     let decoder = zstd::Decoder::new(file)?;
     Ok(stream::try_unfold(decoder, |mut decoder| async move {

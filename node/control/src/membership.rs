@@ -55,7 +55,8 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
     }
 }
 
-/// Makes at most one change. Returns whether another one may be due soon.
+/// Makes at most one change. Returns whether another one may be due soon. Also commits changes in
+/// the addresses and the reachability of members.
 async fn step(context: &Context, leader_since: Instant) -> bool {
     if let Err(error) = context.consensus.commit_addresses().await {
         tracing::warn!(%error, "could not commit the changed address of a member");
@@ -85,7 +86,8 @@ async fn step(context: &Context, leader_since: Instant) -> bool {
             let voters = voters.iter().map(|id| id.0).collect();
             context.consensus.set_voters(voters).await
         }
-        // The change affects the leader itself, so its successor makes it.
+        // The next membership change affects the leader itself, so it hands over to a successor,
+        // which then makes that change.
         Change::TransferLeadership(successor) => {
             context.consensus.transfer_leader(successor.0).await
         }

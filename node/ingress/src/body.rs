@@ -35,8 +35,11 @@ pub(crate) enum RequestBody {
 /// The reader of a streamed body.
 #[derive(Debug)]
 pub(crate) enum Source {
+    /// A request that hyper has parsed.
     Hyper(Incoming),
+    /// An HTTP/2 stream that is read with `h2` directly.
     Http2(Http2BodyReader),
+    /// An HTTP/1 body of known length, whose request the ingress has parsed without hyper.
     Http1(RequestBodyReader),
 }
 

@@ -1,5 +1,5 @@
 //! A strict parser of the Prometheus text format, so that tests detect errors that a lenient
-//! collector would ignore.
+//! collector would ignore. A page is the text that one scrape returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,7 +65,7 @@ pub fn read(page: &str) -> Result<BTreeMap<String, ParsedFamily>, ReadError> {
             let series = families.get_mut(name).filter(|_| name == current);
             let series = series.ok_or_else(|| failed("a type without its help"))?;
             if !series.kind.is_empty() || !kinds.contains(&kind) {
-                return Err(failed("not a type"));
+                return Err(failed("an unknown or repeated type"));
             }
             kind.clone_into(&mut series.kind);
         } else {
@@ -84,7 +84,7 @@ pub fn read(page: &str) -> Result<BTreeMap<String, ParsedFamily>, ReadError> {
 }
 
 impl ParsedFamily {
-    /// The sum of all series with these labels.
+    /// The sum of all series that have at least these labels.
     pub fn sum(&self, labels: &[(&str, &str)]) -> f64 {
         let matches = |sample: &&Sample| {
             let mut labels = labels.iter();

@@ -16,7 +16,7 @@ use super::types::{
     Entry, LeaderId, LogId, Membership, Payload, Proposal, SnapshotMeta, StoredMembership, Vote,
 };
 
-/// The first byte of every value in the database: the version of its format.
+/// The first byte of every value in the node's Raft database: the version of its format.
 const VERSION: u8 = 1;
 
 /// A stored value or a message cannot be decoded.

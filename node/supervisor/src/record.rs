@@ -1,4 +1,5 @@
-//! The state that the next supervisor needs, in `run/`.
+//! The files in `run/` from which a restarted supervisor (the process that starts and watches the
+//! other processes of a node) takes over the running processes.
 //!
 //! Files are replaced by rename but not synced. A power failure ends all processes, so a torn
 //! record loses nothing.
@@ -18,7 +19,7 @@ use super::{
     status::{Phase, ProcessExit},
 };
 
-/// The format version. A supervisor ignores the process of a newer record.
+/// The format version. A supervisor does not take over a process whose record has a higher version.
 pub(super) const VERSION: u32 = 1;
 
 /// The file `run/processes/<id>`.
@@ -29,6 +30,7 @@ pub struct Record {
     /// The spec includes the environment variables only if the process is restarted automatically.
     #[wire(2)]
     pub spec: ProcessSpec,
+    /// The SHA-256 of the complete encoded spec.
     #[wire(3)]
     pub spec_hash: Vec<u8>,
     #[wire(4)]
@@ -36,15 +38,17 @@ pub struct Record {
     /// 0 if there is no process.
     #[wire(5)]
     pub pid: u32,
-    /// Field 22 of `/proc/<pid>/stat`.
+    /// The start time of the process, field 22 of `/proc/<pid>/stat`. It detects a reused pid.
     #[wire(6)]
     pub start_ticks: u64,
+    /// One `HIERARCHY=DIRECTORY` entry for each cgroup of the process.
     #[wire(7)]
     pub cgroups: Vec<String>,
     #[wire(8)]
     pub phase: Phase,
     #[wire(9)]
     pub ready: bool,
+    /// The number of starts under this id.
     #[wire(10)]
     pub starts: u32,
     #[wire(11, with = with::zero_is_none)]
@@ -75,8 +79,10 @@ pub(crate) struct ListenerList {
 pub(crate) struct ListenerRecord {
     #[wire(1)]
     pub(crate) name: String,
+    /// The address that was asked for, in which the port may be 0.
     #[wire(2)]
     pub(crate) requested: String,
+    /// The address that the socket has.
     #[wire(3)]
     pub(crate) bound: String,
 }
@@ -87,6 +93,7 @@ pub(crate) struct ListenerRecord {
 pub(crate) struct LeaseRecord {
     #[wire(1)]
     pub(crate) boot_id: String,
+    /// In milliseconds since boot.
     #[wire(2)]
     pub(crate) until_boot_ms: u64,
 }
@@ -115,7 +122,8 @@ impl Records {
         }
     }
 
-    /// Reads all records, and lists the files that cannot be decoded.
+    /// Reads all records, and lists the files that cannot be decoded or have a higher version.
+    /// Deletes leftover temporary files.
     pub(super) fn read_all(&self) -> io::Result<StoredRecords> {
         let mut found = StoredRecords::default();
         for entry in fs::read_dir(&self.dir)? {

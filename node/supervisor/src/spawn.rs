@@ -29,22 +29,24 @@ const SPARE_FDS_FROM: i32 = 64;
 
 pub(super) const MAX_LISTENERS: usize = 32;
 
-/// The descriptors and settings of a child that are not in its spec.
+/// The descriptors and settings of a child that are not in its [`ProcessSpec`].
 pub(super) struct ChildSetup<'a> {
     /// Descriptor 0, by default `/dev/null`. A terminal becomes the controlling terminal.
     pub(super) input: Option<BorrowedFd<'a>>,
     /// Descriptor 1 and 2.
     pub(super) output: [BorrowedFd<'a>; 2],
-    /// Descriptors 3 and up, in the order of the spec.
+    /// Listening sockets, which become descriptors 3 and up, in the order of the spec.
     pub(super) listeners: Vec<BorrowedFd<'a>>,
-    /// The readiness FIFO. It gets the descriptor after the listeners.
+    /// The FIFO to which the process writes when it is ready. It gets the descriptor after the
+    /// listeners.
     pub(super) notify: Option<BorrowedFd<'a>>,
     pub(super) sandbox: PreparedSandbox,
     pub(super) cgroup: Option<&'a Cgroup>,
     /// The complete environment, including `LISTEN_FDS` and `NOTIFY_FD`.
     pub(super) env: BTreeMap<String, String>,
-    /// RLIMIT_DATA and RLIMIT_NPROC, the fallbacks for missing cgroup controllers.
+    /// RLIMIT_DATA in bytes, the fallback for a missing cgroup memory controller.
     pub(super) limit_data: Option<u64>,
+    /// RLIMIT_NPROC, the fallback for a missing cgroup pids controller.
     pub(super) limit_processes: Option<u64>,
     /// Called in place of the program; returns the exit code.
     pub(super) function: Option<&'a dyn Fn() -> u8>,
@@ -210,7 +212,8 @@ fn fork(child: &Child<'_>, cgroup: Option<&OwnedFd>) -> io::Result<sys::Child> {
     unsafe { Ok(sys::fork(0, cgroup)?.unwrap_or_else(|| child.run())) }
 }
 
-/// Unlike the bare system call, this leaves libc usable in the child, including threads.
+/// Unlike [`fork`], which uses the bare system call, this leaves libc usable in the child,
+/// including threads.
 fn fork_with_libc(child: &Child<'_>) -> io::Result<sys::Child> {
     // SAFETY: the process has one thread, so the child inherits no held lock. It never returns.
     let pid = unsafe {

@@ -22,6 +22,7 @@ pub struct InvalidCertificate {
 }
 
 /// What is wrong with a block. Each message continues a sentence such as "the certificate block …".
+/// Lines, PEM sections and positions count from 1.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("is empty")]
@@ -66,6 +67,7 @@ pub enum Fault {
     WeakKey,
     #[error("does not belong to the certificate: the keys differ")]
     OtherKey,
+    /// The chain contains the server's certificate.
     #[error("repeats the certificate")]
     Repeats,
     #[error("contains a certificate twice")]
@@ -80,6 +82,7 @@ pub enum Fault {
     MayNotSign(String),
     #[error("contains certificates whose validity periods do not overlap")]
     DisjointValidity,
+    /// Certificate path validation failed, for this reason.
     #[error("does not verify the certificate: {0}")]
     Path(String),
     #[error("is invalid: {0}")]

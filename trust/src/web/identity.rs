@@ -40,8 +40,8 @@ impl Identity {
         }
     }
 
-    /// Like [`Identity::new`] without the match check, for a generated certificate that the
-    /// verifier cannot parse.
+    /// Like [`Identity::new`] without checking that the key matches. The check cannot parse an ACME
+    /// challenge certificate, which has an unknown critical extension.
     pub(super) fn unchecked(chain: &[impl AsRef<[u8]>], key: &[u8]) -> Result<Self, IdentityError> {
         let key = PrivateKeyDer::try_from(key).map_err(|_| IdentityError::Key)?;
         let key = provider().key_provider.load_private_key(key.clone_key());
@@ -52,7 +52,7 @@ impl Identity {
         Ok(Self(Arc::new(CertifiedKey::new(chain.collect(), key))))
     }
 
-    /// Whether a client would accept the certificate for this host.
+    /// Whether the certificate's names match this host. Its expiry and issuer are not checked.
     #[must_use]
     pub fn covers(&self, host: &str) -> bool {
         let certificate = self.0.cert.first().map(ParsedCertificate::try_from);

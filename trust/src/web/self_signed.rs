@@ -33,7 +33,7 @@ pub struct SelfSignedIssuer {
 }
 
 impl SelfSignedIssuer {
-    /// Generates a new authority for `domain`, which the cluster must store.
+    /// Generates a new authority for `domain`. The cluster must store the result.
     ///
     /// # Errors
     /// If the domain is not valid in a certificate, or the system has no randomness.
@@ -42,7 +42,7 @@ impl SelfSignedIssuer {
         let (begins, expires) = (now - BACKDATE_MARGIN, now + LIFETIME);
         let mut params = issuer(domain);
         // Valid from 1970, so that clients accept the certificate even if this clock is ahead.
-        // `begins` only schedules its replacement.
+        // `begins` is not in the certificate; the cluster uses it only to schedule the replacement.
         set_validity(&mut params, SystemTime::UNIX_EPOCH, expires)?;
         let certificate = params.self_signed(key.pair())?;
         Ok(WebCertificate {
@@ -105,8 +105,8 @@ impl SelfSignedIssuer {
         params.use_authority_key_identifier_extension = true;
         let issuer = issuer(&self.domain);
         let issuer = Issuer::from_params(&issuer, self.key.pair());
-        // All hosts share the issuer's key. Separate keys would add nothing, because that key can
-        // sign for all of them.
+        // All hosts share the issuer's key. Separate keys would add nothing, because the ingress
+        // holds the issuer's key anyway, which can sign for all hosts.
         let signed = params.signed_by(&self.key.public(), &issuer)?;
         let chain = [signed.der().as_ref(), self.certificate.as_slice()];
         let invalid = |_| AuthorityError::Name(host.unwrap_or(&self.domain).to_owned());

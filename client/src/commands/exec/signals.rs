@@ -1,4 +1,4 @@
-//! Signals that the client receives during a session.
+//! Signals that the client receives while it is attached to a remote command.
 
 use futures::stream::{self, BoxStream, StreamExt as _};
 use rustix::process::Signal;
@@ -7,7 +7,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::exit_with;
 use crate::failure::{Failure, Result};
 
-/// Catches the signals from now on, except those that are ignored, as under `nohup`.
+/// Catches the signals from now on, except those that this process already ignores, as under
+/// `nohup`.
 pub(crate) fn catch(signals: &[Signal]) -> Result<BoxStream<'static, Signal>> {
     let ignored = ignored_signals().unwrap_or(0);
     let mut streams = vec![stream::pending().boxed()];

@@ -16,10 +16,11 @@ use super::{Autoscaler, FrontendState, View};
 use crate::metrics::Sample;
 use crate::world::{CORES, MAX, MIN};
 
-/// The sync period of the controller, in seconds.
+/// The sync period of the controller. All times in this file are in seconds.
 const SYNC_PERIOD: u32 = 15;
 /// The scrape interval of metrics-server.
 const SCRAPE_INTERVAL: u32 = 15;
+/// The count stays unchanged while the ratio of usage to target is within this distance of 1.
 const TOLERANCE: f64 = 0.1;
 /// The stabilisation window for scaling down.
 const DOWN_STABILISATION: u32 = 300;
@@ -36,10 +37,11 @@ pub struct Hpa {
     /// The target as a fraction of a pod's CPU request, which is all its cores here.
     target: f64,
     scraped: BTreeMap<u32, PodMetrics>,
-    /// Pairs of time and count, newest last.
+    /// Pairs of time and recommended pod count, newest last.
     recommendations: VecDeque<(u32, u32)>,
     /// Pairs of time and the number of added pods, newest last.
     added_pods: VecDeque<(u32, u32)>,
+    /// The last valid sample of each pod since the previous scrape, by pod id.
     newest_samples: BTreeMap<u32, Sample>,
 }
 
@@ -210,8 +212,8 @@ fn measured_while_starting(frontend: &FrontendState, since: u32, now: u32) -> bo
 mod tests {
     use super::*;
 
-    /// Runs `syncs` sync periods with ready pods that use `percent` of their request. Returns the
-    /// desired count after each.
+    /// Runs `syncs` sync periods from the time `from`, with initially `start` ready pods that use
+    /// `percent` of their request. Returns the desired count after each.
     fn counts(hpa: &mut Hpa, from: u32, syncs: u32, start: u32, percent: f64) -> Vec<u32> {
         let mut desired = start;
         let mut counts = Vec::new();
@@ -246,7 +248,8 @@ mod tests {
     }
 
     /// The examples from the documentation: twice the target doubles the count, half of it halves
-    /// the count, and a deviation within 10 % changes nothing. A pod counts after two scrapes.
+    /// the count, and a deviation within 10 % changes nothing. A pod's usage is known only after
+    /// two scrapes.
     #[test]
     fn counts_match_the_documented_examples() {
         let last = |percent| {

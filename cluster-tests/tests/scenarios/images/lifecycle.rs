@@ -57,6 +57,7 @@ fn the_healthcheck_of_the_image_decides_health() -> Result<()> {
         )?;
         app.append("Dockerfile", "COPY --chmod=755 fail /www/cgi-bin/\n")?;
         app.append("Dockerfile", HEALTHCHECK)?;
+        // Keep unhealthy frontends instead of replacing them, so that the test can see one.
         app.cli.ok(&["env", "recycling", "prod", "OFF"]).await?;
         app.deploy().await?;
         app.get("web", "/cgi-bin/fail").await?;

@@ -1,4 +1,6 @@
 //! Images that were built elsewhere: from a registry, an archive or a backup.
+//!
+//! An image is pinned when its tag is resolved to a digest, which the release then keeps.
 
 use std::collections::BTreeSet;
 
@@ -51,6 +53,7 @@ fn an_image_is_pulled_once_and_pinned() -> Result<()> {
         app.expect_page("the tag has moved").await?;
 
         drop(registry);
+        // Without the registry, a new node must get the first image from the cluster.
         cluster.join_one().await?;
         cluster.wait_until_ready().await?;
         app.cli.ok(&["releases", "rollback"]).await?;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::events_with;
 
+/// Copies files to and from frontends. `admin_frontend` names a frontend of the service `admin`.
 pub(super) async fn both_directions(cluster: &Cluster, admin_frontend: &str) -> Result<()> {
     let local = cluster.path().join("copies");
     fs::create_dir_all(local.join("tree/a b"))?;
@@ -16,13 +17,13 @@ pub(super) async fn both_directions(cluster: &Cluster, admin_frontend: &str) -> 
     let data = b"0123456\xff\r\n".repeat(300_000);
     fs::write(local.join("tree/a b/x"), &data)?;
     let cli = cluster.cli.in_dir(&local);
-    let absolute = cli
+    let remote_home = cli
         .ok(&["exec", admin_frontend, "printf %s ~"])
         .await?
         .stdout;
     let (home, remote_file) = (
         format!("{admin_frontend}:~"),
-        format!("{admin_frontend}:{absolute}/tree/a b/x"),
+        format!("{admin_frontend}:{remote_home}/tree/a b/x"),
     );
 
     let upload = cli.ok(&["cp", "tree", &home, "-o", "json"]).await?;
@@ -44,6 +45,7 @@ pub(super) async fn both_directions(cluster: &Cluster, admin_frontend: &str) -> 
         );
         ensure!(fs::read(local.join(created))? == expected, "{output}");
     }
+    // Each of the five copies is recorded as a cluster event.
     ensure!(events_with(cluster, ": cp ").await?.len() == 5);
 
     for (code, message, source, destination) in [

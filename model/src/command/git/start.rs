@@ -11,8 +11,9 @@ use crate::{
     reference,
 };
 
-/// Starts the queued build. If that is refused, the refusal is recorded and `Ok` is returned,
-/// because the planner would otherwise repeat the command.
+/// Loads or deploys the build that a push has queued. If that is refused, the refusal is recorded
+/// and `Ok` is returned, because an error would leave the build queued, and the leader would
+/// propose this command again.
 pub(super) fn start(
     state: &mut State,
     key: &EnvironmentKey,
@@ -51,8 +52,9 @@ pub(super) fn start(
             .get(key)
             .is_some_and(|e| e.active.as_ref() != Some(&earlier))
     {
-        // Unload the release of the previous push; otherwise every push would add frontends. The
-        // error is ignored, because a user may have unloaded it already.
+        // Unload the release of the previous push, unless it is active or has been active and
+        // healthy; otherwise every push would add frontends. The error is ignored, because a user
+        // may have unloaded it already.
         let _ = atomically(state, |state| {
             load::unload(state, key, earlier.as_str(), &user)
         });

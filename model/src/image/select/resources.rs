@@ -1,4 +1,6 @@
-//! Decides for each resource of a new build whether it runs an image or the packages of a node.
+//! Decides for each resource (a database or other server in the manifest) of a new build whether it
+//! runs from an image, or as a plain process from the Debian or Ubuntu packages installed on a
+//! node.
 
 use super::Selector;
 use crate::{
@@ -56,8 +58,9 @@ impl Selector<'_> {
         Ok(())
     }
 
-    /// Whether the resource runs packages instead of an image. An existing resource keeps its
-    /// choice. A new one uses the packages if an operator has enabled them on a worker.
+    /// Whether the resource runs packages instead of an image. A resource that has been ready, and
+    /// so may have data, keeps its choice. Any other uses the packages if a worker has them enabled
+    /// and installed in a matching version.
     fn uses_packages(&self, name: &ResourceName, engine: Engine, spec: &ResourceSpec) -> bool {
         let existing = self.state.resources.get(&ResourceKey {
             environment: self.input.environment.clone(),
@@ -76,7 +79,8 @@ impl Selector<'_> {
         environment.is_some_and(|environment| name.external_url(&environment.variables).is_some())
     }
 
-    /// Whether another environment could run the image, if the build is loaded there.
+    /// Whether the build could need the resource's image in another environment: the app has an
+    /// environment without an external URL for it, and a worker can run containers.
     fn can_run_in_another_environment(&self, name: &ResourceName) -> bool {
         let mut environments = self.state.environments_of(&self.input.environment.app);
         let mut workers = self.state.nodes_with(Role::Worker);

@@ -2,7 +2,7 @@
 //!
 //! Unhealthy frontends stop first, so a healthy one is never stopped while a broken one remains. A
 //! remaining frontend may therefore have a slot number (its position in the service) above the
-//! count, unlike in normal scaling.
+//! desired count, unlike in normal scaling.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -45,8 +45,9 @@ fn shut_down_replaced(frontend: &Frontend, draft: &mut Draft) {
     shut_down(frontend, "replaced by another release", draft);
 }
 
-/// Keeps the best `capacity` frontends of those that are not healthy, and returns the unused
-/// capacity.
+/// Keeps at most `capacity` of the frontends that are not healthy, stops the others, and removes
+/// those that have ended. Returns `capacity` minus the number kept. It prefers routable frontends,
+/// then live ones, then those on nodes that are not draining, then the lowest slots.
 fn trim_not_healthy(
     reconciler: &Reconciler<'_>,
     group: &Group,
@@ -99,6 +100,8 @@ fn surplus<'a>(
     leaving
 }
 
+/// Returns the vacant slots whose restart backoff has ended. For a singleton (a service that must
+/// never run twice), the slot's previous frontend must also have ended.
 fn slots_to_fill(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,

@@ -5,6 +5,7 @@ use std::fmt;
 /// The compression of a tar archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
+    /// Not compressed.
     Tar,
     Gzip,
     Zstd,

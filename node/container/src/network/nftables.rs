@@ -48,6 +48,7 @@ fn chains(restricted: &BTreeSet<String>) -> [(&'static str, &'static str, Vec<St
         format!("{to} drop"),
         // Invalid packets are not masqueraded and would leave with the container's address.
         format!("{from} ct state invalid drop"),
+        // The restrictions below apply only to IPv4.
         "meta nfproto ipv6 accept".to_owned(),
     ];
     for name in restricted {
@@ -59,6 +60,7 @@ fn chains(restricted: &BTreeSet<String>) -> [(&'static str, &'static str, Vec<St
         (
             "prerouting",
             "type filter hook prerouting priority raw;",
+            // Drop packets of containers with a forged source address.
             vec![format!("{from} fib saddr . iif oif missing drop")],
         ),
         (
@@ -71,6 +73,7 @@ fn chains(restricted: &BTreeSet<String>) -> [(&'static str, &'static str, Vec<St
             "type nat hook postrouting priority srcnat;",
             vec![
                 // NFS servers trust the ports below 1024 of a node, and a container can bind them.
+                // Masquerading would keep such a source port, so force a higher one.
                 format!("{from} tcp dport 2049 masquerade to :1024-65535"),
                 format!("{from} masquerade"),
             ],
@@ -127,8 +130,8 @@ fn set_accept_rules(chain: &Chain, needed: bool) -> Result<(), Error> {
 }
 
 /// Adds the container interfaces to firewalld's trusted zone, or removes them. Rules cannot be
-/// inserted directly, because firewalld can make its table read-only for other processes. A zone
-/// that the operator has assigned is kept.
+/// inserted directly, because firewalld can make its table read-only for other processes. If the
+/// operator has assigned them to another zone, they stay there.
 fn set_firewalld_zone(ruleset: &Ruleset, needed: bool) -> Result<(), Error> {
     let [from, _] = container_matches();
     let mut rules = ruleset.rules(FIREWALLD_TABLE);

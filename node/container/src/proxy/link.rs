@@ -1,6 +1,6 @@
 //! Relays the TCP connections of one link from the container to the link's targets. A link is a
-//! port of a resource or of another service that the container reaches by host name. Its targets
-//! are the `host:port` addresses that serve that port.
+//! port of a resource (such as a database) or of another service that the container reaches by host
+//! name. Its targets are the `host:port` addresses that serve that port.
 
 use std::io;
 use std::time::Duration;
@@ -19,13 +19,15 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of targets that one connection tries.
 const MAX_ATTEMPTS: usize = 5;
 
-/// Serves `listener` until `stop` closes. Connections get the current `targets` in turn.
+/// Serves `listener` until `stop` closes. Connections are distributed round robin over the current
+/// `targets`.
 pub(super) async fn relay(
     listener: TcpListener,
     mut targets: impl FnMut() -> Targets,
     mut stop: watch::Receiver<()>,
 ) {
-    // Each relay holds a receiver until it has sent all output of the program.
+    // Each relay holds a receiver until it has sent all data that the program in the container
+    // wrote, so that this function can wait for that before it returns.
     let unflushed = watch::Sender::new(());
     // Each container starts at a different target. Otherwise the first connections of all
     // containers would go to the same target.
@@ -39,6 +41,7 @@ pub(super) async fn relay(
         tokio::spawn(async move {
             match connect.await {
                 Some(target) => Relay::new(target, program, unflushed).await,
+                // No target is reachable: reset the connection.
                 None => drop(program.set_zero_linger()),
             }
         });

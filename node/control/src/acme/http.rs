@@ -1,5 +1,6 @@
 //! The HTTP client for ACME: HTTP/1.1 over TLS with one connection per request. A certificate needs
-//! only about a dozen requests in three months.
+//! only about a dozen requests in three months. In messages, "the authority" is the certificate
+//! authority that runs the ACME server.
 
 use std::{
     future::Future,
@@ -37,7 +38,7 @@ pub(super) struct Http {
     retry_after: RetryAfter,
 }
 
-/// The `Retry-After` of the last response.
+/// The time at which the `Retry-After` of the last request's response ends, if it had one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RetryAfter(Arc<Mutex<Option<Time>>>);
 
@@ -145,8 +146,8 @@ enum HttpError {
     InvalidResponse(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// Returns whether a later attempt can succeed: after no response, 429 or 5xx, or while an order is
-/// still being processed.
+/// Returns whether a later attempt can succeed: after no response or an invalid one, after 429 or
+/// 5xx, or while an order is still being processed.
 pub(super) fn is_temporary(error: &Error) -> bool {
     let Error::Other(cause) = error else {
         return matches!(error, Error::Timeout(_));

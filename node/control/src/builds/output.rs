@@ -16,6 +16,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct Output {
     pub(crate) build: BuildId,
+    /// The number of the attempt at this step. A retry has a higher number and its own log.
     pub(crate) attempt: u32,
     /// The position of `data` in the log of the attempt.
     pub(crate) offset: u64,
@@ -31,7 +32,7 @@ pub(crate) struct Outputs(BTreeMap<BuildId, Tail>);
 #[derive(Debug, Default)]
 struct Tail {
     attempt: u32,
-    /// The offset of `data`, always at the start of a line.
+    /// The byte offset of `data` in the log.
     begin: u64,
     data: Vec<u8>,
 }
@@ -52,8 +53,8 @@ impl Outputs {
         tail.trim();
     }
 
-    /// Returns the offset and bytes of the output from `offset` on, or from the oldest buffered
-    /// line.
+    /// Returns the offset and bytes of the output from `offset` on, or from the start of the buffer
+    /// if that is later. Returns at most [`CHUNK_BYTES`].
     pub(crate) fn read(&self, build: &BuildId, offset: u64) -> (u64, Bytes) {
         let Some(tail) = self.0.get(build) else {
             return (offset, Bytes::new());
@@ -71,6 +72,7 @@ impl Outputs {
 }
 
 impl Tail {
+    /// If the buffer is too large, drops the excess and the rest of the line that it ends in.
     fn trim(&mut self) {
         let Some(excess) = self
             .data

@@ -1,4 +1,5 @@
-//! Processes survive a crash of the supervisor, and the next supervisor adopts them.
+//! Processes survive a crash of the supervisor, which started them, and the next supervisor adopts
+//! them: it finds them through its record files and manages them again.
 
 use std::{fs, time::Duration};
 
@@ -37,6 +38,7 @@ async fn processes_survive_the_supervisor_and_are_adopted_with_their_output() {
     let mut events = supervisor.client.events().await.unwrap();
     fs::write(&trigger_file, "").unwrap();
     let exit = exited(&mut events, "f-1").await.exit.unwrap();
+    // The new supervisor is not the parent, so it gets the exit status only on Linux 6.15 or later.
     let status_is_known = supervisor.capabilities.exit_status_after_adoption;
     assert_eq!(
         exit.status(),

@@ -1,5 +1,6 @@
 //! The code between clone and exec. It only makes system calls on prepared memory: no allocation,
-//! no formatting and no library that might hold a lock.
+//! no formatting and no library that might hold a lock. The exception is [`Child::function`], which
+//! runs after a fork through libc.
 #![allow(unsafe_code)]
 
 use std::{
@@ -40,7 +41,7 @@ impl Step {
     ];
 }
 
-/// Encodes a failure as eight bytes for the pipe.
+/// Encodes a failure as eight bytes for [`Child::error_pipe`].
 pub(super) struct ExecErrorCodec;
 
 impl ExecErrorCodec {
@@ -104,7 +105,9 @@ pub(super) struct Child<'a> {
     pub(super) limits: Vec<(u32, u64)>,
     pub(super) user: Option<User>,
     pub(super) no_new_privs: bool,
+    /// The Landlock ruleset to enforce.
     pub(super) ruleset: Option<&'a OwnedFd>,
+    /// The seccomp filters to install.
     pub(super) filters: &'a [BpfProgram],
     /// Descriptor 0 is a terminal.
     pub(super) terminal: bool,
@@ -165,7 +168,7 @@ impl Child<'_> {
         Ok(())
     }
 
-    /// Starts a new session and resets signals, the umask and the OOM score.
+    /// Calls `setsid`, and resets signals, the umask and the OOM score.
     unsafe fn reset_inherited_state(&self) -> Result<(), c_int> {
         // SAFETY: plain system calls on memory of the stack; the set is initialised by
         // sigemptyset, and four words are the size of a kernel sigaction.
@@ -174,10 +177,10 @@ impl Child<'_> {
             let mut none: libc::sigset_t = std::mem::zeroed();
             libc::sigemptyset(&mut none);
             check(libc::sigprocmask(libc::SIG_SETMASK, &none, ptr::null_mut()).into())?;
-            // Ignored signals stay ignored across exec: Rust ignores SIGPIPE, and the agent's
-            // parent may have ignored others. A zeroed kernel sigaction is the default action. The
-            // raw call is needed because libc reserves two signals. It fails for SIGKILL and
-            // SIGSTOP.
+            // Ignored signals stay ignored across exec: Rust ignores SIGPIPE, and the program that
+            // started `fleetd` may have ignored others. A zeroed kernel sigaction is the default
+            // action. The raw call is needed because libc reserves two signals. It fails for
+            // SIGKILL and SIGSTOP, which is harmless.
             let default = [0_u64; 4];
             for signal in 1..=64 {
                 libc::syscall(
@@ -211,8 +214,8 @@ impl Child<'_> {
             // SAFETY: this request takes an integer.
             check(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) }.into())?;
         }
-        // The supervisor may have inherited descriptors. Kernels before 5.11 lack the flag, but the
-        // supervisor's own descriptors are closed on exec anyway.
+        // Close on exec any descriptors that the parent itself has inherited. This fails before
+        // Linux 5.11, but those that the parent opened are closed on exec anyway.
         // SAFETY: only marks descriptors.
         unsafe {
             libc::syscall(
@@ -327,8 +330,9 @@ impl Child<'_> {
 unsafe fn call(function: &dyn Fn() -> u8) -> ! {
     // SAFETY: the owners of the descriptors are never used or dropped again, also after a panic.
     unsafe {
-        // A session process has only a few descriptors, from 3 and from `SPARE_FDS_FROM`, so this
-        // range covers them. `close_range` would need Linux 5.9.
+        // Only `fleetd session`, which runs one command for a client, passes a function. Its few
+        // descriptors are numbered from 3 and from `SPARE_FDS_FROM`, so this range covers them.
+        // `close_range` would need Linux 5.9.
         for fd in 3..4 * SPARE_FDS_FROM {
             libc::close(fd);
         }

@@ -1,4 +1,4 @@
-//! A fake build runtime and a fake source.
+//! Fakes of the runtime that executes the commands of a build, and of the download of its source.
 #![allow(clippy::unwrap_used)]
 
 use std::{
@@ -132,7 +132,8 @@ pub(crate) fn idle(root: &Path) -> Builds {
     .unwrap()
 }
 
-/// Returns an order with commands, each given as its directory and its line.
+/// Returns the leader's order for one attempt at a build, with commands each given as its directory
+/// and its line.
 pub(super) fn order(attempt: u32, commands: &[(&str, &str)]) -> BuildOrder {
     let commands = commands.iter().map(|(path, line)| BuildCommand {
         service: "web".to_owned(),

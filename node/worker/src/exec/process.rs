@@ -1,7 +1,9 @@
-//! `fleetd session`: starts one command, serves its clients, and ends with its status.
+//! `fleetd session`: starts one command, relays its input and output to the `fleet` clients that
+//! attach, and ends with its status.
 //!
-//! A session is a `fleet exec` command or a job. A keeper is the `fleetd keep` process that runs a
-//! container, and a tool is a built-in command such as `sftp`.
+//! A session is a `fleet exec` command or a job (a one-off command from `fleet run` or a timer). A
+//! keeper is the `fleetd keep` process that runs a container, and a tool is a built-in command such
+//! as `sftp`.
 
 use std::{
     fmt::Display,
@@ -56,16 +58,17 @@ fn run() -> anyhow::Result<ExitStatus> {
     let config = Config::of_this_process()?;
     let path = super::directory(&config.data_dir, &config.id);
     // Refuse to start if the session's directory exists. After a power cut it may be the only sign
-    // of an earlier run, because the supervisor does not sync its records.
+    // of an earlier run, because the supervisor, which starts this process, does not sync its
+    // records.
     anyhow::ensure!(
         !path.exists(),
         "the command may have run before the node restarted, and is not started again"
     );
     let (directory, listener) =
         listen(&path).with_context(|| format!("cannot create a socket in {}", path.display()))?;
-    // Sync the directory, so that the command cannot run twice. A tool needs no sync because it
-    // changes nothing before it gets input, and a job is already recorded in the worker's state
-    // file.
+    // Sync the directory, so that the command cannot run twice. A tool needs no sync because a
+    // second run would change nothing without input from a client, and a job is already recorded in
+    // the worker's state file.
     if let (Kind::Exec { tool: false, .. }, Some(parent)) = (&config.kind, path.parent()) {
         File::open(parent)
             .and_then(|parent| parent.sync_all())
@@ -122,6 +125,7 @@ fn start(config: &Config, directory: &File) -> Result<Command, StartError> {
         Some(size) => stdio = open_terminal(size, &mut spec, &mut streams)?,
         None => {}
     }
+    // With this argument, `child::start` puts the child into the cgroups of the frontend.
     let cgroup_data_dir = Some(&*config.data_dir);
     let pid = match &config.kind {
         Kind::Job { .. } => {

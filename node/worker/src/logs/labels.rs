@@ -1,5 +1,9 @@
 //! Writes the labels that tell the supervisor in which environment's log to store the output of a
 //! frontend or job.
+//!
+//! The supervisor is the process that starts and watches the other processes of a node. The agent
+//! is the worker's process that tells it what to run. A job is a one-off command, from `fleet run`
+//! or a timer.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,8 +14,8 @@ use crate::ledger::Ledger;
 use crate::runtime::process_id;
 use fleet_model::assignment::Assignment;
 
-/// Writes the labels of one frontend. If this fails, its output goes to text files, which the next
-/// agent imports.
+/// Writes the labels of one frontend. If this fails, its output goes to text files, which the agent
+/// imports into the log when it next starts.
 pub(crate) fn label(logs_dir: &Path, assignment: &Assignment) {
     let source = Source {
         process: assignment.id.0,
@@ -21,10 +25,12 @@ pub(crate) fn label(logs_dir: &Path, assignment: &Assignment) {
         release_id: &assignment.release_id,
         release_name: &assignment.release_name,
         service: &assignment.service,
+        // The name under which `fleet log list` shows the output.
         group: match assignment.log_group.as_str() {
             "" => &assignment.service,
             group => group,
         },
+        // Empty for the main process, as opposed to an init command or a hook.
         step: "",
     };
     let dir = logs_dir.join(process_id(assignment.id).as_str());
@@ -35,7 +41,8 @@ pub(crate) fn label(logs_dir: &Path, assignment: &Assignment) {
     }
 }
 
-/// Labels the frontends that version 0.1.0 started, and imports their output in the background.
+/// Labels the frontends in `ledger`, the worker's state file, and imports their text files in the
+/// background. Frontends that version 0.1.0 started have no labels yet.
 pub(crate) async fn adopt(
     logs_dir: PathBuf,
     ledger: &Ledger,
@@ -64,7 +71,7 @@ pub(crate) async fn adopt(
     Ok(())
 }
 
-/// The text files of labelled processes, with their sources.
+/// The text files of labelled processes, with their labels, by the log they belong in.
 fn text_files(logs_dir: &Path) -> BTreeMap<LogName, Vec<(PathBuf, String)>> {
     let mut files = BTreeMap::<_, Vec<_>>::new();
     for entry in std::fs::read_dir(logs_dir).into_iter().flatten().flatten() {

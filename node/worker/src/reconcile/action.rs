@@ -1,4 +1,5 @@
-//! The actions that the reconciler takes on a frontend.
+//! The actions that a worker's reconciler takes to bring a frontend into the state that the leader
+//! wants.
 
 use fleet_supervisor::ProcessExit;
 use tokio::time::Instant;
@@ -10,17 +11,17 @@ use super::end::End;
 pub(crate) enum Action {
     /// Downloads the frontend's code or image layers into the cache.
     Fetch,
-    /// Clears the runtime's record of the previous run.
+    /// Clears the record of the frontend's previous process, so that it can start again.
     Reset,
     /// Runs the init step (a command that precedes the main process), or waits for the one that was
     /// already started.
     Init,
     Start,
-    /// Runs the postStart hook.
+    /// Runs the manifest's postStart hook, a command that follows the start of the main process.
     PostStart,
     Probe(ProbeKind),
     Stop(StopReason),
-    /// Ends a frontend that has no process. It needs no call to the executor.
+    /// Ends a frontend that has no process. This changes only the reconciler's state.
     End(End),
     /// Removes the files and records of a frontend that has ended.
     Clean,
@@ -51,8 +52,8 @@ pub(crate) enum ProbeKind {
 pub(crate) enum StopReason {
     /// The control plane requested the stop.
     Requested,
-    /// The frontend failed, usually by not becoming healthy in time. The text has the last check
-    /// result.
+    /// The frontend failed, usually by not becoming healthy in time. The text is the reason, such
+    /// as the result of the last check.
     Failed(String),
 }
 

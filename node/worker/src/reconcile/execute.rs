@@ -1,7 +1,10 @@
-//! Executes actions. Each action is one call to the executor and produces one outcome.
+//! Executes the reconciler's actions on frontends. Each action except `End` is one call to the
+//! executor, which manages processes and files, and produces one outcome. The runtime is the layer
+//! below the executor. Its processes, and their exit statuses, survive a restart of the agent (this
+//! process).
 //!
-//! A link is a port of a resource or of another service that a frontend reaches by host name. Its
-//! targets are the addresses that serve that port.
+//! A link is a port of a resource (such as a database) or of another service that a frontend
+//! reaches by host name. Its targets are the addresses that serve that port.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,13 +27,13 @@ use crate::{
     launch::{Launch, Step},
 };
 
-/// The interval of the garbage collection of artefacts.
+/// The interval of the garbage collection of artefacts, the downloaded archives of app code.
 const GC_INTERVAL: Duration = Duration::from_secs(60);
 
 impl<E: Executor> EventLoop<E> {
-    /// Assigns ports that are not used by another frontend or process, and writes the links. The
-    /// ports are chosen before the ledger (the worker's state file) is written, so that a restarted
-    /// agent knows the ports of a running frontend.
+    /// Assigns ports that are not used by another frontend or process, and passes the links to the
+    /// executor. The ports are chosen before the ledger (the worker's state file) is written, so
+    /// that a restarted agent knows the ports of a running frontend.
     pub(super) fn prepare_network(&mut self, id: FrontendId) -> Result<(), String> {
         let Some(frontend) = self.state.frontend(id) else {
             return Ok(());
@@ -154,7 +157,7 @@ impl<E: Executor> EventLoop<E> {
     }
 
     /// Executes pending stops when the ledger cannot be written. This is safe because the runtime
-    /// keeps the exit for the next agent. Drops all other pending actions of these frontends.
+    /// keeps the exit for the next agent. Drops all other pending actions of the stopped frontends.
     pub(super) fn execute_stops(&mut self) {
         let (stops, mut others): (Vec<_>, Vec<_>) = std::mem::take(&mut self.pending)
             .into_iter()
@@ -190,6 +193,7 @@ impl<E: Executor> EventLoop<E> {
         self.publish.send_modify(|view| view.statuses = statuses);
     }
 
+    /// Returns the settings with which a frontend was launched, if its main process is running.
     pub(super) fn running(&self, id: FrontendId) -> Option<Launch> {
         let frontend = self.state.frontend(id)?;
         let pid = frontend.status(&self.config.host).pid;

@@ -1,4 +1,6 @@
-//! Tests the session against fake control nodes over real gRPC.
+//! Tests the session, a worker's gRPC stream to the leader, against fake control nodes. The leader
+//! sends orders with assignments (the frontends to run), and the worker sends reports. An order's
+//! fence is the leader's Raft term and log index; the worker refuses an order with an older fence.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::{Arc, Mutex};
@@ -109,7 +111,7 @@ impl Control {
         *self.leader.lock().unwrap() = Some(leader.address.clone());
     }
 
-    /// Returns the next session and its hello.
+    /// Returns the next session and its hello, the worker's first report.
     async fn accept(&mut self) -> (ControlSession, wire::WorkerHello) {
         let mut connection = with_timeout(self.sessions.recv()).await.unwrap();
         match connection.next().await {
@@ -135,6 +137,7 @@ impl ControlSession {
             .unwrap()
     }
 
+    /// Sends an order. `control` has the addresses of the control nodes.
     async fn order(&self, term: u64, index: u64, control: &[&str], order: Option<Order>) {
         let order = wire::WorkerOrder {
             fence: Some(wire::Fence { term, index }),
@@ -162,6 +165,7 @@ impl ControlSession {
     }
 }
 
+/// Returns an order that replaces all assignments with those of these frontends.
 fn full(ids: &[u64]) -> Option<Order> {
     let assignments = ids.iter().map(|id| run(*id).encode().into()).collect();
     Some(Order::Full(wire::FullAssignments { assignments }))
@@ -224,6 +228,7 @@ impl Drop for Worker {
     }
 }
 
+/// Returns a sample of the worker's resource usage, taken at this many milliseconds after boot.
 fn reading(sampled_boot_ms: u64) -> wire::WorkerUsage {
     wire::WorkerUsage {
         sampled_boot_ms,
@@ -345,6 +350,7 @@ async fn a_stale_order_ends_the_session() {
 #[tokio::test]
 async fn with_the_certificate_of_another_cluster_there_is_no_session() {
     let mut control = Control::start(&TestAuthority::new("c1")).await;
+    // The cluster id is the same, but each `TestAuthority` has its own key.
     let _worker = Worker::start(&TestAuthority::new("c1"), &[&control]).await;
     with_timeout(control.attempts.wait_for(|attempts| *attempts >= 3))
         .await

@@ -10,9 +10,10 @@ use crate::attributes::{Attributes, is_wire};
 pub(crate) struct Message {
     /// Binds all fields: `{ name: field_0, ... }`.
     pub(crate) pattern: TokenStream,
-    /// Writes the bound fields to `out`.
+    /// Writes the bound fields to `out`, the writer in the generated function.
     pub(crate) write: TokenStream,
-    /// Initialises all fields from `fields`: `{ name: ..., ... }`.
+    /// Initialises all fields from `fields`, the encoded input of the generated function: `{ name:
+    /// ..., ... }`.
     pub(crate) read: TokenStream,
 }
 
@@ -44,8 +45,8 @@ impl Message {
                 #member: #read(#argument fields).map_err(|error| error.in_field(#label))?
             });
         }
-        // Write the fields in ascending order, so that only messages with flattened fields need
-        // sorting at run time.
+        // Write the fields in ascending order, so that only messages with flattened fields (whose
+        // own fields join this message) need sorting at run time.
         writes.sort_by_key(|(order, _)| *order);
         Ok(Self {
             pattern: quote!({ #(#bindings),* }),
@@ -70,7 +71,7 @@ fn functions(attributes: &Attributes) -> (TokenStream, TokenStream) {
     }
 }
 
-/// Returns the field of a variant that has exactly one field, without a `wire` attribute.
+/// Returns the field of a variant if it is the only one and has no `wire` attribute.
 pub(crate) fn only_plain_field(fields: &Fields) -> Option<Member> {
     let is_plain = fields.len() == 1 && !fields.iter().flat_map(|field| &field.attrs).any(is_wire);
     fields.members().next().filter(|_| is_plain)

@@ -9,7 +9,9 @@ pub(super) const FILE: &str = "registries.conf";
 
 pub(super) fn configuration(inputs: &Inputs) -> String {
     let job = inputs.job;
-    // The format has no pattern for 127.0.0.0/8, so every loopback address in the input is listed.
+    // Registries on loopback addresses are always `insecure` (TLS is not required). The format has
+    // no pattern for 127.0.0.0/8, so every such address in the Dockerfile or its build arguments is
+    // listed.
     let loopback = (inputs.spec.args.values().chain([&inputs.text]))
         .flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && !".:".contains(c)))
         .map(|word| word.trim_end_matches(':'))

@@ -1,6 +1,7 @@
-//! Tests of table replacement and status reports. A revision is one version of an environment's
-//! routes. A report lists upstreams with requests in flight as `busy`, and replaced revisions with
-//! requests in flight as `outdated`. An upstream is withdrawn when it is removed from the table.
+//! Tests of table replacement and status reports. Each table has a version, called `generation` on
+//! the wire. A revision is the routes of one environment, and lasts until a table changes them. A
+//! report lists upstreams with requests in flight as `busy`, and replaced revisions with requests
+//! in flight as `outdated`. An upstream is withdrawn when it is removed from the table.
 
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicBool;
@@ -45,7 +46,8 @@ fn apply(router: &Router<()>, version: u64, upstreams: &[u64]) {
     router.apply(table).expect("a valid table");
 }
 
-/// Returns the `outdated` entry of prod for requests that were routed at `version`.
+/// Returns the `outdated` entry of prod for requests that use the revision introduced by table
+/// `version`.
 fn outdated_since(version: u64) -> wire::OldestRoutes {
     wire::OldestRoutes {
         app: "shop".to_owned(),
@@ -241,7 +243,7 @@ proptest! {
     #[test]
     fn reports_match_the_requests_in_flight(steps in steps()) {
         let router = Router::<()>::new();
-        // Each request in flight, with the route version in which its environment's routes last
+        // Each request in flight, with the table version in which its environment's routes last
         // changed.
         let mut guards: Vec<(RequestGuard<()>, u64)> = Vec::new();
         let (mut version, mut since, mut current_upstreams) = (0, 0, None);

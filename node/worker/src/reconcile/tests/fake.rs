@@ -1,4 +1,5 @@
-//! A fake executor that records its calls. Tests set its behaviour.
+//! A fake executor, through which the worker's reconciler starts, checks and stops frontends. It
+//! records its calls. Tests set its behaviour.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,22 +39,24 @@ pub(crate) fn exit(code: i32) -> ProcessExit {
     }
 }
 
-/// The processes of a fake node. Like the supervisor, it outlives reconcilers.
+/// The processes of a fake node. Like real processes, they survive a restart of the reconciler.
 #[derive(Default)]
 pub(crate) struct Machine {
+    /// The pid of each running frontend.
     pub(crate) running: Mutex<BTreeMap<FrontendId, u32>>,
     pub(crate) ended: Mutex<BTreeMap<FrontendId, ProcessExit>>,
     /// The frontend and the port of each start.
     pub(crate) starts: Mutex<Vec<(FrontendId, Option<u16>)>>,
     pub(crate) unhealthy: Mutex<BTreeSet<FrontendId>>,
     pub(crate) taken_ports: Mutex<BTreeSet<u16>>,
+    /// For each start, whether `ledger`, the worker's state file, had already recorded it.
     pub(crate) start_was_in_ledger: Mutex<Vec<bool>>,
     pub(crate) ledger: Mutex<Option<Ledger>>,
     /// The time until which singletons (frontends that must never run twice) may run.
     pub(crate) lease: watch::Sender<BootTime>,
     /// While this is `Some`, starts never complete and are counted here.
     pub(crate) hanging_starts: watch::Sender<Option<usize>>,
-    /// The number of garbage collections.
+    /// The number of calls to `remove_unused_artefacts`.
     pub(crate) gc_count: watch::Sender<usize>,
     pub(crate) steps: Mutex<Vec<(Step, Launch)>>,
     /// The exits of steps (init commands and hooks). An unlisted step succeeds, and `None` keeps a
@@ -306,7 +309,8 @@ pub(crate) fn order(term: u64, index: u64, change: Change) -> Order {
     }
 }
 
-/// Returns an assignment with a short health check interval.
+/// Returns an assignment (the leader's order to run frontend `id`) with a short health check
+/// interval.
 pub(crate) fn run(id: u64) -> Assignment {
     let check = HealthCheck {
         interval: Duration::from_millis(10),

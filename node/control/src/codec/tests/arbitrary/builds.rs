@@ -63,7 +63,8 @@ fn report() -> impl Strategy<Value = BuildReport> {
         )
 }
 
-/// Generates ids with a low log index, so that some of them refer to existing builds.
+/// A build id is derived from the Raft log index of its creation. Uses low indexes, so that some
+/// ids refer to existing builds.
 fn build() -> impl Strategy<Value = BuildId> {
     (1..40_u64).prop_map(BuildId::from_index)
 }

@@ -38,6 +38,7 @@ impl Session {
         if let Some((connection, _)) = &self.connected {
             return Ok(connection.clone());
         }
+        // `rack` is the name of a context: the saved addresses and credentials of a cluster.
         let target = context::resolve(&self.invocation, self.globals.rack.as_deref()).await?;
         let user = crate::user::name(&self.invocation);
         let connection = Arc::new(Connection::new(&target, &user, self.globals.timeout)?);
@@ -76,6 +77,7 @@ impl Session {
         result
     }
 
+    /// Connects to the `fleetd` of this machine, which need not be in a cluster.
     pub(crate) async fn daemon(&self) -> Result<Daemon> {
         Daemon::connect(&self.invocation, self.globals.timeout).await
     }

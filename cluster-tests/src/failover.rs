@@ -25,7 +25,8 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct FailoverTimes {
     pub name: &'static str,
-    /// A description of its Raft timers.
+    /// A description of its Raft timers: the heartbeat interval and the range of the election
+    /// timeout.
     pub timers: &'static str,
     pub times: Vec<Duration>,
 }
@@ -58,7 +59,8 @@ impl std::fmt::Display for FailoverTimes {
     }
 }
 
-/// Kills the leader's control process. Returns the failover time after the cluster has recovered.
+/// Kills the leader's control process, which runs Raft. Waits until the cluster has recovered, and
+/// returns the time to the first acknowledged write.
 pub async fn fleet(cluster: &Cluster, trial: usize) -> Result<Duration> {
     let leader = cluster.wait_until_ready().await?;
     let apis = cluster.apis()?;
@@ -85,7 +87,7 @@ pub async fn fleet(cluster: &Cluster, trial: usize) -> Result<Duration> {
     Ok(took)
 }
 
-/// Kills etcd's leader and restarts it. Returns the failover time after the cluster has recovered.
+/// Like [`fleet`], but kills etcd's leader, and restarts it after the measurement.
 pub async fn etcd(cluster: &mut Etcd) -> Result<Duration> {
     let leader = cluster.wait_until_ready().await?;
     let addresses = cluster.addresses();
@@ -98,7 +100,8 @@ pub async fn etcd(cluster: &mut Etcd) -> Result<Duration> {
     Ok(took)
 }
 
-/// Starts writes to every node at a fixed interval, until one succeeds.
+/// Starts writes to every node at a fixed interval, until one succeeds. `addresses` is the number
+/// of nodes. `write` receives the index of a node and the number of the attempt.
 async fn first_acknowledged<F: Future<Output = Result<()>>>(
     addresses: usize,
     write: impl Fn(usize, u64) -> F,

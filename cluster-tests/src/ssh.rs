@@ -22,7 +22,7 @@ sftp() { command sftp -F config "$@"; }
 pub struct SshClient {
     /// Contains `config`, `key` and `key.pub`.
     pub dir: PathBuf,
-    /// A `fleet` command line that has the public key as standard input.
+    /// A `fleet` client whose commands get the public key as standard input.
     pub cli: Cli,
 }
 
@@ -76,7 +76,8 @@ impl SshClient {
         format!("ssh -F {}/config", self.dir.display())
     }
 
-    /// Returns a script in which `ssh`, `scp` and `sftp` use this configuration.
+    /// Returns a command that runs a bash script in which `ssh`, `scp` and `sftp` use this
+    /// configuration.
     pub fn script(&self, script: &str) -> Command {
         let mut command = Command::new("bash");
         command

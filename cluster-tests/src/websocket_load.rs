@@ -22,7 +22,8 @@ pub struct SocketRecord {
     pub connecting: Instant,
     /// When the first reply arrived.
     pub opened: Instant,
-    /// The version that sent the replies. It must not change.
+    /// The version of the test app, which is its reply to the message "version". It must not
+    /// change.
     pub version: String,
     /// The number of replies.
     pub replies: usize,

@@ -16,7 +16,7 @@ use crate::{
     node::Node,
 };
 
-/// The capability of a worker that can pull and run images.
+/// The capability (a feature that a worker reports) of pulling and running images.
 pub const CONTAINERS_CAPABILITY: &str = "containers";
 
 /// The capability of a worker that can build a Dockerfile.
@@ -33,7 +33,7 @@ pub struct BuildImage {
     /// The services that name it in `initContainer.image`.
     #[wire(5)]
     pub init_steps: BTreeSet<ServiceName>,
-    /// The resources that run it.
+    /// The resources (databases and caches) that run it.
     #[wire(2000)]
     pub resources: BTreeSet<ResourceName>,
     /// `None` until a worker has built or pulled it.
@@ -62,9 +62,11 @@ pub struct Dockerfile {
     pub file: String,
     #[wire(3)]
     pub args: BTreeMap<String, String>,
-    /// Names of variables of `environment`. Their values are not stored with the build.
+    /// The names of the variables that the build gets as secrets. Their values are not stored with
+    /// the build.
     #[wire(4)]
     pub secrets: BTreeSet<String>,
+    /// The environment whose variables provide `secrets`.
     #[wire(5)]
     pub environment: EnvironmentName,
     /// The stage to build; `None` is the last one.
@@ -136,7 +138,8 @@ impl fmt::Display for ImageSource {
 }
 
 impl BuildImage {
-    /// Returns the services that use it, for display: `web`, `web (init)`, `main (resource)`.
+    /// Returns the services and resources that use it, for display: `web`, `web (init)`,
+    /// `main (resource)`.
     #[must_use]
     pub fn service_labels(&self) -> Vec<String> {
         let services = self.services.iter().map(ToString::to_string);

@@ -1,8 +1,9 @@
 //! Volumes: directories on a node that outlive processes and releases.
 //!
-//! The users of a volume are the frontends, jobs or resource that mount it. A volume is bound to a
-//! node when its first user is placed, and never moves. A worker deletes its directory only when
-//! the leader sends its id for deletion, never because the state no longer lists it.
+//! The users of a volume are the frontends, jobs (one-off commands) or resource (a database or
+//! cache) that mount it. A volume is bound to a node when its first user is assigned to one, and
+//! never moves. A worker deletes its directory only when the leader sends its id for deletion,
+//! never because the state no longer lists it.
 
 pub(crate) mod check;
 pub mod mounts;
@@ -15,15 +16,15 @@ use crate::{
     ids::{EnvironmentKey, NodeId},
 };
 
-/// The name and path of the volume that `env nfs` adds to every service.
+/// The name and path of the volume that the environment setting `nfs` adds to every service.
 pub const SHARED_DIRECTORY: &str = "/nfs/shared";
 
 /// The maximum number of distinct volume names in an environment, not counting the volumes of
 /// resources.
 pub const MAX_VOLUMES: usize = 100;
 
-/// The worker can export volumes, and mount them too. The detail of this capability is the
-/// directory in which it stores them.
+/// The capability (a feature that a worker reports) of exporting volumes with NFS, and mounting
+/// them too. The text reported with it is the directory in which the worker stores volumes.
 pub const NFS_SERVER_CAPABILITY: &str = "nfs server";
 
 /// The worker can mount the volumes of other nodes.
@@ -59,13 +60,15 @@ pub struct Volume {
 /// What a volume is for, which determines where its users can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Kind {
-    /// The data of a resource. The resource refers to it by id and discards it.
+    /// The data of a resource. The resource refers to it by id, and it is discarded with the
+    /// resource.
     #[wire(1)]
     Resource,
     /// A volume of services, whose frontends and jobs all run on its node.
     #[wire(2)]
     Local,
-    /// A volume of an agent service. Each node has its own, with the same name.
+    /// A volume of an agent service, which has one frontend per node. Each node has its own volume,
+    /// with the same name.
     #[wire(3)]
     PerNode,
     /// A volume that other nodes can mount if its node has an NFS server.

@@ -1,4 +1,5 @@
-//! `build` and `deploy`: create a build and a release from a directory, and promote the release.
+//! `build` and `deploy` create a build and a release from a directory. `deploy` also promotes the
+//! release, so that it replaces the active one.
 
 use std::path::Path;
 
@@ -80,8 +81,8 @@ async fn create(
     receipt.notices.extend(uploaded.notices);
     print_notices(session, receipt);
     if let Some(target) = receipt.wait.clone() {
-        // Wait for the build: its release may be promoted only once enough nodes store the artefact
-        // to survive the loss of a machine.
+        // Wait for the build: its release may be promoted only once enough nodes store the built
+        // files to survive the loss of a machine.
         progress::log(session, target, verbose).await?;
     }
     session.console.end_task("OK");
@@ -107,6 +108,8 @@ fn find_commit(session: &mut Session, directory: &Path) -> Option<Revision> {
     })
 }
 
+/// Sets the description from the user's `text`, or else from `request.message`, which is the
+/// subject of the commit or the name of the image. `text` also replaces that message.
 fn with_description(mut request: CreateBuildRequest, text: Option<String>) -> CreateBuildRequest {
     let description = match (&text, request.commit.as_str(), request.message.as_str()) {
         (Some(text), ..) => format!("build {text}"),

@@ -132,6 +132,7 @@ async fn cancel(session: &mut Session, environment: String) -> Result {
     mutate(session, EnvironmentsClient::cancel, request, |_| message).await
 }
 
+/// Changes a setting of an environment.
 async fn set(session: &mut Session, options: SettingArgs) -> Result {
     let update = options.update(base_request(session, options.environment.clone()).await?);
     let response = (update.send)(session.connection().await?).await?;
@@ -149,6 +150,7 @@ async fn set_limits(session: &mut Session, environment: String, limits: LimitOpt
         app: session.app().await?,
         environment,
         requests: Some(limit(limits.in_flight, limits.rate)),
+        // The limit for each client address; `requests` is for all clients together.
         address_requests: Some(limit(limits.address_in_flight, limits.address_rate)),
         body_bytes: limits.body,
     };

@@ -1,4 +1,5 @@
-//! `releases`: the releases of one environment. A release is a build with variables.
+//! `releases`: the releases of one environment. A release is a build with environment variables. To
+//! promote a release is to deploy it, so that it replaces the active one.
 
 use fleet_proto::v1::releases_client::ReleasesClient;
 use fleet_proto::v1::{
@@ -84,6 +85,7 @@ async fn manifest(session: &mut Session, release: String) -> Result {
     session.console.write_file(&release.manifest)
 }
 
+/// Promotes a copy of an earlier release, or reverses a running promotion that is replacing it.
 async fn rollback(session: &mut Session, release: String, options: PromoteOptions) -> Result {
     let request = RollbackRequest {
         request_id: request_id(),
@@ -104,6 +106,8 @@ async fn rollback(session: &mut Session, release: String, options: PromoteOption
     session.console.print_json(&view)
 }
 
+/// Creates a release from the build of one release and the variables of another. Both default to
+/// the active release.
 async fn create_from(session: &mut Session, options: CreateFrom) -> Result {
     let active = || "active".to_owned();
     let request = CreateFromRequest {

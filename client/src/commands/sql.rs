@@ -1,4 +1,5 @@
-//! `config sql`: the SQL scripts that run in the database of a newly cloned environment.
+//! `config sql`: the SQL scripts that run in the database of a new environment that starts with a
+//! copy of another's data.
 
 mod input;
 

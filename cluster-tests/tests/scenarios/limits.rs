@@ -1,5 +1,7 @@
 //! One node at its limits: variables, user ids, large reports, and with `FLEET_LONG=1` 1,000
 //! frontends.
+//!
+//! The agent is a node's main `fleetd` process. The supervisor is the parent of the frontends.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -17,7 +19,8 @@ use fleet_proto::v1::ProcessStatus;
 
 const APP: &str = "limits";
 
-/// Creates an app with one service, and returns a command line in its directory.
+/// Creates an app with one service, whose keys are `service` in YAML flow style. Returns a `fleet`
+/// client that runs in the app's directory.
 async fn create_app(cluster: &Cluster, service: &str) -> Result<Cli> {
     let mut repository = Repository::create(&cluster.path().join(APP))?;
     repository.write("fleet.yml", &format!("services:\n  web: {{{service}}}\n"))?;
@@ -108,7 +111,8 @@ async fn failure_reports_larger_than_a_raft_log_entry_are_recorded() -> Result<(
         .await?;
     let before = wait_for_healthy(&cluster, COUNT, &BTreeSet::new()).await?;
 
-    // The next agent reports all failures in its first message.
+    // The frontends are killed while no agent runs, so the next agent reports all failures in its
+    // first message.
     let node = &mut cluster.nodes[0];
     faults::kill(node, Role::Agent).await?;
     let supervisor = node.process(Role::Supervisor)?;
@@ -172,7 +176,7 @@ async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
     );
     scale.kill().await?;
 
-    // A new supervisor and a new agent adopt all of them.
+    // A new supervisor and a new agent take over all frontends without restarting them.
     let mut before = cluster.frontends();
     let supervisor = cluster.nodes[0].process(Role::Supervisor)?;
     before.retain(|process| process.parent == supervisor.pid);

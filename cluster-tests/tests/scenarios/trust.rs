@@ -13,7 +13,7 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
 use fleet_trust::JoinToken;
 
-/// The error for every rejected token, regardless of the cause.
+/// The one error for these four causes, so that a caller cannot tell them apart.
 const INVALID_TOKEN: &str = "the join token is wrong, expired, revoked or used up";
 
 #[tokio::test(flavor = "multi_thread")]

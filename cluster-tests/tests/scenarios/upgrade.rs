@@ -1,6 +1,7 @@
-//! Installing another `fleetd` and restarting the agent replaces every process except the
-//! frontends. `FLEET_RELEASED_BIN_DIR` holds the binaries of the last release; `./dev test` builds
-//! them.
+//! Installing another `fleetd` and restarting the agent (a node's main process) replaces every
+//! process except the frontends: the control process, the ingress and the supervisor, which is the
+//! parent of the others. `FLEET_RELEASED_BIN_DIR` holds the binaries of fleet's last release;
+//! `./dev test` builds them.
 //!
 //! The format level is the version of the replicated data that a cluster uses. The last release
 //! supports only level 1. The first command that needs level 2 raises it, which rules out a
@@ -63,7 +64,7 @@ async fn cluster_upgrade_restarts_one_node_after_the_other_under_load() -> Resul
         installed.wait_until_running(node, &DAEMONS).await?;
     }
 
-    // The package runs `fleetd upgrade` after its installation.
+    // The Debian package runs `fleetd upgrade` after its installation.
     installed.replace(&binaries()?.fleetd)?;
     let mut upgrade = tokio::process::Command::new(installed.path());
     let output = upgrade.arg("upgrade").output().await?;
@@ -111,7 +112,8 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
             }
             print_recovery(&format!("{direction} of one node"), began);
 
-            // Both versions apply a build that the restarted node proposes.
+            // The restarted node proposes a new build of the app to Raft, and both versions of
+            // `fleetd` must apply it.
             let cli = cluster.cli_to(&[index]).in_dir(&shop.repository.dir);
             let commit = shop.commit_version(&format!("{direction}-{index}"))?;
             app::create_release(&cli, &commit).await?;
@@ -224,6 +226,7 @@ async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
     installed.wait_until_running(node, &DAEMONS[1..]).await?;
     ensure!(supervisor.is_alive(), "the supervisor was replaced");
 
+    // The restart replaced the control process, so it has a record again.
     restart_agent(node).await?;
     installed.wait_until_running(node, &DAEMONS).await?;
     cluster.wait_until_ready().await?;
@@ -246,6 +249,7 @@ async fn a_changed_address_is_recorded_in_a_cluster_at_format_level_1() -> Resul
     wait::until("the new address", async || {
         let status = cluster.api(0)?.status().await?;
         let recorded = status.members.iter().any(|node| node.address == address);
+        // Recording the address needs level 2, so it raises the level.
         ensure!(recorded && status.format_level == 2, "{status:?}");
         Ok(())
     })

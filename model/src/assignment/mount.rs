@@ -1,4 +1,5 @@
-//! The directories and files that a frontend or job gets in addition to its code.
+//! The directories and files that a frontend or job (a one-off command) gets in addition to its
+//! code. The capabilities below are features that a worker reports to the leader.
 
 use std::{fmt, sync::Arc};
 
@@ -15,13 +16,14 @@ pub const PRIVILEGED_CAPABILITY: &str = "privileged";
 /// A worker reports this capability once for each of its GPUs.
 pub const GPU_CAPABILITY: &str = "gpu";
 
-/// A directory or file of a frontend or job. Its init step and `exec` commands have it too.
+/// A directory or file of a frontend or job. Its init step (which runs before the main process) and
+/// `fleet exec` commands have it too.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Mount {
     #[wire(1)]
     pub source: MountSource,
-    /// The absolute path in a container. A plain process has no file system of its own, and finds
-    /// the mount through [`Self::variable`].
+    /// The absolute path in a container. A process that runs without a container finds the mount
+    /// through [`Self::variable`] instead.
     #[wire(2)]
     pub path: String,
     #[wire(3)]
@@ -47,7 +49,7 @@ pub enum MountSource {
         /// It is a tmpfs, and counts towards the memory limit.
         #[wire(1)]
         memory: bool,
-        /// In bytes. Enforced only in memory.
+        /// In bytes. Enforced only if `memory` is set.
         #[wire(2)]
         size_limit: Option<u64>,
     },

@@ -1,4 +1,5 @@
-//! Moves a rollout to its next phase, as the planner on the leader has decided.
+//! Moves a rollout (a change of an environment's active release) to its next phase, as the planner
+//! on the leader has decided.
 
 use super::{
     Advance, Detail, Rejection, promotion,
@@ -30,9 +31,12 @@ pub(super) fn advance(
         .ok_or_else(|| Rejection::stale(format_args!("the rollout of {key}")))?;
     let route_version = rollout.phase.route_version().unwrap_or_default();
     match step {
+        // A rolling update replaces frontends gradually. The arms below are for a rollout that
+        // switches all traffic at once.
         _ if rollout.rolling_update().is_some() => promotion::advance(state, key, &rollout, step)?,
         Advance::Switch => {
             let incoming = rollout.incoming_key();
+            // Warm: the release has as many healthy frontends as it needs.
             if !incoming.is_some_and(|incoming| warm_up::of(state, &incoming).is_warm()) {
                 return Err(Rejection::stale("the health of the release"));
             }
@@ -44,6 +48,7 @@ pub(super) fn advance(
             complete(state, key, &rollout);
         }
         Advance::Fail { reason } => fail(state, key, &rollout, &reason, Outcome::Failed)?,
+        // Only a rolling update has these steps.
         Advance::RollingStep
         | Advance::Replaced
         | Advance::GuardPeriodEnded

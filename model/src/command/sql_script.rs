@@ -1,4 +1,5 @@
-//! Saves and removes the SQL scripts of an app.
+//! Saves and removes the SQL scripts of an app. They run in the database of a new clone: an
+//! environment that starts with a copy of another's data.
 
 use std::sync::Arc;
 

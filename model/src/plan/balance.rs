@@ -1,7 +1,7 @@
 //! Rebalancing: moves frontends to nodes that joined or returned, one at a time.
 //!
-//! The replacement starts first, as in a drain. A frontend moves only to a strictly better node, so
-//! rebalancing terminates.
+//! The replacement starts before the old frontend stops, as when a node is drained. A frontend
+//! moves only to a strictly better node, so rebalancing terminates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::{
     time::Millis,
 };
 
-/// The next move may begin if the current one has not finished after this time.
+/// How long an unfinished move may delay the next one beyond the rate limit.
 const MOVE_TIMEOUT: Millis = Millis::seconds(300);
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
@@ -24,8 +24,8 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     if balance.interval().is_none() || state.nodes.len() < 2 {
         return;
     }
-    // Do not rebalance during a rollout: the search scans all frontends, which would slow down the
-    // rollout's plans.
+    // Do not rebalance during a rollout (a change of an active release): the search scans all
+    // frontends, which would slow down the planning of the rollout.
     if state
         .rollouts
         .values()
@@ -66,6 +66,7 @@ pub fn next(state: &State) -> Option<&Frontend> {
             return None;
         }
         let services = loaded.manifest.services.iter();
+        // A singleton must never run twice, and an agent service has one frontend on each node.
         let movable = services.filter(|(_, service)| !service.singleton && !service.agent);
         movable
             .filter(|(name, _)| is_at_desired_count(state, key, name))
@@ -92,9 +93,10 @@ struct FrontendCounts<'a> {
     total: BTreeMap<NodeId, u32>,
 }
 
-/// The score of a node for a frontend; lower is better. The criteria are those of placement:
-/// affinity, frontends of the service in the zone, frontends of the service on the node, and all
-/// frontends on the node.
+/// The score of a node for a frontend; lower is better. The criteria are those for placing a new
+/// frontend: how well the node's labels match the service's node affinity (reversed), frontends of
+/// the service in the node's zone, frontends of the service on the node, and all frontends on the
+/// node.
 type Score = (std::cmp::Reverse<u32>, u32, u32, u32);
 
 impl<'a> FrontendCounts<'a> {

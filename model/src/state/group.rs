@@ -78,7 +78,8 @@ impl Group {
         }
     }
 
-    /// Returns the number of frontends that have not ended and are not lost.
+    /// Returns the number of live frontends: those that have not ended and are not lost (on a node
+    /// that has stopped sending heartbeats).
     #[must_use]
     pub fn live(&self) -> u32 {
         self.live
@@ -117,7 +118,8 @@ impl Group {
         self.not_healthy.keys().copied()
     }
 
-    /// Returns the slots that need attention, in order.
+    /// Returns the slots with several wanted frontends, or with one that is neither healthy nor
+    /// starting, in order.
     pub fn unsettled(&self) -> impl Iterator<Item = u32> {
         self.unsettled.iter().copied()
     }

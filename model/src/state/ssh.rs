@@ -21,11 +21,13 @@ impl State {
             })
     }
 
-    /// Decides whether a client may start or continue a session as `user`.
+    /// Decides whether the key with this `fingerprint` may start or continue an SSH session from
+    /// the address `client`. `user` is the SSH user name, which selects where the session runs:
+    /// `ENV.APP` or `SERVICE.ENV.APP`.
     ///
     /// # Errors
-    /// If access is denied. The error does not reveal to a restricted key which other environments
-    /// exist.
+    /// If access is denied. For a key with access to only some environments, the error does not
+    /// reveal which others exist.
     pub fn authorize_ssh(
         &self,
         fingerprint: &str,

@@ -1,4 +1,5 @@
-//! When a step of an order is repeated after a temporary error.
+//! When a step of an ACME order is repeated after a temporary error. An order is placed once the
+//! ACME server has accepted it.
 
 use fleet_model::time::Millis;
 
@@ -12,7 +13,8 @@ fn a_placed_order_is_retried_until_its_deadline_and_an_unplaced_one_only_briefly
     let placing = fixture.order("shop").unwrap();
     fixture.place("shop");
     let placed = fixture.order("shop").unwrap();
-    // The order, its failures, `Retry-After`, its age, and the delay. Times are in seconds.
+    // The order, its failures, `Retry-After`, the age of the order, and the delay before the retry
+    // (`None`: the order fails). Times are in seconds.
     for (order, failures, retry_after, age, expected) in [
         (&placing, 1, 0, 0, Some(1)),
         (&placing, 4, 0, 0, Some(8)),

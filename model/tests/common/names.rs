@@ -54,7 +54,8 @@ pub fn manifest(services: &[(&str, Service)]) -> Arc<Manifest> {
     })
 }
 
-/// Returns the registration of a node `n<number>` with all roles. Only the first node has an `id`.
+/// Returns the registration of a node `n<number>` with all roles. Pass an `id` only for the node
+/// that creates the cluster; the others get theirs when they join.
 pub fn registration(number: u64, id: Option<u64>) -> Registration {
     Registration {
         name: format!("n{number}"),

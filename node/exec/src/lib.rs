@@ -1,4 +1,5 @@
-//! Runs a command with a terminal or pipes, so that clients can attach to it and reconnect.
+//! Runs a command with a terminal or pipes, so that clients can attach to it and reconnect. One
+//! such run is a session.
 
 pub mod client;
 pub mod frame;
@@ -6,8 +7,8 @@ pub mod session;
 pub mod terminal;
 pub mod tools;
 
-/// Unacknowledged bytes that each side of a session may send.
+/// The most bytes that each side of a session may have sent without an acknowledgement.
 pub const WINDOW: usize = 1 << 20;
 
-/// Bytes of input or output in one message.
+/// The most bytes of input or output in one message.
 pub const MAX_CHUNK: usize = 64 << 10;

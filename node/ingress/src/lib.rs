@@ -6,8 +6,8 @@
 //! swaps it in without affecting requests in flight.
 //!
 //! Invariants:
-//! - Each request is routed by a single table. After a route version is acknowledged, no new
-//!   request is routed by an older one (see `route::router`).
+//! - Each request is routed by a single table. After the ingress has acknowledged a version of the
+//!   table to the control plane, no new request is routed by an older one (see `route::router`).
 //! - An upstream that is neither in the acknowledged table nor reported as busy (it has requests
 //!   in flight) receives no more traffic from this process.
 //! - Without the control plane, the last table stays in use, also after a restart
@@ -42,7 +42,7 @@ use fleet_local::{config, descriptors, trust};
 
 /// The allocator of every `fleetd` process. Each connection allocates tens of kilobytes in blocks
 /// that are too large for glibc's thread cache, and glibc's malloc took a seventh of a connection's
-/// instructions. The allocator is declared in this crate because it is always compiled with
+/// instructions. The allocator is declared here because this crate is always compiled with
 /// optimisation. RocksDB still uses glibc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -34,14 +34,16 @@ pub struct Origin {
 
 #[derive(Clone, Debug)]
 pub struct Record {
+    /// Microseconds since the Unix epoch.
     pub time_us: u64,
     pub stream: crate::Stream,
     pub release: String,
     pub service: String,
+    /// The log group, as in `fleet log list`: a service's name, `run`, `timer-NAME` and so on.
     pub group: String,
     pub frontend: String,
     pub text: String,
-    /// The position after this line.
+    /// The position in the node's log after this line.
     pub cursor: crate::Cursor,
 }
 
@@ -91,7 +93,8 @@ pub enum InvalidDestination {
     Client(String),
 }
 
-/// Why a batch was not accepted completely.
+/// Why a batch was not accepted completely. `after` is the minimum delay before the retry, and
+/// `lines` is the number of rejected lines, which are not sent again.
 #[derive(Debug)]
 enum SendError {
     Retry { reason: String, after: Duration },

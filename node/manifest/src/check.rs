@@ -29,7 +29,7 @@ pub(super) fn section(node: &Node, label: &str, known: &[Key], at: Position) -> 
     let mut errors: Vec<_> = checked
         .flat_map(|(name, value)| field(name, value, label, known))
         .collect();
-    // A misspelt key is reported once, as unknown.
+    // A misspelt required key counts as present, so that it is reported only as unknown.
     let is_present = |key: &Key| {
         entries.iter().any(|(name, node)| {
             keys::nearest(&name.name, known) == Some(key.name) && !matches!(node.value, Value::Null)
@@ -114,8 +114,8 @@ fn named_sections(node: &Node, plural: &str, known: &[Key]) -> Vec<ManifestError
         .collect()
 }
 
-/// Returns the name of the check that a path belongs to. In the short form, the key itself is the
-/// check.
+/// Returns the name of the health check that a path belongs to: `health` both for
+/// `health: {path: /x}` and for the short form `health: /x`.
 fn health_check_name<'a>(name: &'a str, label: &'a str) -> &'a str {
     match name {
         "path" => label.split(' ').next().unwrap_or(name),

@@ -1,8 +1,9 @@
 //! Runs the commands of builds (their steps) and packs the result.
 //!
 //! The control plane always sends the complete list of builds. A build that is no longer listed is
-//! stopped and removed. This module keeps no state of its own: after a restart, the agent continues
-//! from the supervisor's process list and the files on disk. The source is unpacked again if no
+//! stopped and removed. This module keeps no state of its own: after a restart, the agent (the
+//! process that runs this code) continues from the files on disk and the process list of the
+//! supervisor (the parent of the steps, which keeps running). The source is unpacked again if no
 //! step has started, a started step is never started twice, and packing is repeatable and
 //! deterministic.
 //!
@@ -41,7 +42,7 @@ use fleet_blobs::Object;
 /// The delay before retrying after a transient error.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The directory of the builder's cache, next to the directory of the builds.
+/// The directory of the Dockerfile builder's cache, next to the directory of the builds.
 const BUILDER_CACHE: &str = "builder";
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -76,10 +77,11 @@ pub(crate) struct BuildResult {
 
 #[derive(Debug, Default)]
 pub(crate) struct Output {
-    /// `None` if no command ran, so that the source is unchanged.
+    /// The archive of the files after the commands ran. `None` if no command ran, so that the
+    /// source is unchanged.
     pub(crate) artefact: Option<BlobFile>,
     pub(crate) images: Vec<Image>,
-    /// The layers of the images that the cluster does not have.
+    /// Those layers of `images` that the cluster does not have yet.
     pub(crate) layers: Vec<BlobFile>,
 }
 
@@ -97,7 +99,8 @@ pub(crate) struct Failure {
 }
 
 impl Builds {
-    /// Starts the builds task. Creates `root`, which holds one directory per build.
+    /// Starts the builds task. Creates `root`, which holds one directory per build. `source`
+    /// provides the archives with the source code.
     pub(crate) fn start<R: BuildRuntime, S: Source>(
         root: PathBuf,
         runtime: Arc<R>,

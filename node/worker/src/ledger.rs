@@ -1,6 +1,7 @@
-//! The ledger is the worker's state file. It has the assignments that this worker has accepted,
-//! their progress, and the fence (Raft term and index) of the latest message from the leader that
-//! it has applied. With this file, a restarted agent neither loses a frontend nor starts one twice.
+//! The ledger is the worker's state file. It has the assignments (orders to run a frontend) that
+//! this worker has accepted, their progress, and the fence (Raft term and index) of the latest
+//! message from the leader that it has applied. With this file, a restarted agent (the process that
+//! contains the worker) neither loses a frontend nor starts one twice.
 //!
 //! The file is replaced atomically. It consists of an eight-byte magic, the length and the CRC-32C
 //! of the body, and the body. A damaged file is reported differently from a missing one.
@@ -50,8 +51,10 @@ pub(crate) struct LedgerFrontend {
     /// The control plane has removed the frontend, but its files still have to be removed.
     #[wire(3)]
     pub(crate) gone: bool,
+    /// The port on the node for the `port` of the manifest.
     #[wire(4, with = with::zero_is_none)]
     pub(crate) port: Option<u16>,
+    /// The port on the node for each other port of the frontend.
     #[wire(2200)]
     pub(crate) extra_ports: BTreeMap<TransportPort, u16>,
     /// The start of the main process was requested, or was about to be.
@@ -60,7 +63,8 @@ pub(crate) struct LedgerFrontend {
     /// When the process started, by the node's clock. 0 if it never ran.
     #[wire(6)]
     pub(crate) started_unix_ms: u64,
-    /// The start of the init step was requested, or was about to be.
+    /// The start of the init step, which runs before the main process, was requested, or was about
+    /// to be.
     #[wire(7)]
     pub(crate) init_requested: bool,
 }

@@ -1,5 +1,5 @@
-//! Logs of the fake node. It returns the scripted pages, and then an empty page or the scripted
-//! error.
+//! Logs of the fake node. The responses come from `script`, which the test fills in. After its last
+//! page, `view_log` returns the next error of the script, or else an empty page.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response, Status};

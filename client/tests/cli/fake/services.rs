@@ -1,4 +1,5 @@
-//! Apps, progress and the local daemon of the fake node.
+//! The gRPC services `Apps`, `Progress` and `Local` of the fake node. Their responses come from
+//! `script`, which the test fills in and which also records the calls.
 
 use std::pin::Pin;
 
@@ -154,6 +155,7 @@ impl local_server::Local for Fake {
     async fn status(&self, _: Request<LocalStatusRequest>) -> RpcResult<LocalStatusResponse> {
         let script = self.script.lock().unwrap();
         Ok(Response::new(LocalStatusResponse {
+            // `apps` doubles as the addresses of the daemon's cluster; empty means no cluster.
             initialised: !script.apps.is_empty(),
             addresses: script.apps.clone(),
             operator_token: "from the daemon".to_owned(),

@@ -1,4 +1,5 @@
-//! Whitelists of the fake node, which validates nothing.
+//! Whitelists of the fake node, which validates nothing. `allow` and `revoke` record their network
+//! in the `environment` field of the call.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response};
@@ -58,7 +59,7 @@ impl whitelists_server::Whitelists for Fake {
             &request,
             new_call("allow", &message.request_id, "", &message.network),
         )?;
-        // A real node also returns the address in CIDR form.
+        // Returns a single address in CIDR form, as a real node does.
         Ok(response(&message.name, &format!("{}/32", message.network)))
     }
 

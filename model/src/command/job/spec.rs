@@ -1,4 +1,5 @@
-//! Validates the specification of a job and fills in its defaults.
+//! Validates the specification of a job (a process that runs one command to completion, such as
+//! `fleet run`) and fills in its defaults.
 
 use crate::{
     command::{
@@ -11,7 +12,8 @@ use crate::{
 };
 
 impl JobSpec {
-    /// Checks the command, its size and the resources.
+    /// Checks the command, and the CPU and memory values. The size limit and the ban on NUL bytes
+    /// apply to the command together with the job's variables and node selector.
     ///
     /// # Errors
     /// The specification is invalid regardless of the release.
@@ -55,8 +57,9 @@ impl JobSpec {
         Ok(())
     }
 
-    /// Takes unset resources from the service. A job's resource requests affect its inherited
-    /// limits in the same way as values set with `fleet scale`.
+    /// Takes unset requests and limits from the job's service. As with `fleet scale`, a memory
+    /// request of the job also replaces the inherited memory limit, and a CPU request replaces the
+    /// inherited CPU limit if the manifest has one.
     pub(super) fn inherit(
         &mut self,
         loaded: &Loaded,

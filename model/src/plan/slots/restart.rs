@@ -1,4 +1,5 @@
-//! Restarts a service one slot (numbered position) at a time.
+//! Restarts a service one slot at a time. A slot is a numbered position for one frontend, like the
+//! ordinal of a StatefulSet pod. A frontend is placed when it is assigned to a node.
 
 use super::{Draft, Reconciler, shut_down};
 use crate::{
@@ -20,7 +21,8 @@ pub(super) struct RestartSlot {
     since: Time,
 }
 
-/// Returns the lowest slot with a frontend from before the restart.
+/// Returns the lowest slot with a frontend from before the restart. If old frontends must stop
+/// first, [`next_to_stop`] chooses among those slots instead.
 pub(super) fn current_slot(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,
@@ -102,10 +104,11 @@ fn is_replacing(
     let in_progress = |frontend: &Frontend| {
         frontend.desired != Desired::Run
             || frontend.placed_at >= since && !frontend.healthy()
-            // This plan removes an ended frontend, so only the next plan sees its empty slot.
+            // This run of the planner removes an ended frontend, so only the next run sees its
+            // empty slot.
             || frontend.observed.phase.has_ended()
     };
-    // Frontends on lost nodes do not block the restart.
+    // Lost frontends, whose node has stopped sending heartbeats, do not block the restart.
     let mut frontends = reconciler
         .state
         .frontends_of(reconciler.key)
@@ -118,7 +121,8 @@ fn is_replacing(
     frontends.any(in_progress) || has_slot_to_fill()
 }
 
-/// Returns why no node would accept another frontend even after `stopped` have stopped.
+/// Returns why no node would accept another frontend even after `stopped` have stopped. The result
+/// is empty if a node would.
 fn refusals_without(
     reconciler: &Reconciler<'_>,
     service: &ServiceName,

@@ -1,4 +1,5 @@
-//! Validates entry names and link targets.
+//! Validates the entry names and link targets of an archive. The root is the directory into which
+//! it is unpacked.
 
 use super::{Refusal, error::printable};
 

@@ -28,14 +28,14 @@ pub struct Console {
 }
 
 impl Console {
-    /// Returns the environment variable that makes `fleetd keep` give this terminal to the
-    /// container's program.
+    /// Returns the environment variable that makes `fleetd keep`, the process that creates a
+    /// container, give this terminal to the container's program.
     pub fn to_variable(&self) -> io::Result<(String, String)> {
         Ok((VARIABLE.into(), serde_json::to_string(self)?))
     }
 
     /// Waits until the terminal's master descriptor arrives on the socket. Returns `None` if the
-    /// child `sender` fails before sending it.
+    /// child process `sender` exits before sending it.
     pub fn receive(listener: &UnixListener, sender: Pid) -> io::Result<Option<OwnedFd>> {
         let exit = pidfd_open(sender, PidfdFlags::empty())?;
         let mut events = [

@@ -1,4 +1,4 @@
-//! Ranges, address allocation and the MTU.
+//! The IP range of the container network, the allocation of addresses from it, and the MTU.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -47,6 +47,7 @@ fn range_and_mtu_follow_the_routes_of_the_machine() {
             let container = Namespace::new();
             let address = attach(&settings, container.pid()).unwrap();
             assert!(address.to_string().starts_with(prefix), "{address}");
+            // `maintain` returns a status line that begins with the range.
             assert!(maintain(&settings).unwrap().starts_with(prefix));
             assert!(container.sh("ip link show eth0").contains("mtu 1400"));
         }

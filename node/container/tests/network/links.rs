@@ -1,5 +1,6 @@
-//! The link proxy, and the relay of UDP in both directions. A link is a port of a resource or of
-//! another service that the container reaches by host name.
+//! The link proxy, and the relay of UDP in both directions. A link is a port of a resource (a
+//! database or cache) or of another service that the container reaches by host name. The proxy
+//! forwards it to one of its targets, the addresses that serve that port.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -145,6 +146,8 @@ fn udp_replies_reach_their_clients_through_a_node_port() {
     });
 }
 
+/// Writes the proxy's file of links. The one under test is `api` at `port`; the others have no
+/// targets.
 fn write_links(port: TransportPort, targets: &[SocketAddr]) -> [Link; 3] {
     let link = |host: &str, port, targets: &[SocketAddr]| Link {
         hosts: vec![host.to_owned(), format!("{host}.local")],

@@ -1,4 +1,6 @@
-//! ACME accounts. The first order creates one, and its key is stored encrypted in the state.
+//! ACME accounts, one for each directory URL. The first order creates the account. Its key is
+//! stored in the replicated state, encrypted with the cluster key, a secret that the control nodes
+//! share.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -39,6 +41,7 @@ impl AccountClient {
 
 impl AcmeClient {
     /// Returns a client for the CA of a certificate, and creates the account if necessary.
+    /// `managed` has the ACME settings of that certificate.
     pub(super) async fn account_client(
         &self,
         managed: &AcmeState,
@@ -92,6 +95,7 @@ impl AcmeClient {
         stored.cloned().ok_or(AcmeError::Outdated)
     }
 
+    /// Stores the credentials of a new account in the replicated state.
     async fn register(
         &self,
         stored: &StoredAccount,

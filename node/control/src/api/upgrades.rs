@@ -1,4 +1,6 @@
-//! `fleet.v1.Upgrades`.
+//! `fleet.v1.Upgrades`, which `fleet cluster upgrade` calls to move one node after the other to the
+//! `fleetd` binary that is installed on it. It does so by restarting the node's agent, the main
+//! `fleetd` process.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -64,6 +66,8 @@ impl Upgrades for Api {
         let (node, monitor) = (NodeId(message(call).node_id), &self.0.monitor);
         let report = monitor.report(node, Source::Agent);
         let report = report.ok_or_else(|| unavailable("the node's agent does not report"))?;
+        // `Installed`: the agent runs another binary than the installed one. In all other states,
+        // this call does nothing.
         if let Upgrade::Installed(_) = report.upgrade {
             let delivered = timeout(3 * INTERVAL, monitor.request_restart(node)).await;
             if !matches!(delivered, Ok(Ok(()))) {
@@ -75,9 +79,9 @@ impl Upgrades for Api {
 }
 
 impl Api {
-    /// Waits until each agent has reported again, so that a program that was installed before this
-    /// call is known. If an agent does not report in time, this returns anyway, and
-    /// `UpgradeView::next` decides how to continue.
+    /// Waits until each agent has sent another status report, so that a `fleetd` binary that was
+    /// installed before this call is known. If an agent does not report in time, this returns
+    /// anyway, and `UpgradeView::next` decides how to continue.
     async fn wait_for_new_reports(&self, state: &State) {
         let received = |node| self.0.monitor.last_agent_report(node);
         let nodes = state.nodes.keys().copied();

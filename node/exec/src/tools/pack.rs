@@ -13,7 +13,8 @@ use fleet_proto::v1::{CopyRecord, SessionMarker, copy_record::Kind};
 use super::{Totals, cannot, record};
 use crate::MAX_CHUNK;
 
-/// Leaves space for the framing, so that a record fits into one message of the session.
+/// Leaves space for the framing, so that a record fits into one message of the exec session that
+/// carries the copy.
 const DATA_BYTES: usize = MAX_CHUNK - 16;
 
 /// Writes `path`, following it if it is a symbolic link. Links below it are copied as links.

@@ -21,6 +21,8 @@ use crate::{
     tar_entry::{Entry, normalize, truncated},
 };
 
+/// The name prefix of a whiteout: an entry that deletes a file of the lower layers. `.wh..wh..opq`
+/// hides all that the lower layers have in its directory.
 const WHITEOUT: &[u8] = b".wh.";
 
 pub(super) fn extract(root: &Root, entry: &Entry, content: impl Read) -> io::Result<()> {
@@ -58,6 +60,7 @@ pub(crate) fn write_entry(
 ) -> io::Result<()> {
     match entry.kind {
         EntryType::Directory => metadata::apply(root, &parent.ensure_directory(name)?.file, entry),
+        // This is how overlayfs represents a whiteout.
         EntryType::Char if entry.device == (0, 0) => parent.whiteout(name),
         // A device node would give access to the host's hardware, so it becomes an empty file.
         // The runtime mounts its own /dev.

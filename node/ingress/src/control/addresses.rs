@@ -49,7 +49,7 @@ impl ControlAddresses {
         }
     }
 
-    /// Returns whether all known addresses have failed.
+    /// Returns whether more attempts have failed in a row than there are known addresses.
     pub(super) fn exhausted(&self) -> bool {
         self.failures > self.search.addresses().len()
     }

@@ -29,7 +29,9 @@ struct Inner {
     /// For an error page, the index of its reason in `error_page::REASON_LABELS`.
     reason: Option<usize>,
     body: Option<Arc<dyn ByteCounter>>,
+    /// Bytes from the client through a tunnel. `body` counts those of the request body.
     received: u64,
+    /// Bytes to the client.
     sent: u64,
     retries: u32,
     /// The retries of a request that an upstream may already have received.
@@ -91,7 +93,8 @@ impl RequestRecord {
         });
     }
 
-    /// Records the upstream of an attempt. After a failed attempt, this counts a retry.
+    /// Records the upstream of an attempt: its frontend id and the counters of its release. After a
+    /// failed attempt, this counts a retry.
     pub(crate) fn upstream_chosen<'a>(
         &mut self,
         id: u64,
@@ -153,7 +156,8 @@ impl RequestRecord {
         self.update(|inner| inner.sent += bytes);
     }
 
-    /// Adds bytes that the client sent through a tunnel.
+    /// Adds bytes that the client sent through a tunnel: an upgraded connection, such as a
+    /// WebSocket.
     pub(crate) fn add_received(&mut self, bytes: u64) {
         self.update(|inner| inner.received += bytes);
     }

@@ -15,7 +15,8 @@ pub(crate) const LATENCY_BUCKET_BOUNDS: [f64; 14] = [
     0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0,
 ];
 
-/// The values of the `code` label. "none" means that the client disconnected before the response.
+/// The values of the `code` label. "none" means that the client disconnected before the response,
+/// or that the status was 600 or above.
 pub(crate) const STATUS_CLASSES: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
 
 /// The request counters of one release in one environment.
@@ -51,7 +52,9 @@ pub(super) struct RequestSummary {
     pub(super) status: u16,
     /// The time until the response head.
     pub(super) latency: Option<Duration>,
+    /// Bytes from the client: the request body, or the data of an upgraded connection.
     pub(super) received: u64,
+    /// The same for bytes to the client.
     pub(super) sent: u64,
     pub(super) retries: u32,
     /// The retries of a request that an upstream may already have received.
@@ -83,6 +86,7 @@ impl ReleaseLabels {
 }
 
 impl RequestStats {
+    /// The counters for requests that belong to no release, such as those for an unknown host.
     pub(super) fn unrouted() -> Self {
         Self::new(ReleaseLabels::default())
     }
@@ -211,6 +215,7 @@ impl Totals {
         &self.0[LATENCY..LATENCY_MICROS]
     }
 
+    /// Returns the sum of all latencies.
     pub(crate) fn latency_seconds(&self) -> f64 {
         Duration::from_micros(self.0[LATENCY_MICROS]).as_secs_f64()
     }

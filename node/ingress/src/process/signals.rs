@@ -11,9 +11,11 @@ use tokio_util::task::AbortOnDropHandle;
 pub enum Command {
     #[default]
     Serve,
-    /// SIGUSR1: another process has taken over, so requests in flight get a long time to finish.
+    /// SIGUSR1: another ingress process has taken over, so requests in flight get a long time to
+    /// finish.
     Retire,
-    /// SIGTERM or SIGINT: no other process serves until this one has exited.
+    /// SIGTERM or SIGINT: no other ingress process serves until this one has exited, so requests in
+    /// flight get less time.
     Stop,
 }
 

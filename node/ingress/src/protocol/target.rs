@@ -18,6 +18,7 @@ pub(crate) enum InvalidTarget {
     MultipleHosts,
     #[error("its target does not match its Host header")]
     HostMismatch,
+    /// Also for an HTTP/1 target that is a URL with another scheme than the connection's.
     #[error("its target is not a path")]
     Malformed,
     #[error("its method is not supported")]

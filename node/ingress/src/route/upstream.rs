@@ -1,6 +1,9 @@
-//! The state of one upstream: its address, requests in flight, failures and connections.
+//! The state of one upstream (a frontend, as the ingress sees it): its address, requests in flight,
+//! failures and connections. After repeated failures it is ejected: load balancing avoids it for a
+//! while.
 //!
-//! All tables that contain an upstream share this state, so replacing the table does not affect it.
+//! All route tables that contain an upstream share this state, so replacing the table does not
+//! affect it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -110,7 +113,8 @@ impl<C: Connections> Upstream<C> {
         self.withdrawn.load(Ordering::SeqCst)
     }
 
-    /// Returns the upstream's state for load balancing.
+    /// Returns the upstream's state for load balancing. `tried` has the upstreams of the request's
+    /// earlier attempts.
     pub(crate) fn candidate(&self, tried: &[UpstreamId], now_ms: u64) -> Candidate {
         let availability = if tried.contains(&self.id) {
             Availability::Tried

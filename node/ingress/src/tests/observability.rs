@@ -1,7 +1,8 @@
 //! Metrics and the access log.
 //!
 //! A mock upstream responds with its id. At `/count` it responds with the number of body bytes and
-//! the number of trailers.
+//! the number of trailers. At `/break` it aborts the connection, and at `/blocked` it waits for
+//! `unblock`.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -56,6 +57,7 @@ impl ObservedIngress {
         (control, observed)
     }
 
+    /// Returns the text of the metrics endpoint.
     pub(super) async fn page(&self) -> String {
         let connected = async {
             loop {
@@ -307,6 +309,7 @@ async fn a_release_is_dropped_after_its_last_request_but_stays_in_the_totals() {
 #[tokio::test(flavor = "multi_thread")]
 async fn releases_that_share_a_host_are_counted_separately() {
     let (one, two) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    // The host is routed to the pool named "", which has the upstreams of both releases.
     let pools = vec![
         pool("", &[&one, &two]),
         pool("R1", &[&one]),

@@ -9,6 +9,7 @@ use super::harness::TIMEOUT;
 
 pub(super) struct RawConnection {
     pub(super) stream: TcpStream,
+    /// Bytes that were received but not consumed yet.
     read: Vec<u8>,
 }
 

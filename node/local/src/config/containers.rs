@@ -17,7 +17,8 @@ const CDI_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Containers {
     pub(super) configured_ids: Option<Range>,
-    /// `None`: a private range that no route of the machine covers.
+    /// The IP range from which containers get their addresses. `None`: a private range that no
+    /// route of the machine covers.
     pub network: Option<Network>,
     pub allow_privileged: bool,
     pub(super) configured_cdi_dirs: Option<Vec<PathBuf>>,

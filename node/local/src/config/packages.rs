@@ -1,10 +1,11 @@
-//! The setting `resource_packages`.
+//! The setting `resource_packages`: the types of resources (databases and caches) that this node
+//! runs from its installed Debian packages instead of container images.
 
 use fleet_model::resource::engine::Engine;
 
 use super::error::SettingsError;
 
-/// Parses a comma-separated list of types, or `off`.
+/// Parses a comma-separated list of types such as `postgres,redis`, or `off`.
 pub(super) fn parse(text: Option<String>) -> Result<Vec<Engine>, SettingsError> {
     let Some(text) = text.filter(|text| text != "off") else {
         return Ok(Vec::new());

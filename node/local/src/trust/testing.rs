@@ -23,7 +23,7 @@ impl TestAuthority {
         ))
     }
 
-    /// Writes the files of the node `id`.
+    /// Writes the authority's certificate, and a new certificate and key for the node `id`.
     pub fn write_node_files(&self, paths: &Paths, id: u64, roles: &[&str]) {
         write_authorities(paths, &[self.0.certificate().clone()]).unwrap();
         self.issue_certificate(id, roles).write(paths).unwrap();
@@ -32,6 +32,7 @@ impl TestAuthority {
     /// Returns the TLS identity of the node `id`.
     pub fn node(&self, id: u64, roles: &[&str]) -> Trust {
         let authorities = vec![self.0.certificate().clone()];
+        // `[None; 2]`: the credentials were not read from files, so there are no file versions.
         let loaded =
             LoadedCredentials::new(self.issue_certificate(id, roles), authorities, [None; 2])
                 .unwrap();

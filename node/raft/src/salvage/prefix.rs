@@ -1,4 +1,5 @@
-//! Reads the intact part of a store: the newest valid snapshot and the entries that follow it.
+//! Reads the intact part of a node's Raft store: the newest valid snapshot and the log entries that
+//! follow it.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -23,9 +24,10 @@ pub(crate) struct Prefix {
     pub(super) committed: Option<LogId>,
     /// The highest term that the node has been in.
     pub(crate) term: u64,
-    /// The first damage found, or the reason of an unfinished repair.
+    /// The first damage found. An unfinished repair counts too: the store was rebuilt after earlier
+    /// damage, and the node does not have the lost entries again yet.
     pub(crate) damage: Option<String>,
-    /// The index and term that were durable, if the intact part ends before them.
+    /// The highest index and term known to have been on disk, if the intact part ends before them.
     pub(crate) lost_durable_mark: Option<Mark>,
     rocks: Option<Rocks>,
 }
@@ -35,6 +37,8 @@ impl Prefix {
     pub(super) fn read(options: &Options, dir: &Path) -> Result<Self, OpenError> {
         let io_failed = |error| to_open_error(options, error);
         let mut prefix = Self::default();
+        // The highest index and term that were on disk. They are in a separate file, which is
+        // readable even if the database is not.
         let mark = Rocks::mark_in(dir).map_err(io_failed)?;
         let mut rocks = prefix
             .ok_or_record_damage(Rocks::open_to_read(dir))

@@ -4,12 +4,14 @@ use std::{fs, path::Path};
 
 use super::{Cgroup, Kind};
 
-/// One sample. Values that the machine does not account are 0.
+/// One sample. Values for which the machine has no cgroup accounting are 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in super::super) struct UsageSample {
+    /// The total CPU time since the cgroup was created.
     pub(in super::super) cpu_usec: u64,
     /// Excludes reclaimable file cache.
     pub(in super::super) memory_bytes: u64,
+    /// Processes and threads; only processes if the pids controller is missing.
     pub(in super::super) pids: u32,
     pub(in super::super) oom_kills: u64,
 }

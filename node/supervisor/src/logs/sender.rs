@@ -1,4 +1,5 @@
-//! Sends queued records to the log writer without blocking, and starts the writer when needed.
+//! Sends queued log records to the log writer without blocking, and starts the writer when needed.
+//! The writer is a child process that stores the output of apps on disk.
 
 use std::{
     io,
@@ -27,6 +28,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Sender {
     pub(crate) queue: Queue,
+    /// The directory in which the writer stores the logs.
     dir: PathBuf,
     socket: OwnedFd,
     /// The writer's end. It stays open here, so that the next writer receives the records that a
@@ -65,6 +67,7 @@ impl Sender {
         })
     }
 
+    /// Returns when `tick` must next start the writer or queue a notice about dropped lines.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let start = match self.writer {
             Writer::StartAt(at) => Some(at),
@@ -96,7 +99,7 @@ impl Sender {
         }
     }
 
-    /// Blocks until the writer has stored everything and exited.
+    /// Blocks until the writer has stored everything and exited. Fails after [`CLOSE_TIMEOUT`].
     pub(crate) fn close(&mut self, now: Now) -> io::Result<()> {
         if let Writer::StartAt(_) = self.writer {
             self.start(now);

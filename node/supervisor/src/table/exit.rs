@@ -1,9 +1,13 @@
-//! Handles exits: reaps the main process, kills the rest of its tree, reports and restarts.
+//! Handles exits: reaps the main process, kills the rest of its tree (its descendants), reports and
+//! restarts.
 //!
 //! As in a container, all descendants are killed when the main process exits. The exit is reported
 //! only after the tree is gone, so that its port is free and none of its processes can still act.
 //!
 //! A process is in `Phase::Clearing` from the exit of its main process until its tree is gone.
+//!
+//! An adopted process was started by an earlier supervisor. It is not a child of this one, so its
+//! exit status is read from a pidfd instead of with waitpid.
 
 use std::time::Duration;
 
@@ -109,6 +113,7 @@ impl Table {
         if process.phase != Phase::Clearing {
             return;
         }
+        // Without a cgroup, the tree is found by an environment variable with this value.
         let mark = tree::mark(&self.node, id);
         let (alive, oom_kills) = match &process.cgroup {
             Some(cgroup) if cgroup.is_populated() => {
@@ -168,7 +173,7 @@ impl Table {
             ..refuse(Refusal::Spawn, failure.message)
         });
         match refused {
-            // The program never ran: fail the call and free the id.
+            // The program never ran: fail the calls that wait for it, and free the id.
             Some(refused) if has_start_waiter => {
                 for until in [
                     WaitCondition::Executed,

@@ -41,8 +41,8 @@ fn validate(mut order: BuildOrder) -> Result<BuildOrder, ValidationError> {
     }
     for command in &mut order.commands {
         normalise(&mut command.path, &command.service)?;
-        // Variables belong to releases, not to builds. `${NAME}` expands to nothing, so a build
-        // cannot leak a secret.
+        // Environment variables belong to releases, not to builds. `${NAME}` in a build argument
+        // therefore expands to nothing, so a build cannot leak a secret through it.
         for value in command.arguments.values_mut() {
             *value = interpolated(value, |_| None);
         }
@@ -51,7 +51,8 @@ fn validate(mut order: BuildOrder) -> Result<BuildOrder, ValidationError> {
     Ok(order)
 }
 
-/// Normalises a path, and rejects one that is outside the source.
+/// Normalises a path, and rejects one that is outside the source directory. `service` is only used
+/// in the error.
 fn normalise(path: &mut String, service: &str) -> Result<(), ValidationError> {
     let outside = || ValidationError::BuildPath(path.clone(), service.to_owned());
     *path = source_path(path).ok_or_else(outside)?;

@@ -1,7 +1,7 @@
 //! Exports the shared volumes of this node to the workers of the cluster.
 //!
-//! The exports are a file in `/etc/exports.d`, so they survive a restart of the server or of the
-//! machine without the agent.
+//! The exports are a file in `/etc/exports.d`, so they survive a restart of the NFS server or of
+//! the machine even if `fleetd` does not run.
 
 use std::{
     fs, io,
@@ -33,7 +33,8 @@ pub(crate) struct Exports {
     pub(crate) clients: Vec<String>,
 }
 
-/// The result for [`fleet_model::volume::NFS_SERVER_CAPABILITY`]. `volumes` is the store's directory.
+/// Checks whether this node can serve NFS ([`fleet_model::volume::NFS_SERVER_CAPABILITY`]). Returns
+/// `volumes`, the directory of all volumes, without symbolic links, or the reason why it cannot.
 pub(crate) fn detect(volumes: &Path) -> Result<String, String> {
     EXPORTFS.find()?;
     client::detect()?;
@@ -83,8 +84,8 @@ pub async fn remove_exports(node: &Identity) {
     }
 }
 
-/// Returns the lines of exports(5), and whether they include all volumes. Creates new volumes,
-/// because their first user may run on another node.
+/// Returns the lines of exports(5), and whether they include all volumes. Creates the directories
+/// of new volumes, because the first process that mounts one may run on another node.
 fn exports_table(store: &Store, exports: &Exports) -> (String, bool) {
     let (mut text, mut is_complete) = (String::new(), true);
     for id in &exports.volumes {

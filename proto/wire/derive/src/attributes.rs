@@ -1,4 +1,4 @@
-//! Parses `#[wire(...)]`.
+//! Parses `#[wire(...)]`, the attributes of `#[derive(Wire)]`, which generates a protobuf encoding.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,15 @@ const MAX_NUMBER: u32 = (1 << 29) - 1;
 
 #[derive(Default)]
 pub(crate) struct Attributes {
+    /// The protobuf field number.
     pub(crate) number: Option<u32>,
+    /// The value's fields or variants are part of the enclosing message.
     pub(crate) flatten: bool,
+    /// The field is not encoded, and decodes as its default.
     pub(crate) skip: bool,
+    /// A module with custom `write` and `read` functions.
     pub(crate) with: Option<Path>,
+    /// On a type: a function that validates or completes the value after decoding.
     pub(crate) finish: Option<Path>,
 }
 

@@ -111,7 +111,8 @@ impl Api {
         Ok(response.into_inner())
     }
 
-    /// Returns the first page of the active release's log group `log`, such as `build` or `www`.
+    /// Returns the first page of the active release's logs in the environment `name`. `log` is the
+    /// log group: the name of a service, such as `www`, or `build` for the output of the build.
     pub async fn log(&self, app: &str, name: &str, log: &str) -> Result<Vec<v1::LogLine>> {
         let mut client = v1::logs_client::LogsClient::new(self.channel.clone());
         let request = v1::ViewLogRequest {

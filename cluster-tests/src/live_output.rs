@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::Child;
 use tokio::sync::watch;
 
-/// The deadline for a short rollout during which a process is killed.
+/// How long to wait for output. It is enough for a deploy during which a test kills a process.
 const DEADLINE: Duration = Duration::from_secs(120);
 
 /// Reads standard output and standard error continuously, so that the command never blocks on a

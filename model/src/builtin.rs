@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// The built-in, read-only whitelist that allows all clients.
+/// The built-in, read-only whitelist (a list of allowed client networks) that allows all clients.
 pub const ALLOW_ALL: &str = "allow-all";
 
 /// The name of the built-in certificate, which environments use by default.
@@ -11,7 +11,7 @@ pub const SELF_SIGNED: &str = "self-signed";
 /// The environment created with an app.
 pub const DEFAULT_ENVIRONMENT: &str = "prod";
 
-/// The variables that fleet sets for every frontend.
+/// The variables that fleet sets for every frontend. `RACK` is the name of the cluster.
 pub const SYSTEM_VARIABLES: [&str; 7] = [
     "APP",
     "BUILD",

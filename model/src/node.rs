@@ -13,7 +13,7 @@ pub struct Node {
     pub id: NodeId,
     #[wire(2)]
     pub name: String,
-    /// The address of its control process, `host:port`.
+    /// The address of its control process (its Raft member and API server), `host:port`.
     #[wire(3)]
     pub address: String,
     #[wire(4)]
@@ -27,6 +27,7 @@ pub struct Node {
     /// The worker's liveness status according to its heartbeats, as last committed.
     #[wire(8)]
     pub lease: Lease,
+    /// When `lease` last changed.
     #[wire(9)]
     pub lease_since: Time,
     /// It gets no new frontends, and its frontends move to other nodes.
@@ -62,10 +63,13 @@ pub struct Node {
 /// A role of a node. By default, a node has all three.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Role {
+    /// Is a Raft member and serves the API.
     #[wire(1)]
     Control,
+    /// Runs frontends.
     #[wire(2)]
     Worker,
+    /// Routes requests to frontends.
     #[wire(3)]
     Ingress,
 }
@@ -224,6 +228,7 @@ impl Node {
     #[must_use]
     pub fn gpus(&self) -> u32 {
         let all = self.facts.iter().flat_map(|facts| &facts.capabilities);
+        // A worker reports this capability once for each GPU.
         let gpus = all.filter(|found| found.enforced && found.name == GPU_CAPABILITY);
         u32::try_from(gpus.count()).unwrap_or(u32::MAX)
     }

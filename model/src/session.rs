@@ -17,7 +17,8 @@ use crate::{
 /// The service that is preferred when the user names none.
 const DEFAULT_SERVICE: &str = "admin";
 
-/// A frontend, a job or the process of a resource.
+/// A frontend, a job (a process that runs one command to completion) or the process of a resource
+/// (a database or cache). All three have a [`FrontendId`].
 #[derive(Clone, Copy, Debug)]
 pub enum Process<'a> {
     Frontend(&'a Frontend),
@@ -114,8 +115,9 @@ impl<'a> Process<'a> {
     }
 }
 
-/// The environment for a request that names none. `fleet ps` lists the processes of all
-/// environments, so their names work without one.
+/// Returns the environment for a request that names none: that of the app's process `name`, or
+/// `default` if there is no such process or `name` is a service there. `fleet ps` lists the
+/// processes of all environments, so their names must work without one.
 #[must_use]
 pub fn environment_for(state: &State, default: EnvironmentKey, name: &str) -> EnvironmentKey {
     match Process::by_name(state, name).map(Process::environment) {
@@ -126,8 +128,8 @@ pub fn environment_for(state: &State, default: EnvironmentKey, name: &str) -> En
     }
 }
 
-/// Resolves the name of a service, frontend or job within one environment. An empty name selects a
-/// service.
+/// Resolves the name of a service, frontend, job or resource within one environment. A service
+/// resolves to one of its frontends, and an empty name to a frontend of any service.
 ///
 /// # Errors
 /// If the name is unknown, or the service has no running frontend.
@@ -191,7 +193,8 @@ pub struct Forward<'a> {
 }
 
 /// Resolves a forwarded connection. If `host` is a service or process, that process connects to
-/// `localhost`. Otherwise the service or process `source_name` connects to `host`.
+/// `localhost`. Otherwise the service or process `source_name` connects to `host`. If `source_name`
+/// is empty and `host` is a loopback host, a frontend whose service declares `port` is preferred.
 ///
 /// # Errors
 /// As [`resolve`].

@@ -1,4 +1,5 @@
-//! `config sql`.
+//! `config sql`: the SQL scripts that run in each new clone, which is an environment that is
+//! created with a copy of another one's data.
 
 use clap::{Args, Subcommand, ValueHint};
 

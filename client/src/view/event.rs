@@ -6,7 +6,9 @@ use crate::output::{Time, escape};
 /// One line of `events`.
 #[derive(Debug, Serialize)]
 pub(crate) struct EventView {
+    /// The Raft log entry that caused the event.
     log_index: u64,
+    /// The position of the event among those of that entry.
     ordinal: u32,
     at: Time,
     kind: String,

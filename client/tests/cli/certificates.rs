@@ -15,6 +15,7 @@ async fn certificate_chain_and_key_come_from_standard_input_or_from_files() {
     let work_dir = tempfile::tempdir().unwrap();
     let fake = Fake::default();
     let address = fake.serve().await;
+    // In a terminal, Ctrl-D (U+0004) ends each of the three inputs.
     let typed = format!("{CERTIFICATE}\u{4}{CERTIFICATE}{CERTIFICATE}\u{4}{KEY}\u{4}");
     let piped = format!("{CERTIFICATE}{CERTIFICATE}{CERTIFICATE}{KEY}");
     for input in [&typed, &piped] {

@@ -55,7 +55,8 @@ fn row(syntax: &str, description: &str) -> String {
     )
 }
 
-/// Appends a row for `command` if it can be run, and the rows of its subcommands.
+/// Appends a row for `command` if it can be run, and the rows of its subcommands. The row for `env`
+/// without a subcommand is left to `tables`.
 fn add_rows(table: &mut String, path: &str, command: &Command) {
     if !command.is_subcommand_required_set() && command.get_name() != "env" {
         let own = command

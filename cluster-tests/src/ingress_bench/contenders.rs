@@ -25,7 +25,8 @@ pub struct Contender {
     process: KillOnDrop,
 }
 
-/// Starts the ingress, and haproxy and nginx if they are installed.
+/// Starts the ingress, and haproxy and nginx if they are installed. Each proxy routes `routes`
+/// hosts to `backend`.
 pub(super) async fn start(
     cluster: &mut Cluster,
     backend: &Backend,

@@ -11,8 +11,10 @@ use crate::process::Role;
 
 /// The number of periods without switches. Each is followed by a period with switches.
 const PERIODS: usize = 3;
-/// The rate is low, so that the cost of the requests does not hide the cost of the switches.
+/// Requests per second. The rate is low, so that the cost of the requests does not hide the cost of
+/// the switches.
 const RATE: u32 = 100;
+/// The number of requests in one period.
 const REQUESTS: usize = 1_000;
 /// 1,000 switches per minute.
 const SWITCH_INTERVAL: Duration = Duration::from_millis(60);

@@ -1,5 +1,6 @@
 //! OpenSSH's ssh, scp and sftp against two control nodes, and against an ingress node that relays
-//! SSH connections to them.
+//! SSH connections to them. The SSH user name is `[SERVICE.]ENV.APP`. Without a service, `admin` is
+//! preferred.
 
 use std::process::Stdio;
 
@@ -70,6 +71,7 @@ async fn openssh_works_through_every_node() -> Result<()> {
     app.write("fleet.yml", MANIFEST)?;
     app.deploy().await?;
 
+    // `adminssh` is the environment's SSH host name. It is shown once a key exists.
     let describe = ["env", "describe", "prod"];
     let before = app.cli.ok(&describe).await?;
     ensure!(!before.stdout.contains("adminssh"), "{before}");

@@ -1,4 +1,6 @@
-//! Changes autoscaling settings and applies scaling decisions.
+//! Changes autoscaling settings and applies scaling decisions. A rollout is a change of the active
+//! release: either a promotion, which replaces frontends in a rolling update, or an activation,
+//! which switches all traffic at once.
 
 use std::sync::Arc;
 
@@ -34,12 +36,14 @@ pub enum AutoscalingChange {
         #[wire(2)]
         add_percent: u32,
     },
+    /// The minimum time between two changes of the `step` policy.
     #[wire(4)]
     GracePeriod(Millis),
     #[wire(5)]
     Policy(PolicyKind),
     #[wire(6)]
     Targets(TargetsChange),
+    /// The `target` policy does not go below the highest count that was needed within this time.
     #[wire(7)]
     Cooldown(Millis),
 }
@@ -57,7 +61,8 @@ pub struct TargetsChange {
     pub concurrency: Option<Option<u32>>,
 }
 
-/// A scaling decision for a service. It is stale if the count is no longer `decision.from`.
+/// A scaling decision for a service of a loaded release. It is stale, and is ignored, if the
+/// frontend count is no longer `decision.from` or the change is no longer allowed.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Rescale {
     #[wire(1)]
@@ -191,7 +196,8 @@ fn apply(
     })
 }
 
-/// More than ten times the requested CPU or memory is probably a typo.
+/// More than ten times the requested CPU or memory is probably a typo. This also limits the
+/// percentage of frontends that one step adds.
 const MAX_PERCENT: u32 = 1000;
 /// A higher request rate or concurrency per frontend is probably a typo.
 const MAX_REQUESTS: u32 = 1_000_000;
@@ -271,6 +277,9 @@ pub(super) fn rescale(state: &mut State, items: Vec<Rescale>) -> Result<Detail, 
     Ok(Detail::Batch { applied, stale })
 }
 
+/// Applies a decision. Returns `None` if it is stale: the count has changed, the new count is out
+/// of bounds, the release no longer runs frontends, a promotion is removing the release's
+/// frontends, or the decision would scale down during a rollout.
 fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
     let Rescale {
         loaded: key,

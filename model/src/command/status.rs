@@ -1,4 +1,6 @@
-//! Updates the status and revision of loaded releases, rollouts and environments.
+//! Updates the status and revision of loaded releases, rollouts and environments. A loaded release
+//! is one that runs frontends in an environment, a rollout is a change of the active release, and a
+//! revision is the Raft log index of an object's last change.
 
 use super::Rejection;
 use crate::{
@@ -25,6 +27,7 @@ pub(super) fn change_status(
     Ok(())
 }
 
+/// Changes the status without checking the transition.
 pub(super) fn set_status(state: &mut State, key: &LoadedKey, next: LoadedStatus) {
     let (now, index) = (state.now, state.index);
     if let Some(loaded) = state.loaded.get_mut(key) {

@@ -1,4 +1,5 @@
-//! Places pending jobs, oldest first, and enforces deadlines.
+//! Assigns pending jobs to nodes, oldest first, and ends those whose deadline has passed. A job is
+//! a process that runs one command of a release to completion.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +24,8 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             Some((at, _)) => draft.wake(at),
             None => {}
         }
+        // A job waits until the databases and caches that it needs are ready. A job of a timer also
+        // waits while the earlier run that it replaces is stopping.
         if !job.needs_node(state)
             || timer::waits_for_replaced(state, job)
             || job.awaited_resources(state).next().is_some()

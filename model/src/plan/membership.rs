@@ -1,5 +1,6 @@
 //! Plans the Raft membership: one, three or five voters, spread over the zones. The other control
-//! nodes are learners.
+//! nodes are learners. A zone is a failure domain, set by a node label. The operator can promote
+//! nodes to voters, which may raise the number, or demote them.
 //!
 //! An even number of voters tolerates no more failures than the odd number below it, and more than
 //! five slow down every commit. [`next`] returns one change at a time. It does not reduce the
@@ -93,8 +94,8 @@ pub fn next(state: &State, membership: &Membership) -> Option<Change> {
         .map(|id| Change::Remove(*id))
 }
 
-/// Returns the commands that mark control processes as unreachable after [`UNREACHABLE_AFTER`], or
-/// as reachable again.
+/// Returns the commands that mark voters as unreachable after [`UNREACHABLE_AFTER`] without a
+/// response, and marked nodes as reachable once they respond again.
 #[must_use]
 pub fn reachability_changes(state: &State, membership: &Membership) -> Vec<Command> {
     let change_of = |node: &Node| {

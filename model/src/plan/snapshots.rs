@@ -1,4 +1,6 @@
-//! Begins the snapshots that are due, and expires those of destroyed environments.
+//! Begins the snapshots (copies of an environment's databases and volumes) that are due, and
+//! expires those of destroyed environments. A snapshot is due on the environment's daily schedule,
+//! and a final one when the environment is being destroyed.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +23,9 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     }
     let in_progress = state.snapshots.values().filter(|s| s.is_in_progress());
     let mut free = MAX_CONCURRENT.saturating_sub(in_progress.count());
-    // Find the creation time of each environment's oldest volume in one pass. Then the more
-    // expensive `due::trigger` is not called for most environments.
+    // A scheduled snapshot is due only if a volume existed at the last scheduled time. Finding each
+    // environment's oldest volume in one pass avoids the more expensive `due::trigger` where none
+    // did.
     let mut oldest_data = BTreeMap::new();
     for volume in state.volumes.values().filter(|v| v.kind != Kind::PerNode) {
         let oldest = oldest_data

@@ -1,4 +1,6 @@
-//! Autoscaling policies and their parameters.
+//! Autoscaling policies and their parameters. A signal is a measurement of load, such as CPU use,
+//! and a window is the time over which it is averaged. A CPU or memory request is the amount that
+//! the manifest reserves for a frontend.
 
 use std::fmt;
 
@@ -25,8 +27,8 @@ pub struct Autoscaling {
 pub enum PolicyKind {
     #[wire(1)]
     Step,
-    /// The default. In simulations, `step` lacks capacity for twenty times as long as this policy
-    /// (ADR 0011).
+    /// The default. In simulations, a service has too few frontends for twenty times as long with
+    /// `step` as with this policy (ADR 0011).
     #[default]
     #[wire(2)]
     Target,
@@ -91,9 +93,9 @@ impl Default for Step {
 /// The shortest grace period.
 pub const MIN_GRACE: Millis = Millis::seconds(60);
 
-/// Runs as many frontends as keep each one at its target; the signal that needs the most wins. The
-/// fast window is that of the Knative pod autoscaler. The tolerance and the cooldown are those of
-/// the Kubernetes horizontal pod autoscaler.
+/// Runs enough frontends to keep the load of each at the targets below. The signal that needs the
+/// most frontends determines the count. The fast window is that of the Knative pod autoscaler. The
+/// tolerance and the cooldown are those of the Kubernetes horizontal pod autoscaler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Target {
     /// In percent of the CPU request, or of one core without a request.
@@ -108,7 +110,8 @@ pub struct Target {
     /// Requests in flight per frontend.
     #[wire(4)]
     pub concurrency: Option<u32>,
-    /// In thousandths of the external metric per frontend. Only a manifest sets it.
+    /// In thousandths of the external metric per frontend. That metric is a number that the app
+    /// provides, such as the length of a queue. Only a manifest sets this target.
     #[wire(skip)]
     pub external: Option<u64>,
     /// The count does not fall below the highest count needed within this time.
@@ -148,8 +151,9 @@ pub const TOLERANCE_PERCENT: u32 = 10;
 /// The default of [`Target::cooldown`].
 pub const COOLDOWN: Millis = Millis::seconds(300);
 
-/// The longest cooldown. Peaks are known for five minutes, so a longer cooldown also counts from
-/// the last change.
+/// The longest cooldown, and the longest grace period. Peak loads are known only for five minutes,
+/// so with a longer cooldown the count also does not fall until the cooldown has passed since its
+/// last change.
 pub const MAX_COOLDOWN: Millis = Millis::seconds(3600);
 
 impl Default for Target {

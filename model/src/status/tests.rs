@@ -12,7 +12,8 @@ const EPOCH: u64 = 1_800_000_000_000;
 struct Cluster {
     state: State,
     view: View,
-    /// The reports that the processes send every second. Their clocks have the values at second 0.
+    /// The reports that the processes send every second. `clock` holds the sender's time at second
+    /// 0, and `run` adds the elapsed time.
     reports: BTreeMap<(u64, Source), Report>,
     monitor: Monitor,
     now: Millis,
@@ -50,6 +51,7 @@ impl Cluster {
         }
     }
 
+    /// Simulates `seconds` seconds, and returns the problems after the last one.
     fn run(&mut self, seconds: u64) -> Vec<Problem> {
         let mut problems = Vec::new();
         for _ in 0..seconds {
@@ -63,6 +65,8 @@ impl Cluster {
         problems
     }
 
+    /// Like `run`, but returns the node and kind of each problem. Node 0 stands for the whole
+    /// cluster.
     fn kinds(&mut self, seconds: u64) -> Vec<(u64, ProblemKind)> {
         let kind = |p: Problem| (p.node.map_or(0, |id| id.0), p.kind);
         self.run(seconds).into_iter().map(kind).collect()
@@ -236,6 +240,7 @@ fn every_kind_is_documented() {
 }
 
 impl Cluster {
+    /// Returns the next step of a cluster upgrade. `restarted` is the node of the previous step.
     fn upgrade_step(&self, restarted: Option<u64>) -> UpgradeStep {
         // This problem does not delay an upgrade.
         let snapshot = Problem::new(NodeId(1), ProblemKind::SnapshotFailed, "no space");

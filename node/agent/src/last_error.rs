@@ -2,7 +2,8 @@
 
 use serde::Deserialize as _;
 
-/// Returns the last error in a JSON log, or the last line of plain text, such as a panic message.
+/// Returns the message of the last line that is a JSON record with level `ERROR` or plain text,
+/// such as a panic message. Skips the `note: ` line that Rust prints after a panic.
 pub(super) fn find(lines: &[String]) -> Option<String> {
     let is_error = |line: &&String| match line.starts_with('{') {
         true => line.contains(r#""level":"ERROR""#),

@@ -47,7 +47,8 @@ pub use self::{running_nodes::running_nodes, stop::stop, upgrade::upgrade};
 #[derive(Debug, PartialEq, Eq)]
 pub enum ExitReason {
     Stopped,
-    /// The caller must execute this program in the same process, with the same arguments.
+    /// The caller must execute the program at this path in the same process, with the same
+    /// arguments.
     Upgrade(PathBuf),
 }
 
@@ -81,8 +82,8 @@ async fn run_agent(settings: Settings) -> anyhow::Result<ExitReason> {
     let paths = settings.paths();
     make_directories(&paths)
         .with_context(|| format!("failed preparing {}", paths.root().display()))?;
-    // Free the emergency space first if the disk is full, because writing the lock file needs
-    // space.
+    // If the disk is full, first free the emergency space (disk space that a file reserves for this
+    // case), because writing the lock file needs space.
     emergency_space::adjust(&paths);
     let _lock = Lock::take(&paths.agent_lock())?;
     DataDirLocation::check(&paths)?;

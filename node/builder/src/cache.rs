@@ -19,6 +19,7 @@ const HIGH_USAGE: u64 = 85;
 const LOW_USAGE: u64 = 80;
 const TRASH: &str = "trash";
 
+/// The cache directory, locked for one job.
 pub(crate) struct Cache {
     path: PathBuf,
     _lock: File,
@@ -53,7 +54,8 @@ impl Cache {
         })
     }
 
-    /// Prunes the cache, then creates an entry or marks it as used.
+    /// Prunes the cache, then creates an entry or marks it as used. If the disk is still full after
+    /// pruning, the entry is emptied. `kind` and a hash of `key` form its name.
     pub(crate) fn entry(&self, kind: &str, key: &str) -> Result<PathBuf, Error> {
         let entry = self.path.join(format!("{kind}-{:.16}", crate::sha256(key)));
         prune_except(&self.path, Some(&entry)).with_path(&self.path)?;
@@ -93,6 +95,7 @@ fn prune_except(cache: &Path, keep: Option<&Path>) -> io::Result<()> {
 
 /// Removes the copies of secrets that a killed build left in an entry of the cache.
 fn remove_secrets(entry: &Path) -> io::Result<()> {
+    // `root` is Buildah's storage directory.
     let containers = entry.join("root/overlay-containers");
     if !containers.is_dir() {
         return Ok(());

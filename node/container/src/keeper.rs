@@ -45,7 +45,7 @@ use crate::{
     sys,
 };
 
-/// Holds the wait status in decimal.
+/// The file in the container's directory that holds its raw `waitpid` status in decimal.
 const STATUS_FILE: &str = "status";
 
 /// A container that the OCI runtime has created.
@@ -56,6 +56,7 @@ struct Container<'a> {
     user: User,
     /// Its PID 1, in the keeper's pid namespace.
     pid: Pid,
+    /// Whether PID 1 is an init program that runs the container's program as its child.
     has_init: bool,
 }
 
@@ -130,8 +131,8 @@ impl<'a> Container<'a> {
         })
     }
 
-    /// Sets up outbound and inbound traffic, and the links: ports of resources and other services
-    /// that the container reaches by host name.
+    /// Sets up outbound and inbound traffic, and the links: ports of resources (databases and
+    /// caches) and other services that the container reaches by host name.
     fn connect(&self) -> Result<Vec<Proxy>, Error> {
         let Some(container_network) = &self.spec.network else {
             return Ok(Vec::new());

@@ -72,7 +72,8 @@ struct RaftMetrics {
     fsyncs: u64,
 }
 
-/// Returns the metrics address of the control process: the port after that of the ingress.
+/// Returns the metrics address of the control process: the port after the metrics port of the
+/// ingress.
 pub(super) fn address(ingress: SocketAddr) -> SocketAddr {
     let mut address = ingress;
     // Never saturates, because the settings reject port 65535 for the ingress's metrics.

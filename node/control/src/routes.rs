@@ -63,7 +63,7 @@ pub(super) fn delta(state: &State, base: u64, decryptor: &KeyDecryptor) -> Optio
 }
 
 /// Returns the release that a host routes to, or an empty string if it routes to both the old and
-/// the new release during a promotion.
+/// the new release during a promotion (a rolling update).
 fn release_of(target: &route::Target) -> String {
     target
         .release
@@ -195,8 +195,8 @@ fn backend((id, backend): (FrontendId, route::Backend)) -> Backend {
     }
 }
 
-/// Derives the key that signs the sticky cookies of a service. It comes from a cluster secret, has
-/// no other use, and is the same on every leader and across promotions.
+/// Derives the key that signs the sticky cookies of a service. It comes from the hash of the
+/// operator's API token, has no other use, and is the same on every leader and across promotions.
 fn sticky_key(state: &State, key: &EnvironmentKey, target: &route::Target) -> Bytes {
     // Only clusters in tests have no operator token. They use the cluster id instead.
     let secret = state.trust.operator.as_ref();

@@ -10,8 +10,9 @@ pub struct Splitter {
 }
 
 impl Splitter {
-    /// Calls `emit` with runs of complete lines, each of at most [`MAX_LINE`] bytes and without its
-    /// last newline. Only the end of a run is searched for, so there is no cost per line.
+    /// Calls `emit` once with the runs that `bytes` completes. A run is one or more whole lines
+    /// without the last newline, or a piece of a longer line, and has at most [`MAX_LINE`] bytes.
+    /// Only the end of a run is searched for, so there is no cost per line.
     pub fn push(&mut self, bytes: &[u8], emit: impl FnOnce(&[&[u8]])) {
         let mut joined = std::mem::take(&mut self.partial);
         let mut rest = bytes;

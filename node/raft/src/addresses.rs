@@ -1,8 +1,9 @@
 //! The addresses at which members are contacted.
 //!
 //! Changing an address in the membership needs a quorum, and reaching a quorum may need the new
-//! address. So the transport uses a table in memory, which follows the membership and can be ahead
-//! of it. A wrong entry cannot give a process two votes: every call names its recipient.
+//! address. So the transport's connection pool has its own table in memory, which follows the
+//! membership and can be ahead of it. A wrong entry cannot let one process vote as two nodes: every
+//! call names its recipient, and any other node refuses it.
 
 use std::collections::BTreeMap;
 

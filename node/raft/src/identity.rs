@@ -1,4 +1,4 @@
-//! Binds a store to one node id, permanently.
+//! Binds a store (the Raft log and its metadata on disk) to one node id, permanently.
 //!
 //! The cluster id and the node id are written durably to a new store before anything else. From
 //! then on the node starts only on that store, and refuses an empty directory or another node's
@@ -35,7 +35,7 @@ pub fn write(io: &dyn LogIo, cluster_id: &str, node_id: u64) -> io::Result<()> {
     io.sync()
 }
 
-/// Refuses a store that belongs to another node.
+/// Refuses a store that has no identity, or that belongs to another node or cluster.
 pub(super) fn check(found: Option<RaftIdentity>, options: &Options) -> Result<(), OpenError> {
     let Some(found) = found else {
         return Err(wiped(options));

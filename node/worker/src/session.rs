@@ -1,5 +1,5 @@
-//! The worker's session with the leader: it receives orders (messages with this node's assignments)
-//! and reports the status of frontends.
+//! The worker's session with the leader: it receives orders (messages with this node's assignments,
+//! which describe the processes to run) and reports the status of frontends.
 //!
 //! The worker finds the leader among the known control nodes, sends its complete state, and
 //! receives all its assignments followed by changes to them. A broken session is replaced by a new
@@ -34,11 +34,13 @@ pub(crate) struct NodeInfo {
     pub(crate) cluster_id: String,
     pub(crate) node_id: u64,
     pub(crate) boot_id: String,
-    /// A random number that is chosen when the agent starts.
+    /// A random number that is chosen when the agent starts, so that the leader can distinguish a
+    /// reconnect from a restart.
     pub(crate) nonce: u64,
     pub(crate) capabilities: watch::Receiver<Vec<wire::Capability>>,
     pub(crate) cpu_millicores: u32,
     pub(crate) memory_bytes: u64,
+    /// The host at which this node's frontends are reached, without a port.
     pub(crate) host: String,
 }
 
@@ -122,6 +124,7 @@ impl Session {
                 .values()
                 .map(|status| status.encode().into())
                 .collect(),
+            // The Raft term and index of the newest applied order. The worker rejects older orders.
             applied: Some(wire::Fence {
                 term: view.applied.term,
                 index: view.applied.index,
@@ -138,8 +141,8 @@ fn report(report: wire::worker_report::Report) -> wire::WorkerReport {
     }
 }
 
-/// Returns the encoded statuses that differ between two views. Removed frontends are not reported,
-/// because control removed them first.
+/// Returns the encoded statuses that differ between two views (snapshots of the worker's state).
+/// Removed frontends are not reported, because the leader removed them first.
 fn changed_statuses(sent: &View, now: &View) -> Vec<Bytes> {
     let sent: &BTreeMap<_, _> = &sent.statuses;
     let differs = |(id, status): &(&_, &Arc<_>)| sent.get(id) != Some(status);

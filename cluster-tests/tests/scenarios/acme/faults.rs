@@ -1,4 +1,5 @@
-//! An ACME server that fails at every step of an order, and then asks for an early renewal.
+//! An ACME server that fails at every step of an order, and then asks for an early renewal. The
+//! server is Pebble, a test CA, behind a proxy that injects the faults.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
@@ -56,6 +57,7 @@ async fn order_and_renew(cluster: &Cluster, pebble: &Pebble, directory: &str) ->
     let log = pebble.log();
     ensure!(log.matches("proxy: finalized").count() == 2);
     ensure!(log.contains("proxy: an order replaces the first certificate"));
+    // The proxy logs this for a request that arrives before `Retry-After` has passed.
     ensure!(!log.contains("proxy: too early"));
     Ok(())
 }

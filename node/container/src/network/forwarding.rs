@@ -1,9 +1,9 @@
 //! IPv4 forwarding, enabled per interface.
 //!
-//! `net.ipv4.ip_forward` is never written. An interface that did not forward gets the value 2: the
-//! kernel treats it like 1, and it records that the interface forwards for containers only. When
-//! Docker or an operator sets `ip_forward`, the kernel overwrites every value with 1, which lifts
-//! the restriction.
+//! `net.ipv4.ip_forward` is never written. An interface that did not forward gets the value 2. The
+//! kernel treats 2 like 1, but for fleet it marks an interface that nftables rules must restrict to
+//! the traffic of containers. When Docker or an operator sets `ip_forward`, the kernel overwrites
+//! every value with 1, which lifts the restriction.
 
 use std::collections::BTreeSet;
 use std::{fs, io};

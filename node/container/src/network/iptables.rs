@@ -12,6 +12,8 @@ pub(super) fn is_in_use() -> bool {
         && IPTABLES_LEGACY.path().is_ok()
 }
 
+/// Adds the exceptions if they are `needed` and the FORWARD chain denies by default. Otherwise
+/// removes them.
 pub(super) fn set_exceptions(needed: bool) -> Result<(), Error> {
     if !is_in_use() {
         return Ok(());

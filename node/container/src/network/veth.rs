@@ -13,11 +13,12 @@ use super::routes::Route;
 use super::{Error, INTERFACE_PREFIX, namespace, range};
 
 const ETHERNET_MTU: u64 = 1500;
-/// A fixed MAC address. udev would replace a random one, which would invalidate the container's ARP
-/// entry.
+/// The fixed MAC address of the machine's end, which is the container's gateway. udev would replace
+/// a random one, which would invalidate the container's ARP entry.
 const GATEWAY_MAC: &str = "02:66:6c:65:65:74";
 
-/// Creates and configures the pair. Returns the container's address.
+/// Creates and configures the pair for the container whose process is `pid`. Returns the
+/// container's address, which is taken from `range`. `routes` are the routes of the machine.
 pub(super) fn create(range: Network, routes: &[Route], pid: u32) -> Result<Ipv4Addr, Error> {
     let mtu = uplink_mtu(routes);
     // The search starts at an offset derived from the pid, which makes collisions and the quick

@@ -1,4 +1,4 @@
-//! `fleet.v1.Keys`.
+//! `fleet.v1.Keys`: the SSH keys of users, and the cluster's SSH host key.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! `fleet.v1.Registries`.
+//! `fleet.v1.Registries`: the logins and mirrors for container image registries.
 
 use fleet_model::{
     Command,

@@ -1,4 +1,5 @@
-//! `fleet.v1.Trust`: join tokens and CA rotation.
+//! `fleet.v1.Trust`: the tokens with which nodes join, and the rotation of the cluster's CA, which
+//! the code calls an authority.
 
 use std::collections::BTreeSet;
 

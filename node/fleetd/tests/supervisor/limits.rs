@@ -59,6 +59,8 @@ fn a_kernel_without_pidfds_is_reported_at_the_start() {
 #[tokio::test]
 async fn frontends_cannot_use_the_last_descriptors_but_the_ingress_can() {
     let dir = tempfile::tempdir().unwrap();
+    // The hard limit of 328 fits 40 processes with 5 descriptors each, and the 128 descriptors that
+    // the supervisor reserves.
     let wrapper = dir.path().join("fleetd");
     let script = format!(
         "#!/bin/sh\nulimit -Sn 64; ulimit -Hn 328; exec '{}' \"$@\"",

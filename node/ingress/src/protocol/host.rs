@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// The limit of RFC 1035. It also bounds the wildcard search.
+/// The limit of RFC 1035. It also bounds the cost of finding a wildcard route for a host.
 const MAX_HOST_BYTES: usize = 253;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -49,6 +49,7 @@ async fn a_websocket_is_relayed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_handshake_is_retried_at_another_upstream() {
     let mut plain = MockUpstream::start(1).await;
+    // The route table announces TLS, but this upstream speaks plain HTTP.
     plain.protocol = Protocol::Http1Tls;
     let secure = MockUpstream::with_protocol(2, Protocol::Http1Tls).await;
     let (_control, ingress) = start_ingress(table(1, &[&plain, &secure])).await;

@@ -21,16 +21,18 @@ pub(super) type RpcError = RPCError<TypeConfig>;
 /// Creates the clients for openraft.
 pub(crate) struct NetworkFactory {
     pub(crate) pool: Pool,
+    /// Adds the list of voters to vote requests.
     pub(crate) voters: Voters,
     pub(crate) call_metadata: CallMetadata,
-    /// How long an append may wait for its response. An fsync on the follower may take this long.
-    /// Pings check the connection itself.
+    /// How long an append may wait for its response. It must allow for a slow fsync on the
+    /// follower. A dead connection is detected separately, by pings.
     pub(crate) append_timeout: Duration,
     /// The rate limit for sending a snapshot.
     pub(crate) snapshot_bytes_per_second: u64,
 }
 
-/// A client for one peer and one purpose.
+/// A client for one peer and one purpose: log entries, snapshots, or small calls such as heartbeats
+/// and votes (`Purpose::Control`). Each purpose has its own connection.
 pub(crate) struct Network {
     pub(super) target: u64,
     pub(super) address: String,

@@ -10,7 +10,8 @@ use tonic::Status;
 use super::call_metadata::Caller;
 use crate::types::Vote;
 
-/// The term and the recipient of this node's last vote.
+/// The term and the recipient of this node's last vote. `Caller::instance` distinguishes the
+/// processes of one node.
 #[derive(Debug, Default)]
 pub(super) struct LastGrantedVote(Option<(u64, Caller)>);
 

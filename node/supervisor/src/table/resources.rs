@@ -1,4 +1,4 @@
-//! Refuses a start for which the machine lacks a resource, and names the remedy.
+//! Refuses to start a process for which the machine lacks a resource, and names the remedy.
 
 use std::io;
 
@@ -25,7 +25,7 @@ const RAISE_NOFILE: &str =
 
 impl Table {
     /// Refuses a process that would use the reserved descriptors. The control process and the
-    /// ingress are exempt.
+    /// ingress, which have `Restart::Always`, are exempt.
     pub(super) fn check_descriptors(&self, spec: &ProcessSpec) -> Result<(), Refused> {
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let used = self.processes.values().map(|process| match process.phase {

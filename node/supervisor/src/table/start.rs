@@ -1,4 +1,4 @@
-//! Starts processes. Repeating a start has no effect.
+//! Starts processes. Repeating a start request does not start a second copy.
 
 use std::time::Duration;
 
@@ -24,7 +24,9 @@ impl Table {
         self.reply_when(&id, caller, WaitCondition::Executed);
     }
 
-    /// Starts a process, unless one with the same id and an equal spec exists.
+    /// Starts a process. If one with the same id exists, does nothing if the specs are equal and
+    /// refuses if they differ, except that an exited process with `Restart::Always` is started
+    /// again.
     pub(super) fn start_if_absent(&mut self, spec: ProcessSpec, now: Now) -> Result<(), Refused> {
         if self.shutting_down.is_some() {
             return Err(refuse(
@@ -65,6 +67,8 @@ impl Table {
 
     fn insert(&mut self, process: Process, now: Now) -> Result<(), Refused> {
         let id = process.spec.id.clone();
+        // A singleton, a process that must never run twice in the cluster, may run only during a
+        // lease that the agent renews. Claims are the volumes and GPUs that a process uses.
         self.require_valid_lease(&id, process.spec.singleton, now)?;
         self.check_claims(&process.spec)?;
         self.check_descriptors(&process.spec)?;
@@ -138,7 +142,8 @@ impl Table {
         process.ready = true;
         self.complete_replacement(id, now);
         let process = self.processes.get(id);
-        // A cancelled replacement does not serve, so the old process keeps its ports.
+        // Close the listening sockets that were replaced before this process started. A process
+        // that is being stopped will not serve, so its predecessor must keep those sockets.
         let serving_process =
             process.filter(|process| !process.spec.listeners.is_empty() && !process.stop_requested);
         if let Some(started) = serving_process.and_then(|process| process.started) {

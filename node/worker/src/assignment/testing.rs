@@ -1,4 +1,5 @@
-//! Sample assignments for tests.
+//! Sample assignments for tests. An assignment describes a process that the leader tells a worker
+//! to run. Its artefact is the archive with the files of its build.
 #![allow(clippy::unwrap_used)]
 
 use fleet_model::{
@@ -28,6 +29,8 @@ pub(crate) fn assignment(id: u64) -> Assignment {
         build_id: "B1".into(),
         build_description: "first".into(),
         service: "www".into(),
+        // The frontend's numbered position in its service. `incarnation` increases with every
+        // frontend that is placed there.
         slot: 1,
         incarnation: 2,
         command: Some(Run::Shell("./shop".into())),

@@ -1,4 +1,5 @@
-//! Describes the autoscaling of one service: its signals, their targets and the last decisions.
+//! Describes the autoscaling of one service: its signals, their targets and the last decisions. A
+//! signal is a measurement of load, such as CPU use or the request rate.
 
 use fleet_model::{
     Time,
@@ -16,6 +17,9 @@ use super::{View, seconds, service_settings};
 use crate::api::instant;
 
 impl View<'_> {
+    /// Describes the services of a loaded release: all if `service_filter` is empty, and otherwise
+    /// the one with that name. Omits services with `agent` set, which run one frontend on each
+    /// node.
     pub(super) fn services(
         &self,
         key: &LoadedKey,
@@ -106,11 +110,13 @@ fn with_target(explanation: &Explanation, reading: &Reading, now: Time) -> v1::A
 #[derive(Clone, Copy)]
 struct SignalSource {
     reporters: Coverage,
+    /// The time of the last report.
     last: Option<Time>,
 }
 
 impl SignalSource {
-    /// Agents measure resource usage, and ingresses measure traffic.
+    /// The frontends' nodes measure resource usage, and ingresses measure traffic. The external
+    /// signal is a number that the app provides, such as the length of a queue.
     fn for_signal(explanation: &Explanation, signal: Signal) -> Self {
         match signal {
             Signal::Cpu | Signal::Memory => Self {
@@ -180,8 +186,9 @@ fn decision(decision: &Decision) -> v1::AutoscalingDecision {
     }
 }
 
-/// Returns load and count over time. The load is that of the dominant signal, or of any signal that
-/// has data.
+/// Returns the load and the frontend count over time. The load is that of the dominant signal, the
+/// one that needs the most frontends, except that memory is shown as CPU use. Without a dominant
+/// signal, it is the request rate if there were requests, and otherwise CPU use.
 fn history(explanation: &Explanation) -> Vec<v1::AutoscalingPoint> {
     let readings = explanation.decision.iter().flat_map(|d| &d.readings);
     let dominant_signal = readings.map(|reading| reading.signal).next();

@@ -1,9 +1,9 @@
-//! The steps of a promotion as progress lines, such as `system/web-12 Started`.
+//! The steps of a promotion (a rolling update) as progress lines, such as `system/web-12 Started`.
 //!
-//! Most steps are events. Fetching an artefact (the files of a build) and starting a process are
-//! not, because they matter only to a client that is watching, so they are derived from successive
-//! states. A client that reconnects gets the steps since its last log index. A step can be
-//! repeated, but is never lost.
+//! Most steps are recorded in the cluster state as events. Fetching an artefact (the files of a
+//! build) and starting a process are not, because they matter only to a client that is watching, so
+//! they are derived from successive states. A client that reconnects gets the steps since its last
+//! log index. A step can be repeated, but is never lost.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,8 @@ enum Step {
 }
 
 impl StartSteps {
-    /// Tracks the steps after log index `since`, or none if the goal does not report steps.
+    /// Tracks the steps after log index `since`. `goal` is what the client waits for; if it does
+    /// not report steps, none are tracked.
     pub(super) fn new(goal: &Target, state: &State, since: u64) -> Self {
         let environment = goal.environment().filter(|_| goal.reports_steps()).cloned();
         let reported = frontends_in(state, environment.as_ref())

@@ -9,10 +9,11 @@ use std::mem;
 
 use crate::protocol::HEALTH_PATH;
 
-/// The first invalid position in the input. The byte there must not reach hyper.
+/// The first invalid line in the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FramingError {
-    /// An index into the bytes of the last `scan` call.
+    /// The index at which that line starts in the bytes of the last `scan` call, or 0 if it started
+    /// in an earlier call. The bytes from there on must not reach hyper.
     pub(crate) at: usize,
     pub(crate) violation: Violation,
 }
@@ -39,6 +40,7 @@ pub(crate) enum Violation {
     Chunk,
     #[error("forbidden trailer")]
     Trailer,
+    /// Also for trailers or a chunk size line that are too long.
     #[error("the head is too long")]
     TooLong,
 }
@@ -74,13 +76,14 @@ enum State {
     ChunkData(u64),
     ChunkEnd,
     Trailers,
-    /// After an upgrade or CONNECT request, the input is no longer validated. The proxy closes the
-    /// connection unless the upgrade succeeds.
+    /// After an upgrade or CONNECT request without a body, the input is no longer validated. The
+    /// proxy closes the connection unless the upgrade succeeds.
     Opaque,
 }
 
-/// Returns the length of the head at the start of `bytes`, and the length of its body. Returns
-/// `None` if the head is incomplete or invalid, or is not followed by a body of fixed length.
+/// Returns the length of the head at the start of `bytes`, and the length of its body, which is 0
+/// if it has none. Returns `None` if the head is incomplete, invalid or preceded by an empty line,
+/// if the body is chunked, or for an upgrade or CONNECT request without a body.
 pub(crate) fn complete_head(bytes: &[u8]) -> Option<(usize, u64)> {
     let (mut validator, mut at) = (FramingValidator::default(), 0);
     while at < bytes.len() {

@@ -17,6 +17,7 @@ use proptest::{
 
 use super::{digest, key, service_name, text};
 
+/// The digest and size of each image layer.
 type Layers = Vec<(Digest, u64)>;
 
 pub(super) fn with_layers() -> BoxedStrategy<(Vec<BuildImage>, Layers)> {

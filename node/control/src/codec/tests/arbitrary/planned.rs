@@ -1,4 +1,5 @@
-//! Generates the commands that the leader's planner issues, as opposed to those of users.
+//! Generates the commands that the leader issues itself to reach the desired state (in its
+//! planner), as opposed to those of users.
 
 use super::*;
 

@@ -167,8 +167,8 @@ pub(crate) fn write(variables: &BTreeMap<String, String>) -> String {
         .collect()
 }
 
-/// Formats one variable. The value is quoted only if necessary, because scripts split the line at
-/// `=`.
+/// Formats one variable. The value is quoted only if necessary, because a script that takes the
+/// text after `=` would get the quotes too.
 pub(crate) fn line(name: &str, value: &str) -> String {
     let plain = format!("{name}={value}");
     let round_trips = |file: File| file.variables.get(name).is_some_and(|read| read == value);
@@ -232,7 +232,8 @@ fn is_comment(text: &str) -> bool {
 }
 
 /// Returns whether a line looks like the padded last line of wrapped base64. Such a line parses as
-/// an assignment, but must be rejected: part of a secret would appear in events as a variable name.
+/// an assignment, but must be rejected: part of a secret would appear in the cluster's event log as
+/// a variable name.
 fn is_base64_end(line: &str) -> bool {
     let data = line.trim_end_matches('=');
     line.len().is_multiple_of(4)

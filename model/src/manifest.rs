@@ -62,24 +62,30 @@ pub struct Manifest {
     pub environment: DeclaredVariables,
     #[wire(2, with = with::keyed)]
     pub services: BTreeMap<ServiceName, Service>,
+    /// Commands that run on a cron schedule.
     #[wire(1100)]
     pub timers: BTreeMap<TimerName, Timer>,
     #[wire(2400)]
     pub release: Option<ReleaseCommand>,
-    /// The values of `configs`, by id. It has only those that a service mounts.
+    /// The file contents from the key `configs`, by id. Only those that a service mounts are kept.
     #[wire(2100)]
     pub configs: BTreeMap<String, String>,
-    /// Version 0.1.0 stored only the names of timers, so such a build cannot be loaded.
+    /// Version 0.1.0 stored only the names of timers, so a build that has any here cannot be
+    /// loaded.
     #[wire(4)]
     pub v1_timers: BTreeSet<String>,
+    /// Databases and caches.
     #[wire(2000)]
     pub resources: BTreeMap<ResourceName, ResourceSpec>,
-    /// Version 0.1.0 stored only the names of resources, so such a build cannot be loaded.
+    /// Version 0.1.0 stored only the names of resources, so a build that has any here cannot be
+    /// loaded.
     #[wire(5)]
     pub v1_resources: BTreeSet<String>,
+    /// Public TCP and UDP ports that are forwarded to services.
     #[wire(2250)]
     pub balancers: BTreeMap<BalancerName, Balancer>,
-    /// Version 0.1.0 stored only the names of balancers, so such a build cannot be loaded.
+    /// Version 0.1.0 stored only the names of balancers, so a build that has any here cannot be
+    /// loaded.
     #[wire(6)]
     pub v1_balancers: BTreeSet<String>,
 }

@@ -77,11 +77,14 @@ pub struct State {
     pub builds: OrdMap<BuildId, Build>,
     pub releases: OrdMap<ReleaseId, Release>,
     pub environments: OrdMap<EnvironmentKey, Environment>,
+    /// The releases that run frontends in an environment, whether or not they receive traffic.
     pub loaded: OrdMap<LoadedKey, Loaded>,
     pub timers: OrdMap<EnvironmentKey, Timers>,
     pub rollouts: OrdMap<EnvironmentKey, Rollout>,
     pub frontends: OrdMap<FrontendId, Frontend>,
+    /// Processes that run one command to completion.
     pub jobs: Jobs,
+    /// Databases and caches.
     pub resources: OrdMap<ResourceKey, Resource>,
     pub volumes: OrdMap<VolumeId, Volume>,
     /// Volumes that no longer exist, until their node confirms that it has deleted the data.
@@ -91,6 +94,7 @@ pub struct State {
     pub snapshot_histories: OrdMap<EnvironmentKey, snapshot::History>,
     /// The running restores, and the last one that has ended in each environment.
     pub restores: OrdMap<RestoreId, Restore>,
+    /// Named lists of the client networks that may reach an environment.
     pub whitelists: OrdMap<Arc<str>, Whitelist>,
     pub certificates: OrdMap<Arc<str>, Certificate>,
     /// ACME accounts, by directory URL.
@@ -107,9 +111,11 @@ pub struct State {
     /// The route version in which each environment's routes last changed. A removed environment
     /// stays listed, so that ingresses receive the removal.
     pub route_changes: OrdMap<EnvironmentKey, u64>,
-    /// Authorities, join tokens and node certificates.
+    /// Certificate authorities, join tokens and node certificates.
     pub trust: Trust,
+    /// The TLS state of the ingresses other than certificates, such as session ticket keys.
     pub tls: Tls,
+    /// The state of rebalancing, which moves frontends to nodes that joined or returned.
     pub balance: Balance,
     /// The id the next frontend, job, volume, snapshot or restore gets.
     pub next_id: u64,
@@ -120,7 +126,7 @@ pub struct State {
     pub(crate) by_loaded: OrdMap<LoadedKey, OrdSet<FrontendId>>,
     pub(crate) by_node: OrdMap<NodeId, OrdSet<FrontendId>>,
     pub(crate) groups: OrdMap<(LoadedKey, ServiceName), Group>,
-    /// The frontends that are withdrawn or stopping and not yet removed.
+    /// The frontends that are withdrawn (removed from the route table) or stopping.
     pub(crate) leaving: OrdSet<FrontendId>,
 }
 
@@ -138,7 +144,8 @@ pub struct Cluster {
     pub domain: String,
     #[wire(4)]
     pub created: Time,
-    /// Starts at 0 and increases with each restore or recovery. Logs of different epochs never mix.
+    /// Starts at 0 and increases with each restore or recovery. Raft logs of different epochs never
+    /// mix.
     #[wire(100)]
     pub log_epoch: u64,
     /// The backup that it was restored from, if any.
@@ -321,8 +328,9 @@ impl State {
         self.nodes.values().filter(move |node| node.has(role))
     }
 
-    /// Returns `None` if a worker has the capability. Otherwise returns the reason of the first
-    /// worker that gives one, as a suffix such as ` (node a: …)`, or an empty string.
+    /// Returns `None` if any worker has the capability (a feature of its machine). Otherwise
+    /// returns the reason of the first worker that gives one, as a suffix such as ` (node a: …)`,
+    /// or an empty string.
     #[must_use]
     pub fn lacks_capability(&self, name: &str) -> Option<String> {
         let workers = || self.nodes_with(Role::Worker);
@@ -359,7 +367,7 @@ impl State {
         self.leaving.iter().filter_map(|id| self.frontends.get(id))
     }
 
-    /// Returns the frontends in a slot that should run.
+    /// Returns those frontends of a slot (a numbered position of a service) that should run.
     pub(crate) fn frontends_in<'a>(
         &'a self,
         group: &Group,

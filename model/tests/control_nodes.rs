@@ -1,5 +1,6 @@
-//! Control nodes that fail, leave or are removed: the effect on the replicas of artefacts and on
-//! the Raft voters.
+//! Control nodes that fail, leave or are removed: the effect on the copies of blobs (the stored
+//! files of builds) and on the Raft voters. A node's `Lease` is its liveness according to its
+//! heartbeats.
 
 use std::collections::BTreeSet;
 

@@ -1,9 +1,10 @@
-//! Tests of the model through its two entry points, `State::apply` and `plan`.
+//! Tests of the model (the replicated state machine and the planner) through its two entry points,
+//! `State::apply` and `plan`.
 //!
 //! [`common::CheckedState`] checks the invariants after every command. [`properties`] applies
 //! random command sequences, [`simulation`] runs simulated workers and ingresses with seeded
-//! faults, and [`scripts`] compares commands with their expected output. The other modules each
-//! test one topic.
+//! faults, and [`scripts`] runs the commands in `tests/scripts` and compares their output with the
+//! expected one. The other modules each test one topic.
 
 #![allow(clippy::unwrap_used, unreachable_pub)]
 // Unlike the model, its tests print their seeds and can rewrite the expected output of scripts.

@@ -1,4 +1,10 @@
 //! `release`, `build`, `builds`, `deploy` and `releases`.
+//!
+//! A build is the code of an app, and a release is a build plus variables. `release` (singular)
+//! nevertheless manages builds; AVAILABLE is the status of a complete one. A git name is a short
+//! hash such as `8ef9d2f`. To promote a release is to roll it out gradually. The pending changes
+//! are the variables and builds that were not promoted yet. Masked values are those that `env mask`
+//! hides on terminals.
 
 use clap::{Args, Subcommand};
 

@@ -1,4 +1,6 @@
-//! `context`: edits the user's list of clusters without contacting any of them.
+//! `context`: edits the user's list of clusters without contacting any of them; only `add --local`
+//! asks this machine's daemon. A context is one entry: the addresses and credentials of a cluster,
+//! and a default app.
 
 use serde::Serialize;
 
@@ -101,6 +103,7 @@ fn list(session: &mut Session) -> Result {
     })
 }
 
+/// Edits the stored contexts and prints `Context <name> <outcome>`.
 fn change(
     session: &mut Session,
     outcome: &str,

@@ -1,4 +1,4 @@
-//! Detects the language of an app, and writes a Dockerfile for it.
+//! Detects the language of an app, and generates a Dockerfile and a start command for it.
 
 use super::{
     directory::{Directory, is_shell_safe},
@@ -170,7 +170,7 @@ fn go(directory: &Directory) -> Result<Option<Stack>> {
         ]),
         command: program
             .map(|name| Some(format!("bin/{name}")))
-            .ok_or("there are several programs in cmd"),
+            .ok_or("there are several programs in cmd, or go.mod has no usable module name"),
         port: 8080,
     }))
 }
@@ -209,7 +209,7 @@ fn rust(directory: &Directory) -> Result<Option<Stack>> {
         ]),
         command: program
             .map(|name| Some(format!("target/release/{name}")))
-            .ok_or("Cargo.toml has no package"),
+            .ok_or("Cargo.toml has no package or program with a usable name"),
         port: 8080,
     }))
 }

@@ -98,8 +98,8 @@ fn install(directory: &Directory, file: &str) -> &'static str {
     }
 }
 
-/// Returns the lowest version that a `pyproject.toml` or `Pipfile` allows. Returns `None` if the
-/// range has no upper bound and includes the default version.
+/// Returns the lowest Python version that a `pyproject.toml` or `Pipfile` allows. Returns `None` if
+/// the range has no upper bound and includes the default version.
 fn required_version(text: &str) -> Option<String> {
     let mut pairs = text.lines().filter_map(|line| line.split_once('='));
     let keys = ["requires-python", "python", "python_version"];

@@ -1,4 +1,8 @@
-//! Backups, restore and recovery.
+//! Backups, restore (a new cluster from a backup) and recovery (one node continues the cluster
+//! after the loss of the quorum).
+//!
+//! `index` is the Raft log index of the cluster's state, and `state_hash` is the hash of that
+//! state. Artefacts are the stored files of builds.
 
 use std::path::Path;
 
@@ -151,6 +155,7 @@ fn interval(ms: u64) -> String {
 pub(crate) struct RestoredView {
     #[serde(flatten)]
     init: InitView,
+    /// The id of the cluster that was backed up.
     restored_from: String,
     index: u64,
     state_hash: String,

@@ -17,9 +17,14 @@ pub(crate) struct BalancerView {
     endpoint: String,
     protocol: String,
     host: String,
+    /// The port on which the ingresses listen.
     port: u32,
+    /// The port in the manifest. `port` differs if this one was in use, or if the balancer was
+    /// moved.
     requested_port: u32,
+    /// The port of the service.
     target_port: u32,
+    /// One message for each ingress that does not listen on the port.
     problems: Vec<String>,
 }
 

@@ -13,11 +13,14 @@ pub(crate) use settings::LogSettingsView;
 /// `log list`.
 pub(crate) type LogList = List<LogGroupView>;
 
+/// A log group: the lines of one service or of another origin, such as `build` or `timer-NAME`.
+/// `environment` and `release` are empty for a group of the whole app.
 #[derive(Debug, Serialize)]
 pub(crate) struct LogGroupView {
     environment: String,
     release: String,
     group: String,
+    /// The times of the first and the last retained line.
     first: Time,
     last: Time,
 }
@@ -26,6 +29,7 @@ pub(crate) struct LogGroupView {
 #[derive(Debug, Serialize)]
 pub(crate) struct LogLineView {
     at: Time,
+    /// The log group and the frontend (`web/web-12`), or `autoscaling/SERVICE`.
     source: String,
     text: String,
 }

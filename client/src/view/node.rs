@@ -26,6 +26,7 @@ pub(crate) struct NodeView {
     vote: String,
     last_seen: Time,
     joined: Time,
+    /// How far the node's clock is ahead of the median of all nodes.
     clock_offset_ms: Option<i64>,
     problem_details: Vec<ProblemView>,
 }
@@ -76,6 +77,7 @@ pub(crate) struct NodeDescriptionView {
     hostname: String,
     architecture: String,
     kernel: String,
+    /// The address at which the node's frontends are reached.
     advertise_host: String,
     cpu_millicores: u32,
     /// The `_placed` fields are the total CPU and memory requests of the frontends on this node.
@@ -84,9 +86,11 @@ pub(crate) struct NodeDescriptionView {
     memory_bytes_placed: u64,
     capabilities: Vec<CapabilityView>,
     ingress: Option<IngressView>,
+    /// The current problems as plain sentences. `node.problem_details` has structured entries.
     problems: Vec<String>,
     /// For a draining node: the remaining frontends and what each waits for.
     left: Vec<String>,
+    /// For a draining node: the time at which the remaining frontends are stopped.
     drain_until: Time,
     certificate_expires: Time,
 }

@@ -16,6 +16,7 @@ fn assert_parses(suggestion: &str) {
     let words: Vec<_> = words.into_iter().map(value).collect();
     let canonical = grammar::canonical(&words).expect(suggestion);
     if let Err(error) = args::parse(&canonical) {
+        // clap also returns `--help` as an error, but prints it to standard output.
         assert!(!error.use_stderr(), "{suggestion}: {error}");
     }
 }

@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sample {
     pub frontend: u32,
-    /// The second at whose end it was taken.
+    /// The second of the simulation at whose end the sample was taken.
     pub sampled_at: u32,
     /// The core-seconds since the frontend started. NaN in an invalid sample.
     pub cpu_seconds: f64,
@@ -32,6 +32,8 @@ pub struct Traffic {
     pub frontend: u32,
     /// The number of sent requests, whether or not they have completed.
     pub requests: u64,
+    /// The number of those requests that the frontend has refused.
     pub refused: u64,
+    /// The number of open requests at the time of the report.
     pub in_flight: u64,
 }

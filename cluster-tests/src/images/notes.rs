@@ -46,8 +46,8 @@ impl Framework {
         migrate: &["bin/rails", "db:migrate"],
     };
 
-    /// Builds the images of the databases. It may download packages, so it must be called before a
-    /// test enters its network namespace.
+    /// Builds local substitutes for the official images of the databases. It may download packages,
+    /// so it must be called before a test enters its network namespace.
     pub fn prepare_images() -> Result<()> {
         RESOURCE_IMAGES
             .iter()

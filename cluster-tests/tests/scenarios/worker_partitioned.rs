@@ -82,7 +82,7 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
         www.iter().all(Process::is_alive),
         "www was stopped on the partitioned node"
     );
-    // The partitioned node has served its clients from its own frontends.
+    // The results of the partitioned node's clients are only printed, not checked.
     let during_partition = victim_traffic.so_far();
     let lost_packets = fault.heal(lan).await?;
     let healed_at = Instant::now();
@@ -124,7 +124,7 @@ async fn wait_for_requests(
 }
 
 /// Waits until a service has `count` healthy frontends outside the node `excluded_node`, and
-/// returns the name of that node.
+/// returns `excluded_node`. Queries the first of `nodes` that responds.
 pub(crate) async fn wait_until_moved(
     cluster: &Cluster,
     nodes: &[usize],

@@ -1,4 +1,5 @@
-//! The parsed Rust files of the workspace, and the paths that they name.
+//! The parsed Rust files of the workspace, and the Rust paths (`a::b`) that they name. They are the
+//! input of the tidy tests, which check rules for the source code.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -19,12 +19,14 @@ pub enum BackupResult {
     /// Written and durable.
     #[wire(3)]
     Taken {
+        /// The log index of the state in the file.
         #[wire(1)]
         index: u64,
         #[wire(2)]
         path: String,
         #[wire(3)]
         bytes: u64,
+        /// The hash of that state, in hexadecimal.
         #[wire(4)]
         hash: String,
     },
@@ -73,6 +75,7 @@ fn check(schedule: &Schedule) -> Result<(), Rejection> {
     if let Some(directory) = &schedule.directory
         && (!directory.starts_with('/') || directory.len() > MAX_PATH_BYTES)
     {
+        // A path that is too long gets this message too.
         let text = format!("{directory:?} is not an absolute path");
         return invalid(text, "--dir /mnt/backups: the same on every control node");
     }
@@ -87,7 +90,8 @@ pub(super) fn record(
     result: BackupResult,
 ) -> Result<Detail, Rejection> {
     // The cluster's clock may have been set back while the backup was written, so `at` can be in
-    // the future.
+    // the future. Format level 1 (the data format of fleet 0.1.0) leaves it unchanged, so that
+    // nodes of that version compute the same state.
     let at = match state.format_level() {
         FormatLevel::V1 => at,
         _ => at.min(state.now),
@@ -132,7 +136,8 @@ pub(super) fn record(
     Ok(Detail::Done)
 }
 
-/// Keeps the newest `keep` entries per node. Each node deletes its older files itself.
+/// Keeps the newest `keep` entries per node, and at most `MAX_KEPT` in total. Each node deletes its
+/// older files itself.
 fn trim(state: &mut State) {
     let keep = state
         .backups

@@ -31,8 +31,8 @@ fn reserved(name: &str) -> bool {
     RESERVED.binary_search(&name).is_ok()
 }
 
-/// Subcommands of `fleet env`, release references, and words reserved for future use. The list is
-/// sorted, and the CLI has the same one.
+/// Subcommands of `fleet env`, words that stand for a release (such as `active`), and words
+/// reserved for future use. The list is sorted, and the CLI has the same one.
 const RESERVED: &[&str] = &[
     "activate",
     "active",

@@ -13,6 +13,9 @@
 //!
 //! Frontends that autoscaling adds ([`crate::rollout::AutoscaledCounts`]) raise the maximum but not
 //! the minimum, and the update does not wait for them. A rollback swaps the two releases.
+//!
+//! A promotion is a rollout that uses a rolling update. A frontend is lost if its node has stopped
+//! sending heartbeats.
 
 mod bounds;
 
@@ -46,6 +49,7 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
     };
     let mut changes = Vec::new();
     let target_is_healthy = direction.target_is_healthy(state);
+    // The number of new frontends that are waiting for CPU or memory.
     let displaced = match direction.reverting || direction.from.target_counts.is_empty() {
         true => 0,
         false => standby::displaced(state, rollout),
@@ -248,6 +252,8 @@ impl<'a> Direction<'a> {
 struct Side<'a> {
     key: Option<LoadedKey>,
     loaded: Option<&'a Loaded>,
+    /// The counts at the end of the update. For the release that is being replaced, these are its
+    /// standby frontends or, in a rollback, its counts before the promotion.
     target_counts: OrdMap<ServiceName, u32>,
     /// The counts that the update waits for and keeps healthy: without what autoscaling added, and
     /// without the frontends of agent services (one per node) on unavailable nodes.
@@ -323,7 +329,7 @@ impl Counts {
 }
 
 /// Returns the target counts of a promotion. Each service keeps the count of the outgoing release,
-/// within its new bounds, so that a deploy does not undo autoscaling. New services use
+/// within its new scaling limits, so that a deploy does not undo autoscaling. New services use
 /// `initial_counts`.
 #[must_use]
 pub fn targets(

@@ -1,4 +1,8 @@
 //! Derives the problems of the cluster from what one control node knows.
+//!
+//! The agent (main daemon) and the control process (Raft and the API) of each node stream reports
+//! to every control node. A condition that they reveal is listed as a problem once it has lasted
+//! for the grace period of its kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +35,7 @@ pub struct View {
     pub leader: Option<NodeId>,
     /// The replication status of each member. Used on the leader only.
     pub followers: BTreeMap<NodeId, Follower>,
-    /// Nodes whose ingress has a session. Used on the leader only.
+    /// Nodes whose ingress is connected to the leader. Used on the leader only.
     pub ingresses: BTreeSet<NodeId>,
     /// For each ingress that cannot serve all routes, the first reason. Used on the leader only.
     pub failed_routes: BTreeMap<NodeId, String>,
@@ -58,7 +62,8 @@ impl Monitor {
         self.reports.insert((node, source), (report, now));
     }
 
-    /// Drops the last report of a stream that has ended, unless another stream has replaced it.
+    /// Drops the last report of a stream that has ended, unless a report of another stream has
+    /// replaced it. `received` is the time at which the ended stream's last report arrived.
     pub fn disconnect(&mut self, node: NodeId, source: Source, received: Millis) {
         let key = (node, source);
         if self
@@ -163,8 +168,8 @@ impl Monitor {
         self.filter_past_grace_period(found, now)
     }
 
-    /// Returns the problems in the received reports. Only the leader may report problems of other
-    /// nodes.
+    /// Returns the problems in the received reports. A problem of another node than the sender
+    /// counts only if the leader reports it.
     fn reported(&self, state: &State, view: &View, now: Millis) -> Vec<Problem> {
         let mut found = Vec::new();
         for &(sender, source) in self.reports.keys() {

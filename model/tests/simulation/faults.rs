@@ -67,6 +67,8 @@ impl World {
     fn elect(&mut self) {
         let delay = Millis(self.random.between(200, 4_000));
         self.leader = Leader::new(self.now.plus(delay), self.clocks.cluster.plus(delay));
+        // The old leader's machine may be suspended. The new leader runs on another machine, whose
+        // wall clock has another error.
         self.clocks.suspended_until = self.now;
         self.change_wall_clock();
         self.disconnect_all();
@@ -134,6 +136,7 @@ impl World {
         }
     }
 
+    /// Returns a new connection to the leader, with a random message delay.
     fn session(&mut self) -> Session {
         self.sessions += 1;
         let max_delay_ms = if self.faults == Faults::On {

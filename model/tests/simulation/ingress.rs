@@ -16,6 +16,7 @@ use crate::common::Random;
 #[derive(Debug)]
 pub struct Ingress {
     pub node: NodeId,
+    /// The connection to the leader.
     pub session: Option<Session>,
     /// The table survives restarts.
     pub table: Table,
@@ -79,8 +80,9 @@ impl Ingress {
         Ok(begun)
     }
 
-    /// Returns a status report if one is due: after a new table, when requests have drained, and
-    /// once a second.
+    /// Returns a status report if one is due: after a new table, when a frontend has finished its
+    /// last request, when the oldest outdated route version with requests in flight has changed,
+    /// and once a second.
     pub fn status(&mut self, now: Time) -> Option<IngressObservation> {
         let observation = self.observation();
         let due = match &self.last_report {

@@ -28,6 +28,7 @@ const KINDS: [(&str, &[&str]); 12] = [
     ("volumes", &["volumes"]),
     ("logs", &["logs", "ingress/access.log"]),
     ("backups", &["backups"]),
+    // A file that only occupies space, so that the node can free some when the disk is full.
     ("ballast", &["run/ballast"]),
     ("other", &[""]),
 ];
@@ -44,6 +45,7 @@ pub(super) fn measure(root: &Path) -> io::Result<v1::DiskUsageResponse> {
         data_dir: root.display().to_string(),
         total_bytes: space.total_bytes,
         free_bytes: space.free_bytes,
+        // The space that is kept free for the Raft log.
         reserve_bytes: space.reserve(),
         kinds: kinds.into(),
     })

@@ -1,5 +1,6 @@
-//! `fleet node reconnect`: adds addresses to the peers file, which all processes of the node read
-//! while they are not connected to the control plane.
+//! `fleet node reconnect`: adds addresses to the peers file, the stored list of control node
+//! addresses, which all processes of the node read while they are not connected to the control
+//! plane.
 
 use fleet_local::config::{Endpoint, Node, Peers};
 use futures::future::join_all;

@@ -1,4 +1,4 @@
-//! Stores a stream of chunks as an artefact.
+//! Stores a stream of chunks as a file that is named by its digest.
 //!
 //! The chunks are written one at a time on the blocking pool. This slows the sender to the speed of
 //! the disk and keeps only one chunk in memory. A cancelled upload removes its partial file, unless
@@ -66,7 +66,7 @@ impl Incoming {
         })
     }
 
-    /// Raises the size limit to `bytes`. See [`Upload::allow`].
+    /// Raises the size limit to `bytes`. See [`Upload::raise_size_limit`].
     pub fn raise_size_limit(&mut self, bytes: u64) {
         if let Some(upload) = &mut self.upload {
             upload.raise_size_limit(bytes);
@@ -87,6 +87,7 @@ impl Incoming {
         Ok(())
     }
 
+    /// Returns whether the bytes so far are those of a container image layer.
     #[must_use]
     pub fn is_layer(&self) -> bool {
         self.upload.as_ref().is_some_and(Upload::is_layer)

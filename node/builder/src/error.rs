@@ -1,4 +1,4 @@
-//! Why a job fails. Users read these messages.
+//! Why building or pulling an image fails. Users read these messages.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -44,6 +44,7 @@ pub(crate) enum Error {
         fleet_images::host_architecture()
     )]
     Platform { found: String },
+    /// This node cannot build Dockerfiles. The text gives the reason.
     #[error("{0}")]
     NoBuilder(String),
     #[error("{0}")]

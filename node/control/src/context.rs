@@ -1,4 +1,4 @@
-//! The state that all parts of the control process share.
+//! The state that all parts of the control process (Raft, the API and the planner) share.
 
 use std::{
     collections::BTreeSet,
@@ -45,7 +45,9 @@ pub(crate) struct Context {
     /// as their original. The log and the vote of a clone are outdated, so it must not take over
     /// when the original is unreachable.
     pub(super) duplicates: Mutex<BTreeSet<(u64, String)>>,
+    /// The latest status report of each fleet process in the cluster.
     pub(crate) monitor: Monitor,
+    /// The tunnels through which this node calls workers.
     pub(crate) workers: Workers,
     /// Problems of this process. Each makes `/readyz` fail.
     pub(crate) alarms: Alarms,
@@ -58,6 +60,8 @@ pub(crate) struct Context {
     /// Set once this node listens for SSH.
     pub(super) ssh_port: OnceLock<u16>,
     pub(crate) clock: clock::ClusterClock,
+    /// The key for hashing API requests. The hash reveals a request id that is reused for a
+    /// different request.
     fingerprint_key: Option<fingerprint::Key>,
 }
 
@@ -110,6 +114,7 @@ impl Context {
         let identity = &self.node.identity;
         state.cluster.id == identity.cluster_id
             && state.cluster.log_epoch == identity.log_epoch
+            // The hash of the operator's token is `None` until the cluster is initialised.
             && state.trust.operator.is_some()
     }
 
@@ -165,7 +170,8 @@ impl Context {
     }
 
     /// Proposes without checking that the cluster's format level (its data format version) supports
-    /// the command. Use [`Self::propose`] unless the command raises that level.
+    /// the command. Use [`Self::propose`] unless the command raises that level. `actor` names the
+    /// user or node that issued the command.
     pub(super) async fn propose_unchecked(
         &self,
         request: Option<&RequestId>,

@@ -37,7 +37,8 @@ impl ReplicatedState {
         (Self { state, publisher }, receiver)
     }
 
-    /// From now on, a burst of commits wakes waiting tasks only once. Needs a runtime.
+    /// From now on, a burst of commits wakes the tasks that watch the state only once. Must be
+    /// called in a Tokio runtime.
     pub fn limit_wakeups(&mut self) {
         self.publisher.limit_wakeups();
     }

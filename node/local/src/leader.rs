@@ -1,4 +1,5 @@
-//! Finds the leader among the control nodes and connects to it. Used by workers and ingresses.
+//! Finds the leader among the control nodes and connects to it. Workers and ingresses each keep a
+//! session, a long-lived gRPC stream, open to the leader.
 
 use std::time::Duration;
 

@@ -40,8 +40,9 @@ impl Retention {
 }
 
 impl Store {
-    /// Stores and applies the limits of all environments that exist, and deletes the other logs.
-    /// Calls must not overlap.
+    /// Stores and applies the limits of all environments that exist, and deletes the other logs: at
+    /// once if the previous call listed the environment, and otherwise after [`UNLISTED_GRACE_US`]
+    /// without a change. Calls must not overlap.
     pub fn set_retention(&self, all: &BTreeMap<LogName, Retention>, now_us: u64) -> io::Result<()> {
         let previous = self.retention()?;
         for name in self.names()?.iter().filter(|name| !all.contains_key(name)) {
@@ -104,8 +105,7 @@ impl Store {
         let dir = self.dir(name);
         let mut total = 0;
         for (newer_count, segment) in segment::list(&dir)?.iter().rev().enumerate() {
-            // The open segment does not count towards the size limit, because it is about to be
-            // compressed.
+            // The time of the segment's newest line.
             let last = match segment.sealed {
                 Some(sealed) => sealed.span.last,
                 None => match if_exists(fs::metadata(segment.path(&dir)))? {
@@ -113,6 +113,8 @@ impl Store {
                     None => continue,
                 },
             };
+            // The open segment does not count towards the size limit, because it is about to be
+            // compressed.
             total += sealed_size(segment);
             if total > limits.size_bytes
                 || newer_count >= MAX_SEGMENTS
@@ -124,7 +126,8 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes the oldest segments of the largest log until `bytes` are freed.
+    /// Deletes the oldest segments of the largest log until `bytes` are freed or only its newest
+    /// segment is left.
     pub(crate) fn evict(&self, mut bytes: u64) -> io::Result<()> {
         let mut logs = Vec::new();
         for name in self.names()? {

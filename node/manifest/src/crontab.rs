@@ -1,4 +1,6 @@
-//! Turns `.crontab-admin` and `.crontab-fe` into timers (docs/deploying.md).
+//! Turns `.crontab-admin` and `.crontab-fe` into timers (docs/deploying.md). An entry of the first
+//! file runs once in the service `admin`. An entry of the second runs on each node that has the
+//! service `fe` (frontend). See [`service`] for apps without these services.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +41,7 @@ pub fn add_crontab(manifest: &mut Manifest, file: &str, bytes: &[u8]) -> Vec<Str
             continue;
         };
         // Stop at an invalid assignment, because later entries could run at the wrong time or on
-        // the wrong data without it.
+        // the wrong data without it. Also stop after too many warnings.
         if assignment(text.trim()).is_some() || warnings.len() == MAX_WARNINGS {
             warnings.push(format!(
                 "{file}: line {line} and all later lines are ignored: {problem}"
@@ -53,6 +55,7 @@ pub fn add_crontab(manifest: &mut Manifest, file: &str, bytes: &[u8]) -> Vec<Str
 
 struct Reader<'a> {
     manifest: &'a mut Manifest,
+    /// The file name without its dot. The timers are named `<name>-1`, `<name>-2`, and so on.
     name: &'a str,
     entries: usize,
     variables: BTreeMap<String, String>,
@@ -170,9 +173,11 @@ fn service(manifest: &Manifest, preferred: &str) -> Option<ServiceName> {
     best.map(|(name, _)| name.clone())
 }
 
-/// Does what cron would do with `command`.
+/// Returns a shell command that treats `%` as cron does, with [`ACTIVE_CHECKS`] and [`CODE_PATHS`]
+/// replaced.
 fn shell_command(command: &str, shell: &str) -> Run {
-    // `%` separates the command and the lines of its input. An entry cannot contain NUL.
+    // `%` separates the command and the lines of its input. NUL stands in for an escaped `%`, which
+    // is safe because an entry cannot contain NUL.
     let command = command.replace("\\%", "\0");
     let mut parts = command.split('%').map(|part| part.replace('\0', "%"));
     let mut line = parts.next().unwrap_or_default();

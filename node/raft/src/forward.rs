@@ -33,8 +33,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(25);
 impl Handle {
     /// Proposes a payload from any node. Returns when the leader has committed and applied it.
     ///
-    /// The leader adds its wall-clock time. Without a leader that has a quorum, this fails after
-    /// [`super::Timers::unavailable_after`], even if `timeout` is longer.
+    /// The leader adds a timestamp to the entry. Without a leader that has a quorum, this fails
+    /// after [`super::Timers::unavailable_after`], even if `timeout` is longer.
     ///
     /// # Errors
     /// [`ProposeError::Unavailable`] if it was certainly not applied, [`ProposeError::Unknown`] if
@@ -160,7 +160,7 @@ impl Handle {
     }
 
     /// Resolves once `leader` has lost the leadership and [`super::Timers::unavailable_after`] has
-    /// passed. The caller then stops waiting for its response.
+    /// passed since then. The caller then stops waiting for its response.
     async fn wait_until_leader_replaced(&self, leader: u64) {
         let mut leadership = self.leadership();
         let leader_change =

@@ -127,7 +127,7 @@ impl Handle {
     }
 
     /// Adds a non-voting member. Returns when the change is committed, even if that node is
-    /// unreachable. Adding an existing member has no effect.
+    /// unreachable. Adding an existing member has no effect, or fails if the address differs.
     pub async fn add_learner(&self, id: u64, address: &str) -> Result<(), MembershipError> {
         match self.members().address(id) {
             Some(known) if known == address => return self.require_leader(),
@@ -145,8 +145,8 @@ impl Handle {
             .await
     }
 
-    /// Writes [`Handle::addresses`] to the membership, if they differ and the configuration is not
-    /// joint.
+    /// Writes the members' current addresses ([`Handle::addresses`]) to the membership, if they
+    /// differ from the recorded ones and the configuration is not joint.
     pub async fn commit_addresses(&self) -> Result<(), MembershipError> {
         let members = self.members();
         let moved: BTreeMap<_, _> = self

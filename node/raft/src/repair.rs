@@ -1,5 +1,5 @@
-//! Election rules during a repair, which is the time from the rebuild of a damaged store until the
-//! node has the lost entries again.
+//! Election rules during a repair, which is the time from the rebuild of a damaged Raft log store
+//! until the node has the lost entries again.
 //!
 //! Raft relies on a voter to refuse a candidate that lacks an entry the voter has acknowledged. A
 //! node with a damaged log cannot make that comparison, so it supports a candidate, itself
@@ -77,6 +77,8 @@ async fn is_electable(
         return false;
     };
     let own_id = handle.node_id();
+    // `repair.lost` is a position that this node's log had reached before the damage, if the intact
+    // part ends before it.
     if !voters.contains_key(&own_id)
         || repair
             .lost

@@ -1,4 +1,5 @@
-//! The limits and isolation features that the supervisor can enforce on this machine.
+//! The limits and isolation features that the supervisor (the parent of the node's processes) can
+//! enforce on this machine.
 //!
 //! The supervisor probes them at startup, because they depend on its own privileges. It queries the
 //! kernel instead of relying on the kernel version.
@@ -49,14 +50,16 @@ pub struct Capabilities {
     pub own_uids: bool,
     #[wire(10)]
     pub user_namespaces: bool,
-    /// The kernel keeps the exit status of adopted processes (Linux 6.15).
+    /// The kernel keeps the exit status of adopted processes, those that a previous supervisor
+    /// started (Linux 6.15).
     #[wire(11)]
     pub exit_status_after_adoption: bool,
-    /// A [`PortRedirect`](super::PortRedirect) takes effect.
+    /// A [`PortRedirect`](super::PortRedirect) takes effect: a plain process (one without a
+    /// container) that binds its manifest port gets `$PORT` instead.
     #[wire(13)]
     pub port_redirect: bool,
-    /// The supervisor knows [`Claim`](super::Claim) and [`Tmpfs`](super::Tmpfs). A supervisor of
-    /// version 0.1.0 would ignore them.
+    /// The supervisor knows [`Claim`](super::Claim) (a process's use of a volume or GPU) and
+    /// [`Tmpfs`](super::Tmpfs). A supervisor of version 0.1.0 would ignore them.
     #[wire(2150)]
     pub claims: bool,
     /// Why cgroups are not used. Empty if they are used.
@@ -68,7 +71,7 @@ pub struct Capabilities {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Enforced,
-    /// A weaker fallback is used.
+    /// The kernel does not enforce it. A weaker fallback is used, if there is one.
     Advisory,
     Absent,
 }

@@ -1,4 +1,5 @@
-//! The three FIFOs of a process: stdout, stderr and readiness.
+//! The three FIFOs of a process: stdout, stderr and `notify`, on which the process reports that it
+//! is ready. The supervisor, the parent of the process, reads them.
 //!
 //! The process opens its end for reading *and* writing, so a FIFO always has a reader. If the
 //! supervisor is killed, the process gets no SIGPIPE and fills the FIFO (1 MiB) until the next
@@ -18,7 +19,7 @@ use super::{
     spec::{ProcessId, User},
 };
 
-/// The largest pipe size that Linux allows without privileges.
+/// The largest pipe size that Linux allows without privileges by default.
 pub(super) const CAPACITY: usize = 1 << 20;
 
 pub(super) struct Fifos {

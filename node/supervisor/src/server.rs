@@ -1,4 +1,8 @@
-//! The event loop. Its single thread blocks only on signals, calls, output and deadlines.
+//! The event loop of the supervisor, which starts and reaps the processes of a node. Its single
+//! thread waits only for signals, requests of clients, output of processes and deadlines.
+//!
+//! At startup the supervisor adopts (takes over) the processes that a previous supervisor has left
+//! running.
 
 mod connections;
 mod dispatch;
@@ -101,6 +105,7 @@ pub fn run(data_dir: &Path) -> Result<(), RunError> {
 }
 
 struct EventLoop {
+    /// The supervised processes.
     table: Table,
     connections: Connections,
     signals: OwnedFd,
@@ -160,6 +165,8 @@ impl EventLoop {
             let done = self.table.is_shut_down();
             self.connections
                 .send(std::mem::take(&mut self.table.outbox), &mut self.table.poll);
+            // A client can freeze (pause) processes to copy their files. Resume them if that client
+            // has disconnected.
             if (self.table.frozen_by()).is_some_and(|client| !self.connections.is_open(client)) {
                 self.table.end_freeze();
             }
@@ -198,7 +205,8 @@ impl EventLoop {
             Source::Exec(id) => self.table.handle_exec_result(&id, now),
             Source::Exit(id) => self.table.handle_adopted_exit(&id, now),
             Source::Lease => self.table.check_lease(now),
-            // The socket has space again; `tick`, which follows, sends the queued records.
+            // The socket to the log writer has space again; `tick`, which follows, sends the queued
+            // records.
             Source::LogWriter => {}
         }
     }

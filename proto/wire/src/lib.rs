@@ -18,8 +18,9 @@
 //!
 //! Equal values have equal bytes, and these are the bytes that prost writes: fields ascend by
 //! number, maps ascend by key, and scalars that are zero or empty are omitted. Decoding skips
-//! unknown fields. It rejects an absent message, an unknown variant, a number that is out of range
-//! and a value that its type does not accept. If a single field occurs twice, the last one counts.
+//! unknown fields. It rejects a missing message field (unless it is an `Option`), an unknown
+//! variant, a number that is out of range and a value that its type does not accept. If a single
+//! field occurs twice, the last one counts.
 //!
 //! | Rust | Protobuf |
 //! |---|---|

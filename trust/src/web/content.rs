@@ -34,14 +34,15 @@ pub struct WebCertificate {
 }
 
 impl WebCertificate {
-    /// Parses and validates the three PEM texts (blocks) of an upload. Returns the first error, and
-    /// the block that contains it.
+    /// Parses and validates the three PEM texts (blocks) of an upload: certificate, chain and key.
+    /// Returns the first error, and the block that contains it.
     pub fn read(blocks: &Blocks) -> Result<Self, InvalidCertificate> {
         let Sections {
             certificates,
             chain_start,
             key,
         } = blocks.sections()?;
+        // `chain_start` is the number of certificates that came from the certificate block.
         let block_of = |at: usize| match at < chain_start {
             true => Block::Certificate,
             false => Block::Chain,
@@ -109,7 +110,8 @@ fn server_names(der: &[u8], fields: &Fields) -> Result<Vec<String>, Fault> {
     match result {
         Ok(()) | Err(VerifyError::UnknownIssuer) => {}
         Err(error) if is_unsupported_algorithm(&error) => {}
-        // `openssl req -x509` marks every self-signed certificate as a CA. A real CA names no host.
+        // `openssl req -x509` marks every self-signed certificate as a CA. Accept it here; a real
+        // CA is rejected below, because it names no host.
         Err(VerifyError::CaUsedAsEndEntity) if subject == issuer => {}
         Err(VerifyError::CaUsedAsEndEntity) => return Err(Fault::Authority),
         Err(VerifyError::RequiredEkuNotFoundContext(_)) => return Err(Fault::Usage),

@@ -16,10 +16,12 @@ pub(super) async fn run(session: &mut Session, verb: TokenVerb) -> Result {
             let request = CreateTokenRequest {
                 request_id: request_id(),
                 roles: roles.into_iter().map(api_role).collect(),
+                // For `ttl_ms` and `uses`, 0 selects the default.
                 ttl_ms: ttl.map_or(0, millis),
                 uses: uses.unwrap_or_default(),
             };
             let response = session.write(TrustClient::create_token, request).await?;
+            // The cluster stores only a hash of the token, so the response to a retry lacks it.
             if response.token.is_empty() {
                 return Err(Failure::failed(
                     "the token was created, but the response with its secret was lost",

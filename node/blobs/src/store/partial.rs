@@ -3,7 +3,8 @@
 //! If the digest is known in advance, the received bytes are stored in `incoming/<digest>` and
 //! survive a disconnect or a crash. The next sender names the offset at which it continues. There
 //! is one writer at a time: a new one takes over and later writes of the previous one are refused,
-//! because a dead connection may go unnoticed for a long time.
+//! because a dead connection may go unnoticed for a long time. The right to write is called a
+//! claim.
 
 use std::{
     fs::{self, File},

@@ -9,6 +9,7 @@ use super::process;
 use crate::error::{Error, WithPath as _};
 use crate::{BuiltImage, cache, output, sha256};
 
+/// Returns the version of the engine, or `None` if no engine runs or it cannot use BuildKit.
 pub(super) fn version() -> Option<String> {
     process::probe(
         "docker",
@@ -39,14 +40,14 @@ pub(super) fn build(inputs: &Inputs) -> Result<BuiltImage, Error> {
             .args(arguments);
         command
     };
-    // The tag is specific to this node, because several nodes can share an engine. One tag is
-    // enough, because a node runs one job at a time.
+    // The tag contains a hash of this node's cache path, because several nodes can share an engine.
+    // One tag is enough, because a node builds one image at a time.
     let tag = format!(
         "fleet-build:{:.16}",
         sha256(job.cache.as_os_str().as_encoded_bytes())
     );
     let remove_image = || drop(process::capture("docker", docker(&["rmi", &tag])));
-    // A killed job may have left its image. BuildKit keeps its cache without it.
+    // A killed build may have left its image. BuildKit keeps its cache without it.
     remove_image();
     let mut build = docker(&["build", "--progress=plain"]);
     build.args(inputs.spec.no_cache.then_some("--pull"));
@@ -69,6 +70,7 @@ pub(super) fn build(inputs: &Inputs) -> Result<BuiltImage, Error> {
     cache::remove(&path).with_path(&path)?;
     Ok(BuiltImage {
         config,
+        // Only a pulled image has a reference that is pinned to a digest.
         pinned: None,
         new_layers,
     })

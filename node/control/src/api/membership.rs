@@ -93,12 +93,16 @@ impl Membership for Service {
         self.remove_node(request).await.map(Response::new)
     }
 
+    /// Every node calls this every few seconds. Records the node's address, its issuer and the CAs
+    /// that it trusts. Returns the cluster's CAs, and whether the node must renew its certificate
+    /// because another CA signs now.
     async fn trust(&self, call: Request<TrustRequest>) -> Reply<TrustResponse> {
         let peer = calling_node(&call)?;
         let request = message(call);
         // Use a quorum read, because a lagging follower would return outdated CAs and addresses.
         let state = self.context.quorum_read().await?;
         let node = NodeId(peer.name.node);
+        // The number of the CA that signed the node's certificate; 0 if the state lacks that CA.
         let issuer = fingerprints(&state).find(|(_, fingerprint)| *fingerprint == peer.authority);
         let issuer = issuer.map_or(0, |(number, _)| number);
         let is_trusted = |(_, fingerprint): &(u64, Fingerprint)| {
@@ -277,7 +281,7 @@ impl Service {
 }
 
 /// Returns the secrets of control nodes: the cluster key, which decrypts the CA key, and the
-/// operator token.
+/// operator token, with which the CLI authenticates.
 fn secrets(context: &Context) -> Result<(String, String), Status> {
     let key = context.cluster_key().map_err(SignError::from)?;
     let token = read_operator_token(&context.node.paths());

@@ -1,4 +1,5 @@
-//! `fleet.v1.Timers`. A timer runs a command as a job on a cron schedule.
+//! `fleet.v1.Timers`. A timer runs a command on a cron schedule. Each run is a job, a process that
+//! runs once to completion.
 
 use fleet_model::{
     Command, Detail, State,

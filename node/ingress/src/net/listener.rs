@@ -8,14 +8,14 @@ use rustix::net::sockopt;
 
 use crate::limit;
 
-/// The pause after a failed accept, which means that descriptors or memory have run out.
+/// The pause after a failed accept, which usually means that descriptors or memory have run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Sets the socket options, and registers the socket with the runtime.
 pub(crate) fn prepare(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
     listener.set_nonblocking(true)?;
     // Use the largest backlog that the kernel allows (`somaxconn`), also for sockets that did not
-    // come from the supervisor.
+    // come from the supervisor, the parent process that normally opens them.
     rustix::net::listen(&listener, i32::MAX)?;
     // Accepted connections inherit these options.
     sockopt::set_tcp_nodelay(&listener, true)?;

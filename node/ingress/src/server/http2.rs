@@ -80,6 +80,8 @@ async fn accept_streams(
             if !keepalive.tick(counters.frames_received.load(Ordering::Relaxed), cx) {
                 connection.abrupt_shutdown(Reason::NO_ERROR);
             }
+            // An enlarged receive window uses a quota that all connections share, and only closing
+            // the connection returns it. So close if the client no longer uploads.
             close |= window.is_unused(uploaded);
         }
         if close && !std::mem::replace(&mut closing, true) {
@@ -125,8 +127,8 @@ struct Keepalive {
 }
 
 impl Keepalive {
-    /// Returns false if the client has neither sent anything nor answered a ping since the previous
-    /// tick.
+    /// Sends a ping if the client has sent nothing since the previous tick. Returns false instead
+    /// if the previous ping is still unanswered, or if the ping cannot be sent.
     fn tick(&mut self, received: u64, cx: &mut Context<'_>) -> bool {
         let Some(pings) = &mut self.pings else {
             return true;

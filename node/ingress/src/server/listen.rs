@@ -62,6 +62,8 @@ struct Origin {
 }
 
 impl Origin {
+    /// Returns the client for the `X-Forwarded-*` headers. `scheme` is that of the connection to
+    /// the ingress; if a load balancer has terminated TLS, the client's scheme is `https`.
     fn client(self, scheme: &'static str) -> Client {
         let Self { address, port, .. } = self;
         match self.tls {
@@ -225,8 +227,9 @@ impl Server {
         }
     }
 
-    /// Reads the client's address from the PROXY header if the peer is a load balancer. A missing
-    /// header is an error, because the requests would be attributed to the load balancer.
+    /// Reads the client's address from the PROXY header if the peer is a load balancer, that is, in
+    /// `proxy_protocol_sources`. A missing header is an error, because the requests would be
+    /// attributed to the load balancer.
     pub(crate) async fn proxy_header(
         &self,
         stream: &mut TcpStream,

@@ -1,7 +1,7 @@
 //! Floods of HTTP/2 frames. The flooding client is disconnected, and other clients are not
 //! affected.
 //!
-//! A mock upstream responds with its id.
+//! A mock upstream responds with its id, but leaves requests for `/blocked` unanswered.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -37,8 +37,8 @@ async fn read_goaway_code(mut stream: OwnedReadHalf) -> Option<u32> {
     }
 }
 
-/// Sends rounds of frames until the connection closes. Returns the GOAWAY code and the number of
-/// rounds.
+/// Sends rounds of frames until the connection closes. `round` returns the frames of one round for
+/// a new stream id (1, 3, 5, ...). Returns the GOAWAY code and the number of rounds.
 async fn flood(ingress: &Ingress, round: impl Fn(u32) -> Vec<u8>) -> (Option<u32>, usize) {
     let stream = TcpStream::connect(ingress.address).await.unwrap();
     let (read, mut write) = stream.into_split();

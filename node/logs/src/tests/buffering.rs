@@ -10,6 +10,7 @@ fn lines_do_not_depend_on_the_size_of_reads() {
         let (mut splitter, mut lines) = (Splitter::default(), Vec::new());
         for bytes in input.as_bytes().chunks(size) {
             splitter.push(bytes, |runs| {
+                // Each run is one or more complete lines.
                 for text in runs {
                     assert!(text.len() <= MAX_LINE);
                     lines.extend(
@@ -68,6 +69,7 @@ fn floods_neither_displace_nor_delay_a_quiet_environment() {
         });
     }
     assert!(before_quiet.unwrap() < 6 * MAX_RECORD);
+    // The queue buffers about 64 MiB in total and drops the rest.
     assert!(sent < 65 << 20);
 }
 
@@ -90,6 +92,7 @@ fn lines_over_the_rate_limit_are_counted() {
     queue.send(send);
     assert_eq!(sent.pop().unwrap(), text.as_bytes());
     let notice = String::from_utf8(sent.pop().unwrap()).unwrap();
+    // Each record is a `batch` of 50 lines.
     let dropped = (4000 - sent.len()) * 50;
     assert!(
         notice.starts_with(&format!("{dropped} lines dropped: the environment")),

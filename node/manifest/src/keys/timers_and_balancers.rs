@@ -1,6 +1,8 @@
-//! The keys of timers and balancers.
+//! The manifest keys of timers (commands on a cron schedule) and balancers (public TCP or UDP ports
+//! that are forwarded to a service).
 //!
-//! The arguments of `key` are the name, the type, an example value and the description.
+//! The arguments of `key` are the name, the type, an example value and the description. An
+//! `ignored` key is accepted but has no effect, such as annotations for a cloud provider.
 
 use super::{Key, Kind, key};
 
@@ -67,6 +69,8 @@ pub(super) const BALANCER: &[Key] = &[
     ),
 ];
 
+/// The keys of an entry in a service's `nlb` (network load balancer) list. Each entry becomes a
+/// balancer.
 pub(super) const NLB: &[Key] = &[
     key(
         "allow_cidr",

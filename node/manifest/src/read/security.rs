@@ -1,4 +1,4 @@
-//! `securityContext`.
+//! Reads a service's `securityContext`, whose keys are those of Kubernetes.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Clones a child from a spec and handles the result of its exec.
+//! Starts a child process with `clone` and handles the result of its exec.
 
 use std::{collections::BTreeMap, io, os::fd::AsFd};
 
@@ -24,7 +24,8 @@ use super::{
 };
 
 impl Table {
-    /// Clones the main process. The outcome of its exec comes later.
+    /// Starts the main process, the one that runs the command of the spec. The outcome of its exec
+    /// comes later.
     pub(super) fn launch(&mut self, id: &ProcessId, now: Now) -> io::Result<()> {
         let Some(mut process) = self.processes.remove(id) else {
             return Ok(());
@@ -67,8 +68,8 @@ impl Table {
         self.redirect_ports(process, &mut sandbox);
         process.fifos.make(process.spec.user, process.spec.notify)?;
         self.open_fifos(process)?;
-        // Write the record before the clone, so that the next supervisor finds the cgroup if this
-        // one dies in between.
+        // Write the process's record to disk before the clone, so that the next supervisor finds
+        // the cgroup if this one dies in between.
         self.records.write(&id, &process.record(&self.boot_id))?;
 
         let out = fifos::open_process_end(process.fifos.output(Stream::Out))?;
@@ -120,7 +121,8 @@ impl Table {
         Ok(())
     }
 
-    /// Attaches the port redirects and, only if that succeeds, lets `sandbox` allow the fixed ports.
+    /// Attaches the port redirects: a bind of the fixed port in the manifest (`from`) then binds
+    /// `$PORT` (`to`). Lets `sandbox` allow a fixed port only if its redirect was attached.
     fn redirect_ports(&self, process: &Process, sandbox: &mut Sandbox) {
         let (Some(cgroup), true) = (&process.cgroup, self.capabilities.port_redirect) else {
             return;
@@ -151,6 +153,7 @@ impl Table {
         if spec.notify {
             env.insert("NOTIFY_FD".into(), (3 + spec.listeners.len()).to_string());
         }
+        // Without cgroups, descendants are found by searching `/proc` for this inherited variable.
         if self.hierarchy.is_none() {
             env.insert(
                 tree::MARKER_VARIABLE.into(),

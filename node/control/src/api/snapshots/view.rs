@@ -65,6 +65,7 @@ fn part(snapshot: &Snapshot, part: &Part) -> v1::SnapshotPart {
     }
 }
 
+/// Returns the snapshot parts that a restore loads, except those that no longer exist.
 pub(super) fn items(state: &State, items: &[Item]) -> Vec<v1::SnapshotPart> {
     let convert = |item: &Item| {
         let snapshot = state.snapshots.get(&item.snapshot)?;
@@ -73,8 +74,8 @@ pub(super) fn items(state: &State, items: &[Item]) -> Vec<v1::SnapshotPart> {
     items.iter().filter_map(convert).collect()
 }
 
-/// Returns the last snapshot and the last restore of a volume, or of the resource that owns the
-/// volume.
+/// Returns the last usable snapshot and the last restore of a volume, or of the resource (database
+/// or cache) that owns the volume.
 pub(in crate::api) fn summary(state: &State, volume: &Volume) -> Option<v1::SnapshotSummary> {
     let kind = match volume.kind {
         Kind::Resource => SourceKind::Resource,

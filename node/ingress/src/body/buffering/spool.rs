@@ -26,6 +26,7 @@ pub(crate) struct Spool {
     written: u64,
     read: u64,
     read_task: Option<JoinHandle<io::Result<Vec<u8>>>>,
+    /// This file's part of the disk quota for request bodies.
     share: Share,
 }
 

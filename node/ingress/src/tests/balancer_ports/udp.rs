@@ -16,7 +16,7 @@ async fn client(from: &str, to: SocketAddr) -> UdpSocket {
     socket
 }
 
-/// Sends a datagram, checks its echo, and returns the id of the upstream.
+/// Sends a datagram, checks its echo, and returns the id that the upstream has appended to it.
 async fn exchange(client: &UdpSocket, datagram: &[u8]) -> u8 {
     client.send(datagram).await.unwrap();
     let mut reply = Vec::with_capacity(1 << 16);
@@ -83,7 +83,8 @@ async fn a_client_moves_to_the_new_upstream_and_gets_the_last_reply_of_the_old_o
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_leaves_an_upstream_that_does_not_listen() {
-    // A connected socket refuses datagrams from all other addresses.
+    // `closed` acts as a closed port, because a connected socket refuses datagrams from all other
+    // addresses.
     let echo = Echo::udp(2).await;
     let closed = client("127.0.0.1", echo.backend.address.parse().unwrap()).await;
     let dead = backend(1, closed.local_addr().unwrap(), Protocol::Udp);
@@ -141,6 +142,8 @@ async fn more_clients_than_the_limit_are_all_served() {
         let from = format!("127.0.0.{number}");
         exchange(&client(&from, balancer.address).await, b"a").await;
     }
+    // One port gets half of `max_connections`. At that limit, the flows that were idle longest are
+    // evicted until seven eighths remain.
     let status = balancer
         .control
         .next_status(|status| status.connections <= 50);

@@ -1,4 +1,5 @@
-//! Runs nginx in front of a backend, for comparison.
+//! Runs nginx in front of a backend, to compare its handling of ambiguous requests with that of the
+//! ingress.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -25,7 +26,8 @@ impl Nginx {
     /// Returns `None` if nginx does not start listening.
     pub(crate) fn start(program: &str, backend: SocketAddr) -> Option<Self> {
         let directory = tempfile::tempdir().unwrap();
-        // The port is released immediately. No other test binds a fixed port.
+        // Find a free port and release it for nginx. Other tests are unlikely to take it first,
+        // because they also let the kernel choose their ports.
         let address = std::net::TcpListener::bind("127.0.0.1:0")
             .and_then(|listener| listener.local_addr())
             .unwrap();

@@ -85,7 +85,8 @@ pub(crate) fn request_id() -> String {
 }
 
 impl Connection {
-    /// `timeout` replaces the default limit of each call.
+    /// `user` is the user name that is sent with each call. `timeout` replaces both
+    /// [`CALL_TIMEOUT`] and [`RETRY_WINDOW`].
     pub(crate) fn new(target: &Target, user: &str, timeout: Option<Duration>) -> Result<Self> {
         let bearer = format!("Bearer {}", target.token.trim());
         let mut bearer: MetadataValue<Ascii> = bearer.parse().map_err(|_| {

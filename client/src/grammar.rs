@@ -53,8 +53,8 @@ pub fn canonical(argv: &[String]) -> Result<Vec<String>, SyntaxError> {
     Ok(out)
 }
 
-/// Rewrites `help env load` to `env load --help`. The help tree has `env` as users type it, and all
-/// other nouns under their canonical names.
+/// Rewrites `help env load` to `env load --help`. `env` is not replaced, because the help describes
+/// it as users type it. Other nouns (first words of a command) get their canonical names.
 fn help(line: Line) -> Result<Vec<String>, SyntaxError> {
     let mut words = line.without_first().into_tokens();
     words.push("--help".to_owned());

@@ -1,4 +1,5 @@
-//! Environments and the releases loaded into them.
+//! Environments and the releases loaded into them. A loaded release runs frontends, whether or not
+//! it receives traffic.
 
 mod cloning;
 mod limits;
@@ -54,11 +55,13 @@ pub struct Environment {
     /// The variables whose values are hidden on a terminal. This affects display only.
     #[wire(11)]
     pub masked_variables: OrdSet<Arc<str>>,
-    /// For each port that a balancer of a loaded release requests, the port on which the ingress
-    /// listens. No two balancers of the cluster listen on the same port.
+    /// A balancer forwards TCP or UDP ports of the ingress to a service. This maps each port that a
+    /// balancer of a loaded release requests to the port on which the ingress listens. No two
+    /// balancers of the cluster listen on the same port.
     #[wire(2250)]
     pub balancer_ports: OrdMap<TransportPort, u16>,
-    /// `Some` while a clone waits for its data, and after the cloning has failed.
+    /// `Some` while this environment waits for a copy of another one's data, and after that cloning
+    /// has failed.
     #[wire(2350)]
     pub cloning: Option<Cloning>,
     /// The environment is removed once all its releases are unloaded.
@@ -82,7 +85,7 @@ impl Environment {
 }
 
 impl Environment {
-    /// Returns why it could not be cloned, if that is the case.
+    /// Returns why creating this environment as a copy of another one failed, if it did.
     #[must_use]
     pub fn clone_failure(&self) -> Option<&str> {
         match &self.cloning.as_ref()?.phase {
@@ -98,7 +101,8 @@ pub enum Previous {
     /// Nothing was ever active.
     #[wire(1)]
     Never,
-    /// The active release is the first one.
+    /// A release has been active, but there is no previous one, for example because the active
+    /// release is the first or the previous one was unloaded.
     #[wire(2)]
     None,
     #[wire(3)]
@@ -108,8 +112,10 @@ pub enum Previous {
 /// The user's settings of an environment.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Settings {
+    /// The name of the list of allowed client networks.
     #[wire(1)]
     pub whitelist: String,
+    /// The name of the certificate for HTTPS.
     #[wire(2)]
     pub certificate: String,
     /// Redirects HTTP to HTTPS, unless the certificate is self-signed.
@@ -124,10 +130,12 @@ pub struct Settings {
     /// The ingress returns 503 with a maintenance page.
     #[wire(5)]
     pub maintenance: bool,
+    /// The default bounds of each service's frontend count.
     #[wire(6)]
     pub limits: Limits,
     #[wire(flatten)]
     pub request_limits: RequestLimits,
+    /// The Git branch whose pushes this environment receives (`env track`). At most one.
     #[wire(7)]
     pub tracked_branches: Vec<String>,
     /// How long requests in flight may delay the stop of a frontend.
@@ -143,10 +151,11 @@ pub struct Settings {
     pub autoscaling: Autoscaling,
     #[wire(1000, with = with::omit_default)]
     pub logs: LogSettings,
-    /// Releases that are loaded from now on mount the shared directory.
+    /// Releases that are loaded from now on mount the environment's NFS volume at `/nfs/shared`.
     #[wire(2100)]
     pub nfs: bool,
-    /// The contents set with `config set`, by id. They override those of the manifest.
+    /// The contents of configs (files that services mount) set with `config set`, by id. They
+    /// override those of the manifest.
     #[wire(2101)]
     pub configs: OrdMap<String, Arc<str>>,
     #[wire(2300, with = with::omit_default)]

@@ -1,7 +1,8 @@
 //! Frontends: the running instances of a service of a loaded release.
 //!
-//! The desired state ([`Desired`], set by the planner) and the observed state ([`Observed`],
-//! reported by workers) never share a field.
+//! The desired state ([`Desired`]) and the observed state ([`Observed`]) never share a field.
+//! Workers report the observed state. The planner, the leader's scheduling logic, sets the desired
+//! state.
 //!
 //! A slot is one numbered position of a service, like the ordinal of a StatefulSet pod.
 
@@ -41,7 +42,7 @@ pub struct Frontend {
     pub desired_since: Time,
     #[wire(10)]
     pub observed: Observed,
-    /// Log index of the last change; a planned step that assumed an older one is stale.
+    /// Log index of the last change. A planner command that is based on an older one is rejected.
     #[wire(11)]
     pub revision: u64,
 }
@@ -117,7 +118,7 @@ pub enum Phase {
     Starting,
     #[wire(4)]
     Healthy,
-    /// It was healthy, and then failed three consecutive checks.
+    /// It was healthy, and then failed consecutive checks: three, or `retries` of a command check.
     #[wire(5)]
     Unhealthy,
     #[wire(6)]

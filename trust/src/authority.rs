@@ -16,7 +16,8 @@ pub const NODE_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 86_400)
 /// Certificates are backdated by this much, so that a peer with a slow clock accepts a new one.
 pub(crate) const BACKDATE_MARGIN: Duration = Duration::from_secs(3600);
 
-/// The lifetime of the authority. It is long, because the authority is replaced by rotation.
+/// The lifetime of the authority's certificate. It is long, because an authority is meant to be
+/// replaced explicitly (rotated), not to expire.
 const AUTHORITY_LIFETIME: Duration = Duration::from_secs(20 * 365 * 86_400);
 
 /// The key and the self-signed certificate of an authority.
@@ -87,7 +88,8 @@ impl Authority {
         Fingerprint::of(&self.certificate)
     }
 
-    /// Returns the private key. The caller must encrypt it with the cluster key before storing it.
+    /// Returns the private key. Before storing it, the caller must encrypt it with the cluster key,
+    /// a symmetric key that the control nodes share.
     #[must_use]
     pub fn to_pkcs8(&self) -> Vec<u8> {
         self.key.to_pkcs8()

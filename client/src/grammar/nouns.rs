@@ -78,7 +78,8 @@ pub(super) fn dispatch(line: Line) -> Result<Vec<String>, SyntaxError> {
             let word = verb.to_owned();
             return Err(SyntaxError::UnknownVerb { noun, word });
         }
-        // Other platforms set variables with `config set NAME=VALUE`.
+        // Other platforms set variables with `config set NAME=VALUE`. In fleet, that command sets
+        // the content of a config, a file that services mount.
         Some("set") if noun == "config" => {
             if let Some(word) = line.positional(1).filter(|word| word.contains('=')) {
                 return Err(SyntaxError::NotAConfig { word: word.into() });

@@ -2,7 +2,7 @@
 
 /// Each row has a pattern that matches the typed words, and a template for the fleet command. In a
 /// pattern, `a|b` matches either word. In a template, `{NAME}` is the user's next argument or else
-/// the placeholder, `[NAME]` is that argument or nothing, `...` takes all remaining arguments, and
+/// the word `NAME`, `[NAME]` is that argument or nothing, `...` takes all remaining arguments, and
 /// `#` starts a note. The first matching row whose filled template parses is used.
 pub(super) const COMMANDS: &[(&str, &str)] = &[
     // Variables

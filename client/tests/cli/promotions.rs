@@ -74,6 +74,7 @@ async fn a_broken_stream_resumes_at_the_last_index() {
         .iter()
         .map(|wait| wait.target.as_ref().unwrap().since_index)
         .collect();
+    // 41 is both the index in the fake's response to the promotion and that of the first line.
     assert_eq!(since, [41, 41], "resumed at the last index seen");
     let calls = fake.calls();
     assert_eq!(calls.len(), 1, "the promotion is requested once");

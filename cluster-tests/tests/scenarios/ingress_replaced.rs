@@ -121,7 +121,8 @@ async fn expect_reply(socket: &mut WebSocket) -> Result<()> {
     Ok(())
 }
 
-/// A WebSocket stays open until the test ends, or it receives a close frame after the drain time.
+/// Checks that a WebSocket stayed open until the test ended, or received a close frame after the
+/// drain time. `replaced` is when the replacement of its ingress was requested.
 fn check_lifetime(record: &SocketRecord, replaced: Option<Instant>) -> Result<()> {
     let Some((at, message)) = &record.ended else {
         return Ok(());

@@ -1,6 +1,6 @@
 //! All fleet processes of three nodes are killed at once while commands are running. After the
-//! restart, every acknowledged write exists, all nodes have the same state, and the frontends were
-//! adopted.
+//! restart, every acknowledged write exists, all nodes have the same state, and the same frontend
+//! processes still run and are managed again.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

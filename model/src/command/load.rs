@@ -6,6 +6,9 @@
 //!
 //! `has_format_level_2` is false while the cluster still uses the stored format of fleet 0.1.0.
 //! Commands must then have exactly the same results as in that version.
+//!
+//! The planner is the leader's scheduling logic. The base (module `base`) is the build and the
+//! variables from which the environment's next release is created.
 
 use std::sync::Arc;
 

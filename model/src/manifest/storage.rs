@@ -1,4 +1,5 @@
-//! Finds the volumes, configs and host paths among the mounts of a service.
+//! Finds the volumes, configs and host paths among the mounts of a service. A config is a file
+//! whose content comes from the manifest or from `fleet config set`.
 
 use super::{Manifest, Service, ServiceMount, Storage};
 use crate::volume::{Kind, SHARED_DIRECTORY};
@@ -36,7 +37,7 @@ impl Service {
         })
     }
 
-    /// Returns the first path of the node that it mounts.
+    /// Returns the first path of the node's own file system that the service mounts.
     pub(crate) fn host_path(&self) -> Option<&str> {
         let mut mounts = self.runtime.mounts.iter();
         mounts.find_map(|mount| match &mount.storage {
@@ -47,8 +48,8 @@ impl Service {
 }
 
 impl Manifest {
-    /// Adds the shared directory of the environment to every service that has no other mount at
-    /// that path.
+    /// Adds the environment's NFS volume at [`SHARED_DIRECTORY`] to every service that has no other
+    /// mount at that path.
     pub(crate) fn mount_shared_directory(&mut self) {
         for service in self.services.values_mut() {
             let mounts = &mut service.runtime.mounts;

@@ -1,7 +1,10 @@
 //! Chooses the node for a frontend: filters exclude nodes and count their rejections, then a score
 //! ranks the rest.
 //!
-//! An agent service runs one frontend on each eligible node, like a DaemonSet.
+//! An agent service runs one frontend on each eligible node, like a DaemonSet. A job is a command
+//! that runs once. A resource is a database that fleet runs, whereas `Resources` are amounts of
+//! CPU, memory and GPUs. The artefact is the archive of a release's files. A node's `lease` is its
+//! liveness status.
 
 pub mod capacity;
 pub(crate) mod jobs;
@@ -31,7 +34,7 @@ use crate::{
     report::Refusal,
 };
 
-/// The frontends and jobs on each node, including the placements of the current plan.
+/// Counts what runs on each node, including the placements that this `Placer` has made.
 #[derive(Debug)]
 pub struct Placer<'a> {
     state: &'a State,
@@ -59,7 +62,7 @@ struct Score {
     in_zone: u32,
     /// The frontends of the same service and release on the node.
     on_node: u32,
-    /// Frontends and jobs on the node.
+    /// Frontends, jobs and resources on the node.
     total: u32,
     /// The node would have to download the artefact.
     must_download: bool,
@@ -215,8 +218,8 @@ pub(super) fn stops_first(state: &State, loaded: &LoadedKey, service: &ServiceNa
     service_spec(state, loaded, service).is_some_and(|service| service.singleton || service.agent)
 }
 
-/// Whether a node accepts another frontend of a service. `apply` uses this to repeat the planner's
-/// filters.
+/// Whether a node accepts another frontend of a service. The Raft state machine uses this to repeat
+/// the filters when it applies a placement.
 #[must_use]
 pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: NodeId) -> bool {
     let Some(node) = state.nodes.get(&node) else {

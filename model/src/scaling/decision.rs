@@ -1,4 +1,7 @@
 //! Scaling decisions and their history.
+//!
+//! There are two policies. `target` divides the total load by a target per frontend. `step` adds or
+//! removes frontends when CPU use crosses a threshold.
 
 use fleet_wire::Wire;
 use imbl::Vector;
@@ -69,7 +72,8 @@ pub enum Hold {
     /// The release is inactive, but keeps its count so that traffic can be switched back to it.
     #[wire(14)]
     Warm { remaining: Millis },
-    /// The metrics windows are not filled yet, because the leader or the service is new.
+    /// The metrics windows are not filled yet, because the leader or the service is new, or the
+    /// release was activated recently.
     #[wire(15)]
     Filling { remaining: Millis },
     /// Some frontends have no recent report.
@@ -124,13 +128,13 @@ impl Cause {
 /// A metric that autoscaling can follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Signal {
-    /// In percent of a frontend's request.
+    /// In percent of the CPU that is reserved for a frontend, or of one core if none is.
     #[wire(1)]
     Cpu,
-    /// In percent of a frontend's request.
+    /// In percent of the memory that is reserved for a frontend.
     #[wire(2)]
     Memory,
-    /// Requests sent per second.
+    /// Requests per second that the ingresses send to frontends.
     #[wire(3)]
     Requests,
     /// Requests in flight.
@@ -238,7 +242,8 @@ impl ScalingHistory {
 
     /// Whether a decision is committed to the history. Changes always are. A hold (a decision
     /// without a change) is recorded only if its reason is new, and at most once a minute.
-    /// [`Hold::Steady`] is recorded only after another kind of hold.
+    /// [`Hold::Steady`] is recorded only after another kind of hold. [`Hold::Filling`] and
+    /// [`Hold::NothingReady`] never are.
     #[must_use]
     pub fn should_record(&self, decision: &Decision) -> bool {
         let Cause::Held(hold) = decision.cause else {

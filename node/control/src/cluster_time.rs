@@ -1,7 +1,9 @@
 //! Keeps this node's cluster time (the clock that timestamps Raft entries) in line with the log
-//! and, on the leader, with the wall clock. A step is a jump of cluster time to the wall clock.
+//! and, on the leader, with the wall clock. A step is a jump of cluster time to the wall clock that
+//! is committed to the log. An advance moves only the leader's clock forward, without a log entry.
 //!
-//! Only the reconciler changes the time, and only between two runs of the planner. So the planner
+//! The planner is the function that decides what the cluster does automatically. On the leader,
+//! only the loop that runs the planner changes the time, and only between two runs. So the planner
 //! never compares a time from before a step with one from after it.
 
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The messages between the agent and the supervisor, on the SEQPACKET socket `run/holder.sock`.
+//! The messages between the agent and the supervisor (the node's process manager), on the SEQPACKET
+//! socket `run/holder.sock`. "Holder" is the supervisor's former name.
 //!
 //! Calls may overlap, so a reply carries the number of its call. After `Watch`, events arrive between
 //! replies. The supervisor outlives upgrades of the agent, so both sides must understand the
@@ -94,7 +95,8 @@ pub(crate) enum Request {
         #[wire(1)]
         grace: Duration,
     },
-    /// Extends the time until which singletons may run, in milliseconds of `CLOCK_BOOTTIME`.
+    /// Extends the time until which singletons (processes that must never run twice in the cluster)
+    /// may run, in milliseconds of `CLOCK_BOOTTIME`.
     #[wire(80)]
     Renew {
         #[wire(1)]
@@ -105,7 +107,8 @@ pub(crate) enum Request {
         #[wire(1)]
         name: String,
     },
-    /// Pauses all processes with this [`Claim`](super::Claim), such as the users of a volume.
+    /// Pauses all processes with this [`Claim`](super::Claim): the name of something that they use,
+    /// such as a volume.
     #[wire(2150)]
     Freeze {
         #[wire(1)]
@@ -219,8 +222,7 @@ pub enum Refusal {
     Internal,
     #[wire(8)]
     ShuttingDown,
-    /// The process is a singleton (it must never run twice in the cluster), and the node's
-    /// time-limited permission to run singletons has expired.
+    /// The process is a singleton, and the time set with `Renew` has passed.
     #[wire(80)]
     LeaseExpired,
 }

@@ -17,6 +17,7 @@ use fleet_model::{
 /// The defaults of a health check. They equal those of the manifest.
 pub(crate) const DEFAULT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) const DEFAULT_CHECK_TIMEOUT: Duration = Duration::from_secs(4);
+/// The default time from its start within which a frontend must pass its health check.
 pub(crate) const START_DEADLINE: Duration = Duration::from_secs(60);
 
 /// The lowest interval and timeout of a startup or liveness check. Zero would cause a busy loop, or
@@ -67,7 +68,8 @@ pub(crate) fn validate(mut assignment: Assignment) -> Result<Assignment, Validat
     }
     validate_health(&mut assignment.health, has_port)?;
     for check in [&mut assignment.liveness, &mut assignment.startup] {
-        // These checks use the network, so they need a port.
+        // Liveness and startup checks work only over the network. Drop one that has no port or is
+        // of another kind.
         check.take_if(|check| {
             let has_port = assignment.wants_port || check.port.is_some();
             !has_port || matches!(check.kind, CheckKind::Uptime | CheckKind::Command)

@@ -1,8 +1,9 @@
 //! Sessions on this node. A session is a command that a client runs in a frontend (`fleet exec`),
-//! or a job.
+//! or a job: a command of a release that runs once to completion, as with `fleet run`.
 //!
-//! Each session is a [`process`] that the supervisor runs and that listens on a unix socket. The
-//! agent keeps no state about it, and only [relays](service) messages.
+//! Each session is a [`process`] that listens on a unix socket. It is a child of the supervisor,
+//! the node's process manager, so the agent keeps no state about it, and only [relays](service)
+//! messages.
 
 mod config;
 pub mod process;
@@ -155,6 +156,7 @@ impl Sessions {
             [] => SHELL.map(String::from).into(),
             argv => argv.into(),
         };
+        // Whether `argv[0]` names a tool that is built into fleetd, as for `fleet cp`.
         let tool = command.tool;
         let kind = Kind::Exec { tool, container };
         let config = Config::new(&self.data_dir, id, kind, command.terminal, &process);

@@ -1,4 +1,8 @@
-//! The side effects of the reconciler. Tests replace them with a fake.
+//! The side effects of the reconciler, the loop that makes this node run the frontends assigned to
+//! it. Tests replace them with a fake.
+//!
+//! The supervisor is the node's process manager. A step is a command that runs in addition to a
+//! frontend's main process: its `initContainer` command or a lifecycle hook.
 
 pub(crate) mod node;
 
@@ -24,7 +28,8 @@ pub(crate) trait Executor: Send + Sync + 'static {
     /// exits. Another inventory follows whenever exits may have been missed.
     fn events(&self) -> mpsc::Receiver<RuntimeEvent>;
 
-    /// Ensures that the artefact or the layers of a frontend are unpacked in the cache.
+    /// Ensures that the artefact (the archive of the app's files) or the image layers of a frontend
+    /// are unpacked in the cache.
     fn fetch(&self, assignment: &Assignment)
     -> impl Future<Output = Result<(), FetchError>> + Send;
 

@@ -6,7 +6,7 @@ use imbl::{OrdMap, OrdSet, Vector};
 
 use crate::{Error, Fields, Kind, Raw, Result, Value, Writer, reader};
 
-/// The type of a struct field: zero or more values with one number.
+/// The type of a struct field: zero or more values with the same protobuf field number.
 pub trait Field: Sized {
     fn write_field(&self, number: u32, out: &mut Writer);
 
@@ -54,7 +54,7 @@ impl<T: Value> Field for Option<T> {
     }
 }
 
-/// Numbers are packed into one field, as proto3 does.
+/// Numeric values are packed into one field, as proto3 does.
 fn write_repeated<'a, T: Value + 'a>(
     values: impl Iterator<Item = &'a T>,
     number: u32,

@@ -1,4 +1,5 @@
-//! `release create`: packs and uploads the source, creates a build and waits until it is AVAILABLE.
+//! `release create`: packs and uploads the source, and creates a build. Without `--no-wait`, it
+//! waits until the build has finished.
 
 use fleet_package::Source;
 use fleet_proto::v1::builds_client::BuildsClient;

@@ -49,6 +49,7 @@ async fn certificates_expire_under_load_and_while_nodes_are_off() -> Result<()> 
     // address.
     let before = expiry_dates(&cluster).await?;
     power_off_and_set_clocks(&cluster, 300).await?;
+    // To 127.0.0.2.
     cluster.nodes[0].move_api(2);
     cluster.kill_permanently(2)?;
     cluster.kill_permanently(1)?;

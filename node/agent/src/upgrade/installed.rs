@@ -1,4 +1,5 @@
-//! Notices a newly installed program, and checks it before the agent executes it.
+//! Notices a newly installed `fleetd` binary ("the program"), and checks it before the agent
+//! replaces itself with it.
 
 use std::{
     os::unix::fs::MetadataExt as _,
@@ -33,7 +34,7 @@ struct UpgradeState {
     /// The version of the installed program, or why it cannot run. `None` if the agent already runs
     /// that program.
     installed: Option<Result<String, String>>,
-    /// The progress of replacing the other processes.
+    /// The progress of replacing the control process and the ingress with the agent's program.
     processes: Upgrade,
 }
 

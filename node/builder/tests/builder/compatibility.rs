@@ -83,6 +83,8 @@ fn stage_names_ignore_case() {
 fn a_symbolic_mode_requires_docker_with_buildx() {
     let Some(mut node) = Node::new() else { return };
     let text = "FROM scratch\nCOPY --chmod=755 sh /\nCOPY --chmod=+x sh /\n";
+    // A fake `docker`. `version` always succeeds and `build` always fails. Other commands succeed
+    // once `bin/docker-buildx` exists.
     node.sh(r"mkdir bin
         printf '#!/bin/sh\necho Docker 27.0.0; test $1 = version -o -e $0-buildx -a $1 != build' >bin/docker
         chmod +x bin/docker");

@@ -1,4 +1,5 @@
-//! Passes connections to the ingress of the same node, so its requests bypass the proxy.
+//! Passes connections to the ingress of the same node, so its requests bypass the proxy that
+//! forwards a port of the node (the node port) into the container.
 //!
 //! The client connects to a unix socket named after the node port and sends nothing. The reply is
 //! one byte, the protocol version, with a connected TCP socket as `SCM_RIGHTS`. If the program in

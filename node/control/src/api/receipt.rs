@@ -66,6 +66,8 @@ pub(super) fn index_before(outcome: &CommandOutcome) -> u64 {
     outcome.index.saturating_sub(1)
 }
 
+/// `release` is a release id or empty, and `rollout` is a rollout id or 0. The client receives the
+/// progress after the log index `since_index`.
 pub(super) fn wait(
     goal: WaitGoal,
     key: &EnvironmentKey,

@@ -71,7 +71,8 @@ proptest! {
     }
 }
 
-/// Applies `commands`. After each one, also applies the plan and the reports of two workers.
+/// Applies the setup commands of a sample cluster, then `commands`. After each one, also applies
+/// the commands that the leader would issue automatically (`plan`) and the reports of two workers.
 fn state_after(commands: Vec<fleet_model::Command>) -> State {
     let mut state = State::genesis();
     let mut entries = cluster::setup_commands();

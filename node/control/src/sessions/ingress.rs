@@ -104,6 +104,7 @@ async fn receive_reports(
             }
         };
         // A stopping process without connections will not send any more requests.
+        // `busy` lists the frontends to which it still has a request or upgraded connection.
         *clean_exit = status.stopping && status.busy.is_empty() && status.connections == 0;
         if status.wants_full {
             tracing::info!(%node, reason = status.reason, "an ingress requested the full route table");

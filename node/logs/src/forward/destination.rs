@@ -1,4 +1,5 @@
-//! Validates the settings of a collector.
+//! The client of a collector, an external syslog or OTLP server to which logs are forwarded.
+//! Creating the client validates its settings.
 
 use std::{sync::Arc, time::Duration};
 

@@ -36,6 +36,7 @@ timers:
     assert_eq!(lines(text), [1, 4, 5, 6, 6, 10, 11, 13, 14, 14]);
     let report = report("fleet.yml", text);
     let [web, worker] = ["web", "worker"].map(|name| ServiceName::parse(name).unwrap());
+    // A key is dropped if an error keeps it out of the manifest. `comand` counts as `command`.
     assert!(report.is_key_dropped(&web, "command") && report.is_key_dropped(&worker, "build"));
     assert!(!report.is_key_dropped(&web, "build"));
     assert_eq!(

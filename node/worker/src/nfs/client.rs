@@ -32,7 +32,8 @@ const ROOT: &str = "/run/fleet-nfs";
 const MOUNT_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The result for [`fleet_model::volume::NFS_CLIENT_CAPABILITY`].
+/// Returns the path of the NFS mount program, or why it is not available. The node reports this as
+/// [`fleet_model::volume::NFS_CLIENT_CAPABILITY`].
 pub(crate) fn detect() -> Result<String, String> {
     MOUNT.find().map(|path| path.display().to_string())
 }

@@ -1,4 +1,11 @@
 //! The arguments of ACME commands.
+//!
+//! `name` is the name of a certificate. `order` is the id of its order: the log index at which the
+//! order began. `directory` is the directory URL of an ACME server, which identifies the account.
+//! The cluster key is a symmetric key that the control nodes share.
+//!
+//! Commands from the planner, the leader's scheduling logic, follow from the cluster's state. Those
+//! from the leader report the result of a request to the ACME server.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -63,14 +70,14 @@ pub enum Change {
     /// From the leader or the planner: an order failed.
     #[wire(7)]
     Fail(FailedOrder),
-    /// From the leader: the ACME server suggests another renewal window. Needs format level 2,
-    /// because fleet 0.1.0 cannot decode it.
+    /// From the leader: the ACME server suggests another renewal window. Needs level 2 of the
+    /// replicated data format, because fleet 0.1.0 cannot decode it.
     #[wire(8)]
     SetRenewalWindow {
         #[wire(1)]
         name: Arc<str>,
-        /// The `route_version` of the queried certificate, to detect that another has replaced
-        /// it.
+        /// The version of the route table that added the queried certificate, to detect that
+        /// another has replaced it.
         #[wire(2)]
         route_version: u64,
         #[wire(3)]
@@ -91,7 +98,7 @@ pub struct NewManaged {
     /// The contact address of the account; `None` keeps it.
     #[wire(3)]
     pub email: Option<String>,
-    /// The CA certificates of the account; `None` keeps them.
+    /// The CA certificates (DER) that verify the ACME server; `None` keeps the account's.
     #[wire(4, with = with::wrapped)]
     pub roots: Option<Vec<Arc<[u8]>>>,
     /// If empty, the domains of the environments that use the certificate.

@@ -21,7 +21,7 @@ impl StageNames {
         }
     }
 
-    /// The declared spelling, if `name` is a stage.
+    /// Returns the declared spelling if `name` is a stage, and otherwise `name`.
     pub(super) fn declared_spelling<'a>(&'a self, name: &'a str) -> &'a str {
         let declared = self.0.iter().find(|known| known.eq_ignore_ascii_case(name));
         declared.map_or(name, String::as_str)
@@ -63,7 +63,8 @@ pub(super) fn has_variable_base(text: &str) -> bool {
 }
 
 /// Moves each `VOLUME` that precedes a `RUN` to the end of the target stage, or drops it if that
-/// stage does not inherit it. `lines` are numbered as in `text`.
+/// stage does not inherit it, so that an older buildah keeps what `RUN` writes there. `text` is the
+/// original Dockerfile, and `lines` is its rewritten form with the same line numbers.
 pub(super) fn defer_volumes(
     text: &str,
     version: Version,

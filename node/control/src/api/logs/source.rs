@@ -47,6 +47,7 @@ impl Origin {
 pub(super) struct Source {
     pub(super) origin: Origin,
     pub(super) queue: Queue,
+    /// Lines before this Unix time, in microseconds, are skipped.
     since_us: u64,
     /// Where this round stops. Without it, a fast writer would keep a slow reader on one source.
     round_end: Option<LogCursor>,
@@ -149,6 +150,7 @@ impl Source {
         count: u32,
     ) -> Tail {
         let filter = ReadLogRequest {
+            // One extra line, because the position after it is where the last `count` lines start.
             tail: Some(if count == 0 { 0 } else { count + 1 }),
             ..filter.clone()
         };
@@ -182,7 +184,8 @@ async fn read(context: &Context, node: NodeId, request: ReadLogRequest) -> Resul
 fn to_public(line: StoredLogLine, origin: &Origin) -> v1::LogLine {
     let (frontend, node) = match origin {
         Origin::Build(id) => (id.to_string(), String::new()),
-        // A notice about the log itself has no process.
+        // A line without a service is fleet's notice about the log itself. It comes from no
+        // frontend, so it shows the node's name.
         Origin::Node { name, .. } if line.service.is_empty() => (name.clone(), name.clone()),
         Origin::Node { name, .. } => (format!("{}-{}", line.service, line.process), name.clone()),
     };

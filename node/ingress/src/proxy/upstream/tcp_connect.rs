@@ -54,7 +54,8 @@ impl UpstreamSocket {
     }
 }
 
-/// Connects with `TCP_NODELAY` and keepalive probes.
+/// Connects with `TCP_NODELAY` and keepalive probes. For a container on this node, `handoff`
+/// obtains a socket that is already connected inside the container.
 pub(crate) async fn connect(
     address: &Address,
     handoff: &Handoff,

@@ -1,4 +1,5 @@
-//! Generates the resources of manifests, and commands for resources.
+//! Generates the resources of manifests (databases that fleet runs for an app), and commands for
+//! resources.
 
 use std::collections::BTreeMap;
 

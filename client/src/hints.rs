@@ -66,6 +66,7 @@ fn correct(argv: &[String], corrections: u32) -> Option<Suggestion> {
     let corrections_left = corrections.checked_sub(1)?;
     let words = Words::new(&argv);
     let command_length = command_of(&words.positionals).len();
+    // Translates a command of another tool into that of fleet.
     let translated = |match_mode| {
         let suggestion = translate::command(&words, command_length, match_mode)?;
         // If the only mistake is an unknown flag, suggest another command only if it accepts that
@@ -75,6 +76,7 @@ fn correct(argv: &[String], corrections: u32) -> Option<Suggestion> {
             _ => Some(suggestion),
         }
     };
+    // Rewrites `apps:create` to `apps create`.
     let without_colon = || correct(&words::split_colon(&argv)?, corrections_left);
     let misspelt = || match &mistake {
         Mistake::Word(word) => replace_word(&argv, word, corrections_left),
@@ -159,6 +161,7 @@ fn command_of(positionals: &[String]) -> Vec<String> {
             break;
         };
         command = verb;
+        // The user types the hidden commands `envs` and `vars` as `env`.
         path.push(if verb.is_hide_set() { "env" } else { word }.to_owned());
     }
     path

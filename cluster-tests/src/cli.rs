@@ -15,7 +15,7 @@ pub const REFUSED: i32 = 3;
 pub const NOT_FOUND: i32 = 4;
 pub const UNREACHABLE: i32 = 5;
 
-/// The timeout of any command, including `--wait`.
+/// The timeout of a command that [`Cli::run`] runs, including one with `--wait`.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 /// Added to commands that must succeed, so that they survive a short stall of the machine. By
 /// default, `fleet` reports the cluster as unreachable after two seconds.

@@ -3,8 +3,8 @@
 //! [`cluster::Cluster`] starts daemons with their own directories and ports, and kills all their
 //! processes at the end. [`workload`] sends requests at a constant rate and records the responses,
 //! [`faults`] kills and freezes processes, and [`wait`] polls for conditions. The crate uses fleet
-//! as a user does, through the two binaries, `fleet.v1` and HTTP. It depends neither on the crates
-//! of the node nor on the model.
+//! as a user does, through the two binaries, the gRPC API `fleet.v1` and HTTP. It depends neither
+//! on the crates under `node/` nor on `fleet_model`.
 
 pub mod api;
 pub mod app;

@@ -121,7 +121,7 @@ impl RunningLoad {
             .await
     }
 
-    /// Like [`RunningLoad::wait_for_requests`], with another deadline.
+    /// Like [`RunningLoad::wait_for_requests`], with the time limit `within`.
     pub async fn wait_for_requests_within(&self, count: usize, within: Duration) -> Result<()> {
         let goal = self.count() + count;
         wait::until_within(&format!("{count} more requests"), within, async || {

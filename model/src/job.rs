@@ -26,8 +26,8 @@ pub const JOBS_CAPABILITY: &str = "jobs";
 pub const MAX_ACTIVE_PER_ENVIRONMENT: usize = 200;
 pub const MAX_ACTIVE: usize = 2_000;
 
-/// The number of ended jobs that are kept for each timer, and for the one-off commands of each
-/// environment.
+/// The number of ended jobs that are kept for each timer (a command with a cron schedule), and for
+/// the one-off commands of each environment.
 pub const KEPT_PER_GROUP: usize = 100;
 /// The number of ended jobs that are kept in the cluster.
 pub const KEPT: usize = 2_000;
@@ -48,8 +48,8 @@ pub struct JobSpec {
     pub environment: EnvironmentKey,
     #[wire(2)]
     pub service: ServiceName,
-    /// A shell line runs like the command of a service. For a list, see
-    /// [`JobOptions::expand_variables`].
+    /// A single string runs in a shell, like the command of a service. In a list of words,
+    /// variables are replaced only with [`JobOptions::expand_variables`].
     #[wire(3)]
     pub command: Run,
     #[wire(flatten)]
@@ -73,10 +73,11 @@ pub enum Origin {
     Timer {
         #[wire(1)]
         name: String,
-        /// `None` for `fleet timers run`.
+        /// The time at which the timer was due; `None` for `fleet timers run`.
         #[wire(2)]
         scheduled: Option<Time>,
-        /// The number of the job within its run, passed as `TIMER_INDEX`.
+        /// A timer can start several jobs at once. This is the job's position among them, passed as
+        /// `TIMER_INDEX`.
         #[wire(3)]
         index: u32,
     },
@@ -114,7 +115,7 @@ pub struct JobOptions {
     /// `${NAME}` in the words of the command is replaced, as for a service.
     #[wire(14)]
     pub expand_variables: bool,
-    /// It is the `release` command of the manifest.
+    /// It is the `release` command of the manifest, which must succeed before a deploy proceeds.
     #[wire(2400)]
     pub is_release_command: bool,
     /// ENTRYPOINT of the image does not precede the command.

@@ -32,6 +32,7 @@ pub struct CopyArgs {
     pub destination: String,
 }
 
+// In the help of `--service`, `admin` means the service with that name.
 #[derive(Debug, Args)]
 pub struct ProxyArgs {
     /// LOCAL is a local port (default: PORT; 0: any). HOST is a service, a frontend or an address

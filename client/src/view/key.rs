@@ -11,7 +11,9 @@ pub(crate) struct KeyView {
     name: String,
     fingerprint: String,
     public_key: String,
+    /// The key may run commands, copy files and forward ports.
     shell: bool,
+    /// The key may be used for `git push`.
     push: bool,
     /// `None` means all environments.
     environments: Option<Vec<String>>,

@@ -25,10 +25,12 @@ pub(crate) struct ProcessView {
     /// Counts the frontends that have filled the slot.
     incarnation: u32,
     address: String,
+    /// Why it is not running; empty otherwise.
     reason: String,
-    /// The requested CPU; 0 if there is no request.
+    /// The requested CPU and, below, memory; 0 if there is no request.
     cpu_millicores: u32,
     memory_bytes: u64,
+    /// Set for a job (a one-off or scheduled command); `None` for a frontend.
     #[serde(skip_serializing_if = "Option::is_none")]
     job: Option<JobView>,
 }
@@ -36,6 +38,7 @@ pub(crate) struct ProcessView {
 #[derive(Debug, Serialize)]
 struct JobView {
     user: String,
+    /// The name of the schedule that started the job; empty for a one-off command.
     timer: String,
     created: Time,
     ended: Time,
@@ -106,7 +109,8 @@ impl ProcessView {
 }
 
 impl ProcessList {
-    /// Returns the table of `fleet ps`. Only the JSON output has the environment and the node.
+    /// Returns the table of `fleet ps`. Unlike its JSON output, it omits the environment and the
+    /// node.
     pub(crate) fn text(&self, now_ms: u64, wide: bool) -> String {
         Table::plain(&self.0)
             .column("ID", |process| &process.id)

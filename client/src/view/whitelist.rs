@@ -1,4 +1,5 @@
-//! Whitelists, and the limits of environments.
+//! Whitelists (the client networks that may reach an environment), and the request limits of
+//! environments.
 
 use fleet_proto::v1::{RequestLimit, Whitelist};
 use serde::Serialize;
@@ -9,6 +10,7 @@ use crate::output::{Table, Time, escape};
 #[derive(Debug, Serialize)]
 pub(crate) struct WhitelistView {
     name: String,
+    /// Networks, such as `10.0.0.0/8`.
     rules: Vec<String>,
     /// The maximum number of rules.
     most_rules: u32,

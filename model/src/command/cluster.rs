@@ -42,6 +42,7 @@ pub(super) fn init(
     Ok(Detail::Done)
 }
 
+/// `confirmed` lists the nodes that support `level`. It must include every current control node.
 pub(super) fn raise_format_level(
     state: &mut State,
     level: FormatLevel,
@@ -71,7 +72,8 @@ pub(super) fn raise_format_level(
     Ok(Detail::Done)
 }
 
-/// The maximum rebalancing rate per minute. A larger value is probably a typo.
+/// The limit on the frontends per minute that rebalancing moves to nodes that joined or returned. A
+/// larger value is probably a typo.
 const MAX_MOVES_PER_MINUTE: u32 = 600;
 
 pub(super) fn set_rebalance_rate(

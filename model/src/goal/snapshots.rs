@@ -1,4 +1,5 @@
-//! The progress of snapshots, restores and clones.
+//! The progress of snapshots, restores and clones. A clone is a new environment that gets its data
+//! from a snapshot of another one.
 
 use super::Progress;
 use crate::{
@@ -9,6 +10,7 @@ use crate::{
     snapshot::FinalSnapshot,
 };
 
+/// A snapshot is verified by a trial restore into temporary databases and volumes.
 pub(super) fn verified(state: &State, id: SnapshotId) -> Progress {
     let Some(snapshot) = state.snapshots.get(&id) else {
         return Progress::Failed("the snapshot was destroyed".to_owned());

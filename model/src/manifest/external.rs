@@ -30,8 +30,8 @@ pub enum MetricSource {
 /// time.
 pub const MAX_EXTERNAL_VALUE: u64 = 1_000_000_000;
 
-/// Parses a decimal number from 0 to [`MAX_EXTERNAL_VALUE`] into thousandths. Further decimal
-/// places are dropped.
+/// Parses a decimal number whose whole part is 0 to [`MAX_EXTERNAL_VALUE`] into thousandths.
+/// Further decimal places are dropped.
 #[must_use]
 pub fn parse_thousandths(text: &str) -> Option<u64> {
     let text = text.trim_start_matches('\u{feff}').trim();

@@ -5,7 +5,8 @@ use fleet_wire::Wire;
 /// The maximum number of mounts of a service.
 pub const MAX_MOUNTS: usize = 32;
 
-/// The maximum size of a config. Every assignment that mounts it contains it.
+/// The maximum size of a config: a named text that a service mounts as a file. The text is sent to
+/// the node with every frontend that mounts it.
 pub const MAX_CONFIG_BYTES: usize = 256 * 1024;
 
 /// An entry of `volumes`, `volumeOptions` or `configMounts`.
@@ -23,13 +24,13 @@ pub struct ServiceMount {
 /// What a service mounts.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Storage {
-    /// The volume of the environment with this name.
+    /// The name of a volume in the service's environment.
     #[wire(1)]
     Volume(String),
-    /// A volume that frontends on several nodes may use at once.
+    /// The name of a volume that frontends on several nodes may use at once.
     #[wire(2)]
     Shared(String),
-    /// `emptyDir`.
+    /// `emptyDir`: a temporary directory that is deleted with the frontend.
     #[wire(3)]
     Empty {
         #[wire(1)]

@@ -1,8 +1,8 @@
 //! Decides when the leader can copy the next part of a snapshot or restore, and when the copy
 //! fails.
 //!
-//! A part is the data of one resource or volume. A transfer is the progress of copying the parts of
-//! one snapshot or restore.
+//! A part is the data of one resource (a database or cache) or volume. A transfer is the progress
+//! of copying the parts of one snapshot or restore.
 
 use super::{Draft, copies};
 use crate::{
@@ -43,9 +43,9 @@ pub enum Endpoint {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// From the endpoint into a new blob.
+    /// From the endpoint into a new blob, a file on the control nodes that is named by its digest.
     Save,
-    /// From a blob into the endpoint. The scripts run afterwards.
+    /// From a blob into the endpoint. The SQL scripts run afterwards.
     Load { blob: Digest, scripts: Vec<Script> },
 }
 
@@ -54,7 +54,7 @@ pub enum Direction {
 enum Blocked {
     /// The endpoint is not ready. The text names what the transfer waits for.
     Starting(String),
-    /// All parts are stored. This many copies are missing.
+    /// All parts are stored. This many more control nodes must store a copy of the snapshot.
     Replicating(usize),
     Failed(String),
 }
@@ -84,7 +84,8 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
                 let what = "another control node to store a copy of the snapshot";
                 (what.to_owned(), COPY_DEADLINE)
             }
-            // The time in the queue must not count towards the start deadline.
+            // A ready part is queued while `MAX_CONCURRENT` others are being copied. That time must
+            // not count towards `START_DEADLINE`.
             Ok(_) if is_busy && !transfer.running && !transfer.queued => {
                 let step = TransferStep::Queued;
                 draft.commands.push(command(work, transfer, step));

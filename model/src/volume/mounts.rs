@@ -8,7 +8,8 @@ use crate::{
     manifest::{Manifest, ServiceMount, Storage},
 };
 
-/// Returns the mounts of a frontend or job on `node`, parents before the mounts inside them.
+/// Returns the mounts of a frontend or job (a one-off or scheduled command) on `node`, parents
+/// before the mounts inside them.
 ///
 /// A volume that was destroyed or replaced on another node is left out. The frontends and jobs that
 /// mount it are already stopping.
@@ -27,6 +28,8 @@ pub fn resolve(
         Storage::Volume(_) | Storage::Shared(_) => {
             let (name, kind) = service.volume_of(storage)?;
             let volume = match kind {
+                // The service has `agent: true`, so each node runs one frontend with its own
+                // volume.
                 Kind::PerNode => state.agent_volume(key, name, node),
                 _ => state.named_volume(key, name),
             };
@@ -72,8 +75,8 @@ fn volume_source(state: &State, volume: &Volume, node: NodeId) -> Option<MountSo
     }
 }
 
-/// Returns the content of a config: the value of `config set`, else that of the manifest. A config
-/// without either is empty, as in Convox.
+/// Returns the content of a config, a text that is mounted as a file: the value of `config set`,
+/// else that of the manifest. A config without either is empty, as in Convox.
 #[must_use]
 pub fn config<'a>(
     state: &'a State,

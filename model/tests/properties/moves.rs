@@ -1,4 +1,5 @@
-//! Random actions that choose from the existing objects, so that sequences reach deep states.
+//! Moves: random actions that choose from the existing objects, so that sequences reach deep
+//! states. The planner is the leader's function `plan`, which derives commands from the state.
 
 mod strategies;
 
@@ -37,8 +38,8 @@ pub enum Move {
     OnLoaded(Index, LoadedCommand),
     /// A worker reports the phase of a frontend, and the last digit of its port (0: no address).
     Report(Index, Phase, u8),
-    /// A report of a build step: which one, how many attempts ago it began, and whether it
-    /// succeeded.
+    /// A report of a build step: which step, how many attempts before the current one the report is
+    /// from, and whether it succeeded.
     EndStep(Index, u32, bool),
     /// A planner command for one of the rollouts or running releases.
     Decide(Index, PlannerCommand),
@@ -66,6 +67,7 @@ pub enum LoadedCommand {
     ActivateNow,
     Unload,
     Load,
+    /// Sets the desired number of frontends.
     Count(u32),
 }
 
@@ -73,11 +75,15 @@ pub enum LoadedCommand {
 #[derive(Clone, Copy, Debug)]
 pub enum PlannerCommand {
     Switch,
+    /// All ingresses have confirmed the new routes.
     Confirmed,
+    /// The last requests to the old release have ended.
     Drained,
     Fail,
+    /// A release has finished loading.
     Running,
     LoadFailed,
+    /// A release has finished unloading.
     Gone,
 }
 

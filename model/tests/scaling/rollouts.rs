@@ -1,4 +1,7 @@
-//! Autoscaling during rollouts.
+//! Autoscaling during rollouts. A promotion replaces the frontends gradually, and an activation
+//! switches all traffic at once. `cluster.target(N)` sets a CPU target of N percent, `demand` is in
+//! millicores (a frontend can use 1,000), and `count()` is the desired number of frontends of the
+//! active release. Times are in seconds.
 
 use fleet_model::{
     Command,

@@ -42,6 +42,7 @@ pub struct World {
     pub clocks: Clocks,
     pub random: Random,
     pub faults: Faults,
+    /// The replicated state, with its log and the checks of its invariants.
     pub checked: CheckedState,
     pub leader: Leader,
     pub workers: BTreeMap<NodeId, Worker>,
@@ -50,7 +51,9 @@ pub struct World {
     pub network: Network,
     /// The number of connections to the leader so far.
     pub sessions: u64,
+    /// The number of user commands so far, from which their request ids are made.
     pub requests_made: u64,
+    /// The conditions that the leader's last plan is waiting for.
     pub waiting: Vec<Waiting>,
     pub stats: Stats,
 }
@@ -59,11 +62,15 @@ pub struct World {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stats {
     pub commands: u64,
+    /// HTTP requests through the ingresses.
     pub requests: u64,
+    /// Commands to stop a frontend.
     pub stops: u64,
+    /// Switches of traffic to another release.
     pub switches: u64,
     /// Activations that switched immediately, because all frontends were already healthy.
     pub warm_switches: u64,
+    /// Deploys that reached the end of the period in which a failure causes a rollback.
     pub promotions: u64,
     pub rollbacks: u64,
     pub clock_steps: u64,
@@ -220,12 +227,12 @@ impl World {
                 continue;
             };
             let changes = worker.changes();
-            let to = Peer::Worker(node);
+            let peer = Peer::Worker(node);
             if !changes.is_empty() {
                 self.network
-                    .send(now, to, session, Message::Reports(changes));
+                    .send(now, peer, session, Message::Reports(changes));
             } else if now.0.is_multiple_of(1_000) {
-                self.network.send(now, to, session, Message::Heartbeat);
+                self.network.send(now, peer, session, Message::Heartbeat);
             }
         }
     }
@@ -257,8 +264,9 @@ impl World {
                 continue;
             };
             if let Some(report) = ingress.status(now) {
-                let to = Peer::Ingress(ingress.node);
-                self.network.send(now, to, session, Message::Status(report));
+                let peer = Peer::Ingress(ingress.node);
+                self.network
+                    .send(now, peer, session, Message::Status(report));
             }
         }
     }

@@ -1,8 +1,9 @@
 //! Content-addressed storage of artefacts.
 //!
-//! An artefact is the archive of a build, named by its SHA-256. The Raft log contains only the
-//! digest. The control nodes store the bytes, and other nodes fetch them from any replica. Every
-//! use verifies the bytes against the digest, so the code that runs is the code that was committed.
+//! An artefact, also called an object or a blob, is a file that is named by its SHA-256, such as
+//! the archive of a build. The Raft log contains only the digest. The control nodes store the
+//! bytes, and other nodes fetch them from any replica. Every use verifies the bytes against the
+//! digest, so the code that runs is the code that was committed.
 //!
 //! - [`store`]: a directory of artefacts, in which partial files are never visible.
 //! - [`receive`]: stores a stream of chunks, for uploads and fetches.
@@ -11,8 +12,8 @@
 //! - [`send`]: uploads an object to a control node through the public API.
 //! - [`archive`]: validates and unpacks the untrusted content of an artefact.
 //!
-//! The model decides which nodes store an artefact and when it is deleted. The worker manages the
-//! unpacked trees.
+//! `fleet_model` decides which nodes store an artefact and when it is deleted. `fleet_worker`
+//! manages the directories into which artefacts are unpacked.
 
 pub mod archive;
 pub mod client;

@@ -24,15 +24,15 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Reports to the other control nodes and checks the quorum, until dropped.
 pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
-    // Raise the alarm before the task is spawned, so that `/readyz` cannot succeed before the first
-    // check.
+    // An alarm is a problem that this process reports about itself. Raise this one before the task
+    // is spawned, so that `/readyz` cannot succeed before the first check.
     let starting = "has not reached a quorum since it started";
     context.alarms.raise(ProblemKind::NoQuorum, starting);
     async move {
         let next = || {
             let mut report = status::report(&context.node, &context.alarms);
-            // Only the leader publishes these problems, but followers evaluate them too, because
-            // each evaluation updates how long a problem has existed.
+            // The leader adds the problems that only it can detect. Followers evaluate the problems
+            // too, because each evaluation updates how long a problem has existed.
             let found = problems(&context).into_iter();
             if context.is_leader() {
                 report
@@ -83,7 +83,7 @@ pub(super) fn problems(context: &Context) -> Vec<Problem> {
     monitor.problems(&state, &view, now())
 }
 
-/// Returns by how many milliseconds each node's clock is ahead.
+/// Returns by how many milliseconds each node's clock is ahead of the median of all clocks.
 pub(super) fn clock_offsets(context: &Context, state: &State) -> BTreeMap<NodeId, i64> {
     let view = view(context, state);
     context.monitor.lock().clock_offsets(state, &view, now())

@@ -25,8 +25,8 @@ pub struct Commit {
     directory: PathBuf,
 }
 
-/// Resolves a Git revision. Returns `None` if it is not a commit, or the directory is not in a
-/// repository.
+/// Resolves a Git revision. Returns `None` if it is not a commit, the directory is not in a
+/// repository, or Git is not installed.
 ///
 /// # Errors
 /// If Git refuses to read the repository.
@@ -233,7 +233,7 @@ fn paths(listing: &[u8], mode: &[u8]) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Whether the repository around a directory ignores it as a whole. The path is canonical.
+/// Whether the repository around `directory` ignores it as a whole. `directory` must be canonical.
 pub(super) fn is_ignored(directory: &Path) -> bool {
     let ignored = |path: &Path| {
         stdout(in_work_tree(directory, ["check-ignore", "--quiet"]).arg(path)).is_some()
@@ -291,8 +291,8 @@ fn printed_path<const N: usize>(directory: &Path, arguments: [&str; N]) -> Optio
     Some(directory.join(OsStr::from_bytes(line.strip_suffix(b"\n")?)))
 }
 
-/// Runs Git on the repository that contains the directory. Hooks set `GIT_DIR`, with which Git
-/// would treat the directory as the top level and miss the ignore files above it.
+/// Returns a Git command for the repository that contains the directory. Git hooks set `GIT_DIR`,
+/// with which Git would treat the directory as the top level and miss the ignore files above it.
 fn in_work_tree<const N: usize>(directory: &Path, arguments: [&str; N]) -> Command {
     let mut command = git(directory, arguments);
     for variable in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE"] {

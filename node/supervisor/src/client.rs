@@ -1,4 +1,6 @@
-//! The client of the supervisor's socket.
+//! The client of the supervisor's socket. The supervisor (`fleetd hold`) is the parent of the
+//! frontends and of fleet's other processes on a node. The tree of a process is that process with
+//! all its descendants.
 //!
 //! A client survives a restart of the supervisor: it reconnects when a call finds the connection
 //! closed, and a client from [`Client::connect_or_start`] also starts a new supervisor. A call

@@ -90,6 +90,7 @@ async fn restore_lost_database(cli: &Cli, lost_node: &Value) -> Result<()> {
     cli.ok(&words).await?;
 
     let restored = database(cli).await?;
+    // `missing_from` is the time from which writes were lost: that of the restored snapshot.
     let (before, after) = (&lost["snapshots"], &restored["snapshots"]);
     ensure!(
         restored["status"] == "running"

@@ -112,7 +112,8 @@ fn a_procfile_whose_release_command_must_succeed() -> Result<()> {
 }
 
 fn deploy_each(bases: &[&str], projects: &[&[(&str, &str)]]) -> Result<()> {
-    // Builds the base images first, because the isolated scenario cannot download packages.
+    // Builds the base images first. That downloads system packages, and `isolated` runs the
+    // scenario in a network namespace without outside access.
     if images::check_machine().is_ok() {
         bases
             .iter()

@@ -18,11 +18,13 @@ const MAX_CORES: u64 = 4096;
 pub(super) struct Sample {
     /// The number under which `Signals` stores the frontend's service.
     pub service: u32,
+    /// The number of operating system processes in the frontend.
     pub processes: u32,
     /// When the sample was taken, by the node's clock.
     pub sampled: Time,
     /// When the leader received the sample.
     pub at: Time,
+    /// The total CPU time since the frontend started.
     pub cpu_usec: u64,
     /// The highest value of `cpu_usec` so far.
     pub max_usec: u64,
@@ -36,8 +38,9 @@ impl Sample {
         self.sampled == later.sampled && self.cpu_usec == later.cpu_usec
     }
 
-    /// For two inconsistent samples: whether `later` becomes the new baseline. It does if only the
-    /// node's clock jumped, or if this sample is too old.
+    /// For two inconsistent samples: whether `later` becomes the baseline for the next interval. It
+    /// does if the increase in CPU time is plausible by the leader's clock, as after a jump of the
+    /// node's clock, or if this sample is too old.
     pub(super) fn is_superseded_by(&self, later: &Self) -> bool {
         let elapsed = later.at.since(self.at);
         let cpu_increase = later.cpu_usec.checked_sub(self.cpu_usec);
@@ -49,8 +52,8 @@ fn is_possible(cpu_usec: u64, elapsed: Millis) -> bool {
     cpu_usec <= elapsed.0.saturating_mul(1000 * MAX_CORES)
 }
 
-/// Returns the start time and the usage of the interval between two samples; `None` if they are
-/// inconsistent.
+/// Returns the start time (by the leader's clock) and the usage of the interval between two
+/// samples; `None` if they are inconsistent or too far apart.
 pub(super) fn usage_between(before: &Sample, after: &Sample) -> Option<(Time, Totals)> {
     let forward = after.sampled > before.sampled && after.at >= before.at;
     let cpu_usec = after.cpu_usec.checked_sub(before.cpu_usec)?;

@@ -1,4 +1,5 @@
-//! `fleet.internal.AgentUpgrade`, on the local socket.
+//! `fleet.internal.AgentUpgrade`, on the Unix socket of the agent (the node's main daemon). `fleetd
+//! upgrade` calls `advance` until all processes of the node run the installed `fleetd`.
 
 use std::sync::Arc;
 
@@ -24,14 +25,17 @@ impl AgentUpgrade for Service {
         call: Request<AgentUpgradeRequest>,
     ) -> Result<Response<AgentUpgradeResponse>, Status> {
         let upgrades = &self.0.upgrades;
+        // Whether this is the first call of a `fleetd upgrade` command.
         let is_first = call.into_inner().first;
         if is_first {
             upgrades.check().await;
         }
         let state = upgrades.state();
         match &state {
+            // Another version is installed, so the agent restarts to run it.
             Upgrade::Installed(_) => upgrades.restart.notify_one(),
-            // A new agent tries again to replace the supervisor.
+            // The supervisor (the parent of the node's processes) could not be replaced. A
+            // restarted agent tries again.
             Upgrade::Incomplete(_) if is_first => upgrades.restart.notify_one(),
             Upgrade::Failed(reason) | Upgrade::Incomplete(reason) => {
                 return Err(Status::failed_precondition(reason));
@@ -39,7 +43,8 @@ impl AgentUpgrade for Service {
             Upgrade::InProgress | Upgrade::Complete => {}
         }
         let node = self.0.node.borrow().clone();
-        // Do not wait for a quorum, because other nodes may be restarting too.
+        // Require only a response from this node's control process, not a quorum, because other
+        // nodes may be restarting too.
         let control_responds =
             async || match node.filter(|node| node.settings.roles.has(Role::Control)) {
                 Some(node) => ready::responds(&node.trust, &node.settings.advertise).await,

@@ -35,6 +35,8 @@ fn a_change_exports_one_layer_without_reading_the_others() {
     node.store(&second);
     assert_eq!(node.sh("cat layers/*/*"), "new");
 
+    // If the cluster lacks the first layer, the build must export it and finds the damage. It then
+    // removes the cache, so the next build succeeds.
     node.job.known_layers.clear();
     assert_error(node.build(&text), &["the build cache was removed"]);
     assert_eq!(node.build(&text).unwrap().new_layers.len(), 3);

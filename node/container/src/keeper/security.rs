@@ -95,7 +95,7 @@ fn fail(calls: &str, errno: i32) -> Value {
     json!({"names": names, "action": "SCMP_ACT_ERRNO", "errnoRet": errno})
 }
 
-/// Denies a call whose first argument has `value` in the bits of `mask`.
+/// Denies a call whose first argument has `value` in the bits of `mask`. A mask of -1 has all bits.
 fn deny_if(call: &str, mask: i32, value: i32) -> Value {
     let mut rule = fail(call, libc::EPERM);
     let mask = mask.cast_unsigned();

@@ -1,6 +1,7 @@
 //! The file in which the worker passes the links of a frontend to its keepers, the `fleetd keep`
-//! processes that run its containers. A link is a port of a resource or of another service that a
-//! container reaches by host name.
+//! processes that run its containers. A link is a port of a resource (a database or cache) or of
+//! another service that a container reaches by host name. The keeper relays its connections to the
+//! link's targets, which are `host:port` addresses on nodes.
 //!
 //! The worker replaces the file when a target changes. A keeper checks for a new file at each new
 //! connection, so the two processes need no connection and can restart independently.
@@ -32,7 +33,8 @@ pub struct LinkFile {
 }
 
 impl LinkFile {
-    /// Replaces the file atomically. It is not synced, because its containers end with the machine.
+    /// Replaces the file atomically. It is not synced, because the containers that use it do not
+    /// survive a reboot.
     pub fn write(path: &Path, links: &[Link]) -> io::Result<()> {
         let (temporary, links) = (path.with_extension("tmp"), links.to_vec());
         fs::write(&temporary, Content { links }.encode())?;

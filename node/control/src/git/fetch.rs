@@ -18,6 +18,7 @@ use super::{
 };
 use crate::context::Context;
 
+/// The user name under which the resulting changes and builds are recorded.
 const USER: &str = "webhook";
 const MAX_CONCURRENT: usize = 4;
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -113,14 +114,16 @@ impl Fetch<'_> {
         if let Err(error) = propose(self.context, USER, &self.app, fetched).await {
             tracing::warn!(%error, app = %self.app, "cannot record a fetch");
         }
-        // Wait until this node has applied the result. Otherwise it would serve the request again.
+        // This quorum read waits until this node has applied the result. Otherwise the node would
+        // serve the request again.
         let _ = read(self.context).await;
         (self.app, self.branch)
     }
 
     async fn attempt(&self) -> Result<CommitId> {
-        // Read the state before fetching. If the branch moves during the fetch, the cluster then
-        // refuses the outdated commit.
+        // Read the state before fetching, because the build is conditional on the branch's commit
+        // in this state. If that commit changes during the fetch, the cluster refuses the outdated
+        // one.
         let state = read(self.context).await?;
         let app = state.apps.get(&self.app).context("the app was deleted")?;
         let repo = self.download(&state).await?;

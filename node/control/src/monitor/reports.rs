@@ -1,4 +1,5 @@
-//! Stores the latest status report of each process in the cluster.
+//! Stores the latest status report of each agent (a node's main daemon) and each control process
+//! (which runs Raft and the API).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +29,7 @@ impl Monitor {
         self.lock().report(node, source, now())
     }
 
-    /// When the latest report of a node's agent arrived.
+    /// When the latest report of a node's agent arrived, on the clock of [`now`].
     pub(crate) fn last_agent_report(&self, node: NodeId) -> Option<Millis> {
         self.lock().received(node, Source::Agent)
     }
@@ -64,6 +65,7 @@ impl Monitor {
     }
 }
 
+/// Returns the time since this machine booted.
 pub(super) fn now() -> Millis {
     Millis(BootTime::now().0)
 }

@@ -29,7 +29,8 @@ const BATCH_BYTES: usize = MAX_PROPOSAL_BYTES / 2;
 /// The size limit of a reason or a line of output, which can quote a command or path of any length.
 const MAX_TEXT_BYTES: usize = 4096;
 
-/// Commits observations in order, and retries for as long as the session lasts.
+/// Commits observations (encoded [`FrontendStatus`] values) in order. Retries for as long as the
+/// session, the worker's connection to this node, lasts.
 pub(super) async fn record(
     context: &Context,
     node: NodeId,
@@ -88,7 +89,8 @@ fn next_batch(state: &State, node: NodeId, pending: &mut VecDeque<Report>) -> Op
     (!batch.is_empty()).then_some(batch)
 }
 
-/// Skips an invalid status, so that it does not affect the other frontends.
+/// Skips an invalid status, so that it does not affect the other frontends. `Lost` counts as
+/// invalid, because only the control plane declares a frontend lost.
 fn decode(node: NodeId, bytes: &[u8]) -> Option<FrontendStatus> {
     FrontendStatus::decode(bytes)
         .inspect_err(|error| tracing::warn!(%error, %node, "ignored an invalid frontend status"))

@@ -1,6 +1,7 @@
 //! Steps, health checks, signals and crashes of containers. A step is a command that runs in
 //! addition to the main process, such as a lifecycle hook. A keeper is the `fleetd keep` process
-//! that runs a container.
+//! that runs a container. "The init" is the small PID 1 of a container (catatonit), and is
+//! unrelated to the init step, which runs before the main process.
 
 use std::{fs, os::unix::fs::symlink, time::Duration};
 
@@ -19,6 +20,7 @@ async fn the_init_reaps_orphans_and_the_exit_status_is_preserved() {
     let Some(node) = Node::start().await else {
         return;
     };
+    // Without an init, the shell is PID 1. Its exit code 139 must not be reported as signal 11.
     let exit = node
         .run(node.spec("exit $((138 + $$))", |c| c.init = false))
         .await;

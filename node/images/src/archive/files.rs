@@ -1,4 +1,4 @@
-//! Access by name to the files of a directory or a tar.
+//! Access by name to the files of a saved container image, which is a directory or a tar.
 
 use std::{
     collections::BTreeMap,
@@ -22,6 +22,7 @@ use crate::{
 };
 
 const MAX_MEMBERS: usize = 10_000;
+/// Limits the length of a chain of links in a tar, so that a cycle ends.
 const MAX_LINKS: usize = 8;
 
 #[derive(Debug)]

@@ -1,7 +1,8 @@
 //! An HTTP/1.1 client connection that the request body reader and the response writer share.
 //!
-//! The ingress serves common requests on this connection itself. At the first other request, it
-//! hands the connection over to hyper (see `server::http1`).
+//! The ingress parses and serves common requests on this connection without hyper. At the first
+//! request that this fast path does not support, it hands the connection over to hyper (see
+//! `server::http1`).
 
 use std::io;
 use std::pin::Pin;
@@ -25,6 +26,7 @@ pub(crate) struct SharedConn(Mutex<ConnState>);
 pub(crate) struct ConnState {
     /// `None` after the connection was closed or handed over to hyper.
     stream: Option<WriteTimeout<ClientStream>>,
+    /// Bytes that were read from the socket but not consumed yet.
     pub(crate) unread: BytesMut,
     /// The bytes of the current request body that have not been consumed.
     body_remaining: u64,
@@ -97,7 +99,7 @@ impl SharedConn {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shuts down an idle connection.
+    /// Shuts down the sending side. Returns the stream, which can still be read.
     pub(crate) async fn close(&self) -> Option<WriteTimeout<ClientStream>> {
         let (mut stream, _) = self.state().take_stream()?;
         stream.shutdown().await.ok()?;
@@ -165,7 +167,8 @@ impl ConnState {
         }
     }
 
-    /// Waits for the next request. Returns false if there will be none.
+    /// Waits for the next request. Returns false if there will be none. With `closing`, only a
+    /// request that has already begun to arrive counts.
     pub(crate) fn poll_next_request(
         &mut self,
         closing: bool,

@@ -18,7 +18,8 @@ const LOAD_BALANCER_PRESENT_MS: u64 = 120_000;
 pub(crate) struct Health {
     /// The process is stopping, and no other process takes over its sockets.
     stopping: AtomicBool,
-    /// The time until which a load balancer counts as present.
+    /// The time until which a load balancer counts as present, in milliseconds since
+    /// `Proxy::started`.
     load_balancer_present_until_ms: AtomicU64,
 }
 
@@ -36,7 +37,7 @@ impl Health {
         let (status, text) = if self.stopping.load(Ordering::Relaxed) {
             (StatusCode::SERVICE_UNAVAILABLE, "stopping\n")
         } else if proxy.router.current.load().epoch == 0 {
-            // The epoch counts the tables that this process has applied.
+            // The epoch counts the route tables that this process has applied.
             (StatusCode::SERVICE_UNAVAILABLE, "no route table\n")
         } else {
             (StatusCode::OK, "ready\n")
@@ -49,7 +50,8 @@ impl Health {
         response
     }
 
-    /// Fails all further checks. Returns whether a load balancer has checked recently.
+    /// Fails all further checks. Returns whether a load balancer has checked recently. `now_ms`
+    /// counts from `Proxy::started`.
     pub(crate) fn stop(&self, now_ms: u64) -> bool {
         self.stopping.store(true, Ordering::Relaxed);
         now_ms < self.load_balancer_present_until_ms.load(Ordering::Relaxed)

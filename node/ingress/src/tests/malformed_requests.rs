@@ -1,5 +1,5 @@
-//! Malformed and ambiguous requests. They get 400, the connection is closed, and no upstream
-//! receives them.
+//! Malformed, ambiguous and unsupported requests. The ingress closes the connection, usually after
+//! a 4xx response. No upstream receives them, unless only the body is invalid.
 
 use super::harness::{HOST, start_ingress, table};
 use super::mock_upstream::MockUpstream;
@@ -14,6 +14,7 @@ async fn ambiguous_requests_are_refused_and_the_connection_closed() {
     let post = |lines: &str| format!("POST / HTTP/1.1\r\nHost: {HOST}\r\n{lines}");
     let cases = [
         (
+            // CL is `Content-Length`, and TE is `Transfer-Encoding`.
             "CL.TE",
             post("Content-Length: 6\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nG"),
         ),

@@ -1,4 +1,6 @@
-//! Encodes a `google.rpc.Status`, optionally so that it also parses as an [`ErrorDetail`].
+//! Encodes a `google.rpc.Status`, optionally in a combined form that also parses as an
+//! [`ErrorDetail`], which clients written for fleet 0.1.0 expect. `grpc_status` below is the Python
+//! library.
 //!
 //! | Field | `Status` | `ErrorDetail` | In the combined form |
 //! |---|---|---|---|

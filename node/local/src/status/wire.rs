@@ -1,4 +1,5 @@
-//! Converts reports to and from their protobuf form.
+//! Converts the status reports that nodes send to the control nodes to and from their protobuf
+//! form.
 
 use fleet_model::{
     Time,

@@ -9,7 +9,8 @@ use super::super::{
     values,
 };
 
-/// Returns `None` if only resources are set. The environment then decides the count.
+/// Returns `None` if none of `count`, `min` and `max` is set. The environment then decides the
+/// count.
 pub(super) fn counts(node: &Node, service: &str) -> Result<Option<Scale>, ManifestError> {
     if let Value::Integer(_) | Value::Text(_) = node.value {
         let (min, max) = values::count(node, "scale")?;
@@ -59,7 +60,7 @@ pub(super) fn limits(scale: &Fields<'_>) -> Resources {
 }
 
 /// `targets` and the thresholds of `autoscale` are two syntaxes for the same setting. Both may be
-/// used if they agree.
+/// used if they agree. `external` is the already parsed `targets.external`, in thousandths.
 pub(super) fn targets(
     node: &Node,
     service: &str,

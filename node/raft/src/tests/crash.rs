@@ -146,7 +146,7 @@ async fn one_sync_completes_all_waiting_appends() {
     last.unwrap().await.unwrap().unwrap();
     let counters = counter_reader.counters();
     assert_eq!((counters.appended_entries, counters.batches), (200, 200));
-    // One sync for the flusher's first batch, and one for the rest.
+    // Typically one sync for the appends before the first sync blocked, and one for all the rest.
     assert!(counters.fsyncs <= 3, "{counters:?}");
 }
 

@@ -1,5 +1,6 @@
 //! Repair of RocksDB stores with damaged files. The mark is a separate file that records the
-//! highest durable index and term.
+//! highest durable index and term. It can lag behind the log. A repair rebuilds the store from what
+//! is readable, and lasts until the node has the lost entries again.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! A connection to the supervisor, with a reader task and a writer task.
+//! A connection to the supervisor (the parent of the node's processes), with a reader task and a
+//! writer task.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -38,7 +39,7 @@ pub(super) struct Connection {
     calls: mpsc::Sender<VecDeque<Vec<u8>>>,
     pending: Arc<Mutex<PendingCalls>>,
     events: Arc<Mutex<Option<mpsc::Receiver<ProcessEvent>>>>,
-    /// The pid of the peer.
+    /// The pid of the supervisor.
     pub(super) peer_pid: Option<u32>,
 }
 

@@ -1,4 +1,5 @@
-//! Adopts the processes of the previous supervisor of this data directory.
+//! Adopts (takes over) the processes of the previous supervisor of this data directory. A
+//! supervisor is the parent of a node's processes, and keeps a record of each on disk.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -32,7 +33,8 @@ impl Table {
         }
         self.thaw_adopted();
         self.listeners.rebind_unrecovered();
-        // The lease may have expired while no supervisor was running.
+        // The lease is the time until which processes that must never run twice in the cluster may
+        // run. It may have expired while no supervisor was running.
         self.check_lease(now);
         if found.unreadable.is_empty() {
             self.kill_unrecorded();
@@ -85,6 +87,7 @@ impl Table {
         process.phase = Phase::Running;
         let grace = process.spec.stop_grace;
         self.processes.insert(id.clone(), process);
+        // A retired process is one that a newer process has replaced.
         match (record.stopping, record.retired) {
             (true, true) => self.retire(id, now),
             (true, false) => self.request_stop(id, grace, now),
@@ -124,8 +127,9 @@ impl Table {
         Ok(process)
     }
 
-    /// Handles a process that exited while no supervisor was running. The rest of its tree is
-    /// killed first.
+    /// Handles a process that exited while no supervisor was running, and kills its remaining
+    /// descendants. A process that was already waiting for its restart (`BackingOff`) is restarted
+    /// at once.
     fn handle_exit_while_down(
         &mut self,
         process: Process,
@@ -147,9 +151,9 @@ impl Table {
         Ok(())
     }
 
-    /// Handles a process from before a reboot. The control process and the ingress are forgotten,
-    /// and the agent starts them again. Other processes are reported as exited, so that they are
-    /// replaced.
+    /// Handles a process from before a reboot. Those with `Restart::Always`, the control process
+    /// and the ingress, are forgotten, and the agent (the node's main daemon) starts them again.
+    /// Other processes are reported as exited, so that they are started again or replaced.
     fn handle_exit_by_reboot(
         &mut self,
         mut process: Process,

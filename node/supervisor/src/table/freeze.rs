@@ -33,7 +33,8 @@ impl Table {
             Some(freeze) if freeze.connection == connection && freeze.claim == claim => {}
             Some(freeze) => return wait(format!("the users of {} are frozen", freeze.claim)),
             None => {
-                // A frozen process would lose its grace period.
+                // A starting or stopping process has a deadline, which would keep running while it
+                // is frozen.
                 if let Some(busy) = self.claimants(claim).find(|it| it.phase != Phase::Running) {
                     return wait(format!("process {} is starting or stopping", busy.spec.id));
                 }
@@ -90,7 +91,8 @@ impl Table {
         }
     }
 
-    /// Thaws the processes that the previous supervisor may have frozen.
+    /// Thaws the processes that were taken over from the previous supervisor, which may have frozen
+    /// them.
     pub(super) fn thaw_adopted(&self) {
         let running = self.processes.values().filter(|it| it.main.is_some());
         self.resume(running.filter(|it| !it.spec.claims.is_empty()));
@@ -104,11 +106,13 @@ impl Table {
         }
     }
 
-    /// Returns whether the whole tree is frozen now.
+    /// Freezes or thaws a process with its descendants. After a request to freeze, returns whether
+    /// all of them are frozen now.
     fn set_frozen(&self, process: &Process, frozen: bool) -> io::Result<bool> {
         match &process.cgroup {
             Some(cgroup) => cgroup.set_frozen(frozen),
             None => {
+                // Without a cgroup, descendants are found by this value in their environment.
                 let mark = tree::mark(&self.node, &process.spec.id);
                 Ok(tree::set_stopped(&mark, process.pid(), frozen))
             }

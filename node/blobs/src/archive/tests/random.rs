@@ -67,6 +67,7 @@ fn stays_inside(root: &Path, link: &Path) -> bool {
     true
 }
 
+/// Collects the size of each regular file below `dir`, and asserts that no link leaves `root`.
 fn visit(root: &Path, dir: &Path, found: &mut BTreeMap<PathBuf, u64>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();

@@ -48,6 +48,7 @@ pub(in crate::codec) enum Record {
     Repository(#[wire(1)] AppName, #[wire(flatten)] Repository),
     #[wire(2100)]
     Volume(Volume),
+    /// A removed volume, and the node that has yet to delete its data.
     #[wire(2101)]
     DiscardedVolume(#[wire(1)] VolumeId, #[wire(2)] NodeId),
     #[wire(4)]
@@ -79,8 +80,10 @@ pub(in crate::codec) enum Record {
     Certificate(Certificate),
     #[wire(12)]
     Event(Event),
+    /// The cached response to an API request, so that a retry takes effect once.
     #[wire(13)]
     Request(#[wire(1)] RequestId, #[wire(flatten)] Arc<CachedResponse>),
+    /// The version of the route table in which an environment's routes last changed.
     #[wire(14)]
     RouteChange(#[wire(1)] EnvironmentKey, #[wire(2)] u64),
     #[wire(15)]
@@ -219,7 +222,8 @@ pub(super) fn split(state: &State) -> impl Iterator<Item = Record> {
 }
 
 impl Record {
-    /// The position of this kind of record in the stream.
+    /// The section of the stream that holds this kind of record. Sections must be in ascending
+    /// order; the kinds within one section may be mixed.
     pub(super) fn section(&self) -> u8 {
         match self {
             Self::Header(_) => 0,
@@ -242,7 +246,8 @@ impl Record {
         }
     }
 
-    /// Adds the record to `state`. Returns `false` if its key is a duplicate or out of order.
+    /// Adds the record to `state`. Returns `false` if its key is a duplicate or out of order, and
+    /// for the header and the end marker. Jobs may be in any order.
     pub(super) fn add_to(self, state: &mut State) -> bool {
         match self {
             Self::Header(_) | Self::End { .. } => false,
@@ -294,6 +299,7 @@ impl Record {
     }
 }
 
+/// Inserts the value, and returns whether its key is greater than all earlier ones.
 fn append<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, key: K, value: V) -> bool {
     let sorts_last = sorts_last(map, &key);
     map.insert(key, value);

@@ -22,7 +22,7 @@ pub(super) enum Expected {
     SuccessThenClose,
     /// The connection closes without a response.
     Close,
-    /// Anything except 101.
+    /// Any status except 101, or a close without a response.
     NoUpgrade,
 }
 
@@ -148,6 +148,7 @@ fn bytes(text: &str, host: &str) -> Vec<u8> {
     out
 }
 
+/// `{h}` is the host, `{H}` a whole `Host` line, and `{A*9}` is `A` nine times.
 fn braced(inside: &str, host: &str) -> Vec<u8> {
     match inside {
         "h" => host.as_bytes().to_vec(),

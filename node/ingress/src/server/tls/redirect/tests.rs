@@ -74,7 +74,7 @@ fn a_tls_connection_serves_one_environment() {
         |transport: Transport, headers: &HeaderMap| transport.needs_check(&table, headers);
     assert!(
         !needs_check(Transport::tls(Some("WWW.prod.test.")), &headers_with_host),
-        "no check is needed"
+        "a Host header that matches the SNI name must skip `decide`"
     );
     assert!(needs_check(
         Transport::tls(Some("qa.test")),

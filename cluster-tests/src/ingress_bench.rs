@@ -38,7 +38,7 @@ const LATENCY_RUN: Duration = Duration::from_secs(4);
 /// The number of idle connections. It fits the common limit of 20,000 file descriptors, even if a
 /// proxy reserves two per connection.
 const IDLE: usize = 9_000;
-/// The numbers of hosts in the route table. Each request is for one of them.
+/// The numbers of hosts in the route table. The requests of a run are spread over the hosts.
 const ROUTES: [usize; 3] = [1, 100, 10_000];
 
 /// One row of the table: the median of each proxy, fleet first. `None` if a proxy has no result.
@@ -109,6 +109,7 @@ impl Kind {
         match self {
             Self::Latency => "ms",
             Self::Fresh | Self::Idle => "MiB",
+            // CPU seconds per 100,000 requests.
             _ => "CPU-s per 100,000",
         }
     }

@@ -36,7 +36,7 @@ pub struct LifetimeWatcher {
 }
 
 impl LifetimeWatcher {
-    /// Watches all frontends of `service` below `dirs`.
+    /// Watches all frontends of `service` on the nodes whose data directories are `dirs`.
     pub fn watch(dirs: Vec<PathBuf>, service: &str) -> LifetimeWatcher {
         let stop = Arc::new(AtomicBool::new(false));
         let samples = Arc::new(AtomicUsize::new(0));

@@ -33,7 +33,9 @@ const PRIVATE_JOURNALD: &str = r#"
 const DEADLINE: Duration = Duration::from_secs(1200);
 
 pub struct Cost {
+    /// The CPU time of the processes that receive and store the lines.
     pub collector: Duration,
+    /// The CPU time of the app while it prints.
     pub app: Duration,
     pub disk_bytes: u64,
 }
@@ -61,6 +63,7 @@ async fn fleet(lines: u32) -> Result<Cost> {
     let dir = node.dir.join("logs/apps");
     wait_until_stored(lines, "zstd -dcf */*", &dir).await?;
     let cost = Cost {
+        // The supervisor reads the app's output and passes it to the log writer.
         collector: node.process(Role::Supervisor)?.cpu_time()?
             + node.process(Role::LogWriter)?.cpu_time()?,
         app,

@@ -1,4 +1,8 @@
 //! The results of commands.
+//!
+//! A job is a process that runs once, such as that of `fleet run`. A rollout is the change of an
+//! environment from one active release to another. A `name` is an abbreviated Git hash, such as
+//! `8ef9d2f`.
 
 use fleet_wire::Wire;
 
@@ -81,14 +85,16 @@ pub enum Detail {
     /// The ids of the new frontends or jobs.
     #[wire(8)]
     Placed(#[wire(1)] Vec<FrontendId>),
-    /// The frontend or job of a session.
+    /// The frontend or job that a user has accessed, for example with `fleet exec`.
     #[wire(1060)]
     Session(FrontendId),
+    /// A snapshot of an environment's databases and volumes, not a Raft snapshot.
     #[wire(2300)]
     Snapshot(SnapshotId),
     #[wire(2301)]
     Restore(RestoreId),
-    /// The numbers of applied and stale items in a batch.
+    /// For a command with several items: how many were applied, and how many were skipped because
+    /// they no longer matched the state.
     #[wire(9)]
     Batch {
         #[wire(1)]

@@ -1,9 +1,10 @@
 //! Resources: the databases and caches of an environment (docs/data.md).
 //!
-//! A resource belongs to its environment, not to a release. It is created when a release or job
-//! that declares it starts, and is removed only on request or with the environment. Its volume ties
-//! it to one node, so a second instance cannot start elsewhere. Its process therefore needs no
-//! lease from the leader, and keeps running without a quorum.
+//! A resource belongs to its environment, not to a release. It is created when a release or job (a
+//! process that runs once, such as that of `fleet run`) that declares it starts, and is removed
+//! only on request or with the environment. Its volume ties it to one node, so a second instance
+//! cannot start elsewhere. Its process therefore needs no lease (a permission to run that the
+//! leader must keep renewing), and keeps running without a quorum.
 
 pub mod credentials;
 mod definition;
@@ -76,8 +77,8 @@ pub struct Resource {
     pub failures: u32,
     #[wire(10)]
     pub last_failure: Option<Failure>,
-    /// It exists only to load a snapshot, for a restore or a verification. Services and the API do
-    /// not see it.
+    /// It exists only to load a snapshot of the data, for a restore or to verify that the snapshot
+    /// can be restored. Services and the API do not see it.
     #[wire(11)]
     pub temporary: bool,
     /// Log index of the last change.
@@ -94,7 +95,8 @@ pub struct Definition {
     /// `options.version`, if the manifest has one and no `image`.
     #[wire(2)]
     pub version: Option<String>,
-    /// The reference of its image. `None` runs the packages that are installed on the node.
+    /// The reference of its image. `None` runs the server program that is installed on the node,
+    /// without a container.
     #[wire(3)]
     pub image: Option<String>,
     /// The build that contains the image. It is kept as long as a definition refers to it.
@@ -109,12 +111,13 @@ pub struct Definition {
     /// The port to which containers connect.
     #[wire(7)]
     pub port: u16,
-    /// `options.path`.
+    /// `options.path`: the data directory in the image of a custom type.
     #[wire(8)]
     pub path: Option<String>,
 }
 
-/// The server process of a resource. Like a job, it has an ordinary assignment.
+/// The server process of a resource. Its node receives it in the same form as a frontend, so it has
+/// a frontend id.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Process {
     #[wire(1)]
@@ -126,7 +129,8 @@ pub struct Process {
     /// Why it is being stopped. The next process starts when it has ended.
     #[wire(3)]
     pub stop_reason: Option<String>,
-    /// Its phase is never [`Phase::Lost`]; the node's `lease` shows whether the node is lost.
+    /// Its phase is never [`Phase::Lost`]; the liveness status of the node shows whether the node
+    /// is lost.
     #[wire(4)]
     pub observed: Observed,
 }

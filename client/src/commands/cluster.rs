@@ -54,7 +54,7 @@ async fn rotate(session: &mut Session) -> Result {
     session.console.print(&view, |_| {
         format!(
             "Created a new CA with fingerprint {}\n\
-             Nodes first trust it, then get new certificates: fleet cluster status\n",
+             Nodes first trust it, then get new certificates. Progress: fleet cluster status\n",
             escape(&response.authority)
         )
     })

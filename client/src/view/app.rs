@@ -12,9 +12,12 @@ pub(crate) type AppList = List<AppView>;
 pub(crate) struct AppView {
     name: String,
     status: String,
+    /// The active release of the default environment; empty if there is none.
     release_id: String,
+    /// The name of that release, such as `8ef9d2f`.
     release: String,
     environments: Vec<String>,
+    /// A locked app cannot be deleted.
     locked: bool,
     /// Always 3: the generation of the manifest format in Convox, whose output fleet reproduces.
     generation: u32,

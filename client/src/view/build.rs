@@ -14,19 +14,26 @@ pub(crate) type BuildList = List<BuildView>;
 /// `builds info`.
 #[derive(Debug, Serialize)]
 pub(crate) struct BuildView {
+    /// The commit name: an abbreviated Git hash, such as `8ef9d2f`.
     name: String,
     id: String,
     /// CREATING, AVAILABLE, FAILED.
     status: String,
     /// `status` in the words that `fleet builds` prints: running, complete or failed.
     state: &'static str,
+    /// Why the build failed; empty otherwise.
     reason: String,
+    /// The first line of the commit message, or the user's message.
     message: String,
+    /// The commit hash with the commit message, or the user's description.
     description: String,
+    /// The first release of this build; empty if there is none.
     release_id: String,
     commit: String,
+    /// The digest of the build's archive. `size` is its length in bytes.
     sha256: String,
     size: u64,
+    /// The environments in which a release of this build is loaded.
     loaded_in: Vec<String>,
     images: Vec<ImageView>,
     created: Time,
@@ -36,11 +43,13 @@ pub(crate) struct BuildView {
 #[derive(Debug, Serialize)]
 struct ImageView {
     services: Vec<String>,
+    /// The path of a Dockerfile, an image reference, or the name of an upload.
     source: String,
     /// Empty until the image is built or pulled.
     id: String,
     architecture: String,
     layers: u32,
+    /// The compressed size of all layers in bytes.
     size: u64,
 }
 
@@ -171,8 +180,10 @@ pub(crate) struct CreatedBuildView {
     app: String,
     environment: String,
     pub(crate) build_id: String,
+    /// The commit name of the build.
     build: String,
     pub(crate) release_id: String,
+    /// The index of the command in the Raft log.
     log_index: u64,
     notices: Vec<String>,
     pub(crate) promotion: Option<PromotionView>,

@@ -5,6 +5,7 @@ use crate::output::{Time, escape};
 
 #[derive(Debug, Serialize)]
 pub(super) struct ProblemView {
+    /// 0 for a problem of the whole cluster.
     node_id: u64,
     kind: String,
     message: String,
@@ -22,8 +23,8 @@ impl From<&Problem> for ProblemView {
     }
 }
 
-/// Returns the `Problems:` section with `details` and then the other `messages`, or nothing if
-/// there are none.
+/// Returns the `Problems:` section with `details` and then those `messages` that are not among
+/// them, or nothing if there are none.
 pub(super) fn section<'a>(
     details: impl IntoIterator<Item = &'a ProblemView>,
     messages: &[String],

@@ -17,13 +17,17 @@ pub(crate) struct ReleaseRow {
     /// `active`, `pending`, `failed`, `reverted` or empty.
     status: &'static str,
     build_id: String,
+    /// The name of the build, such as `8ef9d2f`.
     build: String,
     created: Time,
     user: String,
     description: String,
+    /// Like `build`, but with a suffix (`8ef9d2f-2`) while it runs beside another release of that
+    /// name.
     name: String,
     activated: Time,
     deactivated: Time,
+    /// The id of the release that this one is a copy of, if a rollback created it.
     rollback_of: Option<String>,
 }
 
@@ -45,7 +49,7 @@ impl From<&Release> for ReleaseRow {
             created: Time(release.created),
             description: release.description.clone(),
             user: release.user.clone(),
-            // A cluster of 0.1.0 sends only the name of the build.
+            // A cluster that runs fleet 0.1.0 sends only the name of the build.
             name: match release.name.as_str() {
                 "" => release.build.clone(),
                 name => name.to_owned(),
@@ -97,6 +101,7 @@ pub(crate) struct ReleaseView {
     #[serde(flatten)]
     row: ReleaseRow,
     variables: BTreeMap<String, String>,
+    /// The names of the variables whose values are hidden on a terminal.
     masked: Vec<String>,
 }
 
@@ -137,6 +142,7 @@ pub(crate) struct CreatedReleaseView {
     environment: String,
     pub(crate) release_id: String,
     description: String,
+    /// The index of the command in the Raft log.
     log_index: u64,
     pub(crate) promotion: Option<PromotionView>,
 }

@@ -16,7 +16,7 @@ use std::collections::BinaryHeap;
 /// A completed request. Every accepted request completes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Completion {
-    /// Seconds from the start of the trace.
+    /// Seconds from the start of the simulation, like `ended`.
     pub arrived: f64,
     pub ended: f64,
     /// The ingress that routed it.

@@ -18,6 +18,7 @@ pub(super) async fn measure(cluster: &Cluster, app: &Project) -> Result<Vec<Stri
     let worker = cluster.nodes[0].dir.join("worker");
     // Unpacks the layers, which would otherwise count towards the first start.
     app.deploy().await?;
+    // `first` and `last` are the start times of the first and of the last container.
     let first = start_time(app, 1).await?;
     let one = disk_use(&worker.join("layers"))? + disk_use(&worker.join("containers"))?;
     let last = start_time(app, CONTAINERS).await?;

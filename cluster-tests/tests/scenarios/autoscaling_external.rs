@@ -41,6 +41,7 @@ async fn counts_follow_external_metrics() -> Result<()> {
             counts == [("broken", 1), ("mail", 2), ("www", 3)],
             "{services:#?}"
         );
+        // `next` is a sentence about the autoscaler's next action, here for `broken`.
         let next = &services[0].next;
         ensure!(next.contains("the command exited with status 3"), "{next}");
         Ok(())

@@ -38,7 +38,7 @@ const SCALE_DOWN_DELAY: Duration = Duration::from_secs(8);
 /// The deadline for the count to return to the minimum, with a margin for a busy machine.
 const SCALE_DOWN_DEADLINE: Duration = Duration::from_secs(120);
 
-/// The load drops while the agent and the ingress of one node are frozen.
+/// The load drops, and the agent and the ingress of one node are frozen, so they send no reports.
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_reports_never_lower_the_count() -> Result<()> {
     let cluster = Cluster::start(3).await?;
@@ -50,7 +50,7 @@ async fn missing_reports_never_lower_the_count() -> Result<()> {
     // assume that the missing reports contain load.
     let others: Vec<usize> = (0..3).filter(|index| *index != victim).collect();
     let load = scaling::load(&cluster, &others, LOW_RATE);
-    // The long run also freezes each process alone.
+    // With `FLEET_LONG` set, the test also freezes each process alone.
     let rounds: &[&[Role]] = match long_run() {
         false => &[&[Role::Agent, Role::Ingress]],
         true => &[

@@ -66,6 +66,7 @@ impl Traffic {
     }
 }
 
+/// Checks that the variables `names` are stored, and that three nodes have the same state.
 async fn check_writes(cluster: &Cluster, names: &[String]) -> Result<()> {
     let stored = cluster
         .cli
@@ -79,7 +80,7 @@ async fn check_writes(cluster: &Cluster, names: &[String]) -> Result<()> {
 }
 
 /// Activates a release and waits until every ingress serves it, which proves that the ingresses are
-/// connected to the control plane.
+/// connected to the control plane. `label` is the response body of that release.
 async fn activate(cluster: &Cluster, (label, release): &(String, String)) -> Result<()> {
     cluster
         .cli

@@ -27,6 +27,7 @@ impl Violation {
 
 type Rule = fn(&Workspace) -> Vec<Violation>;
 
+/// "The model" is `fleet-model`, the crate of the replicated state.
 #[test]
 fn crates_have_only_allowed_dependencies() {
     check(

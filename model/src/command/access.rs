@@ -1,4 +1,5 @@
-//! Changes whitelists, their assignment to environments, and request limits.
+//! Changes whitelists (named sets of the client networks that may send requests), their assignment
+//! to environments, and request limits.
 
 use std::sync::Arc;
 
@@ -49,8 +50,10 @@ pub enum Change {
     Limit {
         #[wire(1)]
         environment: EnvironmentKey,
+        /// For all clients together.
         #[wire(2, with = with::or_default)]
         all: LimitChange,
+        /// For each client address.
         #[wire(3, with = with::or_default)]
         per_address: LimitChange,
         /// The maximum size of a request body in bytes; 0 removes the limit.
@@ -319,6 +322,7 @@ fn describe_limit(limit: Limit) -> String {
     }
 }
 
+/// "At once" in the text is the burst size of the token bucket, not a limit of requests in flight.
 fn describe_rate(rate: Rate) -> String {
     format!("{} a second, {} at once", rate.per_second, rate.burst)
 }

@@ -15,8 +15,8 @@ use crate::{
     release::{Release, Variables},
 };
 
-/// The number of releases kept per environment, separately for those that have served and those
-/// that have not. Releases in use are kept in addition.
+/// The number of releases kept per environment, separately for those that are known good (see
+/// `mark_known_good`) and those that are not. Releases in use are kept in addition.
 pub const KEPT_RELEASES: usize = 20;
 
 /// Creates a release. The next release starts from its build and variables.
@@ -61,6 +61,7 @@ fn insert(
     id
 }
 
+/// Makes `id` the release whose build and variables the next release starts from.
 fn set_base(state: &mut State, key: &EnvironmentKey, id: &ReleaseId) {
     if let (Some(environment), Some(release)) =
         (state.environments.get_mut(key), state.releases.get(id))
@@ -124,8 +125,8 @@ pub(super) fn copy(
     if !state.has_format_level_2() {
         set_base(state, key, &copy);
     } else if let Some(copy) = state.releases.get_mut(&copy) {
-        // Later releases start from the copy only once it is active. The pending changes are then
-        // applied on top of it.
+        // Later releases start from the copy only once it is active. Changes of the build or the
+        // variables that have not been deployed yet are then applied on top of it.
         copy.rollback_of = Some(source.clone());
     }
     delete_old(state, key);
@@ -147,17 +148,18 @@ pub(super) fn mark_known_good(state: &mut State, release: Option<&ReleaseId>) {
     }
 }
 
-/// Deletes the oldest releases of an environment, except those that are loaded, active, newest,
-/// previous, in a rollout or used by a job.
+/// Deletes the oldest releases of an environment beyond [`KEPT_RELEASES`], except those that are
+/// loaded, active, newest, active before the current one, in a rollout, or used by an unfinished
+/// job (a one-off process, such as that of `fleet run`).
 pub(super) fn delete_old(state: &mut State, key: &EnvironmentKey) {
-    let (mut served, mut never_served) = (Vec::new(), Vec::new());
+    let (mut known_good, mut others) = (Vec::new(), Vec::new());
     for release in state.releases.values().filter(|r| r.environment == *key) {
         match release.known_good_at {
-            Some(at) => served.push((at, release.created, release.id.clone())),
-            None => never_served.push((release.created, release.created, release.id.clone())),
+            Some(at) => known_good.push((at, release.created, release.id.clone())),
+            None => others.push((release.created, release.created, release.id.clone())),
         }
     }
-    for mut releases in [served, never_served] {
+    for mut releases in [known_good, others] {
         releases.sort();
         let surplus = releases.len().saturating_sub(KEPT_RELEASES);
         for (_, _, release) in releases.into_iter().take(surplus) {

@@ -26,7 +26,7 @@ pub struct Explanation {
     pub at: Time,
     pub environment: Option<EnvironmentKey>,
     pub text: String,
-    /// The actor of a past event. `None` for a condition that still holds.
+    /// The user or part of fleet that caused a past event. `None` for a condition that still holds.
     pub actor: Option<Arc<str>>,
 }
 
@@ -68,7 +68,8 @@ impl Subject {
         }
     }
 
-    /// Conditions that hold now, latest first.
+    /// Returns the conditions that hold now, latest first: what the cluster's automatic work is
+    /// `waiting` for, `problems`, and unhealthy frontends or the frontend that is the subject.
     #[must_use]
     pub fn current(
         &self,

@@ -1,6 +1,6 @@
 //! Begins ACME orders, allows their validation, and enforces their timeout.
 //!
-//! Orders are in the state, so a new leader continues them and orders nothing twice. The
+//! Orders are in the replicated state, so a new leader continues them and orders nothing twice. The
 //! certificates whose order has been due longest are ordered first.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +15,8 @@ use crate::{
     environment::Environment,
 };
 
+/// Adds to `draft` the commands that the leader must commit now, and the times at which it must
+/// call this function again (`wake`).
 pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) {
     if state.acme_certificates().next().is_none() {
         return;
@@ -46,7 +48,8 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
             name: certificate.name.clone(),
         })
     }));
-    // Orders over the concurrency limit need no timer: the end of another order triggers a plan.
+    // Orders over the concurrency limit need no timer: this function runs again when another order
+    // ends.
     if let Some((at, _)) = due.iter().find(|(at, _)| *at > now) {
         draft.wake(*at);
     }

@@ -36,7 +36,9 @@ struct AcmeClient {
 /// An order that needs an action by the leader.
 #[derive(Clone, Debug)]
 struct PendingOrder {
+    /// The name of the certificate.
     name: Arc<str>,
+    /// The id of the order in the replicated state.
     order: u64,
 }
 
@@ -98,12 +100,13 @@ fn pending_orders(state: &State) -> Vec<PendingOrder> {
 }
 
 impl AcmeClient {
-    /// Runs the next step of an order, and commits a failure.
+    /// Runs the next step of an order. If the order fails, commits that to the replicated state.
     async fn process(&self, pending: PendingOrder) {
         let Err(error) = self.step_with_retries(&pending).await else {
             return;
         };
         let failed = match error {
+            // The order has ended or changed in the meantime.
             AcmeError::Outdated => return,
             AcmeError::Local(reason) => {
                 tracing::warn!(certificate = &*pending.name, reason, "ACME order delayed");

@@ -51,8 +51,8 @@ pub(super) fn record(message: &impl prost::Message) {
 pub(super) struct Key(ring::hmac::Key);
 
 impl Key {
-    /// Derives the key, which is the same on all control nodes. Returns `None` without the cluster
-    /// key.
+    /// Derives the key, which is the same on all control nodes. Returns `None` if this node cannot
+    /// read the cluster key, the secret that the control nodes share.
     pub(super) fn read(node: &config::Node) -> Option<Self> {
         let secret = read_cluster_key(&node.paths())
             .ok()?

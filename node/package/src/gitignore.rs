@@ -100,6 +100,7 @@ fn ignores_all(base: &Path, pattern: &str, directory: &Path) -> bool {
     if pattern.trim_end().trim_start_matches("**/") == ".*" {
         return false;
     }
+    // An improbable file name, which only a pattern that covers the whole directory matches.
     let file = directory.join(git::IGNORE_PROBE_NAME);
     GitignoreBuilder::new(base)
         .add_line(None, pattern)

@@ -1,4 +1,6 @@
-//! An assignment together with what the node adds to it: the port and the system variables.
+//! An assignment (the leader's description of a frontend or one-off job that a node must run)
+//! together with what the node adds to it: the ports and the system variables, which are the
+//! environment variables that fleet sets.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -56,7 +58,8 @@ impl Launch {
         }
     }
 
-    /// Returns whether `${NAME}` in the words of the command is left unchanged.
+    /// Returns whether `${NAME}` in the arguments of the command is left unchanged, instead of
+    /// being replaced by the value of the variable.
     pub(crate) fn is_literal(&self) -> bool {
         self.assignment.job.is_some_and(|job| job.literal)
     }
@@ -78,6 +81,7 @@ impl Launch {
             ("APP", &assignment.app),
             ("BUILD", &assignment.build_id),
             ("BUILD_DESCRIPTION", &assignment.build_description),
+            // "Rack" is Convox's word for a cluster.
             ("RACK", &self.cluster_name),
             ("RELEASE", &assignment.release_id),
             ("SERVICE", &assignment.service),

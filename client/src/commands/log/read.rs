@@ -69,8 +69,8 @@ pub(super) async fn print(
     let receive = |request: &mut ReadLogsRequest, response: ReadLogsResponse| {
         let text: String = response.lines.iter().map(&mut format).collect();
         session.console.write(&text)?;
-        // Without --follow, a warning is printed after the last line, where it does not scroll
-        // away.
+        // `missing` names the sources whose logs could not be read. Without --follow, the warnings
+        // about them are printed after the last line, where they do not scroll away.
         if request.follow || response.complete {
             for source in response
                 .missing

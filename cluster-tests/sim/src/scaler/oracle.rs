@@ -2,9 +2,9 @@
 //! other autoscalers.
 //!
 //! It requests enough frontends for the highest load between now and the latest time at which a new
-//! frontend is ready. The load is averaged over a few seconds, because the queues absorb shorter
-//! noise. No real autoscaler can be both cheaper and faster, so the distance to the oracle shows
-//! the possible gain.
+//! frontend runs at full speed. The load is averaged over a few seconds, because the queues absorb
+//! shorter noise. No real autoscaler can be both cheaper and faster, so the distance to the oracle
+//! shows the possible gain.
 
 use super::{Autoscaler, View};
 use crate::load::Trace;
@@ -13,6 +13,7 @@ use crate::world;
 /// The number of seconds over which the load is averaged.
 const SMOOTHING_WINDOW: usize = 10;
 
+/// The number of frontends to request, for each second of the simulation.
 #[derive(Debug)]
 pub struct Oracle(Vec<u32>);
 

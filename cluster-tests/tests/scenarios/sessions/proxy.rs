@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::{events_with, exits_with, read_line};
 
+/// An argument `0:HOST:PORT` forwards a free local port to `HOST:PORT`.
 pub(super) async fn forwards(cluster: &Cluster) -> Result<()> {
     let server = TcpListener::bind("127.0.0.1:0").await?;
     let not_listening = TcpSocket::new_v4()?;
@@ -52,6 +53,7 @@ pub(super) async fn forwards(cluster: &Cluster) -> Result<()> {
     }
 
     futures::future::try_join_all((0..8).map(|_| get_version(&www))).await?;
+    // One event is recorded for each forwarded port, not for each connection.
     let events = events_with(cluster, ": proxy to ").await?;
     ensure!(events.len() == 3, "{events:?}");
     cluster

@@ -1,5 +1,6 @@
-//! Begins, ends and removes snapshots. A final snapshot is the one that is taken before an
-//! environment is destroyed.
+//! Begins, ends and removes snapshots of an environment's resources (databases and caches) and
+//! volumes. A snapshot stores each of them as a part, in a blob (a file that is named by its
+//! digest). A final snapshot is the one that is taken before an environment is destroyed.
 
 use std::sync::Arc;
 
@@ -115,7 +116,7 @@ pub(super) fn record(state: &mut State, snapshot: &Snapshot, what: &str, actor: 
     state.record(Kind::Snapshot, actor, Some(key), name.as_str(), message);
 }
 
-/// Ends a snapshot that is being created. Its blobs are later garbage collected.
+/// Marks a snapshot that is being created as failed. Its blobs are later garbage collected.
 pub(in crate::command) fn fail(state: &mut State, id: SnapshotId, reason: String) {
     if let Some(snapshot) = state.snapshots.get_mut(&id) {
         snapshot.parts.iter_mut().for_each(|part| part.data = None);
@@ -123,7 +124,7 @@ pub(in crate::command) fn fail(state: &mut State, id: SnapshotId, reason: String
     end(state, id, Status::Failed { reason });
 }
 
-/// Records the result of a verification.
+/// Records the result of a verification, a trial restore of the snapshot.
 pub(in crate::command) fn verified(state: &mut State, id: SnapshotId, failure: Option<String>) {
     let failure = failure.map(|reason| Verification::Failed { reason });
     end(
@@ -179,6 +180,7 @@ pub(in crate::command) fn remove(state: &mut State, id: SnapshotId, why: &str, a
     };
     record(state, &snapshot, why, actor);
     let app = &snapshot.environment.app;
+    // A deleted app keeps builds only while a snapshot needs their images.
     if !state.apps.contains_key(app) {
         state.remove_builds_of(app);
     }
@@ -202,7 +204,7 @@ pub(in crate::command) fn orphan(state: &mut State, key: &EnvironmentKey) {
 }
 
 /// Checks that an environment that a user destroys can get its final snapshot. If an earlier final
-/// snapshot has failed, clears the failure so that the planner tries again.
+/// snapshot has failed, clears the failure so that the leader tries again.
 pub(in crate::command) fn require_final_snapshot(
     state: &mut State,
     key: &EnvironmentKey,
@@ -221,7 +223,7 @@ pub(in crate::command) fn require_final_snapshot(
     Ok(())
 }
 
-/// Records a replica in every snapshot that has the blob.
+/// Records that `node` has a copy of a blob, in every snapshot that contains the blob.
 pub(in crate::command) fn add_copy(state: &mut State, digest: &Digest, node: NodeId) {
     let has_blob = |s: &&Snapshot| s.blobs().any(|blob| blob.digest == *digest);
     let ids: Vec<_> = state

@@ -1,5 +1,8 @@
-//! Clones (new environments with the settings and data of another one): what they copy, their SQL
-//! scripts, and their failures.
+//! Clones (new environments with the settings and data of another one): what they copy, the SQL
+//! scripts that run on the copied databases, and their failures.
+//!
+//! The data is copied through a snapshot. A transfer saves or restores a snapshot, with one task
+//! for each database or volume.
 
 use fleet_model::{
     Command, Detail,
@@ -190,6 +193,7 @@ fn a_clone_can_be_destroyed_in_any_phase() {
     }
 }
 
+/// A protected environment cannot be destroyed.
 #[test]
 fn a_clone_inherits_neither_the_protection_nor_the_domains_of_its_source() {
     let mut shop = Shop::new(1);
@@ -213,6 +217,7 @@ fn a_clone_inherits_neither_the_protection_nor_the_domains_of_its_source() {
     for setting in [
         Setting::Protected(prod(), true),
         Setting::Maintenance(prod(), true),
+        // How long a new release is checked for failures after a deploy.
         Setting::Guard(prod(), Millis::seconds(7)),
     ] {
         shop.fleet.commit(Command::Set(setting));
@@ -321,6 +326,8 @@ fn scripts_have_limits() {
     assert_eq!(shop.save_script("more", None, "x"), Err(Code::LimitReached));
 }
 
+/// Only four transfers run at once, so a fifth is queued. The start deadline is the 10 minutes for
+/// which a transfer waits for its database to accept connections.
 #[test]
 fn time_in_the_queue_does_not_count_towards_the_start_deadline() {
     let mut shop = shop();
@@ -339,6 +346,7 @@ fn time_in_the_queue_does_not_count_towards_the_start_deadline() {
 
     shop.create("queued", Some(SourceKind::Resource)).unwrap();
     shop.jump_ahead(700);
+    // The database process fails, so the wait for it begins now.
     shop.report(Phase::Failed);
     shop.fleet.plan();
     shop.jump_ahead(599);

@@ -1,6 +1,6 @@
-//! The addresses of links in a container's network namespace. A link is a port of a resource or of
-//! another service that the container reaches by host name. The keeper (the `fleetd keep` process
-//! that runs the container) relays its traffic.
+//! The addresses of links in a container's network namespace. A link is a port of a resource (a
+//! database or cache) or of another service that the container reaches by host name. The keeper
+//! (the `fleetd keep` process that runs the container) relays its traffic.
 //!
 //! The names of a link resolve to a loopback address. The keeper cannot listen on the link's port
 //! there, because the program could then not bind that port on the wildcard address, and services
@@ -94,6 +94,8 @@ pub(crate) fn redirect(pid: u32, links: &[Link]) -> Result<(), Error> {
         .map(drop)
 }
 
+/// Returns the index of the first link with the same host name. Links to different ports of one
+/// host share the address at that index.
 fn first_with_name(links: &[Link], link: &Link) -> usize {
     let same_name = |other: &Link| other.hosts.first() == link.hosts.first();
     links.iter().position(same_name).unwrap_or_default()

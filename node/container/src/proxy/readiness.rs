@@ -31,10 +31,11 @@ pub(super) struct Readiness {
     target: Option<SocketAddr>,
     last_change: Instant,
     last_check: Option<Instant>,
-    /// Since when the program has been listening on unlisted ports instead of `port`.
+    /// Since when the program has been listening on ports that the manifest does not declare,
+    /// instead of `port`.
     other_ports_since: Option<Instant>,
-    /// Whether to warn about a wrong port. False for an extra port, after one warning, and once
-    /// the program has listened on the right port.
+    /// Whether to warn about a wrong port. False if this is not the manifest's main `port`, after
+    /// one warning, and once the program has listened on the right port.
     may_warn: bool,
 }
 
@@ -64,8 +65,8 @@ impl Readiness {
         self.target
     }
 
-    /// Returns the time until the next check. Polling at this rate adds about 5 % to the program's
-    /// start time.
+    /// Returns the time until the next check. While the program does not listen, this is about 5 %
+    /// of the time waited so far, so polling adds about 5 % to the start time.
     pub(super) fn interval(&self) -> Duration {
         match self.target {
             Some(_) => READY_INTERVAL,
@@ -81,6 +82,7 @@ impl Readiness {
     pub(super) fn check(&mut self) -> io::Result<()> {
         self.last_check = Some(Instant::now());
         let mut listeners = self.listeners.list(self.protocol)?;
+        // `links::is_listener` matches the sockets that fleet itself opens in the container.
         listeners.retain(|listener| {
             !links::is_listener(listener) && !self.other_declared_ports.contains(&listener.port())
         });
@@ -122,9 +124,9 @@ impl Readiness {
     }
 }
 
-/// Returns the address to connect to. For a wildcard it prefers the container's own address to
-/// loopback, because the program sees the chosen address as the client's address too. Programs such
-/// as PostgreSQL and Redis can be set to skip authentication for loopback clients.
+/// Returns the address to connect to. For the IPv4 wildcard it prefers the container's own address
+/// to loopback, because the program sees the chosen address as the client's address too. Programs
+/// such as PostgreSQL and Redis can be set to skip authentication for loopback clients.
 fn connect_address(bound: IpAddr) -> io::Result<IpAddr> {
     if !bound.is_unspecified() {
         return Ok(bound);

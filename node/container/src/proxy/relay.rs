@@ -1,5 +1,5 @@
-//! Copies bytes between the program in a container and its peer outside, and passes on half-closes and
-//! resets.
+//! Copies bytes between the program in a container and its peer outside, and passes on half-closes
+//! and resets.
 //!
 //! All connections share one buffer. A connection holds data only while its receiver is slower than
 //! its sender, and does not read more until that data is sent.
@@ -31,7 +31,8 @@ thread_local! {
 pub(super) struct Relay {
     peer: Side,
     program: Side,
-    /// Dropped when all output of the program is sent.
+    /// Carries no value. It is dropped when all output of the program is sent, and the owner of the
+    /// sender waits for that before it exits.
     unflushed: Option<watch::Receiver<()>>,
 }
 

@@ -1,4 +1,5 @@
-//! `fleet.v1.Processes`: frontends, jobs and the processes of resources.
+//! `fleet.v1.Processes`: frontends, jobs (processes that run once, such as that of `fleet run`) and
+//! the processes of resources (databases and caches).
 
 pub(super) mod job;
 
@@ -71,6 +72,7 @@ impl Processes for Api {
             let selected = key.app == app
                 && environment.as_ref().is_none_or(|filter| key == filter)
                 && ["", resource.service_name().as_str()].contains(&request.service.as_str());
+            // A temporary resource exists only to load a snapshot, and is hidden from users.
             if selected && release.is_none() && !resource.temporary {
                 let key = format!("{}\u{3}{}", key.name, resource.key.name);
                 rows.push((key, resources::process(&state, resource, process)));

@@ -88,8 +88,10 @@ impl Api {
         receipt.release_id = or_empty(active);
         // Without an active release, there is nothing to wait for.
         if active.is_some() && matches!(outcome.detail, Detail::Done) {
-            // This goal covers a change of count, and the restart after a change of CPU or memory.
+            // The condition that the client can wait for. `Restarted` also covers a change of the
+            // number of frontends, and the restart after a change of CPU or memory.
             let (goal, since) = (WaitGoal::Restarted, receipt::index_before(&outcome));
+            // The 0 is in place of a rollout id: the wait is not tied to a particular deploy.
             receipt.wait = Some(receipt::wait(goal, key, &receipt.release_id, 0, since));
         }
         let receipt = Some(receipt);

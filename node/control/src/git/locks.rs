@@ -1,4 +1,4 @@
-//! One lock for each Git cache directory.
+//! One lock for each directory in which this node caches the Git history of an app.
 
 use std::{
     collections::BTreeMap,

@@ -1,7 +1,8 @@
 //! Exclusive claims, and freezing the processes that have a claim.
 //!
-//! A claim names something that a process uses, such as a volume. The supervisor refuses a second
-//! exclusive claim with the same name.
+//! A claim names something that a process uses, such as a volume. The supervisor (the parent of a
+//! node's processes) refuses to start a second process with an exclusive claim of the same name.
+//! Freezing pauses processes until they are thawed.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 
@@ -98,7 +99,7 @@ async fn check_freezing(mut supervisor: Supervisor) {
     frozen.thaw().await.unwrap();
     wait_for_writes("f-1").await;
 
-    // This closes the connection, as the death of the agent does.
+    // This closes the connection, as happens when the agent, the client of the supervisor, dies.
     drop(client.freeze(VOLUME).await.unwrap());
     wait_for_writes("f-1").await;
 

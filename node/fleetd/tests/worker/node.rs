@@ -1,4 +1,5 @@
-//! A node with its own supervisor, on which tests start and kill agents.
+//! A node on which tests start and kill agents (the main `fleetd` process). It has its own
+//! supervisor, the parent process of the frontends, which outlives the agents.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -57,7 +58,7 @@ impl Node {
         }
     }
 
-    /// Starts an agent, which adopts the processes of the previous one.
+    /// Starts an agent, which takes over the running frontends of the previous one.
     pub(crate) fn agent(&self) -> Agent {
         let log = self.dir.path().join("agent.log");
         let log = std::fs::File::options().create(true).append(true).open(log);

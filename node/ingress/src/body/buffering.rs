@@ -36,6 +36,7 @@ pub(crate) struct Buffers {
 /// A body that is partly or fully buffered. Its parts are sent in the order of the fields.
 #[derive(Debug)]
 pub(crate) struct Buffered {
+    /// The part that was written to disk.
     spool: Option<Spool>,
     bytes: Bytes,
     trailers: Option<HeaderMap>,
@@ -151,6 +152,7 @@ impl Buffered {
         } else {
             return Pin::new(&mut self.rest).poll_frame(cx);
         };
+        // `false`: this poll did not have to wait for the client.
         self.progress.record_poll(false);
         Poll::Ready(Some(Ok(frame)))
     }

@@ -24,6 +24,7 @@ pub(crate) enum Admission {
     Forwarded,
     /// The client is not in the allowlist, or its PROXY header is missing.
     Forbidden,
+    /// The environment is in maintenance mode.
     Maintenance,
     /// A limit of the node or of the environment is reached.
     Limited,

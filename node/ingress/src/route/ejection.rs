@@ -28,7 +28,7 @@ impl Ejection {
     /// Records a failed attempt. If this ejects the upstream, returns when the ejection ends.
     pub(crate) fn record_failure(&mut self, now_ms: u64) -> Option<u64> {
         if now_ms < self.until_ms {
-            // The request was sent before the ejection.
+            // The upstream is already ejected. Further failures do not extend the ejection.
             return None;
         }
         self.failures += 1;

@@ -37,8 +37,9 @@ impl Range {
         u64::from(self.last - self.first) + 1
     }
 
-    /// Returns every value once, starting at an offset that depends on `key`, so that consecutive
-    /// keys do not reuse a value at once.
+    /// Returns every value once, starting at the offset `key` modulo the count and wrapping around.
+    /// A caller that takes the first free value and uses increasing keys thus does not immediately
+    /// reuse a value that was just freed.
     pub fn rotated_by_key(self, key: u64) -> impl Iterator<Item = u32> {
         let len = self.count();
         (0..len).map(move |step| {

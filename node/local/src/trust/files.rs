@@ -1,5 +1,8 @@
 //! The key and certificate files in `trust/` of the data directory. The directory has mode 0700,
 //! and the files are created with mode 0600.
+//!
+//! An authority is a certificate authority (CA) of the cluster. The cluster key is the symmetric
+//! key that encrypts ("seals") the secrets in the replicated state.
 
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -165,7 +168,8 @@ pub fn write_operator_token(paths: &Paths, token: &str) -> Result<(), FilesError
     write(&paths.operator_token(), &format!("{token}\n"), paths)
 }
 
-/// `None` on a node that does not have it.
+/// Returns the token that authenticates operators, or `None` if it cannot be read. Only control
+/// nodes have it.
 #[must_use]
 pub fn read_operator_token(paths: &Paths) -> Option<String> {
     let token = std::fs::read_to_string(paths.operator_token()).ok()?;

@@ -1,5 +1,6 @@
 //! The agent's periodic call to the control plane. It reports the address of the node and keeps its
-//! certificate, its authorities and the addresses of the control nodes current.
+//! certificate, the certificate authorities that it trusts and the addresses of the control nodes
+//! current.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -42,8 +43,8 @@ struct ClusterSync<'a> {
     address_pending: bool,
 }
 
-/// Runs until dropped. `refusal_reason` receives the reason if an expired certificate cannot be
-/// renewed.
+/// Runs until dropped. `refusal_reason` holds why the cluster rejects this node, if it does. This
+/// function sets it if the cluster refuses to renew an expired certificate. The worker sets it too.
 pub async fn sync_with_cluster(node: &Node, refusal_reason: &watch::Sender<Option<String>>) {
     let mut sync = ClusterSync {
         node,
@@ -111,6 +112,7 @@ impl ClusterSync<'_> {
             return self.report(&control).await;
         };
         match refusal.code() {
+            // The certificate is still valid, so the report failed for another reason.
             Code::FailedPrecondition => Err(error),
             Code::PermissionDenied => {
                 self.refusal_reason.send_replace(Some(refusal.to_string()));
@@ -129,10 +131,10 @@ impl ClusterSync<'_> {
             believes: trusted.map(|fingerprint| fingerprint.to_string()).collect(),
             address: String::new(),
         };
-        // Stop reporting the address once the cluster has refused this process as a copy of another
-        // node, because the copy would otherwise keep overwriting the address of the original. An
-        // ingress-only node never learns that it is a copy, so it reports only until its address is
-        // stored.
+        // Stop reporting the address while the cluster rejects this node. It may be a copy of
+        // another node (it runs on a copy of that node's data directory), and would otherwise keep
+        // overwriting the address of the original. An ingress-only node never learns that it is a
+        // copy, so it reports only until its address is stored.
         let roles = &node.settings.roles;
         let reports_repeatedly = roles.has(Role::Control) || roles.has(Role::Worker);
         if (self.address_pending || reports_repeatedly) && self.refusal_reason.borrow().is_none() {

@@ -33,6 +33,7 @@ fn a_security_context_is_read_in_the_spellings_of_convox_and_kubernetes() {
     }
 }
 
+/// A service without an image ignores `securityContext`, so the parser only records the error.
 #[test]
 fn a_wrong_security_context_is_recorded_and_not_refused() {
     let error = www_with("securityContext: {runAsNonroot: true}")

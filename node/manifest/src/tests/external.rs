@@ -1,4 +1,6 @@
-//! `scale.targets.external`.
+//! `scale.targets.external`: autoscaling by a number that a command prints or a URL returns.
+//! `averageValue` is a target per frontend; `value` is a target for the number itself
+//! (`is_absolute`). Parsed targets are in thousandths.
 
 use fleet_model::manifest::MetricSource;
 

@@ -1,4 +1,5 @@
-//! The production disk: RocksDB with two column families and one write-ahead log.
+//! The storage of the Raft log outside tests: RocksDB with two column families and one write-ahead
+//! log.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -46,8 +47,8 @@ impl Rocks {
         let db = DB::open_cf_descriptors(&database_options(create), dir, families)
             .map_err(to_io_error)?;
         let rocks = Self { db, mark };
-        // Purging leaves range tombstones in the memtable, which slow down every read. Flush them
-        // when there are a few.
+        // Purging leaves range tombstones in the memtable, which slow down every read. Flush the
+        // memtable when it has 64 of them.
         rocks
             .db
             .set_options_cf(
@@ -75,8 +76,9 @@ impl Rocks {
         Self::read_only(dir, &options)
     }
 
-    /// Reads the durable mark (the highest durable index and term) in `dir`. It is a separate file,
-    /// and readable even if the database is not.
+    /// Reads the durable mark (a log index and term that are known to have been synced, which
+    /// reveals a lost end of the log) in `dir`. It is a separate file, and readable even if the
+    /// database is not.
     pub(crate) fn mark_in(dir: &Path) -> io::Result<Mark> {
         Ok(MarkFile::open(&dir.join(MARK_FILE))?.read())
     }

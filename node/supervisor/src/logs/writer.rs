@@ -1,6 +1,7 @@
-//! `fleetd log-writer`: stores the output of apps, so that the supervisor does not wait for the disk.
+//! `fleetd log-writer`: stores the output of apps, so that the supervisor (their parent process,
+//! which reads the output) does not wait for the disk.
 //!
-//! It receives records on standard input, and exits when the supervisor has closed the socket and
+//! It receives records on standard input, and exits when the supervisor has closed that socket and
 //! all records are stored. It inherits a blocked SIGTERM, so it still stores the last lines when
 //! the machine shuts down.
 
@@ -51,6 +52,7 @@ pub fn run_log_writer(dir: &Path) -> io::Result<()> {
             Err(error) => return Err(error.into()),
         }
         if sync_at.is_some_and(|at| at <= Instant::now()) {
+            // `sync` returns false if a log still cannot be written. It is then tried again.
             sync_at = (!sync(&mut writer)).then(|| Instant::now() + SYNC_INTERVAL);
         }
     }

@@ -1,6 +1,6 @@
 //! Reports the output and the results of builds over the worker's session, its connection to the
-//! leader. Results are uploaded before they are reported, so the leader has every object that a
-//! report names.
+//! leader. Results are uploaded before they are reported, so the leader has every file that a
+//! report names by its digest.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,8 +22,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The delay before a failed upload is retried.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// The maximum size of one message, and of the output that is resent in a new session.
+/// The maximum size of the log output in one message.
 const MAX_CHUNK_BYTES: u64 = 64 << 10;
+/// A new session sends at most this much of the existing output of a build, from its end.
 const MAX_RESENT_BYTES: u64 = 1 << 20;
 
 /// The session ends if the leader accepts no report for this long.
@@ -73,7 +74,9 @@ pub(crate) async fn report(
 }
 
 enum ReportError {
+    /// The session has failed.
     Closed(String),
+    /// The report can be retried in this session.
     Transient(String),
 }
 
@@ -171,6 +174,8 @@ impl Reporter<'_> {
         for layer in &output.layers {
             layers.push(self.upload(layer).await?);
         }
+        // The artefact is the archive of the source tree after the build commands. There is none if
+        // no command ran.
         let end = match &output.artefact {
             Some(artefact) => End::Artefact(self.upload(artefact).await?),
             None => End::OnlyImages(true),

@@ -1,6 +1,8 @@
-//! Runs build steps (the individual commands of a build) as sandboxed processes without a
-//! container. For example, the second step of the first attempt at a build has the process id
-//! `b-babcdefghij-1.1`.
+//! Runs build steps (the individual commands of a build) as processes without a container. They are
+//! sandboxed, except the steps that build or pull an image.
+//!
+//! The supervisor, their parent process, knows them by ids such as `b-babcdefghij-1.1`: the build,
+//! the attempt (from 1) and the step (from 0).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,11 +26,11 @@ use crate::{
 /// The directory next to the source tree that contains `HOME` and `TMPDIR` of the steps.
 const PRIVATE_DIR: &str = "own";
 
-/// A quarter of a frontend's weight, so that serving takes priority over building.
+/// A quarter of a frontend's cgroup CPU weight, so that serving takes priority over building.
 const CPU_WEIGHT: u32 = Limits::CPU_WEIGHT / 4;
 
-/// The variables of the agent, in upper or lower case, that a builder needs to find programs and
-/// registries.
+/// The variables of the agent, in upper or lower case, that a step that builds or pulls an image
+/// needs to find programs and registries.
 const INHERITED_VARIABLES: [&str; 8] = [
     "PATH",
     "HOME",
@@ -102,6 +104,7 @@ impl BuildRuntime for Runtime {
         self.run_to_end(self.step(step)?).await
     }
 
+    /// `job` is the file that describes the image to build or pull.
     async fn make_image(
         &self,
         key: &BuildKey,

@@ -55,7 +55,8 @@ pub(super) struct Change<'a> {
 }
 
 impl Api {
-    /// Returns the message of a call, its environment, and the change that commits its command.
+    /// Returns the request message of a call, the environment that it names, and a [`Change`] with
+    /// which the caller commits its command.
     ///
     /// If this node already knows the app, no quorum read is needed: the Raft state machine checks
     /// the names again when it applies the command.

@@ -1,4 +1,5 @@
-//! fleet's own tools, which run inside a container for `cp` and `proxy`.
+//! fleet's own tools, which run inside a container: `pack` writes files as an archive for `fleet
+//! cp`, and `connect` opens a TCP connection for `fleet proxy`.
 
 use super::*;
 
@@ -84,6 +85,7 @@ async fn a_tool_loads_no_library_of_the_image() {
     assert!(is_loaded("libc.so") && !is_loaded(module), "{maps}");
 }
 
+/// Commands (`fleet exec`), tools and jobs (`fleet run`) all see the volumes of the service.
 #[tokio::test]
 async fn commands_tools_and_jobs_have_the_mounts() {
     let Some(mut node) = Node::start().await else {

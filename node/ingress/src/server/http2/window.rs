@@ -38,7 +38,8 @@ impl Window {
         }
     }
 
-    /// Returns the next size of the stream windows, if they should and can grow.
+    /// Returns the next size of the stream windows, if they should and can grow. `uploaded` is the
+    /// total number of bytes that the client has uploaded on this connection.
     pub(super) fn next_size(&mut self, uploaded: u64, now: Instant) -> Option<u32> {
         let (period_start, uploaded_before) = self.period;
         let fast = uploaded - uploaded_before >= 2 * u64::from(self.stream_window);
